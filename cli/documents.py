@@ -362,6 +362,7 @@ PRINTED: dict[str, Any] = {
     "db import": Imported,
     "db shell": database.QueryResult,
     "db attach": db_instances.InstanceAttached,
+    "db attach --allow-direct": db_instances.DirectAccess,
     "db detach": db_instances.InstanceDetached,
     "db postgres": postgres.PostgresStatus,
     "db postgres status": postgres.PostgresStatus,

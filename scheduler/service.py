@@ -47,7 +47,7 @@ from scheduler.planning.one_offs import is_held, release_status
 from scheduler.planning.reconcile import reconcile
 from scheduler.planning.scaling import replicas_after, replicas_at_first, scale_notice
 from scheduler.planning.spread import crowded
-from scheduler.shared_databases import check_binding, check_removable, check_shared_database
+from scheduler.shared_databases import check_binding, check_direct, check_removable, check_shared_database
 
 if TYPE_CHECKING:
     from scheduler.bundles.mirror import SourceMirror
@@ -468,6 +468,7 @@ class Scheduler:
         """Refuse a manifest that needs a feature level, a database, a port or a secret that it cannot have."""
         fit_to_level(manifest, self._level())
         self._check_not_moving(manifest)
+        check_direct(self._ledger.state, manifest)
         check_shared_database(self._ledger.state, manifest)
         if taken := self._ledger.state.ports.check_claim(manifest.name, dict(manifest.network.publish)):
             raise error_of(taken)

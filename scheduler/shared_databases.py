@@ -10,13 +10,27 @@ from typing import TYPE_CHECKING
 
 from consensus.ledger.records import App, ReleaseState
 from mesh.errors import MissingError, RefusedError
-from scheduler.manifest.manifest import DATABASE, ENGINE, POSTGRES, Manifest, decode_manifest
+from scheduler.manifest.manifest import DATABASE, DIRECT, ENGINE, POSTGRES, Manifest, decode_manifest
 
 if TYPE_CHECKING:
     from consensus.ledger.ledger_state import LedgerState
 
 BUILT_IN = "freecloud"
 """The built-in engine's database, in which each app has a schema."""
+
+NOT_DIRECT = "instance.not-direct"
+MANAGED_NOT_DIRECT = "it is on the mesh's own PostgreSQL server, which only trusted nodes reach"
+
+
+def check_direct(state: LedgerState, manifest: Manifest) -> None:
+    """Raise RefusedError if a manifest asks for a server's own URL, and no admin has allowed that."""
+    engine = manifest.engine
+    if not manifest.is_direct or DIRECT + engine in state.secrets:
+        return
+    why, hint = "no admin has allowed that", f"run `freecloud db attach {engine} --allow-direct`, or remove `direct`"
+    if engine in state.postgres.databases:
+        why, hint = MANAGED_NOT_DIRECT, "remove `direct`, or name an attached database"
+    raise RefusedError(f"{manifest.name} cannot use {engine} directly", why=why, hint=hint, code=NOT_DIRECT)
 
 
 def check_shared_database(state: LedgerState, manifest: Manifest) -> None:

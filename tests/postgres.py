@@ -61,11 +61,12 @@ def postgres() -> Iterator[Postgres]:
 
 
 @contextmanager
-def started(port: int | None = None) -> Iterator[Postgres]:
+def started(port: int | None = None, host: str = "127.0.0.1") -> Iterator[Postgres]:
     """A server with the locale C.UTF-8, stopped and gone on leaving the `with`.
 
     Args:
         port: For clients with a password that know TCP alone. Those of its socket have to name it, too.
+        host: The address at which it listens on that port.
     """
     where = programs()
     assert where is not None, "no PostgreSQL server on this machine (tests/system-packages.sh)"
@@ -94,7 +95,7 @@ def started(port: int | None = None) -> Iterator[Postgres]:
             configuration.writelines(f"{name} = '{value}'\n" for name, value in PARAMETERS.items())
             configuration.write(f"unix_socket_directories = '{folder}'\n")
             if port is not None:
-                configuration.write(f"listen_addresses = '127.0.0.1'\nport = {port}\n")
+                configuration.write(f"listen_addresses = '{host}'\nport = {port}\n")
         run("pg_ctl", "start", "--wait", f"--timeout={START_S_MAX}", f"--log={folder / 'server.log'}")
         try:
             yield Postgres(folder, where)

@@ -15,7 +15,7 @@ from cli.options import client_of, read_text, size_bytes, text_of, verb
 from mesh.errors import DeadlineError, UsageError
 
 if TYPE_CHECKING:
-    from daemon.documents.db_instances import DbInstances, InstanceAttached, InstanceDetached
+    from daemon.documents.db_instances import DbInstances, DirectAccess, InstanceAttached, InstanceDetached
 
 ATTACH_EXAMPLE = "freecloud db attach neon --database < url.txt"
 PATH = "/v1/db/instances"
@@ -34,10 +34,15 @@ def configure(place: Any) -> None:
     parser = verb(place, "attach", summary, attach, ATTACH_EXAMPLE)
     parser.add_argument("name", metavar="NAME", help="name for it in the mesh")
     parser.add_argument("url", nargs="?", help=argparse.SUPPRESS)  # or argparse would print it in its error
-    role = parser.add_mutually_exclusive_group(required=True)
+    role = parser.add_mutually_exclusive_group()
     role.add_argument("--database", action="store_true", help="serve it as the database NAME on every node")
     role.add_argument("--size", metavar="SIZE", help="store up to SIZE of shards there, such as 400MB")
     parser.add_argument("--replace", action="store_true", help="change the URL or size of an attached server")
+    direct = parser.add_mutually_exclusive_group()
+    text = "give its URL to apps with `direct: true` on hosted nodes, where the provider can read it"
+    direct.add_argument("--allow-direct", action="store_true", default=None, help=text)
+    text = "withdraw that; on their own, both flags change an attached server and read no URL"
+    direct.add_argument("--no-direct", action="store_false", default=None, dest="allow_direct", help=text)
     parser = verb(place, "detach", "detach a PostgreSQL server", detach, "freecloud db detach neon")
     parser.add_argument("name", metavar="NAME", help="name of the attached server")
     parser.add_argument("--no-wait", action="store_true", help="do not wait for a holder's shards to move away")
@@ -48,7 +53,14 @@ def attach(options: argparse.Namespace) -> int:
     if options.url is not None or "://" in options.name:
         why = "other users and the shell's history can see arguments"
         raise UsageError("the URL cannot be an argument", why=why, hint="pipe it to stdin, or paste it at the prompt")
+    if not options.database and options.size is None:
+        if options.allow_direct is None or options.replace:
+            hint = "to change only an attached server's direct access, give --allow-direct or --no-direct alone"
+            raise UsageError("one of the arguments --database --size is required", hint=hint)
+        return _change_direct(options)
     body: dict[str, object] = {"name": options.name, "role": "database", "replace": options.replace}
+    if options.allow_direct is not None:
+        body["allow_direct"] = options.allow_direct
     if options.size is not None:
         body |= {"role": "holder", "size_bytes": size_bytes(options.size)}
     client, url = client_of(options), _read_url()
@@ -64,7 +76,35 @@ def attach(options: argparse.Namespace) -> int:
     if size is None and not options.replace:
         output.note(f"connect with `freecloud db shell --database {name}`")
         output.note(f"admit another role with `freecloud db query 'GRANT CONNECT ON DATABASE \"{name}\" TO NAME'`")
+    _note_direct(answer)
     return 0
+
+
+def _change_direct(options: argparse.Namespace) -> int:
+    from daemon.client import segment
+
+    path, body = f"{PATH}/{segment(options.name)}/direct", {"allow_direct": options.allow_direct}
+    answer: DirectAccess = client_of(options).call("PUT", path, body=body, timeout=REQUEST_S)
+    for warning in answer["warnings"]:
+        output.warn(warning)
+    if options.json:
+        output.result(answer)
+        return 0
+    name = answer["instance"]["name"]
+    output.sentence(f"direct access to {name} is {'allowed' if options.allow_direct else 'not allowed'}")
+    if not options.allow_direct and answer["warnings"]:
+        output.note(f"give the mesh the new password with `freecloud db attach {name} --database --replace`")
+    _note_direct(answer)
+    return 0
+
+
+def _note_direct(answer: DirectAccess | InstanceAttached) -> None:
+    instance = answer["instance"]
+    if restarted := answer.get("restarted"):  # an older node sends neither field
+        output.note(f"restarting {', '.join(restarted)} with the new DATABASE_URL")
+    elif instance.get("allow_direct"):
+        line = f"database: {{engine: {instance['name']}, direct: true}}"
+        output.note(f"to use it, write `{line}` and `untrusted: hosted` in app.yaml")
 
 
 def _read_url() -> str:
@@ -138,6 +178,7 @@ def list_instances(options: argparse.Namespace) -> int:
         host = f"[{each['host']}]" if ":" in each["host"] else each["host"]
         size = "-" if each["size_bytes"] is None else _size(each["size_bytes"])
         server = f"{host}:{each['port']}/{each['database']}"
-        rows.append([each["name"], each["role"], each["state"], server, size, ", ".join(each["apps"]) or "-"])
+        role = each["role"] + ", direct" * each.get("allow_direct", False)
+        rows.append([each["name"], role, each["state"], server, size, ", ".join(each["apps"]) or "-"])
     output.table(["name", "role", "state", "server", "size", "apps"], rows, empty="no attached instances")
     return 0

@@ -31,7 +31,7 @@ from daemon.monitoring.export.service import RECORD as DESTINATIONS
 from daemon.providers.keeper.notices import restored_login
 from daemon.providers.vault_entries import verified_entry
 from daemon.secrets.sealed_secrets import SealedSecrets
-from daemon.sql import attaching
+from daemon.sql import attaching, direct_access
 from daemon.web.validation import check, parse, schema
 from mesh.errors import ConflictError, FreecloudError, UpgradeNeeded, UsageError
 from query.attached.address import parse_url
@@ -131,6 +131,8 @@ async def _attached_server(context: RestoreContext, fields: Fields) -> list[str]
             await attaching.store_instance(context.core, context.instances, name, address, None, known or (0, None))
             cure = f"if it has moved, run `freecloud db attach {name} --database --replace`"
             warnings.append(f"the attached database {name} does not accept a login: {error.why}; {cure}")
+    if fields.get("allow_direct"):
+        await direct_access.allow(context.core, context.instances, (await context.instances.read())[name][1])
     if size is None:
         return [*warnings, f"the attached database {name} at {address.place} is the same one that the old mesh uses"]
     return [
@@ -231,6 +233,7 @@ def _all(**properties: str) -> dict[str, Any]:
 _TEXTS = "string[]"
 _SITE = dict.fromkeys(("app", "provider", "name", "workspace", "site_id", "url", "project"), "string")
 _NODES = dict.fromkeys(("hosted", "untrusted", "gateways", "domain_suffixes"), _TEXTS)
+_SERVER = dict.fromkeys(("name", "url", "id"), "string")
 _DATABASE = _all(name="string", app="string", extensions=_TEXTS, settings="object")
 
 STEPS: dict[str, tuple[Callable[[RestoreContext, Fields], Awaitable[list[str]]], dict[str, Any]]] = {
@@ -243,7 +246,7 @@ STEPS: dict[str, tuple[Callable[[RestoreContext, Fields], Awaitable[list[str]]],
     ),
     "attached_server": (
         _attached_server,
-        schema(("name", "url", "id"), name="string", url="string", id="string", size_bytes="integer"),
+        schema(tuple(_SERVER), **_SERVER, size_bytes="integer", allow_direct="boolean"),
     ),
     "postgres_server": (_postgres("restore_server"), _all(version="string", settings="object")),
     "postgres_database": (_postgres("restore_database"), _DATABASE),

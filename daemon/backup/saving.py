@@ -29,7 +29,7 @@ from daemon.sql.instances import Instances
 from daemon.web.sign_ins import is_browser
 from mesh.errors import DamagedError, UpgradeNeeded, UsageError
 from query.attached.instances import MANAGED
-from scheduler.manifest.manifest import decode_manifest
+from scheduler.manifest.manifest import DIRECT, decode_manifest
 from storage.objects.service import Files
 
 Record = tuple[str, dict[str, Any]]
@@ -109,7 +109,8 @@ async def _servers(core: NodeCore, instances: Instances) -> list[Record]:
         elif not instance.is_detaching:
             url = instances.sealed.plain(instance.secret).decode()
             fields = {"name": name, "url": url, "size_bytes": instance.size or None, "id": instance.id}
-            records.append(("attached_server", fields))
+            allowed = {"allow_direct": True} if DIRECT + name in core.ledger.state.secrets else {}
+            records.append(("attached_server", fields | allowed))
     return records
 
 

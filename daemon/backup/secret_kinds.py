@@ -20,7 +20,7 @@ from daemon.secrets.bucket_keys import PREFIX as BUCKET_DATA_KEY
 from daemon.sql.sql_salt import NAME as SQL_SALT
 from query.catalog.definitions import INSTANCE_SECRET
 from scheduler.manifest.app_secrets import APP_SECRETS
-from scheduler.manifest.manifest import BUCKET_KEY, DATABASE
+from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, DIRECT
 
 SCHEDULE = "backup:schedule"
 
@@ -34,6 +34,7 @@ class Treatment(Enum):
 
 TREATMENTS = {
     APP_SECRETS: Treatment.BEFORE_APPS,
+    DIRECT: Treatment.CONVERTED,  # before `DATABASE`, with which it begins
     DATABASE: Treatment.BEFORE_APPS,
     BUCKET_KEY: Treatment.BEFORE_APPS,
     USER_KEY: Treatment.BEFORE_APPS,

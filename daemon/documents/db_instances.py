@@ -16,6 +16,7 @@ class DbInstance(TypedDict):
     database: str  # Name of the database on the server
     size_bytes: int | None  # Space that a holder may use; null for a database
     apps: list[str]  # Apps that name it as their `database.engine`
+    allow_direct: bool  # Whether apps with `direct: true` get its own URL on hosted nodes
 
 
 class DbInstances(TypedDict):
@@ -30,6 +31,15 @@ class InstanceAttached(TypedDict):
     instance: DbInstance  # The instance as it was stored
     version: str  # Product and version that the server reported
     warnings: list[str]  # Risks to know about
+    restarted: list[str]  # Apps whose replicas are being replaced, because their DATABASE_URL has changed
+
+
+class DirectAccess(TypedDict):
+    """The result of allowing or withdrawing direct access to an attached database."""
+
+    instance: DbInstance  # The instance after the change
+    warnings: list[str]  # Risks to know about
+    restarted: list[str]  # Apps whose replicas are being replaced, because their DATABASE_URL has changed
 
 
 class InstanceDetached(TypedDict):

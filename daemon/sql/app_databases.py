@@ -24,7 +24,7 @@ from daemon.sql.replica_secrets import replica_variables, role_of
 from daemon.sql.sql_access import OWNER
 from mesh.errors import DeadlineError, FailedError, FreecloudError, MissingError
 from query.errors import SqlError
-from scheduler.manifest.manifest import DATABASE, ENGINE
+from scheduler.manifest.manifest import DATABASE, DIRECT, ENGINE
 from scheduler.shared_databases import bound_database, check_engine_owner, databases_in_use
 
 if TYPE_CHECKING:
@@ -61,7 +61,8 @@ class AppDatabases:
         Raises:
             MissingError: One is not set; it is named.
         """
-        values = dict(await self._sealed.open(names))
+        values = {name: "" for name in names if name.startswith(DIRECT)}  # a trusted node always relays
+        values |= await self._sealed.open(tuple(name for name in names if name not in values))
         if database := bound_database(self._ledger.state, names):
             values[ENGINE + database] = database
         return replica_variables(values, self._address)

@@ -18,7 +18,8 @@ import trio
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
-from daemon.documents.db_instances import DbInstance, InstanceAttached, InstanceDetached
+from daemon.documents.db_instances import DbInstance, DirectAccess, InstanceAttached, InstanceDetached
+from daemon.sql import direct_access
 from daemon.sql.instance_check import check_login
 from daemon.sql.instances import Instances
 from daemon.sql.shards.service import Shards
@@ -43,6 +44,7 @@ from scheduler.shared_databases import apps_on_engine
 
 if TYPE_CHECKING:
     from daemon.sql.shards.cluster import Cluster
+    from scheduler.service import Scheduler
 
 INSTANCES_MAX = 32
 SIZE_MIN = 1_000_000
@@ -61,6 +63,7 @@ def describe(core: NodeCore, instance: Instance) -> DbInstance:
         "database": instance.database,
         "size_bytes": instance.size or None,
         "apps": apps_on_engine(core.ledger.state, instance.name),
+        "allow_direct": direct_access.is_allowed(core.ledger.state, instance.name),
     }
 
 
@@ -77,7 +80,30 @@ async def attach(
         partial(check_login, name, address, is_holder=role == HOLDER, has_other_nodes=has_others)
     )
     instance = await store_instance(core, instances, name, address, size, before)
-    return {"instance": describe(core, instance), "version": checked.version, "warnings": list(checked.warnings)}
+    warnings = list(checked.warnings)
+    return {"instance": describe(core, instance), "version": checked.version, "warnings": warnings, "restarted": []}
+
+
+async def set_direct(
+    core: NodeCore, instances: Instances, scheduler: Scheduler, name: str, allows: bool | None, *, has_new_url: bool
+) -> DirectAccess:
+    """Allow or withdraw direct access, or keep it as it is (None). Restart the apps whose DATABASE_URL has changed."""
+    await core.ledger.read_barrier(deadline=change_deadline(core))
+    if (found := (await instances.read()).get(name)) is None:
+        raise _not_found(name)
+    instance, was_allowed = found[1], direct_access.is_allowed(core.ledger.state, name)
+    allows = was_allowed if allows is None else allows
+    warnings, restarted = [], []
+    with trio.CancelScope(shield=True):  # the restart must follow the change; every step has a deadline
+        if allows and not was_allowed:
+            await direct_access.allow(core, instances, instance)
+        elif not allows:
+            warnings += await direct_access.withdraw(core, name)
+        if allows != was_allowed or (allows and has_new_url):
+            restarted, failures = await direct_access.restart_direct_apps(core, scheduler, name)
+            warnings += failures
+    warnings += await direct_access.risks(instance) if allows else []
+    return {"instance": describe(core, instance), "warnings": warnings, "restarted": restarted}
 
 
 async def store_instance(
@@ -92,6 +118,8 @@ async def store_instance(
     """Store an instance without trying its URL. `before` is as `_check_name` returns it."""
     (entry, known), role = before, role or (BACKEND if size is None else HOLDER)
     with trio.CancelScope(shield=True):  # a client that leaves must not stop it halfway; every step has a deadline
+        if known is None:
+            await direct_access.withdraw(core, name)  # allowed while an earlier server of this name was being detached
         instance = replace(
             known or Instance(await _new_oid(core), name, OWNER.oid, role=role, id=secrets.token_hex(8)),
             size=size or 0,
@@ -135,7 +163,8 @@ async def _check_name(instances: Instances, name: str, role: str, replaces: bool
             raise ConflictError(f"{name} is attached as a {known.role}", hint="detach it to change its role")
         return attached[name]
     if name in attached:
-        raise ConflictError(f"{name} is already attached", hint="add --replace to change its URL or size")
+        hint = "add --replace to change its URL or size, or leave out --database to change only --allow-direct"
+        raise ConflictError(f"{name} is already attached", hint=hint)
     if instances.has_database(name):
         raise _taken(name)
     if sum(instance.role != MANAGED for _, instance in attached.values()) >= INSTANCES_MAX:
@@ -214,6 +243,7 @@ async def detach(core: NodeCore, instances: Instances, shards: Shards, name: str
             return {"name": name, "detached": False, "shards": remaining, "warnings": []}
     with trio.CancelScope(shield=True):
         warnings = [] if cluster is None else await _erase(cluster, instance)
+        warnings += await direct_access.withdraw(core, name)
         await remove_instance(core, entry, instance)
     core.events.add("database.detached", f"detached {name}")
     return {"name": name, "detached": True, "shards": 0, "warnings": warnings}

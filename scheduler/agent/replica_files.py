@@ -25,6 +25,7 @@ from mesh.errors import FailedError, FreecloudError
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.builds.programs import SYSTEM_PATH, NodeInstallation, find_node, has_system_program
 from scheduler.builds.toolchain import Toolchain
+from scheduler.manifest.manifest import DATABASE_CA
 from scheduler.runtimes.messages import RUNTIME, ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.sandbox import Sandbox
 
@@ -337,6 +338,9 @@ def environment_of(
     environment |= python_variables(built, folder.work, venv, environment)
     if secrets_folder is not None:
         environment["SECRETS_DIR"] = str(secrets_folder)
+        if DATABASE_CA in secret_values:  # drivers take a path, which is known only now; the URL has an `sslmode`
+            environment["PGSSLROOTCERT"] = str(secrets_folder / DATABASE_CA)
+            environment["DATABASE_URL"] += f"&sslrootcert={secrets_folder / DATABASE_CA}"
     return environment
 
 

@@ -6,7 +6,16 @@ import re
 from dataclasses import replace
 
 from mesh.errors import UsageError
-from scheduler.manifest.manifest import APP_NAME, DATABASE, ENGINE, ENGINE_NAME, POSTGRES, Manifest
+from scheduler.manifest.manifest import (
+    APP_NAME,
+    DATABASE,
+    DIRECT,
+    ENGINE,
+    ENGINE_NAME,
+    LIBPQ_VARIABLES,
+    POSTGRES,
+    Manifest,
+)
 from scheduler.manifest.manifest_fields import Section, items_of, text_of
 from scheduler.manifest.yaml_nodes import Mapping, Scalar, ScalarKind, describe, mistake
 from scheduler.postgres.extensions import check_extensions
@@ -14,13 +23,15 @@ from scheduler.postgres.extensions import check_extensions
 EXTENSIONS = "extensions"
 EXTENSIONS_MAX = 64
 
+_KEYS = ("engine", "direct", EXTENSIONS)
 _URL = "DATABASE_URL"
 
 
 def with_database(top: Section, manifest: Manifest) -> Manifest:
     """Add the database's secrets and extensions to a manifest."""
     node = top.node_of("database")
-    section = Section(node, "database", ("engine", EXTENSIONS)) if top.has("database") and _is_mapping(top) else None
+    section = Section(node, "database", _KEYS) if top.has("database") and _is_mapping(top) else None
+    is_direct = section is not None and _is_direct(section, manifest)
     engine = "" if section is None else _engine(section)
     owner = manifest.name if engine else _owner(top, manifest.name)
     if owner and (_URL in dict(manifest.env) or _URL in manifest.secrets):
@@ -33,6 +44,7 @@ def with_database(top: Section, manifest: Manifest) -> Manifest:
             _check_own_database(place, manifest.name, owner)
             extensions |= named
     secrets = (*manifest.secrets, *[DATABASE + owner] * bool(owner), *[ENGINE + attached] * bool(attached))
+    secrets += (DIRECT + attached,) * is_direct
     return replace(manifest, secrets=secrets, wants_postgres=engine == POSTGRES, extensions=tuple(sorted(extensions)))
 
 
@@ -63,6 +75,23 @@ def _engine(section: Section) -> str:
         what = "database.engine must be the name of an attached database, or postgres"
         raise mistake(section.node_of("engine"), what, hint="see `freecloud db instances`")
     return name
+
+
+def _is_direct(section: Section, manifest: Manifest) -> bool:
+    if not section.flag("direct", False):
+        return False
+    node, engine = section.node_of("direct"), section.text("engine", "")
+    if engine in ("", POSTGRES):
+        what = f"{'the managed PostgreSQL' if engine else 'the built-in engine'} cannot be used directly"
+        hint = "run `freecloud db attach NAME --database --allow-direct`, and write {engine: NAME, direct: true}"
+        raise mistake(node, what, why="it runs on trusted nodes", hint=hint)
+    if not manifest.hosted:
+        why = "only replicas on hosted nodes connect directly"
+        raise mistake(node, "database.direct needs `untrusted: hosted`", why=why, hint="add that, or remove `direct`")
+    own = {*dict(manifest.env), *manifest.secrets, *manifest.generated_secrets}
+    if taken := ", ".join(name for name in LIBPQ_VARIABLES if name in own):
+        raise mistake(node, f"`direct: true` sets {taken}", hint=f"remove {taken} from env and secrets")
+    return True
 
 
 def _extensions(place: Section) -> set[str]:

@@ -98,6 +98,7 @@ def check_key(key: str, *, may_be_section: bool = False) -> None:
         raise UsageError(f"{top} is a section", hint=f"name one of its keys, as in {top}.KEY=VALUE")
     if top not in SECTIONS and dot:
         hint = "write `database={engine: NAME}`" if top == "database" else f"set {top} as a whole"
+        hint = "write `database={engine: NAME, direct: true}`" if key == "database.direct" else hint
         hint = "write `extensions=NAME,NAME`" if key == "database.extensions" else hint
         raise UsageError(f"unknown setting {key!r}", hint=hint)
 
@@ -121,8 +122,15 @@ def _written(node: Node) -> str:
         case Sequence():
             return f"[{', '.join(map(_written, node.items))}]"
         case Mapping():
-            return f"{{{', '.join(f'{_quoted(key.text)}: {_written(value)}' for key, value in node.entries)}}}"
+            return f"{{{', '.join(f'{_quoted(key.text)}: {_entry(key, value)}' for key, value in node.entries)}}}"
     return "null" if node.kind is ScalarKind.NULL else _quoted(node.text)
+
+
+def _entry(key: Scalar, value: Node) -> str:
+    """Write the value of a mapping's entry. `direct` is a flag, which quotes would turn into text."""
+    if key.text == "direct" and isinstance(value, Scalar) and value.kind is ScalarKind.FLAG:
+        return value.text
+    return _written(value)
 
 
 def _quoted(text: str) -> str:

@@ -50,6 +50,9 @@ SERVICES_LEVEL = 24
 POSTGRES_LEVEL = 25
 """The feature level that adds `database: {engine: postgres}` and `extensions`."""
 
+DIRECT_LEVEL = 26
+"""The feature level that adds `database.direct`, and `bucket` for apps with `untrusted: hosted`."""
+
 DETECTED = re.compile(r"^# detected in project (\w+)$", re.MULTILINE)
 """The comment that `freecloud deploy` adds to a detected manifest."""
 
@@ -74,6 +77,16 @@ stands among a release's secrets, so that older programs can read releases that 
 
 ENGINE = DATABASE + "engine:"
 """With an attached database's name, a secret that holds that name. A release lists it after its `DATABASE` secret."""
+
+DIRECT = DATABASE + "direct:"
+"""With an attached database's name, the secret that exists while an admin allows direct access to it. A release with
+`direct: true` lists it after its `ENGINE` secret. In a hosted node's orders it holds the variables for that server."""
+
+DATABASE_CA = "FREECLOUD_DB_CA"
+"""The variable, and the file, with the CA certificates of a server that a replica connects to directly."""
+
+LIBPQ_VARIABLES = ("PGHOST", "PGPORT", "PGDATABASE", "PGUSER", "PGPASSWORD")
+"""The variables that `direct: true` sets on every node."""
 
 ENGINE_NAME = r"[a-z][a-z0-9_-]{0,39}"
 APP_NAME = r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?"
@@ -367,6 +380,11 @@ class Manifest:
         return next((name.removeprefix(ENGINE) for name in self.secrets if name.startswith(ENGINE)), "")
 
     @property
+    def is_direct(self) -> bool:
+        """Whether replicas on hosted nodes ask for the attached server's own URL."""
+        return DIRECT + self.engine in self.secrets
+
+    @property
     def uses_postgres(self) -> bool:
         """Whether a deploy has work to do on the managed server."""
         return self.wants_postgres or bool(self.extensions)
@@ -416,6 +434,8 @@ def fit_to_level(manifest: Manifest, level: int) -> Manifest:
     Raises:
         UpgradeNeeded: The manifest uses a feature that some node lacks.
     """
+    hosted = {"direct: true": manifest.is_direct, "bucket": manifest.hosted and manifest.bucket}
+    _require_level(hosted, level, DIRECT_LEVEL)
     postgres = {"database: {engine: postgres}": manifest.wants_postgres, "extensions": manifest.extensions}
     _require_level(postgres, level, POSTGRES_LEVEL)
     services = {

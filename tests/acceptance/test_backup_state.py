@@ -103,7 +103,8 @@ def fill_settings(world: World) -> None:
     site = {"name": "docs-1", "previous": "", "workspace": "team", "site_id": "prj_1", "url": "http://127.0.0.1:9"}
     old.client.call("PUT", "/v1/sites/vercel/docs", body=site)
     old.client.post("/v1/nodes", {"provider": "manual", "url": "https://127.0.0.1:9", "name": "box"})
-    old.client.post("/v1/db/instances", {"name": "ext", "url": world.engine.create("ext"), "role": "database"})
+    direct = {"name": "ext", "url": world.engine.create("ext"), "role": "database", "allow_direct": True}
+    old.client.post("/v1/db/instances", direct)
     holder = {"name": "cold", "url": world.engine.create("cold"), "role": "holder", "size_bytes": 10**8}
     old.client.post("/v1/db/instances", holder)
     old.client.post("/v1/db/instances", {"name": "gone", "url": world.engine.create("gone"), "role": "database"})
@@ -184,7 +185,8 @@ def test_database_urls_work(world: World, new: Daemon) -> None:
         assert connection.execute("SELECT current_user, current_schema()").fetchone() == ("app_web", "app_web")
     with psycopg.connect(variable(new, "relay", "DATABASE_URL")) as connection:
         assert connection.execute("SELECT current_database()").fetchone() == ("ext",)
-    assert [each["name"] for each in new.client.get("/v1/db/instances")["instances"]] == ["cold", "ext", "gone"]
+    allowed = {each["name"]: each["allow_direct"] for each in new.client.get("/v1/db/instances")["instances"]}
+    assert allowed == {"cold": False, "ext": True, "gone": False}
     assert "the attached database gone does not accept a login" in world.warnings
     assert "DROP SCHEMA freecloud_" in world.warnings
 

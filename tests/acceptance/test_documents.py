@@ -155,6 +155,7 @@ COMMANDS = (
     "db import {sheet}",
     "db shell",
     "db attach engine --database",
+    "db attach engine --allow-direct",
     "db shards pin eu --on n1,n2",
     "db shards --all --table users",
     "db shards unpin eu",
@@ -644,6 +645,7 @@ def _public_bucket(ask: Asker, cdn: cloudflare.CloudflareDouble) -> None:
 def _instances(ask: Asker, engine: Engine) -> None:
     ask("POST", "/v1/db/instances", {"name": "engine", "url": engine.url(), "role": "database"})
     assert ask("GET", "/v1/db/instances")["instances"]
+    assert ask("PUT", "/v1/db/instances/engine/direct", {"allow_direct": True})["instance"]["allow_direct"]
     assert ask("DELETE", "/v1/db/instances/engine")["detached"]
 
 

@@ -86,6 +86,10 @@ async def check_draft(call: Call, draft: Draft) -> None:
         if draft.text == draft.written:
             raise
         raise UsageError(error.what, hint=error.hint, code=error.stable_code) from error  # the user has no such file
+    if draft.manifest.is_direct:
+        from daemon.sql.direct_access import check_deploy
+
+        await check_deploy(call.services, call.services.instances, draft.manifest)
     if draft.manifest.uses_postgres:
         from daemon.api.apps.app_postgres import check_postgres
 

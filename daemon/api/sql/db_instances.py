@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import trio
+
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
-from daemon.documents.db_instances import DbInstances, InstanceAttached, InstanceDetached
+from daemon.documents.db_instances import DbInstances, DirectAccess, InstanceAttached, InstanceDetached
 from daemon.web.validation import schema
 from mesh.errors import UsageError
 
@@ -16,7 +18,9 @@ ATTACH = schema(
     size_bytes="integer",
     ca="string",
     replace="boolean",
+    allow_direct="boolean",
 )
+ALLOW = schema(("allow_direct",), allow_direct="boolean")
 PATH = "/v1/db/instances"
 
 
@@ -29,7 +33,8 @@ async def list_instances(call: Call) -> DbInstances:
 
 
 async def attach_instance(call: Call) -> InstanceAttached:
-    from daemon.sql.attaching import attach
+    from daemon.sql.attaching import attach, set_direct
+    from daemon.sql.direct_access import check_allowable
     from query.attached.address import parse_url
 
     wanted = await json_of(call, ATTACH)
@@ -37,8 +42,21 @@ async def attach_instance(call: Call) -> InstanceAttached:
     if (wanted["role"], size is None) not in (("database", True), ("holder", False)):
         raise UsageError("role must be `database` without size_bytes, or `holder` with size_bytes")
     address = parse_url(wanted["url"], wanted.get("ca") or "")
-    return await attach(
-        call.services, call.services.instances, wanted["name"], address, size, bool(wanted.get("replace"))
+    services, name, allows = call.services, wanted["name"], wanted.get("allow_direct")
+    if allows:
+        check_allowable(services.ledger.state, "this server", wanted["role"])
+    attached = await attach(services, services.instances, name, address, size, bool(wanted.get("replace")))
+    with trio.CancelScope(shield=True):  # a client that leaves must not keep the new URL from the replicas
+        direct = await set_direct(services, services.instances, services.scheduler, name, allows, has_new_url=True)
+    return {**direct, "version": attached["version"], "warnings": attached["warnings"] + direct["warnings"]}
+
+
+async def change_direct_access(call: Call) -> DirectAccess:
+    from daemon.sql.attaching import set_direct
+
+    services, allows = call.services, (await json_of(call, ALLOW))["allow_direct"]
+    return await set_direct(
+        services, services.instances, services.scheduler, call.path("name"), allows, has_new_url=False
     )
 
 
@@ -59,6 +77,15 @@ OPERATIONS = (
         InstanceAttached,
         ATTACH,
         adds=True,
+    ),
+    Operation(
+        "PUT",
+        PATH + "/{name}/direct",
+        "admin",
+        "Allow or withdraw giving an attached database's own URL to apps on hosted nodes",
+        change_direct_access,
+        DirectAccess,
+        ALLOW,
     ),
     Operation("DELETE", PATH + "/{name}", "admin", "Detach a PostgreSQL server", detach_instance, InstanceDetached),
 )

@@ -5,6 +5,7 @@ It does no I/O, and gives the same result on every trusted node.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
@@ -19,6 +20,8 @@ from scheduler.agent.assignments import plan_in
 from scheduler.manifest.app_secrets import is_batch
 from scheduler.manifest.manifest import (
     AUTOSCALE_LEVEL,
+    DIRECT,
+    DIRECT_LEVEL,
     ENGINE,
     PACKAGES_LEVEL,
     STOP_LEVEL,
@@ -59,13 +62,13 @@ def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
         elif database := bound_database(state, plan.secrets):  # sent as an engine, which older nodes also understand
             plan = replace(plan, secrets=(*plan.secrets, ENGINE + database))
             bound[ENGINE + database] = database.encode()
+        if state.members[node_id].feature_level < DIRECT_LEVEL:  # it would take that secret for a role's password
+            plan = replace(plan, secrets=tuple(name for name in plan.secrets if not name.startswith(DIRECT)))
         plans.append(plan)
         if not manifest.public:
             private.append(assignment.replica_id)
     secrets = sorted(each for each in bound.items() if each[0] not in state.secrets)
-    for name in sorted({name for plan in plans for name in plan.secrets if name in state.secrets or is_batch(name)}):
-        with suppress(DamagedError):
-            secrets.append((name, decrypt(name)))
+    secrets += _named_secrets(state, {name for plan in plans for name in plan.secrets}, decrypt)
     public = _public_apps(state)
     known = sorted({*(app.name for app in public), *(plan.app for plan in plans)} & state.apps.keys())
     autoscaled = tuple(
@@ -89,6 +92,25 @@ def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
     return Orders(
         tuple(plans), tuple(secrets), public, suffixes, tuple(private), autoscaled, failed, tuple(http.items())
     )
+
+
+def _named_secrets(state: LedgerState, names: set[str], decrypt: Callable[[str], bytes]) -> Iterator[tuple[str, bytes]]:
+    for name in sorted(names):
+        with suppress(DamagedError):
+            if name.startswith(DIRECT):
+                yield name, _direct_access(state, name, decrypt)
+            elif name in state.secrets or is_batch(name):
+                yield name, decrypt(name)
+
+
+def _direct_access(state: LedgerState, name: str, decrypt: Callable[[str], bytes]) -> bytes:
+    """Return the variables for an attached server as JSON. Without an admin's permission, return b"" for the tunnel."""
+    from daemon.sql.direct_variables import direct_variables
+    from query.attached.address import parse_url
+
+    if name not in state.secrets or (url_secret := decrypt(name).decode()) not in state.secrets:
+        return b""
+    return json.dumps(direct_variables(parse_url(decrypt(url_secret).decode()))).encode()
 
 
 def _current_manifest(state: LedgerState, app: str) -> Manifest:

@@ -78,7 +78,7 @@ stands among a release's secrets, so that older programs can read releases that 
 ENGINE = DATABASE + "engine:"
 """With an attached database's name, a secret that holds that name. A release lists it after its `DATABASE` secret."""
 
-DIRECT = DATABASE + "direct:"
+DIRECT = "database:direct:"
 """With an attached database's name, the secret that exists while an admin allows direct access to it. A release with
 `direct: true` lists it after its `ENGINE` secret. In a hosted node's orders it holds the variables for that server."""
 

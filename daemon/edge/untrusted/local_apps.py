@@ -39,7 +39,6 @@ from scheduler.bundles.transfer import BundleFetcher
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.routes import Target
 from scheduler.ingress.tunnel_handler import register_landing
-from scheduler.manifest.manifest import DATABASE
 from scheduler.planning.model import is_first_start
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
@@ -112,8 +111,9 @@ class LocalApps:
         return is_executing or has_worker or any(map(is_first_start, self.reports()))
 
     def uses_database(self, app: str) -> bool:
-        plans = (plan for plan in self._held.plans.values() if plan.app == app)
-        return any(name.startswith(DATABASE) for plan in plans for name in plan.secrets)
+        """Return whether an app needs a link to reach its database."""
+        orders = self.orders or Orders()
+        return any(orders.tunnels_database(plan) for plan in self._held.plans.values() if plan.app == app)
 
     @property
     def sandbox(self) -> str:

@@ -14,7 +14,7 @@ from mesh.names import Role
 from mesh.rpc.server import CallType, Method
 from mesh.versioned import Codec, Limits
 from scheduler.bundles.transfer import BUNDLES, BundlePiece, FetchBundle
-from scheduler.manifest.manifest import Http, add_stop
+from scheduler.manifest.manifest import DATABASE, DIRECT, Http, add_stop
 from scheduler.runtimes.messages import ReplicaPlan, add_packages_and_timeout, add_volumes_and_uses
 
 ORDERS_BYTES_MAX = 16 * 1024 * 1024
@@ -64,6 +64,11 @@ class Orders:
     autoscaled: tuple[str, ...] = ()  # the public and ordered apps with `autoscale`, which needs feature level 18
     failed: tuple[str, ...] = ()  # the ordered apps whose deploys have all failed; needs `FAILED_APPS_LEVEL`
     http: tuple[tuple[str, Http], ...] = ()  # the public apps that set `sticky` or `http`; needs feature level 23
+
+    def tunnels_database(self, plan: ReplicaPlan) -> bool:
+        """Return whether a replica has a database that it reaches through a trusted node."""
+        is_direct = any(value and name.startswith(DIRECT) and name in plan.secrets for name, value in self.secrets)
+        return not is_direct and any(name.startswith(DATABASE) for name in plan.secrets)
 
 
 @DELIVERY.message("untrusted.orders-version")

@@ -43,7 +43,9 @@ def variables_on_hosted(state: LedgerState, text: str = TEXT) -> dict[str, str]:
     assign(state, parse(text), HOSTED)
     orders = orders_for(state, HOSTED, lambda name: VALUES[name].encode())
     assert {name for name, _ in orders.secrets} == set(orders.replicas[0].secrets)
-    return replica_variables({name: value.decode() for name, value in orders.secrets}, "127.0.0.1:6754")
+    variables = replica_variables({name: value.decode() for name, value in orders.secrets}, "127.0.0.1:6754")
+    assert orders.tunnels_database(orders.replicas[0]) == (variables["FREECLOUD_DB_HOST"] == "127.0.0.1")
+    return variables
 
 
 def test_the_key_survives_a_release_and_a_change_of_settings() -> None:

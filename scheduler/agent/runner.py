@@ -16,7 +16,7 @@ from contextlib import suppress
 from dataclasses import field
 from math import inf
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import trio
 
@@ -43,6 +43,9 @@ from scheduler.runtimes.procfs import boottime
 from scheduler.runtimes.runtime import NodeAppLimits, Runtime
 from scheduler.runtimes.sandbox import Sandbox
 
+if TYPE_CHECKING:
+    from scheduler.builds.portable import SavedBuilds
+
 BARRIER_S_MAX = 5.0
 PRUNE_EVERY_S = 3600.0
 SHUTDOWN_DRAIN_S = 5.0
@@ -59,6 +62,7 @@ class RunnerConfig:
     s3_port: int = 0
     drain_s: float = DRAIN_S  # the time for a replica's open requests to finish
     services_socket: Path | None = None
+    build_name_key: bytes = field(default=b"", repr=False)  # keys the names of `Runner.portable_builds`
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +91,7 @@ class Runner:
         rng: Chooses ports and jitter.
         packages: Installs the packages of apps. Without it, an app that names packages cannot start.
         volumes: Returns the node's volumes. Without it, an app that names volumes cannot start.
+        saved_builds: Tried before packages or dependencies are installed and before a build runs.
     """
 
     def __init__(
@@ -105,6 +110,7 @@ class Runner:
         wait_idle: Callable[[str], Awaitable[None]] | None = None,
         packages: PackageSource | None = None,
         volumes: Callable[[], Volumes] | None = None,
+        saved_builds: SavedBuilds | None = None,
     ) -> None:
         if source is None:
             assert ledger is not None, "a runner needs a ledger or another source of assignments"
@@ -129,7 +135,9 @@ class Runner:
             sandbox=sandbox,
             folders=folders,
             bundles=bundles,
-            builder=Builder(folders, runtime, sandbox, config.allowance, open_secrets, packages),
+            builder=Builder(
+                folders, runtime, sandbox, config.allowance, open_secrets, packages, saved_builds, config.build_name_key
+            ),
             open_secrets=open_secrets,
             retry_facts=source.retry_facts,
             entitled=self._entitled,
@@ -153,6 +161,7 @@ class Runner:
         async with trio.open_nursery() as nursery, self._source.watch() as changes:
             for replica_id, record in records.items():
                 if record is not None:
+                    await self._around.builder.adopt_replica(record.plan)
                     self._begin(nursery, record.plan, record)
                 else:
                     await self._forget(replica_id)
@@ -190,6 +199,23 @@ class Runner:
         if replica is None or replica.plan.assignment_index != assignment_index or not replica.takes_connections:
             return None
         return replica.port
+
+    def portable_builds(self) -> dict[str, str]:
+        """Return the app of each finished part of a build that a replica uses, by the part's opaque name.
+
+        It is empty without `saved_builds`. A replica adds its names, before a call of `on_change`, only once its build
+        is restored or finished. So while one is starting, a missing name does not mean that its archive is obsolete.
+        """
+        return self._around.builder.portable_builds()
+
+    async def pack_build(self, name: str, into: Path) -> None:
+        """Write the archive that `SavedBuilds.fetch` should return for this name. It may contain the app's secrets.
+
+        Raises:
+            MissingError: `portable_builds` does not list the name.
+            FailedError, DeadlineError: The archive cannot be written; `into` does not exist.
+        """
+        await self._around.builder.pack(name, into)
 
     def statistics(self) -> RunnerStatistics:
         return RunnerStatistics(
@@ -276,7 +302,7 @@ class Runner:
     async def _live(self, replica: Replica) -> None:
         await replica.run()
         del self._replicas[replica.plan.replica_id]
-        self._around.builder.prune_soon()
+        self._around.builder.forget_replica(replica.plan.replica_id)
         self._gone.set()
         self._gone = trio.Event()
         self._on_change()

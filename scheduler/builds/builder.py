@@ -10,16 +10,18 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path, PurePosixPath
+from typing import TYPE_CHECKING
 
 import trio
 
-from mesh.errors import FailedError, FreecloudError
+from mesh.errors import FailedError, FreecloudError, MissingError
 from scheduler.agent.closed_folders import remove_tree
-from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders, user_of, write_built
+from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders, read_built, user_of, write_built
 from scheduler.builds import store
 from scheduler.builds.store import AppBuilds
-from scheduler.builds.toolchain import PackageSource, Toolchain, load_toolchain
+from scheduler.builds.toolchain import PackageSource, Restore, Toolchain, load_toolchain
 from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, STATIC
 from scheduler.planning.model import FETCHING, INSTALLING
 from scheduler.runtimes.capacity import node_capacity
@@ -28,8 +30,12 @@ from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
 from scheduler.runtimes.runtime import NodeAppLimits, Runtime
 from scheduler.runtimes.sandbox import Sandbox
 
+if TYPE_CHECKING:
+    from scheduler.builds.portable import PortableBuilds, SavedBuilds
+
 PRUNE_EVERY_S = 3600.0
 FOLLOW_EVERY_S = 0.2
+GIVEN_SECRETS = (DATABASE, BUCKET_KEY)
 BUILDS_AT_ONCE = max(2, int(node_capacity().cpus) // 2)
 
 Fetch = Callable[[Path], Awaitable[None]]
@@ -68,7 +74,12 @@ class _EarlyBuild:
 
 
 class Builder:
-    """Runs apps' dependency installs and build commands on this node, and caches the results for their replicas."""
+    """Runs apps' dependency installs and build commands on this node, and caches the results for their replicas.
+
+    Args:
+        saved: Tried before anything is installed or built.
+        name_key: See `PortableBuilds`.
+    """
 
     def __init__(
         self,
@@ -78,8 +89,12 @@ class Builder:
         allowance: NodeAppLimits,
         open_secrets: OpenSecrets,
         packages: PackageSource | None = None,
+        saved: SavedBuilds | None = None,
+        name_key: bytes = b"",
     ) -> None:
         self._packages = packages
+        self._saved, self._name_key = saved, name_key
+        self._loaded_portable: PortableBuilds | None = None
         self._folders = folders
         self._runtime = runtime
         self._sandbox = sandbox
@@ -108,12 +123,73 @@ class Builder:
         on_stage(INSTALLING)
         log = log_path(self._folders.logs, plan.app, plan.replica_id)
         async with self._using(plan.app):
-            is_logged = await self._join_early(plan, log)  # then the lines about the runtime are not repeated
-            inputs = await self._inputs(plan, AppBuilds(self._folders, plan.app).early_log if is_logged else log)
-            inputs.log = log
-            built = await self._result(plan, inputs.key) or await self._build_once(plan, inputs, fetch, on_stage)
+            if (portable := self._portable()) is None:
+                built = await self._find_or_build(plan, log, fetch, on_stage)
+            else:
+                built = await self._restore_or_build(portable, plan, log, fetch, on_stage)
+                await portable.add_replica(plan.replica_id, built)
             await trio.to_thread.run_sync(self._copy, plan, built, folder)
             return built
+
+    async def _find_or_build(
+        self, plan: ReplicaPlan, log: Path, fetch: Fetch, on_stage: Callable[[str], None]
+    ) -> Built:
+        is_logged = await self._join_early(plan, log)  # then the lines about the runtime are not repeated
+        inputs = await self._inputs(plan, AppBuilds(self._folders, plan.app).early_log if is_logged else log)
+        inputs.log = log
+        return await self._result(plan, inputs.key) or await self._build_once(plan, inputs, fetch, on_stage)
+
+    async def _restore_or_build(
+        self, portable: PortableBuilds, plan: ReplicaPlan, log: Path, fetch: Fetch, on_stage: Callable[[str], None]
+    ) -> Built:
+        """Look for a result without asking for the package lock, which needs a trusted node."""
+        packages = plan.packages.listed, plan.packages.versions, plan.packages.lock_id
+        inputs = self._digest(plan, await self._own_secrets(plan), packages)
+        if (built := await portable.find(plan.app, inputs)) is not None:
+            return built
+        async with self._turns.setdefault(plan.app, _BuildLock()).lock:
+            built = await portable.find(plan.app, inputs) or await portable.restore_result(plan.app, inputs, log)
+        if built is None:
+            built = await self._find_or_build(plan, log, fetch, on_stage)
+            await portable.mark(built, inputs)
+        return built
+
+    def _portable(self) -> PortableBuilds | None:
+        if self._saved is not None and self._loaded_portable is None:
+            from scheduler.builds.portable import PortableBuilds
+
+            node = self._folders, self._sandbox.interpreter.path, self._allowance
+            self._loaded_portable = PortableBuilds(self._saved, *node, self._name_key)
+        return self._loaded_portable
+
+    def _restorer(self, plan: ReplicaPlan, log: Path) -> Restore | None:
+        portable = self._portable()
+        return None if portable is None else partial(portable.restore_part, plan.app, log)
+
+    async def adopt_replica(self, plan: ReplicaPlan) -> None:
+        """List the build of a replica that an earlier daemon prepared in `portable_builds`."""
+        if plan.has_build and (portable := self._portable()) is not None:
+            built = await trio.to_thread.run_sync(read_built, self._folders.apps / plan.replica_id)
+            if built is not None and built.key:
+                await portable.add_replica(plan.replica_id, built)
+
+    def forget_replica(self, replica_id: str) -> None:
+        """Release the build of a replica that has ended."""
+        if self._loaded_portable is not None:
+            self._loaded_portable.remove_replica(replica_id)
+        self.prune_soon()
+
+    def portable_builds(self) -> dict[str, str]:
+        """See `Runner.portable_builds`."""
+        return {} if self._loaded_portable is None else self._loaded_portable.names()
+
+    async def pack(self, name: str, into: Path) -> None:
+        """See `Runner.pack_build`."""
+        app = self.portable_builds().get(name)
+        if app is None or self._loaded_portable is None:
+            raise MissingError(f"no replica on this node uses the build {name}")
+        async with self._using(app):
+            await self._loaded_portable.pack(name, into)
 
     def start_early(self, nursery: trio.Nursery, scope: trio.CancelScope, plan: ReplicaPlan, fetch: Fetch) -> None:
         """Build a release in the background, until `scope` is cancelled. A failure affects only a waiting replica."""
@@ -219,15 +295,21 @@ class Builder:
 
     async def _inputs(self, plan: ReplicaPlan, log: Path) -> _Inputs:
         tools = await self._toolchain(plan, log) if plan.packages else Toolchain()
-        own = tuple(name for name in plan.secrets if not name.startswith((DATABASE, BUCKET_KEY)))
-        values = dict(await self._open_secrets(own)) if own else {}
-        interpreter = str(self._sandbox.interpreter.path)
-        named = plan.bundle, plan.install, plan.build, plan.environment, sorted(values.items()), interpreter
-        key = store.digest(*named, *filter(None, [tools.name]))
+        values = await self._own_secrets(plan)
+        key = self._digest(plan, values, *filter(None, [tools.name]))
         # Settings modules expect DATABASE_URL and the bucket's variables to be set. They do not affect the result.
-        if plan.build and (given := tuple(name for name in plan.secrets if name not in own)):
+        if plan.build and (given := tuple(name for name in plan.secrets if name.startswith(GIVEN_SECRETS))):
             values |= await self._open_secrets(given)
         return _Inputs(key, values, tools, log)
+
+    async def _own_secrets(self, plan: ReplicaPlan) -> dict[str, str]:
+        """Return the secrets that name a result. Those from the node are left out: a wipe may change their ports."""
+        own = tuple(name for name in plan.secrets if not name.startswith(GIVEN_SECRETS))
+        return dict(await self._open_secrets(own)) if own else {}
+
+    def _digest(self, plan: ReplicaPlan, secret_values: Mapping[str, str], *packages: object) -> str:
+        named = plan.bundle, plan.install, plan.build, plan.environment, sorted(secret_values.items())
+        return store.digest(*named, str(self._sandbox.interpreter.path), *packages)
 
     async def _toolchain(self, plan: ReplicaPlan, path: Path) -> Toolchain:
         from scheduler.builds.output import BuildLog
@@ -237,7 +319,7 @@ class Builder:
             raise FailedError("this node cannot install packages")
         own = await trio.to_thread.run_sync(own_versions, plan, self._sandbox, self._folders.apps.parent)
         with closing(BuildLog(path, self._allowance)) as log:
-            name = await self._packages(plan, own, log)
+            name = await self._packages(plan, own, log, self._restorer(plan, path))
         return await trio.to_thread.run_sync(load_toolchain, self._folders.packages, name)
 
     async def _result(self, plan: ReplicaPlan, key: str) -> Built | None:
@@ -276,7 +358,8 @@ class Builder:
 
         with closing(BuildLog(inputs.log, self._allowance)) as log:
             source, node = builds.source(inputs.key), (self._runtime, self._sandbox, self._allowance)
-            workspace = Workspace(plan, builds, source, *node, log, inputs.secret_values, inputs.tools)
+            restore = self._restorer(plan, inputs.log)
+            workspace = Workspace(plan, builds, source, *node, log, inputs.secret_values, inputs.tools, restore)
             return await run_steps(workspace, inputs.key)
 
     def _copy(self, plan: ReplicaPlan, built: Built, folder: ReplicaFolder) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import trio
 
 from scheduler.agent.closed_folders import remove_tree
-from scheduler.builds.store import MARK, digest, venv_is_ready
+from scheduler.builds.store import MARK, digest
 from scheduler.builds.trees import seal
 from scheduler.builds.workspace import Workspace
 
@@ -24,7 +24,7 @@ async def fetch_tool(
         version_of: Anything besides the command that chooses the tool's version.
     """
     folder = workspace.builds.tools / digest(command, version_of)
-    if not await trio.to_thread.run_sync(venv_is_ready, folder):
+    if not await workspace.can_reuse(folder):
         await trio.to_thread.run_sync(create_shared_folder, folder, workspace.owner)
         variables = {**variables, "HOME": str(workspace.tmp)}
         await workspace.run("download", f"Downloading {title}", (*command, str(folder)), variables, writable=[folder])

@@ -14,7 +14,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import FailedError
 from scheduler.builds.fetched_tools import create_shared_folder, seal_shared_folder
 from scheduler.builds.pyproject import locked_versions, read_project
-from scheduler.builds.store import digest, older_venv, venv_is_ready
+from scheduler.builds.store import digest, older_venv
 from scheduler.builds.workspace import Workspace, build_error, read_source_file
 from scheduler.runtimes.messages import BUILD_FAILED
 
@@ -149,7 +149,7 @@ async def install_python(workspace: Workspace, install: str, key: str, *, with_p
     script = ("/bin/sh", "-c", SCRIPT, "sh", python, str(venv))
     title = f"Installing dependencies from {install}" if install else "Creating a Python environment"
     title += f", with the versions in {wanted.lock}" if wanted.lock else ""
-    if not is_private and await trio.to_thread.run_sync(venv_is_ready, venv):
+    if not is_private and await workspace.can_reuse(venv):
         workspace.log.skipped(title)
     else:
         arguments = await trio.to_thread.run_sync(_prepare, workspace, venv, wanted, install)

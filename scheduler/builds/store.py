@@ -7,6 +7,7 @@
     builds/APP/modules/                 the last Node.js install; see `scheduler.builds.node_cache`
     builds/APP/early/                   the log of a build that no replica has asked for yet
     builds/APP/scratch/                 temporary files of the build in progress
+    builds/APP/restoring/               saved builds that are being unpacked; see `scheduler.builds.portable`
     venvs/APP.KEY/                      a Python environment, which replicas share read-only
     venvs/KEY/                          the same, made by a version that shared them between apps
 
@@ -93,6 +94,10 @@ class AppBuilds:
     @property
     def scratch(self) -> Path:
         return self.path / "scratch"
+
+    @property
+    def restoring(self) -> Path:
+        return self.path / "restoring"
 
     @property
     def run(self) -> Path:
@@ -234,8 +239,7 @@ def _unused(
         tools, used = list(builds.tools.glob("*")), {name for built in needed for name in built.tools}
         recent = _recent([path for path in tools if (path / MARK).exists()])
         yield from (path for path in tools if path not in recent and path.name not in used)
-        if builds.scratch.exists():
-            yield builds.scratch
+        yield from filter(Path.exists, (builds.scratch, builds.restoring))
     yield from _caches_over_limit([builds for builds in idle if builds.app in apps])
     yield from _unused_packages(folders, {built.packages for built in needed}, is_busy=bool(busy))
     by_app: dict[str, list[Path]] = {}

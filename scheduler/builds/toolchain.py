@@ -26,7 +26,10 @@ SCRATCH = ".new-"
 INDEX_CACHE = ".index"
 PROGRAM = "program-"
 
-PackageSource = Callable[["ReplicaPlan", Mapping[str, str], "BuildLog"], Awaitable[str]]
+Restore = Callable[[Path], Awaitable[bool]]
+"""Fills a missing environment or tool directory from the node's saved builds, and returns whether it is ready now."""
+
+PackageSource = Callable[["ReplicaPlan", Mapping[str, str], "BuildLog", Restore | None], Awaitable[str]]
 """Installs a plan's packages if necessary, and returns the name of their environment, or "" if it needs none.
 
 Its second argument has this node's own version of each language in `versions`, or "". It raises FailedError with the

@@ -19,7 +19,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import FailedError
 from scheduler.builds.fetched_tools import create_shared_folder, fetch_tool, seal_shared_folder
 from scheduler.builds.python_install import PROJECT_FOLDER, PythonEnvironment, editable_paths, relevant_variables
-from scheduler.builds.store import digest, venv_is_ready
+from scheduler.builds.store import digest
 from scheduler.builds.workspace import Workspace, build_error, read_source_file
 from scheduler.runtimes.messages import BUILD_FAILED
 
@@ -175,7 +175,7 @@ async def install_uv(workspace: Workspace, key: str, *, with_pip: bool, is_priva
     environment = {"UV_PROJECT_ENVIRONMENT": str(venv), "UV_PYTHON": str(venv / "bin" / "python")}
     own |= environment
     title = f"Installing dependencies from {install} with uv"
-    if not is_private and await trio.to_thread.run_sync(venv_is_ready, venv):
+    if not is_private and await workspace.can_reuse(venv):
         workspace.log.skipped(title)
     else:
         await trio.to_thread.run_sync(create_shared_folder, venv, workspace.owner)

@@ -19,8 +19,8 @@ from scheduler.agent.replica_files import default_environment, give_tree, link_p
 from scheduler.builds.output import BuildLog, failure_cause, version_advice
 from scheduler.builds.owner_settings import OwnerSettings
 from scheduler.builds.programs import SYSTEM_PATH, NodeInstallation, has_system_program
-from scheduler.builds.store import AppBuilds
-from scheduler.builds.toolchain import Toolchain
+from scheduler.builds.store import AppBuilds, venv_is_ready
+from scheduler.builds.toolchain import Restore, Toolchain
 from scheduler.runtimes.capacity import node_capacity
 from scheduler.runtimes.logs import LogPosition
 from scheduler.runtimes.messages import BUILD_FAILED, STEP_BEGIN, STEP_END, ReplicaPlan
@@ -97,6 +97,7 @@ class Workspace:
         source: The unpacked source, which the steps change in place.
         secret_values: The app's secrets by name.
         tools: The app's packages from conda-forge.
+        restore: Set on a node that has saved builds.
         fetched: The directories of the package managers that the build has downloaded.
         defaults: Variables for all further steps. The app's own override them.
         exported: Variables for the replicas, likewise.
@@ -112,6 +113,7 @@ class Workspace:
     log: BuildLog
     secret_values: Mapping[str, str]
     tools: Toolchain = field(default_factory=Toolchain)
+    restore: Restore | None = None
     fetched: list[Path] = field(default_factory=list)
     defaults: dict[str, str] = field(default_factory=dict)
     exported: dict[str, str] = field(default_factory=dict)
@@ -182,6 +184,12 @@ class Workspace:
     def has_program(self, name: str) -> bool:
         """Check whether a step would find this program on its PATH."""
         return any((folder / name).exists() for folder in self._path) or has_system_program(name, self.sandbox.rung)
+
+    async def can_reuse(self, folder: Path) -> bool:
+        """Check whether a Python environment or a tool is ready, after restoring a saved one if necessary."""
+        if self.restore is not None:
+            return await self.restore(folder)
+        return await trio.to_thread.run_sync(venv_is_ready, folder)
 
     def export(self, variables: Mapping[str, str]) -> None:
         """Set variables for all further steps and for the replicas. Paths in the source are adjusted for each copy."""

@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Literal
 
 from mesh.transports.address import HEALTH_PATH
+from scheduler.agent.closed_folders import remove_tree
 from tests.e2e.cluster import WAIT_S, Daemon
 from tests.e2e.edges import Authority, Edge
 from tests.e2e.internet import Internet, Machine
@@ -81,6 +82,7 @@ class Container:
         self.can_start = True
         self.running: Start | None = None
         self._owner, self._port = owner, 0
+        self._wiped: Path | None = None  # the next start's state directory, because an image always has the same path
         self._lock, self._closed = threading.RLock(), threading.Event()
         self._cancelled = threading.Event()  # of the newest deployment
         self._threads: list[threading.Thread] = []
@@ -112,6 +114,7 @@ class Container:
             old, self.running = self.running, None
             if old:
                 old.stop()
+                self._wiped = old.node.home
 
     def close(self) -> None:
         if self._closed.is_set() or not self._owner.run_nodes:
@@ -164,7 +167,8 @@ class Container:
         """Start a daemon, and return it once it is healthy."""
         if self._closed.is_set() or not self.can_start:
             return None
-        owner, home = self._owner, self._folder("disk") / "node"
+        owner, home, self._wiped = self._owner, self._wiped or self._folder("disk") / "node", None
+        remove_tree(home)
         machine: Machine | None = owner.net.neighbour(self._machine) if owner.net and self._machine else None
         address = (machine.address, self._port) if machine else (LOOPBACK, _free_port())
         environment = {name: value for name, value in os.environ.items() if name.startswith(("PATH", "PYTHON"))}

@@ -22,7 +22,7 @@ from mesh.errors import FailedError, FreecloudError, ProtocolError
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.builds.output import BuildLog
 from scheduler.builds.store import digest
-from scheduler.builds.toolchain import PROGRAM, SCRATCH, is_installed
+from scheduler.builds.toolchain import PROGRAM, SCRATCH, Restore, is_installed
 from scheduler.manifest.version_ranges import in_range, parse_version
 from scheduler.runtimes.messages import BUILD_FAILED, STEP_BEGIN, STEP_END, ReplicaPlan
 
@@ -44,7 +44,9 @@ class Environments:
         self._slots = trio.Semaphore(INSTALLS_AT_ONCE)
         self._installing: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
 
-    async def provide(self, plan: ReplicaPlan, own: Mapping[str, str], log: BuildLog) -> str:
+    async def provide(
+        self, plan: ReplicaPlan, own: Mapping[str, str], log: BuildLog, restore: Restore | None = None
+    ) -> str:
         """See `scheduler.builds.toolchain.PackageSource`."""
         versions = dict(plan.packages.versions)
         missing = tuple(
@@ -57,7 +59,7 @@ class Environments:
         lock = None
         try:
             lock = await self._find_lock(plan, own_platform(), missing)
-            return await self._environment(lock, [*dict(plan.packages.listed), *missing], log)
+            return await self._environment(lock, [*dict(plan.packages.listed), *missing], log, restore)
         except FreecloudError as error:
             code = error.stable_code
             # A failed download is repeated later, so that the replicas of a release do not end up on two versions.
@@ -72,7 +74,7 @@ class Environments:
                 raise  # the mesh is at fault, as when it has no quorum
             raise FailedError(error.what, why=error.why, hint=error.hint, code=BUILD_FAILED) from error
 
-    async def _environment(self, lock: PackageLock, names: list[str], log: BuildLog) -> str:
+    async def _environment(self, lock: PackageLock, names: list[str], log: BuildLog, restore: Restore | None) -> str:
         if not is_valid(lock):
             raise ProtocolError("invalid package lock")
         # Packages contain their absolute path, so a state directory that has moved needs new environments.
@@ -82,7 +84,7 @@ class Environments:
         for note in lock.notes:
             log.note(f"{STEP_BEGIN}Warning: {note}")
         async with self._installing.setdefault(name, trio.Lock()):
-            if await trio.to_thread.run_sync(is_installed, prefix):
+            if await trio.to_thread.run_sync(is_installed, prefix) or (restore is not None and await restore(prefix)):
                 log.note(f"{STEP_BEGIN}Using {title} from conda-forge")
                 return name
             self._channel.check_enabled()

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from daemon.apps.packages.channel import Channel
     from daemon.apps.packages.environments import Environments, FindLock
     from scheduler.builds.output import BuildLog
-    from scheduler.builds.toolchain import PackageSource
+    from scheduler.builds.toolchain import PackageSource, Restore
     from scheduler.runtimes.messages import ReplicaPlan
 
 
@@ -23,7 +23,7 @@ def package_source(parts: Callable[[], tuple[Channel, FindLock]]) -> PackageSour
 
         return Environments(*parts())
 
-    async def provide(plan: ReplicaPlan, own: Mapping[str, str], log: BuildLog) -> str:
-        return await environments().provide(plan, own, log)
+    async def provide(plan: ReplicaPlan, own: Mapping[str, str], log: BuildLog, restore: Restore | None) -> str:
+        return await environments().provide(plan, own, log, restore)
 
     return provide

@@ -82,7 +82,13 @@ class LocalApps:
         self._sql = UntrustedTunnel(peers, home) if config.hosted else None
         sql_port = self._sql.port if self._sql else 0
         self._runner_config = RunnerConfig(
-            self._me, name, config.zone, sql_port, for_replicas(config.limits), drain_s=config.limits.http_answer_s
+            self._me,
+            name,
+            config.zone,
+            sql_port,
+            for_replicas(config.limits),
+            drain_s=config.limits.http_answer_s,
+            build_name_key=identity.derive_key("build names"),
         )
         self._bundles = BundleStore(
             home.bundles,

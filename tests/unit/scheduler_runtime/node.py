@@ -16,6 +16,8 @@ from consensus.ledger.records import Release
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.errors import Kind, MissingError, NoQuorumError, rebuild
 from scheduler.agent.runner import Runner, RunnerConfig, folders_under
+from scheduler.builds.portable import SavedBuilds
+from scheduler.builds.toolchain import PackageSource
 from scheduler.manifest.manifest import encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.runtimes.process import ProcessRuntime
@@ -139,7 +141,15 @@ class Node:
     """One daemon's worth of runner; make another one on the same home to restart it."""
 
     def __init__(
-        self, home: Path, ledger: LocalLedger, sources: Sources, *, sandbox: Sandbox | None = None, **secrets: str
+        self,
+        home: Path,
+        ledger: LocalLedger,
+        sources: Sources,
+        *,
+        sandbox: Sandbox | None = None,
+        saved_builds: SavedBuilds | None = None,
+        packages: PackageSource | None = None,
+        **secrets: str,
     ) -> None:
         self.home = home
         self.ledger = ledger
@@ -156,6 +166,8 @@ class Node:
             open_secrets=self._open_secrets,
             on_change=self._note,
             rng=random.Random(),
+            saved_builds=saved_builds,
+            packages=packages,
         )
 
     @asynccontextmanager

@@ -95,6 +95,7 @@ WRITERS = {
     "daemon/secrets/bucket_keys.py": "bucket:",
     "daemon/sql/app_databases.py": "database:",
     "daemon/sql/attaching.py": "instance:",
+    "daemon/sql/direct_access.py": "database:direct:",
     "daemon/sql/sql_salt.py": "sql:salt",
 }
 """The modules that store secrets, each with a name that it uses."""

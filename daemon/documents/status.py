@@ -162,9 +162,7 @@ class Status(TypedDict):
     node: ThisNode  # The responding node
     mesh: Mesh  # Its mesh
     quorum: Quorum  # State of the quorum
-    tolerance: NotRequired[
-        Tolerance
-    ]  # The nodes that the mesh can lose; absent without a quorum or on an untrusted node
+    tolerance: NotRequired[Tolerance]  # The nodes that may fail; absent without a quorum and on an untrusted node
     part_time: NotRequired[list[PartTimeCopy]]  # The copies on part-time nodes; absent if there is none
     nodes: NodeCounts  # Number of nodes in each state
     sees: list[SeenNode]  # The other nodes

@@ -9,12 +9,10 @@ from __future__ import annotations
 import secrets
 from collections.abc import Mapping
 
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
 from consensus.ledger.records import KeyGeneration, KeyShare, Member
 from mesh.errors import DamagedError, FailedError
 from mesh.names import NodeId
+from mesh.security import aes
 from mesh.security.identity import Identity, seal_to
 
 KEY_BYTES = 32
@@ -68,7 +66,7 @@ class KeyHolder:
 def seal_secret(key: bytes, name: str, value: bytes) -> bytes:
     """An app secret under a data key; its name is bound in, so that two secrets cannot be swapped."""
     nonce = secrets.token_bytes(12)
-    return nonce + AESGCM(key).encrypt(nonce, value, name.encode())
+    return nonce + aes.gcm(key).encrypt(nonce, value, name.encode())
 
 
 def open_secret(key: bytes, name: str, ciphertext: bytes) -> bytes:
@@ -78,8 +76,8 @@ def open_secret(key: bytes, name: str, ciphertext: bytes) -> bytes:
         DamagedError: Another key, another name, or changed bytes.
     """
     try:
-        return AESGCM(key).decrypt(ciphertext[:12], ciphertext[12:], name.encode())
-    except InvalidTag as error:
+        return aes.gcm(key).decrypt(ciphertext[:12], ciphertext[12:], name.encode())
+    except aes.invalid_tag() as error:
         raise DamagedError(f"cannot decrypt the secret {name}") from error
 
 

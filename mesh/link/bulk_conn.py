@@ -24,15 +24,13 @@ import secrets
 import struct
 
 import trio
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from mesh.errors import ProtocolError, UnreachableError
 from mesh.link.bulk_work import bulk_turn, shared_rooms
 from mesh.link.mux_events import MESSAGE_BYTES_MAX
 from mesh.link.unary import REMAINING_MS_MAX
 from mesh.loop.allocator import unfilled
+from mesh.security import aes
 from mesh.security.tls import ALPN_BULK, TlsStream
 from mesh.transports.stream import BulkStream
 
@@ -66,8 +64,8 @@ class BulkConnection:
 
     def __init__(self, stream: BulkStream, sealing: bytes, opening: bytes) -> None:
         self._stream = stream
-        self._sealing, self._sealing_key = AESGCM(sealing), algorithms.AES(sealing)
-        self._opening = AESGCM(opening)
+        self._sealing, self._sealing_key = aes.gcm(sealing), sealing
+        self._opening = aes.gcm(opening)
         self._sent = self._received = 0
         self._rooms = shared_rooms()
 
@@ -99,7 +97,7 @@ class BulkConnection:
         """
         self._sent += 1
         _LENGTH.pack_into(room, 0, size)
-        cipher = Cipher(self._sealing_key, modes.GCM(_nonce(self._sent))).encryptor()
+        cipher = aes.gcm_encryptor(self._sealing_key, _nonce(self._sent))
         cipher.authenticate_additional_data(room[: _LENGTH.size])
         end = _LENGTH.size
         for part in parts:
@@ -135,7 +133,7 @@ class BulkConnection:
         message = unfilled(length)
         try:
             self._opening.decrypt_into(_nonce(self._received), sealed, _LENGTH.pack(length), message)
-        except InvalidTag as error:
+        except aes.invalid_tag() as error:
             raise AlteredError("cannot decrypt a message") from error
         return memoryview(message).toreadonly()
 

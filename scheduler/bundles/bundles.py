@@ -16,12 +16,11 @@ from typing import IO, TypeVar
 
 import trio
 from blake3 import blake3
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from consensus.log.disk import disk_failure
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ExhaustedError, MissingError, UsageError
+from mesh.security import aes
 from scheduler.bundles.archive import LIMITS, Limits, extract, inspect
 
 T = TypeVar("T")
@@ -236,7 +235,7 @@ class _Encryptor:
         self._file = file
         salt = secrets.token_bytes(SALT_BYTES)
         file.write(salt)
-        self._cipher = AESGCM(_file_key(key, salt))
+        self._cipher = aes.gcm(_file_key(key, salt))
         self._rest = bytearray()
         self._number = 0
 
@@ -266,7 +265,7 @@ class _Encryptor:
 class _Decryptor:
     def __init__(self, key: bytes, file: IO[bytes]) -> None:
         self._file = file
-        self._cipher = AESGCM(_file_key(key, file.read(SALT_BYTES)))
+        self._cipher = aes.gcm(_file_key(key, file.read(SALT_BYTES)))
         self._number = 0
         self._ended = False
 
@@ -278,7 +277,7 @@ class _Decryptor:
         self._ended = len(sealed) < PIECE_BYTES + TAG_BYTES or not self._file.peek(1)  # type: ignore[attr-defined]
         try:
             piece = self._cipher.decrypt(_nonce(self._number), sealed, b"last" if self._ended else b"more")
-        except InvalidTag as error:
+        except aes.invalid_tag() as error:
             raise DamagedError("a source bundle on this node's disk is corrupt") from error
         self._number += 1
         return piece

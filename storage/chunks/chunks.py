@@ -19,15 +19,18 @@ from __future__ import annotations
 
 import struct
 from enum import IntEnum
+from typing import TYPE_CHECKING
 
 from blake3 import blake3
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, UpgradeNeeded
 from mesh.loop.allocator import unfilled
+from mesh.security import aes
 from storage.chunks.buffers import ChunkBuffer, SmallCompressor
+
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 CHUNK_BYTES = 1024 * 1024
 """Of plaintext. Garage and Ceph's gateway cut at 1 and 4 MiB; a larger one would make a range of a file dear."""
@@ -148,7 +151,7 @@ class ChunkCipher:
         room = unfilled(len(sealed) - _NONCE_BYTES - _GCM_TAG_BYTES)
         try:
             self._cipher(ref.tag).decrypt_into(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None, room)
-        except InvalidTag as error:
+        except aes.invalid_tag() as error:
             raise damaged(ref.name, "decryption failed") from error
         packed = memoryview(room).toreadonly()
         packing, length = _HEADER.unpack_from(packed)
@@ -169,7 +172,7 @@ class ChunkCipher:
         return plaintext
 
     def _cipher(self, tag: bytes) -> AESGCM:
-        return AESGCM(blake3(tag, key=self._sealing_key).digest())
+        return aes.gcm(blake3(tag, key=self._sealing_key).digest())
 
 
 class ChunkCutter:

@@ -54,13 +54,14 @@ def test_a_fresh_node_has_not_loaded_s3_public_buckets_or_remotes() -> None:
     }
 
 
-def test_a_hosted_node_loads_no_raft_no_gossip_no_planner_and_no_starlette() -> None:
+def test_a_hosted_node_loads_no_raft_no_gossip_no_planner_no_starlette_and_no_aes() -> None:
     of_trusted = {
         "consensus.raft.raft",
         "consensus.ledger.ledger_state",
         "gossip.swim",
         "scheduler.planning.reconcile",
         "starlette",
+        "cryptography",
     }
     assert of_trusted <= loaded_by(AT_START)
     edge = "daemon.edge.hosted.startup, daemon.edge.untrusted.node, daemon.edge.gateway.untrusted"

@@ -8,7 +8,7 @@ import trio
 
 from daemon.base.clock import when
 from daemon.postgres.archive_replay import Scratch
-from daemon.postgres.archive_store import ArchiveStore
+from daemon.postgres.archive_rescue import surviving_replay
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.data_directory import DataDirectory
 from daemon.postgres.programs import Command
@@ -20,19 +20,17 @@ OWN_DATABASES = "SELECT datname FROM pg_database WHERE datname NOT IN ('postgres
 
 async def rebuild(context: PostgresContext, directory: DataDirectory, prefix: Path) -> None:
     """Replay the latest base backup and all WAL after it, and make the result the member's data directory."""
-    server = context.require_server()
-    replays = await ArchiveStore(context.files, server.id).replays(server.generation)
-    if not replays:
+    if (replay := await surviving_replay(context, context.me)) is None:
         raise FailedError("cannot rebuild PostgreSQL from its archive", why="it has no complete base backup")
     await trio.to_thread.run_sync(directory.begin)
-    async with Scratch(context, replays[-1], directory.new, lambda text: None).server() as postmaster:
+    async with Scratch(context, replay, directory.new, lambda text: None).server() as postmaster:
         async with local_session(postmaster.port, context.password()) as session:
             await _drop_unlisted(context, session)
             await session.script("CHECKPOINT")
         await postmaster.shut_down()
     await context.programs.run(Command(prefix, ("initdb", "--sync-only", str(directory.new)), directory.work))
     await trio.to_thread.run_sync(directory.publish)
-    text = f"rebuilt PostgreSQL from its archive, which ends at {when(replays[-1].until_ms)}"
+    text = f"rebuilt PostgreSQL from its archive, which ends at {when(replay.until_ms)}"
     context.core.events.add("postgres.rebuilt", text)
 
 

@@ -24,7 +24,7 @@ import zstandard
 from daemon.base.clock import wall_ms
 from daemon.cluster.system_objects import CONTENT_TYPE, SystemObjects
 from daemon.postgres.context import PostgresContext
-from mesh.errors import DamagedError, MissingError
+from mesh.errors import DamagedError, MissingError, NoQuorumError, UnavailableError
 from scheduler.postgres import archive
 from scheduler.postgres.archive import SEGMENT, SEGMENT_BYTES, Base, Generation, Replay, Span
 from storage.index.index_entries import Fields
@@ -120,6 +120,26 @@ class ArchiveStore:
     def read_base(self, base: Base) -> AsyncGenerator[bytes, None]:
         """Yield the tar archive of a base backup."""
         return self._unpacked(f"base/{base.generation}/{base.path}")
+
+    async def can_read_file(self, generation: int, name: str) -> bool:
+        return await self._can_read(_path(generation, name))
+
+    async def can_read_base(self, base: Base) -> bool:
+        return await self._can_read(f"base/{base.generation}/{base.path}")
+
+    async def _can_read(self, path: str) -> bool:
+        """Check that some reachable node has every chunk of an object, by reading it. This needs a quorum."""
+        if (size_bytes := await self._objects.size(path)) is None:
+            return False
+        try:
+            async with aclosing(self._objects.chunks(path, size_bytes)) as chunks:
+                async for _ in chunks:
+                    pass
+        except NoQuorumError:
+            raise
+        except (UnavailableError, DamagedError):
+            return False
+        return True
 
     async def _unpacked(self, path: str) -> AsyncGenerator[bytes, None]:
         if (size_bytes := await self._objects.size(path)) is None:

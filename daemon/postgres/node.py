@@ -16,6 +16,7 @@ from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from daemon.postgres.archiver import delete_dead_archives
 from daemon.postgres.context import LEDGER_S, PostgresContext
+from daemon.postgres.creation import create_elsewhere
 from daemon.postgres.leader import lead
 from daemon.postgres.member import MemberDriver
 from daemon.postgres.move_leases import fail_orphans
@@ -109,15 +110,19 @@ class PostgresNode:
             raise UnavailableError("its PostgreSQL is not running")
         await self.driver.replication.serve(node, header, tunnel, self.driver.running.admit_downstream)
 
-    async def ensure_server(self, major: str = MAJOR) -> Server:
+    async def ensure_server(self, major: str = MAJOR, *, may_forward: bool = True) -> Server:
         """Return the server, after creating it with this node as its primary if the mesh has none.
 
-        The primary may still be starting; `Router.session` waits for it.
+        The primary may still be starting; `Router.session` waits for it. A part-time node has an always-on node create
+        the server, unless the request came from another node.
         """
         context = self.context
         async with self._creating:
             await context.read_barrier()
-            if context.server is None:
+            if context.server is None and may_forward and context.core.ledger.state.members[context.me].is_part_time:
+                await create_elsewhere(context.core, major)
+                await context.read_barrier()
+            elif context.server is None:
                 self._check_can_create()
                 files = await context.programs.resolve(own_platform(), major)
                 await context.programs.install(files)

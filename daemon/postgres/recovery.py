@@ -9,9 +9,10 @@ import trio
 
 from consensus.ledger.ledger_entries import RemoveSecret
 from consensus.ledger.postgres_records import DiscardCopies, ForceRecovery, Keep, RemoveServer
-from daemon.base.clock import deadline_in, when
+from daemon.base.clock import deadline_in
+from daemon.cluster.member_status import living_in
 from daemon.documents.postgres import PostgresDestroyed, PostgresDiscarded
-from daemon.postgres.archive_store import ArchiveStore
+from daemon.postgres.archive_rescue import check_target
 from daemon.postgres.context import LEDGER_S, STATUS_HINT
 from daemon.postgres.inspection import inspect_all
 from daemon.postgres.node import PostgresNode
@@ -21,8 +22,6 @@ from mesh.errors import FailedError, MissingError, RefusedError
 from mesh.names import NodeId
 from scheduler.postgres.health import Health
 from scheduler.postgres.recovery import Source, from_archive, is_hopeless, sources, why_not_needed
-
-WHAT = "cannot recover the PostgreSQL server"
 
 
 async def prepare_recovery(node: PostgresNode, on: NodeId | None, *, accept_loss: bool) -> Work:
@@ -67,15 +66,10 @@ async def _choose(node: PostgresNode, health: Health, on: NodeId | None) -> Sour
     for source in sources(health, retired, on_disk):
         if on in (None, source.member.node) and not is_hopeless(health, source):
             return source
-    target = on or context.me
-    name, report = context.name_of(target), await context.report_of(target)
-    if report is None or report.unfit:
-        why = f"{name} does not answer" if report is None else f"{name} cannot run it: {report.unfit}"
-        raise RefusedError(WHAT, why=why, hint="choose another node with --on", code="postgres.unfit")
-    if not (replays := await ArchiveStore(context.files, server.id).replays(server.generation)):
-        why = f"{'no reachable node has a' if on is None else f'{name} has no'} usable copy, and the archive is empty"
-        raise RefusedError(WHAT, why=why, hint="start a node that has a copy", code="postgres.no-copy")
-    return from_archive(secrets.token_hex(8), target, name, when(replays[-1].until_ms))
+    members = context.core.ledger.state.members
+    able = sorted(each for each in living_in(context.core) if members[each].is_always_on)
+    target = on or (able[0] if able and context.me not in able else context.me)
+    return from_archive(secrets.token_hex(8), target, context.name_of(target), await check_target(context, target))
 
 
 async def discard_copies(node: PostgresNode, ids: Sequence[str]) -> PostgresDiscarded:

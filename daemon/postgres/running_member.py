@@ -68,7 +68,8 @@ STALE = re.compile(
 
 def machine_of(context: PostgresContext, replication: Replication) -> Machine:
     is_disk_full = context.core.headroom.is_disk_full()
-    return Machine(context.programs.memory_bytes, replication.port, is_disk_full, context.patience)
+    has_part_time = any(member.is_part_time for member in context.core.ledger.state.active_members().values())
+    return Machine(context.programs.memory_bytes, replication.port, is_disk_full, context.patience, has_part_time)
 
 
 class RunningMember:

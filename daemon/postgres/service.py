@@ -56,6 +56,17 @@ class Inspection:
 INSPECT = Method("postgres.inspect", Inspect, Inspection, MESSAGES, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 
 
+@MESSAGES.message("postgres.create-here")
+@dataclass(frozen=True, slots=True)
+class Create:
+    """A part-time node's request to create the server on the receiver, unless the mesh has one."""
+
+    major: str
+
+
+CREATE = Method("postgres.create", Create, Report, MESSAGES, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
+
+
 def no_server() -> MissingError:
     hint = "deploy an app with `database: {engine: postgres}`, or run `freecloud db postgres create NAME`"
     return MissingError("this mesh has no PostgreSQL server", hint=hint, code="postgres.no-server")
@@ -68,6 +79,7 @@ class PostgresService:
         self._core, self._runner, self._files, self._channel = core, runner, files, channel
         self._loaded: PostgresNode | None = None
         server.register(GET_REPORT, self._serve_report)
+        server.register(CREATE, self._serve_create)
         server.register(INSPECT, self._serve_inspection)
         server.register_tunnel(SESSION_TUNNEL, Role.TRUSTED, self._serve_session)
         server.register_tunnel(REPLICATION_TUNNEL, Role.TRUSTED, self._serve_replication)
@@ -100,6 +112,8 @@ class PostgresService:
         """Say why this node cannot create a server, without loading the rest. Return "" if it can."""
         from daemon.postgres.programs import Programs
 
+        if self._core.ledger.state.members[self._core.identity.node_id].is_part_time:
+            return ""  # it asks an always-on node
         return Programs(self._core.home.postgres, self._runner, self._channel, self._core.events.add).unfit()
 
     async def run(self) -> None:
@@ -125,6 +139,10 @@ class PostgresService:
             await self._loaded.stop()
 
     async def _serve_report(self, caller: Caller, request: GetReport) -> Report:
+        return self.node.report()
+
+    async def _serve_create(self, caller: Caller, request: Create) -> Report:
+        await self.node.ensure_server(request.major, may_forward=False)
         return self.node.report()
 
     async def _serve_inspection(self, caller: Caller, request: Inspect) -> Inspection:

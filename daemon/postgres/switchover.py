@@ -73,7 +73,7 @@ def _choose(health: Health, to: NodeId | None) -> Member:
     elif not server.in_sync:
         why = "the primary has not confirmed its standby yet"
     elif health.hosts[target.node].standing is not Standing.STAYING:
-        why = f"{health.name(target)} is draining"
+        why = f"{health.name(target)} is {'part-time' if health.hosts[target.node].is_part_time else 'draining'}"
     elif health.report(target).is_disk_full:
         why = f"the disk of {health.name(target)} is full"
     else:

@@ -41,6 +41,7 @@ class Watch:
             hosts = hosts_of(context.core.ledger.state)
             able = (node for node, host in hosts.items() if host.standing is Standing.STAYING and host.is_durable)
             nodes.update(sorted(set(able) - nodes)[:OTHERS_MAX])
+            nodes.add(context.me)  # a part-time node is asked by no other
         self._reports = await context.reports_of(self.reachable(nodes))
         self._server_id = server.id
         return self._health()

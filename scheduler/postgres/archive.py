@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
-from dataclasses import field
+from dataclasses import field, replace
 
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError
@@ -128,6 +128,13 @@ def replays_of(generations: Mapping[int, Generation], current: int) -> list[Repl
                     until_ms = max(base.finished_ms, segments[history.name_of(last)])
                     found.append(Replay(base, history, last, until_ms, is_open))
     return sorted(found, key=lambda replay: replay.base)
+
+
+def without(generations: Mapping[int, Generation], number: int, lost: str) -> dict[int, Generation]:
+    """Return the archive without one file of a generation: a segment by its name, or a base backup by its path."""
+    bases = [base for base in generations[number].bases if base.path != lost]
+    segments = {name: at_ms for name, at_ms in generations[number].segments.items() if name != lost}
+    return {**generations, number: replace(generations[number], bases=bases, segments=segments)}
 
 
 def window_of(replays: list[Replay], now_ms: int) -> list[Span]:

@@ -1,4 +1,7 @@
-"""Explains what the managed server needs from a node that is stopped, drained or removed. The planner does the work."""
+"""Explains what the managed server needs from a node that stops, is drained or removed, or becomes part-time.
+
+The planner does the work.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +12,7 @@ from consensus.ledger.postgres_records import Keep, Origin, Retired
 from mesh.names import NodeId
 from scheduler.postgres.health import RECOVER, SEE_STATUS, Health
 from scheduler.postgres.model import Standing
+from scheduler.postgres.settings import ALONE_ARCHIVE_S
 
 
 def stop_pending(health: Health, node: NodeId) -> str:
@@ -52,7 +56,7 @@ def stop_warning(health: Health, node: NodeId) -> str:
 
 
 def drain_pending(health: Health, node: NodeId, retired: Iterable[Retired]) -> str:
-    """Say what keeps a copy on a draining node. Return "" if the server no longer needs the node."""
+    """Say what keeps a copy on a draining or part-time node. Return "" if the server no longer needs the node."""
     server = health.server
     if server.member_on(node) is None:
         is_needed = any(each.node == node and each.keep is Keep.UNTIL_IN_SYNC for each in retired)
@@ -66,6 +70,8 @@ def drain_warnings(health: Health, node: NodeId, retired: Iterable[Retired]) -> 
     """Say what a drain costs, and what is in its way."""
     server, name, found = health.server, health.hosts[node].name, []
     left, member = health.possible_without(node), server.member_on(node)
+    if health.hosts[node].is_part_time:
+        return _part_time_warnings(health, node)
     if member is not None and not left:
         found.append(f"PostgreSQL cannot leave {name}, because no other node can hold it; add a node")
     elif member is not None and left == 1:
@@ -79,6 +85,28 @@ def drain_warnings(health: Health, node: NodeId, retired: Iterable[Retired]) -> 
     if any(each.node == node and each.keep is Keep.ALWAYS for each in retired):
         found.append(f"{name} cannot be removed while it has a kept copy of PostgreSQL; {SEE_STATUS}")
     return found
+
+
+def _part_time_warnings(health: Health, node: NodeId) -> list[str]:
+    """Say what the server gives up with a part-time node, or why it still depends on it."""
+    server, name, left = health.server, health.hosts[node].name, health.possible_without(node)
+    absent = set(health.others(node, Standing.STAYING, Standing.STOPPING)) - set(health.takers(node))
+    if server.member_on(node) in server.chain[:2]:
+        effect = "is unavailable" if server.primary.node == node else "takes no writes"
+        stuck = f"PostgreSQL {effect} while {name} is off, and cannot leave it"
+        if not left:
+            return [f"{stuck}, because no always-on node can run it; add one that can"]
+        if absent and len(health.takers(node)) < 2:
+            names = ", ".join(sorted(health.hosts[each].name for each in absent))
+            return [f"{stuck} while {names} cannot hold a copy; start, repair or drain {names}"]
+    if left == 1:
+        return [
+            f"PostgreSQL keeps a single copy, because part-time nodes are no members of it; {name} copies its archive, "
+            f"which lacks about the last {ALONE_ARCHIVE_S} s of commits"
+        ]
+    if left == 2:
+        return [f"PostgreSQL cannot fail over without {name}, and writes wait while either always-on node is down"]
+    return []
 
 
 def removal_obstacle(health: Health, node: NodeId, retired: Iterable[Retired]) -> tuple[str, str] | None:

@@ -144,7 +144,8 @@ class Health:
             return str(problem)
         if server.standby is None:
             cure = "add two nodes for automatic failover" if self.possible_copies == 1 else "a standby is being added"
-            return f"there is a single copy, on {self.name(server.primary)}, which is lost if its disk fails; {cure}"
+            single = f"there is a single copy, on {self.name(server.primary)}, which is lost if its disk fails"
+            return "; ".join(filter(None, (single, self._archive_copies(), cure)))
         both = f"every commit is on {self.name(server.primary)} and {self.name(server.standby)}"
         if self.can_fail_over:
             return f"{both}, and failover is automatic if any one node fails"
@@ -154,6 +155,14 @@ class Health:
             return f"{both}, but there is no failover until the primary has confirmed its standby"
         why = "add a third node for that" if self.possible_copies < CHAIN_MAX else self._why_no_spare()
         return f"{both}, but writes wait while either is down, and there is no failover: {why}"
+
+    def _archive_copies(self) -> str:
+        """Say which part-time nodes could restore the archive, or why one could not."""
+        nodes = [node for node, host in self.hosts.items() if host.is_part_time and host.standing is not Standing.GONE]
+        unfit = {node: why for node in nodes if (why := self.reports.get(node, Report()).unfit)}
+        if names := sorted(self.hosts[node].name for node in nodes if node not in unfit):
+            return f"`freecloud recover` on {' or '.join(names)} would then restore the part of the archive that it has"
+        return "; ".join(f"{self.hosts[node].name} cannot restore its archive: {why}" for node, why in unfit.items())
 
     def notice(self) -> str:
         """Summarize the server in a few words for `freecloud status`."""

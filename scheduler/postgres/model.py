@@ -60,7 +60,7 @@ class Report:
 class Standing(Enum):
     STAYING = "staying"
     STOPPING = "stopping"  # `freecloud down`; it is expected back
-    LEAVING = "leaving"  # `freecloud nodes drain`
+    LEAVING = "leaving"  # `freecloud nodes drain`, or the node is part-time
     GONE = "gone"  # removed from the mesh
 
 
@@ -73,19 +73,28 @@ class Host:
     is_durable: bool = True  # it keeps its disk, and is neither metered nor sleeping
     zone: str = ""
     memory_index: int = 0  # at which it last returned without its Raft log, perhaps from an old copy of its disk
+    is_part_time: bool = False
+
+    @property
+    def condition(self) -> str:
+        """The word for its standing in a message, as in "n2 is leaving"."""
+        return "part-time" if self.is_part_time else self.standing.value
 
 
 def hosts_of(state: LedgerState) -> Mapping[NodeId, Host]:
     """Describe the trusted members of the mesh, including removed ones."""
     hosts = {}
     for node, member in state.members.items():
-        if member.status is MemberStatus.DRAINING:
+        if member.is_part_time and member.status is not MemberStatus.REMOVED:
+            standing = Standing.LEAVING
+        elif member.status is MemberStatus.DRAINING:
             standing = Standing.STOPPING if is_stopping(member) else Standing.LEAVING
         else:
             standing = Standing.STAYING if member.status is MemberStatus.ACTIVE else Standing.GONE
         if member.trusted:
             memory_index = state.memories[node].index if node in state.memories else 0
-            hosts[node] = Host(member.name, standing, member.may_vote and member.seen_alive, member.zone, memory_index)
+            is_durable = member.is_always_on and member.seen_alive
+            hosts[node] = Host(member.name, standing, is_durable, member.zone, memory_index, member.is_part_time)
     return hosts
 
 

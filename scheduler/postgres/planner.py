@@ -132,7 +132,7 @@ class Planner:
         return None
 
     def _drain(self) -> Decision | None:
-        """Move members away from nodes that are drained or about to stop. A new copy comes first, where one can."""
+        """Move members off nodes that are drained, part-time or about to stop. A new copy comes first, if one can."""
         server = self._server
         primary, standby, spare = server.primary, server.standby, server.spare
         if standby is None:
@@ -140,15 +140,15 @@ class Planner:
             return (Step.RUN_ALONE, primary, "no other node can hold a standby") if is_due else None
         stays, has_spare = self._standing(standby) is Standing.STAYING, spare is not None and self._streams(spare)
         if not stays and spare is not None and self._is_up(spare) and self._standing(spare) is Standing.STAYING:
-            return Step.SWAP, spare, f"{self._name(standby)} is {self._standing(standby).value}"
+            return Step.SWAP, spare, self._departure(standby)
         if spare is not None and self._standing(spare) is Standing.LEAVING and server.in_sync:
-            return Step.REMOVE, spare, f"{self._name(spare)} is leaving"
+            return Step.REMOVE, spare, self._departure(spare)
         if self._standing(primary) is Standing.STAYING:
             is_last = self._standing(standby) is Standing.LEAVING and not self._has_other_hosts(primary)
-            return (Step.REMOVE, standby, f"{self._name(standby)} is leaving") if is_last else None
+            return (Step.REMOVE, standby, self._departure(standby)) if is_last else None
         is_last = self._standing(primary) is Standing.LEAVING and not self._has_other_hosts(standby)
         if server.in_sync and stays and self._streams(standby) and (has_spare or is_last):
-            return Step.PROMOTE, standby, f"{self._name(primary)} is {self._standing(primary).value}"
+            return Step.PROMOTE, standby, self._departure(primary)
         return None
 
     def _grow(self) -> Decision | None:
@@ -214,6 +214,9 @@ class Planner:
 
     def _name(self, member: Member) -> str:
         return self._hosts[member.node].name
+
+    def _departure(self, member: Member) -> str:
+        return f"{self._name(member)} is {self._hosts[member.node].condition}"
 
     def _is_fit(self, node: NodeId) -> bool:
         return node not in self._reports or not self._reports[node][0].unfit

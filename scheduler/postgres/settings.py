@@ -82,6 +82,9 @@ WAL_KEEP_KB = 256 * MB
 
 WAL_TIMEOUT_S = 10
 
+ALONE_ARCHIVE_S = 60
+"""The `archive_timeout` of a server whose only second copy is the archive on a part-time node."""
+
 HBA = "host all all 127.0.0.1/32 scram-sha-256\nhost replication all 127.0.0.1/32 scram-sha-256\n"
 
 
@@ -93,6 +96,7 @@ class Machine:
     upstream_port: int  # the loopback port that leads to the member before it
     is_disk_full: bool = False
     patience: float = 1.0
+    has_part_time: bool = False  # a part-time node copies the archive
 
 
 def parse_setting(name: str, text: str) -> int:
@@ -164,4 +168,6 @@ def configuration(server: Server, member: Member, duty: Duty, startup: dict[str,
         "wal_receiver_timeout": timeout,
         "default_transaction_read_only": "on" if machine.is_disk_full else "off",
     }
+    if server.is_alone and machine.has_part_time:
+        lines["archive_timeout"] = f"{ALONE_ARCHIVE_S}s"
     return "".join(f"{name} = '{value}'\n" for name, value in lines.items())

@@ -250,7 +250,8 @@ class Node:
 class World:
     """The log, the leader, the acknowledged commits, a user, and faults."""
 
-    def __init__(self, seed, size, rules=Rules()):
+    def __init__(self, seed, size, rules=Rules(), *, changes_roles=False):
+        self.changes_roles = changes_roles
         self.rng, self.rules, self.records = random.Random(seed), rules, count()
         self.now, self.in_flight, self.is_faulty = 0.0, [], True
         self.acknowledged, self.steps = [], Counter()
@@ -368,7 +369,8 @@ class World:
             return
         node = self.node_of(rng.choice(server.chain[:2])) if rng.random() < 0.6 else rng.choice(self.nodes)
         until = self.now + rng.choice([1, 3, 8, 14, 14, 30, 80])
-        match rng.choice(["dead", "dead", "paused", "frozen", "lagging", "slow", "cut", "link", "crash", "other"]):
+        faults = ["dead", "dead", "paused", "frozen", "lagging", "slow", "cut", "link", "crash", "other"]
+        match rng.choice(faults + ["role"] * self.changes_roles):
             case "dead":
                 self.kill(node, until)
             case "link":
@@ -377,6 +379,8 @@ class World:
                 node.process = None
             case "other":
                 rng.choice([self.lose_folder, self.lose_folder, self.drain, self.stop, self.remove])(node)
+            case "role":
+                self.change_role(node)
             case fault:
                 node.until[fault] = until
         if rng.random() < 0.3:
@@ -404,6 +408,13 @@ class World:
             self.change_member(node, False)
         elif node in self.staying() and len(self.staying()) > 1:
             self.change_member(node, True)
+
+    def change_role(self, node):
+        """Make a node part-time, or always-on again."""
+        is_part_time = self.hosts[node.id].is_part_time
+        if self.hosts[node.id].standing is not Standing.GONE and (is_part_time or set(self.staying()) - {node}):
+            self.script.say(ChangeMember(node.id, None, None, None, None, is_part_time, None, None, None))
+            self.hosts = hosts_of(self.state)
 
     def stop(self, node):
         """Announce `freecloud down`. The node stops when another fault kills it."""

@@ -10,7 +10,9 @@ import pytest
 from consensus.ledger.ledger_postgres import CHAIN_MAX
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.postgres_records import Keep, Step
-from tests.sim.postgres import Rules, World
+from scheduler.postgres.departures import drain_pending
+from scheduler.postgres.health import Health
+from tests.sim.postgres import TICK_S, Rules, World
 from tests.tiers import simulator_seeds
 
 FAULTY_S = 400
@@ -55,6 +57,46 @@ def test_no_commit_is_lost_and_the_chain_heals():
             raise
         steps += world.steps
     assert set(steps) >= set(Step) - {Step.RELOCATE}
+
+
+def test_no_commit_is_lost_while_roles_change_and_none_waits_for_a_part_time_node():
+    part_time = 0
+    for seed in range(4 * simulator_seeds()):
+        world = World(seed, 2 + seed % 4, changes_roles=True)
+        try:
+            world.run(FAULTY_S / 2)
+            world.heal()
+            world.run(60)
+            check_healed(world)
+            for node in world.nodes:
+                if world.hosts[node.id].is_part_time:
+                    node.until["paused"], part_time = inf, part_time + 1
+            assert all(commits_within(world, 2) for _ in range(10))
+        except AssertionError as error:
+            error.add_note(f"seed {seed}: {world.server}")
+            raise
+    assert part_time
+
+
+def pending_for(world, node):
+    health = Health(world.server, world.hosts, {each.id: each.report() for each in world.nodes})
+    return drain_pending(health, node.id, world.state.postgres.retired)
+
+
+@pytest.mark.parametrize(("size", "place"), [(2, 0), (2, 1), (3, 0), (3, 1), (3, 2), (4, 0), (4, 1), (4, 2)])
+def test_a_member_that_became_part_time_may_sleep_as_soon_as_nothing_is_pending(size, place):
+    world = World(0, size)
+    world.is_faulty = False
+    world.run(40)
+    laptop = world.node_of(world.server.chain[place])
+    world.change_role(laptop)
+    assert pending_for(world, laptop)
+    while pending_for(world, laptop):
+        assert world.now < 100
+        world.run(TICK_S)
+    world.kill(laptop, inf)
+    assert all(commits_within(world, 2) for _ in range(20))
+    assert len(world.server.chain) == min(CHAIN_MAX, size - 1) and world.server.member_on(laptop.id) is None
 
 
 def run_seeds(rules, seeds):

@@ -117,3 +117,30 @@ def test_a_recovery_prefers_running_members_and_then_the_latest_kept_copy():
     retired = [Retired("old", "d", Keep.ALWAYS), Retired("new", "d", Keep.ALWAYS), Retired("doomed", "d", Keep.NO)]
     found = sources(health(3, 4, silent="a", b=BROKEN), retired, {"b", "c", "old", "new", "doomed"})
     assert [each.member.id for each in found] == ["c", "new", "old", "b"]
+
+
+def with_part_time(state, name):
+    return replace(state, hosts={**state.hosts, name: Host(name, Standing.LEAVING, False, is_part_time=True)})
+
+
+@pytest.mark.parametrize(
+    ("state", "name", "pending", "warning"),
+    [
+        (health(2), "a", "handing over PostgreSQL's primary", "PostgreSQL keeps a single copy"),
+        (health(1, 2), "b", "", "b copies its archive, which lacks about the last 60 s"),
+        (health(3), "b", "handing over PostgreSQL's standby", "cannot fail over without b"),
+        (health(1, 2, b={"unfit": "no sandbox"}), "a", "handing over PostgreSQL's primary", "no always-on node can"),
+        (health(2, 3, silent="c"), "b", "handing over PostgreSQL's standby", "takes no writes while b is off"),
+    ],
+)
+def test_a_part_time_node_is_told_what_is_pending_and_what_the_server_gives_up(state, name, pending, warning):
+    state = with_part_time(state, name)
+    (text,) = drain_warnings(state, name, ())
+    assert drain_pending(state, name, ()) == pending and warning in text
+
+
+def test_an_absent_part_time_node_is_no_problem_and_the_guarantee_names_its_archive():
+    state = with_part_time(health(1, 2, silent="b"), "b")
+    assert not state.problems() and "`freecloud recover` on b would then restore" in state.guarantee()
+    state = with_part_time(health(1, 2, b={"unfit": "it is linux-aarch64"}), "b")
+    assert "b cannot restore its archive: it is linux-aarch64" in state.guarantee()

@@ -1,0 +1,34 @@
+"""Has an always-on node create the managed server, because a part-time node must not become its first member."""
+
+from __future__ import annotations
+
+from consensus.ledger.records import PART_TIME_LEVEL
+from daemon.base.clock import deadline_in
+from daemon.cluster.core import NodeCore
+from daemon.cluster.level_check import require_level
+from daemon.cluster.member_status import living_in
+from daemon.postgres.service import CREATE, Create
+from mesh.errors import RefusedError, UnavailableError
+
+WHAT = "cannot create the PostgreSQL server through a part-time node"
+
+CREATE_S = 900.0
+"""The other node first downloads PostgreSQL."""
+
+
+async def create_elsewhere(core: NodeCore, major: str) -> None:
+    """Ask the always-on nodes in turn, the leader first, until one is fit to create the server."""
+    require_level(core.ledger.state, PART_TIME_LEVEL, WHAT)
+    members, unfit = core.ledger.state.members, []
+    nodes = (node for node in living_in(core) if members[node].is_always_on)
+    for node in sorted(nodes, key=lambda node: (node != core.ledger.leader, members[node].name)):
+        try:
+            await core.peers.call(node, CREATE, Create(major), deadline=deadline_in(CREATE_S))
+            return
+        except RefusedError as error:
+            if error.stable_code != "postgres.unfit":
+                raise
+            unfit.append(f"{members[node].name} cannot run it: {error.why}")
+    if unfit:
+        raise RefusedError(WHAT, why="; ".join(unfit), hint="add an always-on node that can", code="postgres.unfit")
+    raise UnavailableError(WHAT, why="no always-on node is reachable", hint="see `freecloud status`")

@@ -12,8 +12,9 @@ from consensus.ledger.records import App, Assignment
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest
 from scheduler.planning.filters import PlacementRequest
-from scheduler.planning.model import ClusterView
+from scheduler.planning.model import ClusterView, Condition, condition_of
 from scheduler.planning.placement import ClusterAllocation, Placed, Unplaced, landscape_of, place
+from scheduler.planning.spread import move_in_progress
 
 
 def on_part_time(view: ClusterView, placed: Sequence[Assignment]) -> list[Assignment]:
@@ -49,7 +50,7 @@ def other_node(
 
 
 def explain(view: ClusterView, app: App, only: NodeId | None = None) -> Iterator[tuple[bool, str]]:
-    """Yield a sentence for each replica on a part-time node, or on this one, and whether it moves by itself.
+    """Yield a sentence for each replica on a part-time node, or on this one, and whether it is about to move.
 
     An app with volumes yields nothing, because its replica follows them; see `volume_advice`.
     """
@@ -57,16 +58,19 @@ def explain(view: ClusterView, app: App, only: NodeId | None = None) -> Iterator
     found = [one for one in on_part_time(view, placed) if only in (None, one.node)]
     if not found or (manifest := view.manifest_of(app.name, app.current)) is None or manifest.volumes:
         return
-    answer = other_node(view, landscape_of(view), app, placed)
+    answer, move = other_node(view, landscape_of(view), app, placed), move_in_progress(app, manifest, placed)
+    is_sick = any(condition_of(view, one) in (Condition.BAD, Condition.FAILED) for one in placed)
     for one in found:
         where = f"{one.replica_id} is on the part-time node {view.name_of(one.node)}"
-        if isinstance(answer, Unplaced):
+        if move is not None and move.old == one:
+            yield True, f"{where}, and is moving to {view.name_of(move.new.node)}"
+        elif isinstance(answer, Unplaced):
             yield False, f"{where}, and stops while that is off, because no other node can run it: {answer}"
         elif why := why_not_movable(manifest):
             cure = f"`freecloud apps restart {app.name}` moves it to {view.name_of(answer.node)}"
             yield False, f"{where}; the app is not moved automatically, because {why}, but {cure}"
         else:
-            yield True, f"{where}, and moves to {view.name_of(answer.node)} when all replicas are healthy"
+            yield not is_sick, f"{where}, and moves to {view.name_of(answer.node)} when all replicas are healthy"
 
 
 def volume_advice(view: ClusterView, app: str) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 
 import trio
 
@@ -21,6 +21,7 @@ from daemon.apps.volumes.warnings import (
 )
 from daemon.base.clock import deadline_in
 from mesh.errors import DeadlineError, FreecloudError, RefusedError, UnavailableError
+from mesh.names import NodeId
 from scheduler.planning import part_time
 
 RELEASE_SNAPSHOT_S = 120.0
@@ -105,6 +106,17 @@ def departing_replicas(services: Services, member: Member) -> int:
     """Count the replicas that the leader will move off a part-time member without downtime."""
     view = current_view(services)
     return sum(is_moving for app in view.apps.values() for is_moving, _ in part_time.explain(view, app, member.node_id))
+
+
+def recovery_advice(services: Services, survivors: Collection[NodeId]) -> str:
+    """Return the sentence that follows a recovery of the mesh if volumes were on the missing nodes, or ""."""
+    records = sorted(services.ledger.state.volumes.apps.items())
+    if not (apps := [app for app, record in records if record.volumes and record.node not in survivors]):
+        return ""
+    return (
+        f". The volumes of {', '.join(apps)} were on a missing node; continue from the last snapshot with "
+        f"`freecloud volumes recover {apps[0] if len(apps) == 1 else 'APP'}`"
+    )
 
 
 def _set_aside_on(services: Services, member: Member) -> str:

@@ -46,32 +46,37 @@ async def check_node_removal(services: Services, member: Member) -> None:
         raise RefusedError(f"PostgreSQL needs {member.name}", why=obstacle[0], hint=hint, code="member.postgres")
 
 
-def needs_archive(services: Services, survivors: Collection[NodeId]) -> bool:
-    """Check whether a recovery by these nodes leaves only the archive: all are part-time, and none has a copy."""
-    state = services.ledger.state
-    if (server := state.postgres.server) is None:
-        return False
-    copies = {each.node for each in server.chain}
-    copies |= {each.node for each in state.postgres.retired if each.keep is Keep.UNTIL_IN_SYNC}
-    are_part_time = all(node in state.members and state.members[node].is_part_time for node in survivors)
-    return are_part_time and copies.isdisjoint(survivors)
+def _has_no_copy(services: Services, survivors: Collection[NodeId]) -> bool:
+    state = services.ledger.state.postgres
+    copies = {each.node for each in state.server.chain} if state.server else set()
+    copies |= {each.node for each in state.retired if each.keep is Keep.UNTIL_IN_SYNC}
+    return copies.isdisjoint(survivors)
+
+
+def _missing_member(services: Services, survivors: Collection[NodeId]) -> str:
+    server = services.ledger.state.postgres.server
+    if server is None or all(each.node in survivors for each in server.chain[:2]):
+        return ""
+    return f"PostgreSQL has its primary or standby on a missing node, and may need {RECOVER}; {SEE_STATUS}"
 
 
 def recovery_preview(services: Services, survivors: Collection[NodeId]) -> str:
-    """Return the sentence about the server in the preview of a recovery, or "" if no copy in use is missing."""
-    server = services.ledger.state.postgres.server
-    if needs_archive(services, survivors):
+    """Return the sentence about the server in the preview of a recovery, or "" if it needs no missing node."""
+    members = services.ledger.state.members
+    if all(node in members and members[node].is_part_time for node in survivors) and _has_no_copy(services, survivors):
         return (
-            "PostgreSQL would continue from the part of its archive that has reached this node, without later commits; "
-            "its present copies would be kept, but take no more writes once their nodes are back in contact"
+            "PostgreSQL would continue from the part of its archive that has been copied here, without later commits; "
+            "its present copies would be kept, and stop once their nodes are back in contact"
         )
-    if server is None or all(each.node in survivors for each in server.chain[:2]):
-        return ""
-    return f"PostgreSQL has a member on a missing node, and may then need {RECOVER}; {SEE_STATUS}"
+    return _missing_member(services, survivors)
 
 
-async def continue_after_recovery(services: Services, target: NodeId) -> str:
-    """Rebuild the server from its archive on the node that the mesh was recovered from. Return a sentence about it."""
+async def after_recovery(
+    services: Services, survivors: Collection[NodeId], target: NodeId, *, were_part_time: bool
+) -> str:
+    """Rebuild the server on `target` if only part-time nodes without a copy survived. Return a sentence, or ""."""
+    if not were_part_time or not _has_no_copy(services, survivors):
+        return _missing_member(services, survivors)
     from daemon.postgres.archive_rescue import continue_from_archive
 
     context = services.postgres.node.context

@@ -51,6 +51,11 @@ async def look(call: Call) -> RecoveryPlan:
         )
     elif lost:
         plan["text"] += f". Index {_groups(lost)} would also be recovered, each from its best reachable copy"
+    if services.ledger.state.postgres.server is not None and all(each.leader is None for each in survivors):
+        from daemon.api.cluster.postgres_hooks import recovery_preview
+
+        if preview := recovery_preview(services, {each.node_id for each in survivors}):
+            plan["text"] += f". {preview}"
     if lacking := _lacking(services, survivors, lost):
         plan["text"] += (
             f". COMMITTED DATA WOULD BE LOST: {lacking}. If you can start an unreachable node, do that instead"
@@ -224,6 +229,16 @@ async def recover(call: Call) -> Recovered:
     epoch = epoch_number(opened.epoch) if opened is not None else wanted["epoch"]
     role = await _wait_for_promotion(services, best, deadline) if needs_promotion else ""
     text = f"recovered the mesh from the Raft log of {_name(services, best)}; it is now in epoch {epoch}{role}{loss}"
+    if services.ledger.state.postgres.server is not None:
+        from daemon.api.cluster.postgres_hooks import after_recovery
+
+        nodes = {each.node_id for each in survivors}
+        if outcome := await after_recovery(services, nodes, best, were_part_time=needs_promotion):
+            text += f". {outcome}"
+    if services.ledger.state.volumes.apps:
+        from daemon.api.apps.volumes_hooks import recovery_advice
+
+        text += recovery_advice(services, {each.node_id for each in survivors})
     return {"epoch": epoch, "leader": _name(services, best), "text": text}
 
 

@@ -95,6 +95,12 @@ async def _role_document(services: Services, member: Member) -> NodeRole:
             pending.append(f"{held} file partitions")
         if shards := services.shards.left_on(member):
             pending.append(f"{shards} SQL shards")
+        if state.apps or state.volumes.apps:
+            from daemon.api.apps.volumes_hooks import departing_replicas, part_time_warnings
+
+            if replicas := departing_replicas(services, member):
+                pending.append(f"{replicas} app replicas")
+            warnings += part_time_warnings(services, member)
         if state.postgres.server is not None:
             from daemon.api.cluster.postgres_hooks import drain_progress
 

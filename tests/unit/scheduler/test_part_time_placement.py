@@ -76,6 +76,8 @@ def test_a_replica_without_other_room_leaves_when_room_appears() -> None:
     assert cluster.nodes_of() == ["n1", "n2"] and not cluster.log
     cluster.machines[server].memory_bytes = 2 * GIB
     assert [is_moving for is_moving, _ in notes(cluster)] == [True]
+    cluster.run(1)
+    assert notes(cluster) == [(True, "web-2 is on the part-time node n2, and is moving to n1")]
     cluster.run(10)
     assert cluster.nodes_of() == ["n1", "n1"] and not notes(cluster)
     assert cluster.stops() == ["moved to web-3 on n1 to leave a part-time node"]

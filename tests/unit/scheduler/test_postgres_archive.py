@@ -1,6 +1,7 @@
 """What the archive of the managed PostgreSQL server can restore and may delete, and the times that users type."""
 
 import time
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -151,3 +152,15 @@ def test_the_command_adds_the_local_zone(in_berlin):
     assert [with_zone(text) for text in ("10m ago", "2027-07-31 14:05Z")] == ["10m ago", "2027-07-31 14:05Z"]
     with pytest.raises(UsageError, match="ambiguous"):
         with_zone("2027-10-31 02:30")
+
+
+def test_without_a_lost_file_the_replay_ends_earlier_or_begins_at_an_older_base_backup():
+    whole = {1: Generation(History(), [base(1), replace(base(6), path="new")], segments(1, 1, 9))}
+
+    def reach(lost):
+        replay = archive.replays_of(archive.without(whole, 1, lost), 1)[-1]
+        return replay.base.first, replay.last
+
+    assert reach("new") == (1, 9)
+    assert reach(segment_name(1, 9)) == (6, 8)
+    assert reach(segment_name(1, 7)) == (1, 6)

@@ -73,7 +73,8 @@ def test_nothing_waits_for_the_laptop_and_it_runs_the_apps_after_a_recovery(mesh
         ok(server, "secrets", "set", "GREETING=hello", "--app", "web")
         notes_app.ask(server, "notes", "/add/7")
         run_volumes(server, "snapshot", "notes")
-        ok(server, "backup", "create", str(mesh.folder / "backup"), "--no-encrypt")
+        server.environment = {**server.environment, "FREECLOUD_BACKUP_PASSPHRASE": "correct horse battery staple"}
+        ok(server, "backup", "create", str(mesh.folder / "backup"))
         assert not [text for text in server.status()["warnings"] if "source" in text or "n2" in text]
         assert sources_on(laptop) < sources_on(server)
     wait_until("the laptop has every source", lambda: sources_on(laptop) == sources_on(server) == 3)

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
         GroupState,
         ObjectPage,
         ObjectRemoved,
+        PartTimeCopies,
         Share,
     )
 
@@ -249,7 +250,9 @@ def _status_fields(status: FilesStatus, *, is_verbose: bool) -> dict[str, str]:
         if each["partitions"] and not each.get("answers", True)
     ]
     left_s = status.get("done_in_s")  # an older daemon does not send this field
-    short = f" once there are {status['copies']} trusted nodes" if len(holders) < status["copies"] else ""
+    part_time = status.get("part_time", [])
+    kind = "always-on" if part_time else "trusted"
+    short = f" once there are {status['copies']} {kind} nodes" if len(holders) < status["copies"] else ""
     old, damaged = status["under_old_keys"], status["damaged"]
     fields = {
         "copies": f"{status['copies']} of each chunk{short}",
@@ -263,9 +266,21 @@ def _status_fields(status: FilesStatus, *, is_verbose: bool) -> dict[str, str]:
         "corrupt": f"{output.count(damaged, 'chunk')} found on this node and quarantined" if damaged else "0",
         "using old keys": f"{output.count(old, 'object')}; see `freecloud storage rekey --help`" if old else "0",
     }
+    if part_time:
+        fields["part-time nodes"] = "; ".join(map(_part_time_text, part_time))
     if is_verbose:
         fields["index"] = _groups_text(status.get("groups", []))
     return fields
+
+
+def _part_time_text(copies: PartTimeCopies) -> str:
+    name, missing, synced_at = copies["node"], copies["missing_chunks"], copies["synced_at"]
+    if missing == 0:
+        return f"{name} has every file"
+    if missing is None:
+        return f"{name} has the files up to {synced_at}" if synced_at else f"{name} has not reported yet"
+    text = f"{name} lacks {output.count(missing, 'chunk')}" + " because its disk is full" * copies["is_full"]
+    return f"{text}, and has the files up to {synced_at}" if synced_at else text
 
 
 def _pending_text(status: FilesStatus) -> str:

@@ -43,6 +43,7 @@ class HostedGroup:
         wall_ms: The wall clock for entries appended here.
         waiting_max: The most unfinished requests from this node.
         changed: Called when the group sleeps or wakes, its leader or voters change, or a consistency check starts.
+        applied: Called after the group has applied entries.
     """
 
     def __init__(
@@ -56,7 +57,9 @@ class HostedGroup:
         wall_ms: Callable[[], int],
         waiting_max: int,
         changed: Callable[[HostedGroup], None],
+        applied: Callable[[HostedGroup], None],
     ) -> None:
+        self._applied = applied
         self.slot, self.number = record.slot, record.number
         self.group, self.state, self.part = group, group.state, group.state.part
         self.steward = MembershipReconciler(record.slot, group)
@@ -193,6 +196,8 @@ class HostedGroup:
         seen = (role, group.is_asleep, group.epoch, state.members_at, state.checks)
         if seen == self._seen and state.applied == self._seen_applied:
             return
+        if state.applied != self._seen_applied:
+            self._applied(self)
         self._seen_applied = state.applied
         if self._moved is not None:
             self._moved.set()
@@ -228,5 +233,7 @@ class HostedGroup:
         return [node_id for node_id in others if node_id in linked] or others
 
     def _others(self) -> list[NodeId]:
+        """Return the other trusted nodes, the part-time ones last."""
         members = self._ledger.state.active_members()
-        return sorted(node_id for node_id, member in members.items() if member.trusted and node_id != self._me)
+        others = [node_id for node_id, member in members.items() if member.trusted and node_id != self._me]
+        return sorted(others, key=lambda node_id: (members[node_id].is_part_time, node_id))

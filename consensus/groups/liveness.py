@@ -4,7 +4,8 @@ Once a second, a node sends each follower one message that lists the sleeping gr
 up sleeps too; one that is not wakes the leader. When a node's heartbeats stop, all those groups hold elections.
 
 Leaders do not contact observers, because that work would grow with the mesh. Instead each observer periodically sends
-its progress to a neighbour, and whichever of the two is behind wakes up and pulls.
+its progress to a neighbour, and whichever of the two is behind wakes up and pulls. Part-time nodes may
+sleep at any moment, so a leader also wakes their observers when it applies an entry.
 
 This module does no I/O, and takes time as an argument.
 """
@@ -29,6 +30,9 @@ With the default timing its heartbeat is then overdue by an election timeout, an
 """
 
 COMPARE_EVERY_S = 3.0
+
+NUDGE_EVERY_S = 2.0
+"""The least time between two wake-up calls to part-time nodes for one group. An observer stays awake for longer."""
 
 LIVENESS = Codec(Limits(total_bytes_max=8192, items_max=256))
 
@@ -98,6 +102,8 @@ class Liveness:
         self._silent_s = SILENT_S + (stall_s - STALL_S)
         self._groups: dict[int, SleepingGroup] = {}
         self._neighbours: Sequence[NodeId] = ()
+        self._part_time: Sequence[NodeId] = ()
+        self._nudge_at: dict[int, float] = {}  # by group: when part-time nodes may be woken again
         self._turn = 0
         self._telling: dict[NodeId, Notice] = {}
         self._heard: dict[NodeId, float] = {}  # last heartbeat from each leader of a locally sleeping group
@@ -109,9 +115,18 @@ class Liveness:
     def add(self, number: int, group: SleepingGroup) -> None:
         self._groups[number] = group
 
-    def set_neighbours(self, neighbours: Sequence[NodeId]) -> None:
-        """Set the connected trusted peers with which this node compares its log positions in idle Raft groups."""
-        self._neighbours = neighbours
+    def set_neighbours(self, neighbours: Sequence[NodeId], part_time: Sequence[NodeId] = ()) -> None:
+        """Set the connected always-on and part-time peers. Positions are compared with the latter only if alone."""
+        self._neighbours, self._part_time = neighbours or part_time, part_time
+
+    def note_applied(self, now: float, number: int) -> bool:
+        """Wake the part-time peers' copies of a group that this node leads. Return whether there is output."""
+        if not self._part_time or now < self._nudge_at.get(number, now):
+            return False
+        self._nudge_at[number] = now + NUDGE_EVERY_S
+        notice = Notice(Rouse((number,)))
+        self._send += [(to, notice) for to in self._part_time]
+        return True
 
     def look(self, now: float) -> None:
         """Recompute the heartbeats and timers after a group went to sleep or woke up."""

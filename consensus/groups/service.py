@@ -249,7 +249,7 @@ class Groups:
         held = {*self._by_number, *(self._ledger.host.store.groups() if self._is_named else ())}
         if strange := held - records.keys() - {LEDGER_GROUP}:
             raise fenced_error(Fenced(f"group {min(strange)} was created by changes that a recovery discarded"))
-        self._liveness.set_neighbours(self._neighbours())
+        self._note_neighbours()
         for number, hosted in self._by_number.items():
             hosted.group.noted_epoch = records[number].epoch
             hosted.note_members()
@@ -285,6 +285,7 @@ class Groups:
             wall_ms=self._wall_ms,
             waiting_max=self._config.pending_max,
             changed=self._changed,
+            applied=self._applied,
         )
         self._hosted[record.slot] = self._by_number[record.number] = hosted
         del self._unopened[record.number]
@@ -300,14 +301,20 @@ class Groups:
         news, self._news = self._news, trio.Event()
         news.set()
 
-    def _neighbours(self) -> list[NodeId]:
+    def _applied(self, hosted: HostedGroup) -> None:
+        if hosted.is_leader and self._liveness.note_applied(trio.current_time(), hosted.number):
+            self._sleep.wake()
+
+    def _note_neighbours(self) -> None:
         members = self._ledger.state.active_members()
-        return sorted(node_id for node_id in self._peers.linked() if node_id in members and members[node_id].trusted)
+        linked = [members[node_id] for node_id in sorted(self._peers.linked()) if node_id in members]
+        part_time = [each.node_id for each in linked if each.is_part_time]
+        self._liveness.set_neighbours([each.node_id for each in linked if each.is_always_on], part_time)
 
     async def _follow_links(self) -> None:
         with self._peers.watch_links() as links:
             async for _ in links:
-                self._liveness.set_neighbours(self._neighbours())
+                self._note_neighbours()
 
     # --- the loop ---------------------------------------------------------------------------------------------
 

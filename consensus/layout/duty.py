@@ -2,6 +2,7 @@
 
 It does no I/O and is driven by `consensus.ledger.leader_duties`. Its proposals depend only on the cluster state and
 elapsed time: a node that is down keeps its partitions for ten minutes, and a removed node loses them immediately.
+A node that becomes part-time loses them as soon as each has an always-on holder.
 """
 
 from __future__ import annotations
@@ -87,13 +88,16 @@ class LayoutDuty:
         found = []
         for node_id, member in sorted(state.active_members().items()):
             offer, out = state.layout.offers.get(node_id), state.outs.get(node_id)
-            if offer is None or not member.trusted:
+            if offer is None or not member.trusted or (member.is_part_time and not is_needed(state, node_id)):
                 continue
             if out is not None:
                 left_s = self._moved_after_s - (now_ms - out.since_ms) / 1000
                 if left_s <= 0:
                     continue
                 again.append(now + left_s)
+            if member.is_part_time:
+                found.append(Holder(node_id, 0, member.zone, takes=False))
+                continue
             weight = offer.weight
             if member.status is MemberStatus.DRAINING and (node_id in before or node_id in here):
                 since = self._draining[node_id] = before.get(node_id, now)
@@ -105,6 +109,16 @@ class LayoutDuty:
                     del self._draining[node_id]  # it has stopped, and is expected back
             found.append(Holder(node_id, weight, member.zone, offer.takes))
         return tuple(found)
+
+
+def is_needed(state: LedgerState, node_id: NodeId) -> bool:
+    """Return whether a node holds a partition that has no always-on holder."""
+    table = state.layout.table
+    if table is None or node_id not in table.nodes:
+        return False
+    members, index = state.active_members(), table.nodes.index(node_id)
+    always_on = {at for at, each in enumerate(table.nodes) if each in members and members[each].is_always_on}
+    return any(index in place.holders and always_on.isdisjoint(place.holders) for place in table.places)
 
 
 def stuck_moves(table: Layout, members: Collection[Holder]) -> Moves:

@@ -8,6 +8,7 @@ also completes the move, so no leader has to track reports.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from types import MappingProxyType
 
 from consensus.layout.table import PARTITIONS, Layout
@@ -66,15 +67,27 @@ class Abandon:
     moves: Moves
 
 
-Change = Offer | SetLayout | Arrived | Abandon
+@LAYOUT.message("layout.mirrored")
+@dataclass(frozen=True, slots=True)
+class Mirrored:
+    """Reports how complete the extra copies of the proposing part-time node are. Needs `PART_TIME_LEVEL`."""
+
+    position: int  # the sum of the last applied entries of all object indexes that the report covers
+    synced_ms: int  # the leader's time up to which the node has had every chunk; 0 keeps the earlier report's
+    missing: int  # chunks that those indexes reference and the node lacks
+    is_full: bool
 
 
-@LAYOUT.message("layout.snapshot")
+Change = Offer | SetLayout | Arrived | Abandon | Mirrored
+
+
+@LAYOUT.message("layout.snapshot", version=2, upgrades={1: lambda fields: [*fields, []]})
 @dataclass(frozen=True, slots=True)
 class LayoutSnapshot:
     table: Layout | None
     offers: tuple[tuple[NodeId, int, bool], ...]  # by node
     arrived: tuple[tuple[NodeId, bytes], ...]  # by node; a big-endian bit set in which bit p is partition p
+    mirrored: tuple[tuple[NodeId, Mirrored], ...] = ()  # by node
 
 
 def for_layout(change: Change) -> ForPart:
@@ -91,6 +104,7 @@ class LayoutState:
         self.table: Layout | None = None
         """The partition table; None until a node has advertised capacity."""
         self._offers: dict[NodeId, Offer] = {}
+        self._mirrored: dict[NodeId, Mirrored] = {}
         self._arrived: dict[NodeId, int] = {}  # partitions as the bits of a number
         self._awaited: dict[NodeId, dict[int, int]] = {}  # per-node cache of `awaited`, cleared on each change
         self._written: bytes | None = b""  # cached snapshot, which is requested more often than the layout changes
@@ -98,6 +112,11 @@ class LayoutState:
     @property
     def offers(self) -> Mapping[NodeId, Offer]:
         return MappingProxyType(self._offers)
+
+    @property
+    def mirrored(self) -> Mapping[NodeId, Mirrored]:
+        """The last report of each node that is or was part-time."""
+        return MappingProxyType(self._mirrored)
 
     def awaited(self, node_id: NodeId) -> Mapping[int, int]:
         """Return the partitions still moving to a node, each with the layout version at which its move began."""
@@ -136,13 +155,16 @@ class LayoutState:
                 if self.table is not None:
                     self._become(self.table.abandoned(dict(moves)))
                 return done()
+            case Mirrored():
+                return self._note_mirrored(context.proposer, change)
         return refused("unreadable", f"a {type(change).__name__} changes nothing")
 
     def snapshot(self, at: int = 0) -> bytes:
         if self._written is None:
             offers = tuple((node, offer.weight, offer.takes) for node, offer in sorted(self._offers.items()))
             arrived = [(node, bits.to_bytes(PARTITIONS // 8, "big")) for node, bits in sorted(self._arrived.items())]
-            self._written = LAYOUT.encode(LayoutSnapshot(self.table, offers, tuple(arrived)))
+            mirrored = tuple(sorted(self._mirrored.items()))
+            self._written = LAYOUT.encode_oldest(LayoutSnapshot(self.table, offers, tuple(arrived), mirrored))
         return self._written
 
     def check(self, payload: bytes) -> None:
@@ -153,6 +175,7 @@ class LayoutState:
         self.table = told.table
         self._offers = {node: Offer(weight, takes) for node, weight, takes in told.offers}
         self._arrived = {node: int.from_bytes(bits, "big") for node, bits in told.arrived}
+        self._mirrored = dict(told.mirrored)
         self._written = payload
         self._awaited.clear()
 
@@ -164,6 +187,14 @@ class LayoutState:
         if proposer not in self._offers and len(self._offers) >= OFFERS_MAX:
             return refused("limit.offers", "too many nodes have offered something")
         self._offers[proposer] = offer
+        return done()
+
+    def _note_mirrored(self, proposer: NodeId, report: Mirrored) -> Result:
+        before = self._mirrored.get(proposer)
+        if before is None and len(self._mirrored) >= OFFERS_MAX:
+            return refused("limit.offers", "too many nodes have reported extra copies")
+        synced_ms = report.synced_ms or (before.synced_ms if before else 0)
+        self._mirrored[proposer] = replace(report, synced_ms=synced_ms)
         return done()
 
     def _set(self, layout: Layout) -> Result:

@@ -18,7 +18,7 @@ from consensus.raft.messages import RAFT, Envelope
 from consensus.raft.outputs import Outgoing
 from consensus.replica.epochs import LEDGER_GROUP
 from consensus.replica.group import Group
-from consensus.replica.group_effects import GroupOutput, ProposalOutcome, SaveSnapshot
+from consensus.replica.group_effects import GroupOutput, ProposalOutcome, SaveSnapshot, StateMachine
 from consensus.replica.host_pulls import Pulls
 from consensus.replica.pull import Pull
 from consensus.replica.slowness import LagMonitor
@@ -118,6 +118,10 @@ class Host:
         self._seats[seat.number] = seat
         if self._nursery is not None:
             self.refresh_sources(seat.number)
+
+    def machines(self) -> list[StateMachine]:
+        """Return the state machines of all groups on this node."""
+        return [seat.group.machine for seat in self._seats.values()]
 
     def wake(self, number: int = LEDGER_GROUP) -> None:
         """Schedule the I/O of a Raft group that received input, after any batch of messages now being handled."""

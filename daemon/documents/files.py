@@ -195,11 +195,23 @@ class FilesChecked(TypedDict):
     done: bool  # True in the last line
 
 
+class PartTimeCopies(TypedDict):
+    """The extra copies of files on a part-time node, according to its last report."""
+
+    node: str  # The node's name
+    missing_chunks: (
+        int | None
+    )  # Chunks that it lacks; null if files have changed since it had all, or it never reported
+    is_full: bool  # Whether its disk has no room for them
+    synced_at: str | None  # The time up to which it had every file; null if it never had
+
+
 class FilesStatus(TypedDict):
     """The replication status of stored files, as seen from this node."""
 
     copies: int  # Target number of copies of each chunk
     holders: list[HolderState]  # Nodes that store copies, or are about to
+    part_time: list[PartTimeCopies]  # Part-time nodes, which keep an extra copy of every chunk
     groups: list[GroupState]  # Index groups that have ever had a bucket
     moving: int  # Partitions that are being copied to another node
     pieces_here: int  # Same as `chunks_here`

@@ -8,6 +8,7 @@ from mesh.errors import ExhaustedError
 from storage.chunks.lazy_store import LazyChunkStore
 from storage.objects.service import Files
 from storage.replication.capacity import MIB
+from storage.replication.placement import part_time_in
 
 LARGE_BYTES = 1 << 30
 """Smaller uploads skip the check for room, because the nodes' reports of free space are minutes old."""
@@ -15,8 +16,11 @@ LARGE_BYTES = 1 << 30
 
 async def check_room(core: NodeCore, chunks: LazyChunkStore, files: Files, announced_bytes: int) -> None:
     """Raise ExhaustedError if there cannot be room for as much: its sender would find out after days."""
-    offers = core.ledger.state.layout.offers
-    if announced_bytes < LARGE_BYTES or not offers:
+    if announced_bytes < LARGE_BYTES:
+        return
+    part_time = part_time_in(core.ledger.state)
+    offers = {node_id: offer for node_id, offer in core.ledger.state.layout.offers.items() if node_id not in part_time}
+    if not offers:
         return
     await files.indexes.refresh_ledger()  # the copies of groups are seconds old at most, and this is a guess
     all_bytes = sum(offer.weight for offer in offers.values()) * MIB // min(COPIES, len(offers))

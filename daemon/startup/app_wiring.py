@@ -502,6 +502,7 @@ class AppServices:
         tasks.start("tracing", partial(follow_destinations, self._api))
         tasks.start("CDN", self._cdn.run)
         tasks.start("remotes", self._remotes.run)
+        tasks.start("extra copies of files", partial(self._storage.mirror, self._core.leaders_clock.now_ms))
         tasks.start("shards", self._shards.run)
         tasks.start("metrics", self._metrics.run)
         tasks.start("alerts", self._alerts.run)

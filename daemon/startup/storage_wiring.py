@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 import trio
 
@@ -12,6 +12,7 @@ from consensus.fsm.parts import StoredPart
 from consensus.groups.service import Groups
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import ChangeMember
+from consensus.ledger.records import PART_TIME_LEVEL
 from daemon.base.changes import ChangeSignal
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.membership import LIED
@@ -31,7 +32,7 @@ from mesh.peers.peers import Peers
 from mesh.rpc.server import RpcServer
 from storage.chunks.compaction import Compaction
 from storage.chunks.lazy_store import RESERVE_BYTES, LazyChunkStore
-from storage.index.indexes import Indexes
+from storage.index.indexes import FRESH_S_MAX, Indexes
 from storage.maintenance.audit import ReplicaAudit
 from storage.maintenance.backlog import RepairBacklog
 from storage.maintenance.expiry import Expirer
@@ -45,15 +46,7 @@ from storage.objects.objects import Objects
 from storage.objects.service import Files
 from storage.objects.uploads import Uploads
 from storage.replication.capacity import MIB, CapacityReporter
-from storage.replication.placement import (
-    ChunkPlacement,
-    guests_in,
-    has_newcomers,
-    is_diskless,
-    others_in,
-    removed_in,
-    reserves_in,
-)
+from storage.replication.placement import ChunkPlacement, is_diskless
 from storage.replication.redundancy import Redundancy
 from storage.replication.replicator import ChunkReplicator
 from storage.replication.throttle import Throttle
@@ -87,6 +80,8 @@ class StorageServices:
     ) -> None:
         self._me = me
         self._note = note
+        self._started_at = trio.current_time()
+        self._groups, self._pulse, self._jobs = groups, pulse, jobs
         self._ledger = ledger
         self._gossip = gossip
         self._check_copy = check_copy
@@ -97,14 +92,14 @@ class StorageServices:
         self.chunks = LazyChunkStore(home.chunks)
         self.copies = self._make_copies(peers, server)
         keys = SealedBucketKeys(ledger, secrets)
-        uploads = Uploads(peers, server, members=self._trusted, boottime=boottime, is_first_start=is_first_start)
+        uploads = self._make_uploads(peers, server, is_first_start=is_first_start)
         self._objects = Objects(self.copies)
-        indexes = Indexes(ledger, groups, self._redundancy)
+        indexes = Indexes(ledger, groups, self._redundancy, self._is_down)
         self.files = Files(ledger, indexes, keys, self._objects, uploads, boottime=boottime)
         clock = VotersClock(me, ledger, peers, wall_ms)
         self.expirer = Expirer(self.files, ledger, clock.now_ms, jobs, note, boottime=boottime)
         self.rekey = Rekey(self.files, ledger, keys, jobs, note, NameListFile(home.rekey))
-        throttle = Throttle(limits.files_repair_mib_per_second * MIB)
+        throttle = self._throttle = Throttle(limits.files_repair_mib_per_second * MIB)
         self.upkeep = self._make_upkeep(uploads, throttle, pulse, jobs)
         self.census = self._make_census(peers, jobs)
         self.guest_copies = self._make_guest_copies(peers, limits.untrusted_audit_interval_s, pulse, jobs)
@@ -128,11 +123,24 @@ class StorageServices:
             check_copy=self._check_copy,
         )
 
+    def _make_uploads(self, peers: Peers, server: RpcServer, *, is_first_start: bool) -> Uploads:
+        return Uploads(
+            peers,
+            server,
+            members=self._always_on,
+            part_time=lambda: {each: self._is_here(each) for each in self.places().part_time},
+            is_part_time=self._is_part_time,
+            boottime=boottime,
+            is_first_start=is_first_start,
+        )
+
     def _make_census(self, peers: Peers, jobs: Jobs) -> ReplicaAudit:
         def starts(*, trusted: bool) -> dict[NodeId, bytes]:
             state = self._ledger.state
             members = [each for each in state.active_members().values() if not is_diskless(state, each.node_id)]
-            return {each.node_id: each.boot.nonce for each in members if each.trusted is trusted}
+            return {
+                each.node_id: each.boot.nonce for each in members if each.trusted is trusted and not each.is_part_time
+            }
 
         return ReplicaAudit(
             self.files,
@@ -141,6 +149,7 @@ class StorageServices:
             places=self.places,
             members=lambda: starts(trusted=True),
             here=self._here,
+            part_time=lambda: list(filter(self._is_here, self.places().part_time)),
             guests=lambda: starts(trusted=False),
             jobs=jobs,
             note=self._note,
@@ -202,7 +211,7 @@ class StorageServices:
                 nursery.start_soon(self._moves.run)
                 nursery.start_soon(self._offering.run)
                 nursery.start_soon(self._scrub.run)
-                nursery.start_soon(self.census.run)
+                nursery.start_soon(self.census.run, self._is_part_time)
                 nursery.start_soon(self.expirer.run)
                 nursery.start_soon(self.rekey.run)
                 nursery.start_soon(self._checks.run)
@@ -211,6 +220,45 @@ class StorageServices:
                 task_status.started()
         finally:
             self.chunks.close()
+
+    async def mirror(self, now_ms: Callable[[], Awaitable[int]]) -> None:
+        """Keep extra copies of all files whenever this node is part-time, until cancelled."""
+        while True:
+            mesh = self._ledger.state.mesh
+            if mesh is not None and mesh.feature_level >= PART_TIME_LEVEL and self._is_part_time():
+                await self._mirror_while_part_time(now_ms)
+            await self._pulse.wait_after(self._pulse.count)
+
+    async def _mirror_while_part_time(self, now_ms: Callable[[], Awaitable[int]]) -> None:
+        from storage.maintenance.mirror import Mirror
+
+        mirror = Mirror(
+            self._me,
+            self.chunks,
+            self.copies,
+            self.files,
+            self._ledger,
+            has_room=lambda: not self.reclaim.is_short(),
+            now_ms=now_ms,
+            throttle=self._throttle,
+            jobs=self._jobs,
+        )
+
+        async def follow_groups() -> None:
+            while True:
+                await self._groups.news.wait()
+                mirror.wake()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(mirror.run)
+            nursery.start_soon(follow_groups)
+            here = set(self._here())
+            while self._is_part_time():
+                before, here = here, set(self._here())
+                if here - before:
+                    mirror.retry()
+                await self._pulse.wait_after(self._pulse.count)
+            nursery.cancel_scope.cancel()
 
     def _part_diverged(self, part: StoredPart, why: str) -> None:
         """Discard a state file that differs from the other nodes', so that the node restarts and fetches their copy."""
@@ -237,17 +285,17 @@ class StorageServices:
         lost = self._redundancy.lost()
         known = (state.members_at, state.news, lost)
         if known != self._known:  # cached, because this is called for every chunk
-            nodes = others_in(state), guests_in(state), reserves_in(state, lost)
-            self._places = ChunkPlacement(state.layout.table, *nodes, has_newcomers(state), lost | removed_in(state))
-            self._known = known
+            self._places, self._known = ChunkPlacement.of(state, lost), known
         return self._places
 
-    def _trusted(self) -> list[NodeId]:
-        """Return the active trusted members, which are the nodes that can add objects to the index."""
-        return [member.node_id for member in self._ledger.state.active_members().values() if member.trusted]
+    def _always_on(self) -> list[NodeId]:
+        return [member.node_id for member in self._ledger.state.active_members().values() if member.is_always_on]
+
+    def _is_part_time(self) -> bool:
+        return self._me in self.places().part_time
 
     def _here(self) -> list[NodeId]:
-        return [node_id for node_id in self._trusted() if self._is_here(node_id)]
+        return [node_id for node_id in self._always_on() if self._is_here(node_id)]
 
     def _room_bytes(self) -> int:
         """Return the disk space available for more chunks, or 0 if this node is rejecting copies."""
@@ -256,6 +304,15 @@ class StorageServices:
         except FreecloudError:
             return 0
         return max(0, self._free_bytes() - RESERVE_BYTES)
+
+    def _is_down(self, node_id: NodeId) -> bool:
+        """Check whether gossip has declared a node down, or doubts it while the mesh has no leader."""
+        view = self._gossip.view().get(node_id)
+        if node_id == self._me or view is None or view.state is MemberState.ALIVE:
+            return False
+        if view.state is MemberState.UNKNOWN and trio.current_time() < self._started_at + FRESH_S_MAX:
+            return False  # the links may still be opening
+        return view.state not in (MemberState.SUSPECT, MemberState.UNKNOWN) or self._ledger.leader is None
 
     def _is_here(self, node_id: NodeId) -> bool:
         view = self._gossip.view().get(node_id)

@@ -11,11 +11,12 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from consensus.fsm.parts import ReceivedPart
 from consensus.fsm.sqlite_part import ANSWER_TABLES, SqlitePart
 from consensus.fsm.sqlite_state import SqliteState
 from consensus.fsm.state_head import Tables
 from consensus.groups.directory import GROUPS_LEVEL
-from consensus.ledger.ledger_entries import Result
+from consensus.ledger.ledger_entries import Done, Result
 from consensus.ledger.ledger_facts import Context, conflict, done, missing, refused, usage
 from mesh.errors import ProtocolError
 from storage.index.index_buckets import CREATE_BUCKETS, CREATE_SETTINGS, BucketFacts, time_in, wrong_content
@@ -85,7 +86,7 @@ def open_index(
     folder: Path, key: bytes, *, name: str = PART, has_others: Callable[[], bool] = lambda: True
 ) -> SqlitePart[IndexTables]:
     """The part that is kept there; blocks. For `has_others` and what is raised see `SqlitePart`."""
-    return _IndexPart(name, folder, partial(_open_state, key=key), IndexTables, has_others=has_others)
+    return IndexPart(name, folder, partial(_open_state, key=key), IndexTables, has_others=has_others)
 
 
 def _open_state(folder: Path, key: bytes) -> SqliteState:
@@ -101,11 +102,30 @@ def _open_state(folder: Path, key: bytes) -> SqliteState:
     return state
 
 
-class _IndexPart(SqlitePart["IndexTables"]):
+class IndexPart(SqlitePart["IndexTables"]):
     """Plugs the object index into a Raft group's state machine.
 
     It can also import an index from an old snapshot of the cluster state (see `MigratedPart`).
     """
+
+    watcher: Callable[[bytes | None], None] | None = None
+    """Is called with each entry that has changed the index, or with None after the whole file was replaced."""
+
+    def run(self, payload: bytes, context: Context) -> Result:
+        result = super().run(payload, context)
+        if self.watcher is not None and isinstance(result, Done):
+            self.watcher(payload)
+        return result
+
+    def prepare(self, received: ReceivedPart) -> Callable[[], None]:
+        take = super().prepare(received)
+
+        def take_and_notify() -> None:
+            take()
+            if self.watcher is not None:
+                self.watcher(None)
+
+        return take_and_notify
 
     def check(self, payload: bytes) -> None:
         if payload.startswith(WHOLE_INDEX):

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, suppress
 from functools import lru_cache, partial
 from math import inf
+from typing import cast
 
 import trio
 
@@ -29,10 +30,11 @@ from consensus.proposals.outcomes import Committed
 from consensus.proposals.refusal_texts import error_of
 from consensus.raft.quorum import is_quorum
 from mesh.errors import ConflictError, FreecloudError, MissingError, UnavailableError, UsageError
+from mesh.names import NodeId
 from storage.index.index_buckets import FOUND_MAX, BucketFacts
 from storage.index.index_entries import FILES, Change, ChangeUpload, ImportVersion, MakeBucket, PutObject, SetMetadata
 from storage.index.index_rules import PART, no_bucket
-from storage.index.index_tables import IndexTables
+from storage.index.index_tables import IndexPart, IndexTables
 from storage.replication.redundancy import Log, Redundancy
 
 FRESH_S = 2.0
@@ -75,9 +77,17 @@ class Indexes:
         ledger: The cluster state, which holds the legacy index and lists the Raft groups.
         groups: The Raft groups with the other indexes, or None if the mesh predates them.
         redundancy: Holds back new objects and buckets until two nodes have them. With None, a commit is enough.
+        is_down: Returns whether a node is taken to be down. Reads do not wait for a quorum of such nodes.
     """
 
-    def __init__(self, ledger: Ledger, groups: Groups | None = None, redundancy: Redundancy | None = None) -> None:
+    def __init__(
+        self,
+        ledger: Ledger,
+        groups: Groups | None = None,
+        redundancy: Redundancy | None = None,
+        is_down: Callable[[NodeId], bool] | None = None,
+    ) -> None:
+        self._is_down = is_down
         self.redundancy = redundancy
         self.on_change: Callable[[str, Change], None] | None = None
         """Is called with the bucket's name after each change through this node that was, or may be, committed."""
@@ -106,6 +116,11 @@ class Indexes:
         logs: list[Log] = [self._ledger, *(() if self._groups is None else self._groups.hosted.values())]
         parts = [(log, self._part_of(log)) for log in logs]
         return (partial(self._opened, log) for log, part in parts if part.applied or part.wanted is not None)
+
+    def parts(self) -> dict[IndexPart, Opened]:
+        """Return the state machine of every index on this node, with the function that opens it."""
+        logs: list[Log] = [self._ledger, *(() if self._groups is None else self._groups.hosted.values())]
+        return {cast(IndexPart, self._part_of(log)): partial(self._opened, log) for log in logs}
 
     def buckets_at_hand(self) -> list[BucketFacts]:
         """By name, without those in `unavailable`: not for who concludes anything from what is missing."""
@@ -201,7 +216,7 @@ class Indexes:
         with trio.move_on_after(FRESH_S), suppress(UnavailableError):
             await self.refresh_ledger()
             if (hosted := await self._group_of(bucket_name, now + FRESH_S)) is not None:
-                await self._refresh(hosted, or_old=False)
+                await self._refresh(hosted, or_old=True)
 
     async def catch_up_groups(self, *, deadline: float) -> None:
         """Behind a barrier of the ledger, one of all groups; raises as that. For who may not go by an old copy."""
@@ -213,6 +228,8 @@ class Indexes:
             return 0.0
         last = trio.current_time() + FRESH_S_MAX
         while True:
+            if or_old and self._has_lost_quorum(log):
+                return self._age_of(log)
             try:
                 await log.read_barrier(deadline=min(last, trio.current_time() + FRESH_S))
             except UnavailableError:
@@ -223,6 +240,15 @@ class Indexes:
                     raise
             else:
                 return 0.0
+
+    def _has_lost_quorum(self, log: Log) -> bool:
+        """Check whether so many voters are both down and silent that a read barrier cannot succeed."""
+        if self._is_down is None:
+            return False
+        configuration = log.group.configuration if isinstance(log, HostedGroup) else log.configuration
+        voters = configuration.all_voters()
+        living = [voter for voter in voters if not self._is_down(voter)]
+        return len(living) < len(voters) and not is_quorum(configuration, [*living, *log.quorum().reached])
 
     def _age_of(self, log: Log) -> float:
         """Of a copy whose barrier has failed. A leader that sleeps does not notice being cut off; the ledger does."""

@@ -4,6 +4,8 @@ Repair starts from the chunks that a node has. So only the audit finds an object
 node about to be removed has the last copies. Nodes answer from their chunk indexes, which cannot detect bit rot, so the
 copies that justify removing another node are also read and verified.
 
+Part-time nodes are asked only for chunks that no always-on node has, and their copies are not counted.
+
 Source: `hdfs fsck`, and the scan by which HDFS ends a decommissioning.
 """
 
@@ -24,11 +26,12 @@ from mesh.errors import DamagedError, FreecloudError, MissingError, UnavailableE
 from mesh.job import Jobs
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
+from storage.chunks.chunks import name_of
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import WITHIN, StoredObject, Version
 from storage.objects.bloom import PART, pages_of
 from storage.objects.service import Files
-from storage.replication.chunk_calls import VOUCH, FetchChunk
+from storage.replication.chunk_calls import FETCH, VOUCH, FetchChunk
 from storage.replication.hedged_fetch import first_given
 from storage.replication.placement import ENOUGH, ChunkPlacement
 from storage.replication.replicator import ChunkReplicator
@@ -63,6 +66,8 @@ class Count:
     stale: list[int]  # groups without a quorum: they may have objects that this node does not know
     readers: Readers
     guests: set[NodeId]  # that have not failed to give what they were asked for
+    part_time: set[NodeId]  # that are awake, and have not failed to answer
+    only_part_time: set[bytes] = field(default_factory=set)  # chunks of this batch that were found only there
     objects: int = 0
     chunks: int = 0
     short: int = 0  # chunks with fewer copies than there could be, among those who answer
@@ -70,6 +75,7 @@ class Count:
     named: list[Owner] = field(default_factory=list)  # the first of these
     unlisted: int = 0  # other objects, whose list of chunks could not be read this time
     rescued: int = 0  # chunks that only a guest had
+    returned: int = 0  # chunks that only a part-time node had
     restored: int = 0  # chunks that only a remote had
     silent_remotes: set[str] = field(default_factory=set)
     last_lost: Owner | None = None
@@ -107,8 +113,9 @@ class ReplicaAudit:
         files: The objects that reference chunks.
         copies, peers: Access to the chunks on other nodes.
         places: Returns the current chunk placement.
-        members: Returns the trusted members, each with a value that changes when it restarts.
-        here: Returns the trusted members that appear to be alive.
+        members: Returns the always-on members, each with a value that changes when it restarts.
+        here: Returns the always-on members that appear to be alive.
+        part_time: Returns the part-time members that appear to be awake. Chunks that only they have are copied back.
         guests: Returns the untrusted members. Chunks that only they have are copied back.
         jobs: Records progress.
         note: Reports losses, as (kind, text).
@@ -126,7 +133,9 @@ class ReplicaAudit:
         guests: Callable[[], Collection[NodeId]],
         jobs: Jobs,
         note: Callable[[str, str], None],
+        part_time: Callable[[], Collection[NodeId]] = tuple,
     ) -> None:
+        self._part_time = part_time
         self._files, self._copies, self._peers = files, copies, peers
         self._places, self._members, self._here, self._guests = places, members, here, guests
         self._jobs, self._note = jobs, note
@@ -136,12 +145,12 @@ class ReplicaAudit:
         self.lost = 0
         """As in `Count`, at the last one here."""
 
-    async def run(self) -> None:
-        """Until cancelled."""
+    async def run(self, is_part_time: Callable[[], bool] = bool) -> None:
+        """Audit periodically until cancelled. A part-time node does not, because offline it would report losses."""
         due = trio.current_time() + EVERY_S
         while True:
             await trio.sleep(AGAIN_S)
-            if self.lost or trio.current_time() >= due:
+            if self.lost or (trio.current_time() >= due and not is_part_time()):
                 with suppress(FreecloudError):  # an index is being fetched: it stays due
                     await self.take()
                     due = trio.current_time() + EVERY_S
@@ -157,7 +166,7 @@ class ReplicaAudit:
             why = f"it has not downloaded index group {lacking[0]} yet"
             raise UnavailableError("the file index on this node is incomplete", why=why, hint="try another node")
         count, waiting = (
-            Count(set(self._here()), stale, readers, set(self._guests())),
+            Count(set(self._here()), stale, readers, set(self._guests()), set(self._part_time())),
             list[tuple[Owner, bytes | None]](),
         )
         total = sum(bucket.objects + bucket.old_versions for bucket in self._files.buckets())
@@ -170,9 +179,11 @@ class ReplicaAudit:
             await self._count(count, waiting, counted)
         if count.rescued:
             self._note("files.rescued", f"{count.rescued} chunks were restored from untrusted nodes")
+        if count.returned:
+            self._note("files.rescued", f"{count.returned} chunks were restored from part-time nodes")
         if count.restored:
             self._note("files.rescued", f"{count.restored} chunks were restored from remotes")
-        if (count.rescued or count.restored) and count.unlisted:  # their lists may be among them
+        if (count.rescued or count.returned or count.restored) and count.unlisted:  # their lists may be among them
             return await self.take(counted, readers)
         if count.short or count.lost:
             self._spared.clear()
@@ -210,6 +221,8 @@ class ReplicaAudit:
         for name, having in held.items():
             if member in having:
                 spared.left += not await self._spread(name, having, staying, count.answering)
+            elif member in count.part_time:
+                spared.left += not having and name in count.only_part_time
             elif member not in count.answering:
                 spared.left += not having
 
@@ -270,6 +283,10 @@ class ReplicaAudit:
         few = {name: count.answering.difference(places.holders(name)) for name in held if len(held[name]) < COPIES}
         await self._ask(few, held, count.answering)
         await self._read(held, count)
+        count.only_part_time.clear()
+        for node_id in sorted(count.part_time):
+            if names := [name for name, having in held.items() if not having]:
+                await self._take_back(node_id, names, held, count)
         for guest in sorted(count.guests):
             if names := [name for name, having in held.items() if not having]:
                 await self._rescue(guest, names, held, count)
@@ -278,7 +295,7 @@ class ReplicaAudit:
             count.chunks += name is not None
             if name is None:
                 count.unlisted += owner != count.last_lost  # else the list itself is what is lost
-            elif not held[name]:
+            elif not held[name] and name not in count.only_part_time:
                 count.lose(owner)
             elif len(held[name]) < copies:
                 count.short += 1
@@ -332,6 +349,23 @@ class ReplicaAudit:
             for node_id, names in by_node.items():
                 for shared in [iter(names)] * READ_AT_ONCE:
                     nursery.start_soon(read, node_id, shared)
+
+    async def _take_back(
+        self, node_id: NodeId, names: list[bytes], held: Mapping[bytes, set[NodeId]], count: Count
+    ) -> None:
+        """Give always-on nodes those of these chunks that a part-time node has."""
+        try:
+            told = await self._copies.ask(node_id, names, deadline=trio.current_time() + ASK_S)
+            for name in compress(names, told.held):
+                with suppress(MissingError, DamagedError):  # it has no good copy after all
+                    deadline = trio.current_time() + GIVE_S
+                    sealed = (await self._peers.call(node_id, FETCH, FetchChunk(name), deadline=deadline)).sealed
+                    if name_of(sealed) == name:
+                        await self._spread(name, held[name], set(count.answering), count.answering, sealed=sealed)
+                        count.returned += bool(held[name])
+                        count.only_part_time.add(name)
+        except FreecloudError:
+            count.part_time.remove(node_id)  # it has fallen asleep, and is not asked again
 
     async def _rescue(self, guest: NodeId, names: list[bytes], held: Mapping[bytes, set[NodeId]], count: Count) -> None:
         """Give trusted nodes those of these chunks that a guest has."""

@@ -4,6 +4,8 @@ Each node checks its own chunks, so there is no leader and no repair queue that 
 have a chunk, the first in the layout sends it to those that lack it. Whole partitions are fetched by their new owners
 (`storage.maintenance.rebalance`). A surplus copy, left by a partition move or a handoff, is deleted only after all
 assigned replicas agree on the placement and have just verified their copies.
+
+A part-time node's copies are never surplus. It sends one only if no replica has the chunk and the index still needs it.
 """
 
 from __future__ import annotations
@@ -119,6 +121,7 @@ class RepairWorker:
         self._not_taken: Counter[NodeId] = Counter()  # copies, in this round
         self._stuck: Counter[NodeId] = Counter()  # the same in the last one
         self._has_seen_all = True  # in this round
+        self._referenced: ReferencedChunks | tuple[()] | None = None  # in this round, on a part-time node
         self._given, self._giving_s = 0, 0.0  # in this round, and how long that took
 
     def owed(self) -> Counter[NodeId]:
@@ -167,7 +170,7 @@ class RepairWorker:
         """Look through all chunks here once. Returns how many copies are still missing."""
         self._refusing.clear()
         self._put_off.clear()
-        self._has_seen_all = False
+        self._has_seen_all, self._referenced = False, None
         self._not_taken, self._given, self._giving_s = Counter(), 0, 0.0
         names = await trio.to_thread.run_sync(self._store.names)  # it may have to open the store first
         with self._jobs.running("files.repair", "looking for missing copies", self._store.statistics().chunks) as job:
@@ -182,15 +185,16 @@ class RepairWorker:
                 job.done += len(batch)
         if self._given:
             self._note("files.repaired", f"{self._given} missing copies were restored")
-        self._stuck = self._not_taken
+        self._stuck, self._referenced = self._not_taken, None
         return self._stuck.total()
 
     async def _repair(self, names: Sequence[bytes], *, may_put_off: bool) -> None:
         """Give these to whom they are missing, and let go of those that belong elsewhere."""
         places = self._places()
         # Who was away for long is in no table, until the mesh has seen that it is back: what it has is not in the way.
-        is_known = places.table is not None and self._me in places.table.nodes
-        wanted = {name: places.holders(name) for name in names}
+        is_part_time = self._me in places.part_time
+        is_known = places.table is not None and self._me in places.table.nodes and not is_part_time
+        wanted = {name: tuple(each for each in places.holders(name) if each not in places.part_time) for name in names}
         # Who is given one of these meanwhile, or vouches for it, has one of a higher generation, which stays.
         here = await trio.to_thread.run_sync(self._store.has, names)
         held, agreed = await self._ask_around(wanted)
@@ -200,7 +204,7 @@ class RepairWorker:
             is_giver = bool(lacking) and (not having or having[0] == self._me)
             if not is_giver and (self._me in nodes or places.is_moving(name) or not is_known):
                 continue  # it belongs here, or may come to do so, or may be needed where it goes
-            if await self._is_garbage(name, here.get(name)):
+            if await (self._is_unreferenced(name) if is_part_time else self._is_garbage(name, here.get(name))):
                 continue  # with a new copy for each that is gone it would live for ever
             if is_giver and may_put_off and len({self._me, *having}) > 1:
                 self._put_off[name] = lacking
@@ -209,10 +213,23 @@ class RepairWorker:
                 self._put_off.pop(name, None)
             elif len(having) == COPIES and agreed.issuperset(nodes):
                 are_sure = await self._copies.vouched(name, nodes, deadline=trio.current_time() + ASK_S)
-                if are_sure and name in here and self._places().accepts(name, places.version):
+                if are_sure and name in here and self._may_drop(name, places.version):
                     with suppress(NoSpace):  # it goes another time; those that were put off must have their turn
                         await trio.to_thread.run_sync(partial(self._store.delete, name, generation=here[name]))
                         self._needless.pop(name, None)  # if it comes again, its generations begin anew
+
+    def _may_drop(self, name: bytes, version: int) -> bool:
+        places = self._places()
+        return places.accepts(name, version) and self._me not in places.part_time
+
+    async def _is_unreferenced(self, name: bytes) -> bool:
+        """Check the current index, because the other nodes may have collected a chunk while this one slept."""
+        if self._referenced is None:
+            try:
+                self._referenced = await self.needed()
+            except FreecloudError:
+                self._referenced = ()  # nothing is sent until the next round
+        return name not in self._referenced
 
     async def _is_garbage(self, name: bytes, generation: int | None) -> bool:
         """`_is_needless`, after another sweep if an object may have been on its way in the last one."""

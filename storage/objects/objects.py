@@ -227,6 +227,11 @@ class Objects:
             deadline = trio.current_time() + CHUNK_S
             await self._copies.keep(ref.name, await self._copies.fetch(ref.name, deadline=deadline), deadline=deadline)
 
+    async def renew(self, content: Content, cipher: ChunkCipher) -> None:
+        """Protect each chunk of an object from garbage collection as if it were new. Raises as `replicate`."""
+        async for ref in self.refs_of(content, cipher):
+            await self._copies.renew(ref.name, deadline=trio.current_time() + CHUNK_S)
+
     @contextmanager
     def _transfer(self) -> Iterator[None]:
         """One more object on its way."""

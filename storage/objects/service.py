@@ -27,6 +27,7 @@ from mesh.errors import (
     DeadlineError,
     FreecloudError,
     MissingError,
+    OutcomeUnknown,
     RefusedError,
     UnavailableError,
     UsageError,
@@ -450,6 +451,7 @@ class Files:
         """
         content = Content(content.size_bytes, content.depth, content.refs, seal.generation)
         while True:
+            stored_at = await self._renew(content, seal, begun)
             change, deadline = wanted(content), trio.current_time() + change_s
             try:
                 done = await self.indexes.change(bucket.name, change, sealed_under=seal.generation, deadline=deadline)
@@ -457,9 +459,28 @@ class Files:
                 if error.stable_code != OLD_KEY:
                     raise
             else:
+                await self._renew(content, seal, stored_at, is_committed=True)
                 return content, done
             old, seal = seal, await self.keyring.sealing(bucket, wait_s=change_s, after=seal.generation)
             content = await self._rewritten(content, old, seal, begun)
+
+    async def _renew(self, content: Content, seal: BucketKey, stored_at: float, *, is_committed: bool = False) -> float:
+        """Renew the chunks of a slow upload through a part-time node, and return when they were last stored.
+
+        Collectors do not wait for such a node. Renewing before the commit keeps the old object if chunks are gone, and
+        renewing after it covers a node that slept in between. Missing chunks come from this node's own copies.
+        """
+        if not self._uploads.may_be_collected(stored_at):
+            return stored_at
+        began = self._boottime()
+        try:
+            await self.objects.renew(content, seal.cipher())
+        except UnavailableError as error:
+            if not is_committed:
+                raise
+            what = "the object was written, but the always-on nodes may lack some of its chunks"
+            raise OutcomeUnknown(what, why=str(error), hint="upload it again") from error
+        return began
 
     async def _rewritten(
         self, content: Content, old: BucketKey, new: BucketKey, begun: float, rest: float = 0.0

@@ -2,12 +2,15 @@
 
 The collector asks every node for the age of its oldest unfinished upload. That costs one RPC per node, whereas
 reservations would cost one per chunk. An unreachable node is assumed to have an upload of the maximum age.
+
+A part-time node may sleep for days, so its silence counts only as an upload of age `PART_TIME_S`. In return it renews
+the chunks of any upload that took longer (`storage.objects.service`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 
 import trio
 
@@ -24,7 +27,10 @@ LATE_S = 1800.0
 """What a node had proposed when it failed, or when it was killed, may reach a leader so much later: the kernel tries to
 bring what was written to a connection for a quarter of an hour."""
 
-ASK_S = 10.0
+PART_TIME_S = 20.0
+"""The age of the oldest upload that a silent part-time node is assumed to have."""
+
+ASK_S, ASK_PART_TIME_S = 10.0, 2.0
 TRIES, AGAIN_S = 3, 5.0
 """A link that broke a moment ago is a poor reason to keep everything for hours."""
 
@@ -46,7 +52,9 @@ class Uploads:
     Args:
         peers: Sends requests to other nodes.
         server: Receives their requests.
-        members: Returns the nodes that can have uploads, including this one.
+        members: Returns the always-on nodes, including this one if it is always-on.
+        part_time: Returns the part-time nodes, each with whether it appears to be awake.
+        is_part_time: Returns whether this node is one of them.
         boottime: Returns monotonic seconds that include system suspend.
         is_first_start: The node has never run before, so no proposal from an earlier run can be pending.
     """
@@ -58,10 +66,15 @@ class Uploads:
         *,
         members: Callable[[], Sequence[NodeId]],
         boottime: Callable[[], float],
+        part_time: Callable[[], Mapping[NodeId, bool]] = dict,
+        is_part_time: Callable[[], bool] = bool,
         is_first_start: bool = False,
     ) -> None:
         self._peers = peers
         self._members = members
+        self._part_time = part_time
+        self._is_part_time = is_part_time
+        self._was_part_time = False  # when any upload of this run began; the role may change during an upload
         self._boottime = boottime
         self._running: dict[int, float] = {}  # when each began
         self._count = 0
@@ -75,6 +88,7 @@ class Uploads:
     def running(self) -> Iterator[RunningUpload]:
         """From the first piece that is kept until the index refers to all."""
         self._count += 1
+        self._was_part_time |= self._is_part_time()
         number, began = self._count, self._boottime()
         self._running[number] = began
         upload = RunningUpload()
@@ -86,6 +100,10 @@ class Uploads:
             raise
         finally:
             del self._running[number]
+
+    def may_be_collected(self, stored_at: float) -> bool:
+        """Check whether other nodes may have deleted chunks that this node stored at that boottime and has not used."""
+        return self._boottime() - stored_at >= PART_TIME_S and (self._was_part_time or self._is_part_time())
 
     def _note_late(self, began: float) -> None:
         now = self._boottime()
@@ -115,9 +133,18 @@ class Uploads:
                     break
             began.append(asked_at - oldest_s)
 
+        async def ask_part_time(node_id: NodeId, is_awake: bool) -> None:
+            oldest_s, deadline = PART_TIME_S, asked_at + ASK_PART_TIME_S
+            if is_awake:
+                with suppress(FreecloudError):  # it has just fallen asleep
+                    oldest_s = (await self._peers.call(node_id, UPLOADS, AskUploads(), deadline=deadline)).began_s_ago
+            began.append(asked_at - oldest_s)
+
         async with trio.open_nursery() as nursery:
             for node_id in self._members():
                 nursery.start_soon(ask, node_id)
+            for node_id, is_awake in self._part_time().items():
+                nursery.start_soon(ask_part_time, node_id, is_awake)
         return min(began)
 
     async def _serve(self, caller: Caller, asked: AskUploads) -> OldestUpload:

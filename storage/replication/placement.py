@@ -2,7 +2,7 @@
 
 If an assigned node is down or full, a *handoff node* takes its copy. That copy counts towards the quorum, because
 readers search all nodes, and repair moves it later. So writes continue with the same durability even if two nodes fail
-at once.
+at once. Part-time nodes take no part in this: they fetch their extra copies (`storage.maintenance.mirror`).
 """
 
 from __future__ import annotations
@@ -43,9 +43,9 @@ def before(partition: int) -> bytes:
 
 
 def others_in(state: LedgerState) -> tuple[Holder, ...]:
-    """Who may stand in for holders, as the ledger has it: trusted members that are there, and are to stay."""
-    trusted = [member for member in state.active_members().values() if member.trusted and member.seen_alive]
-    staying = [member for member in trusted if member.status is MemberStatus.ACTIVE] or trusted
+    """List the possible handoff nodes: always-on members that are not out, and are not draining if possible."""
+    always_on = [member for member in state.active_members().values() if member.is_always_on and member.seen_alive]
+    staying = [member for member in always_on if member.status is MemberStatus.ACTIVE] or always_on
     return tuple([Holder(member.node_id, member.zone) for member in staying if member.node_id not in state.outs])
 
 
@@ -65,13 +65,18 @@ def removed_in(state: LedgerState) -> frozenset[NodeId]:
     return frozenset(node_id for node_id, member in state.members.items() if member.status is MemberStatus.REMOVED)
 
 
+def part_time_in(state: LedgerState) -> frozenset[NodeId]:
+    """Find the part-time members."""
+    return frozenset(node_id for node_id, member in state.active_members().items() if member.is_part_time)
+
+
 def counted_in(state: LedgerState, lost: Collection[NodeId]) -> tuple[Holder, ...]:
-    """List the trusted members that decide whether an upload needs a second copy.
+    """List the always-on members that decide whether an upload needs a second copy.
 
     A member counts from the moment it joins, even while it is down or stopped, until it is removed or `lost`.
     """
     members = state.active_members().values()
-    return tuple(Holder(each.node_id, each.zone) for each in members if each.trusted and each.node_id not in lost)
+    return tuple(Holder(each.node_id, each.zone) for each in members if each.is_always_on and each.node_id not in lost)
 
 
 def reserves_in(state: LedgerState, lost: Collection[NodeId] = ()) -> tuple[Holder, ...]:
@@ -83,9 +88,9 @@ def reserves_in(state: LedgerState, lost: Collection[NodeId] = ()) -> tuple[Hold
 
 
 def has_newcomers(state: LedgerState) -> bool:
-    """Check whether a trusted member has joined and not yet advertised its capacity, so may still be starting."""
+    """Check whether an always-on member has joined and not yet advertised its capacity, so may still be starting."""
     return any(
-        member.trusted and node_id not in state.layout.offers and node_id not in state.outs
+        member.is_always_on and node_id not in state.layout.offers and node_id not in state.outs
         for node_id, member in state.active_members().items()
     )
 
@@ -111,7 +116,8 @@ class ChunkPlacement:
         guests: Untrusted nodes, whose extra copies never count towards a quorum (`guests_in`).
         reserves: Nodes that are asked for a copy when `others` are too few (`reserves_in`).
         has_newcomers: Whether a node that refuses a copy now may take it in a moment.
-        gone: Nodes that are not asked for a copy, although the table may name them (`lost_in`, `removed_in`).
+        gone: Nodes that are not asked for a copy, although the table may name them: lost, removed and part-time.
+        part_time: Nodes whose extra copies never count towards a quorum, and are read last (`part_time_in`).
     """
 
     table: Layout | None
@@ -120,6 +126,13 @@ class ChunkPlacement:
     reserves: tuple[Holder, ...] = ()
     has_newcomers: bool = False
     gone: frozenset[NodeId] = frozenset()
+    part_time: frozenset[NodeId] = frozenset()
+
+    @classmethod
+    def of(cls, state: LedgerState, lost: frozenset[NodeId] = frozenset()) -> ChunkPlacement:
+        """Read the placement from the cluster state. `lost` is the result of `lost_in`."""
+        nodes, part_time = (others_in(state), guests_in(state), reserves_in(state, lost)), part_time_in(state)
+        return cls(state.layout.table, *nodes, has_newcomers(state), lost | removed_in(state) | part_time, part_time)
 
     @property
     def version(self) -> int:

@@ -4,6 +4,8 @@ A Raft log with two or more voters commits nothing that is on one disk only. It 
 the second node joins, and for as long as the second node is drained. An upload therefore waits briefly for new nodes to
 become voters, and otherwise asks the other nodes whether one of them has applied its entry. `replicator` does the same
 for chunks.
+
+Only always-on nodes count. A part-time node's copy never does, even if the upload came through that node.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ from consensus.replica.pull import STALE_S, PullRequest
 from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
-from storage.replication.placement import ENOUGH, JOIN_POLL_S, JOIN_S, counted_in, has_newcomers, lost_in
+from storage.replication.placement import ENOUGH, JOIN_POLL_S, JOIN_S, counted_in, has_newcomers, lost_in, part_time_in
 
 ASK_S = 1.0
 """Time limit for one node to report how far it has applied a log."""
@@ -56,15 +58,15 @@ class Redundancy:
 
     def copies_needed(self) -> int:
         """Return the number of nodes that must have an upload before it is acknowledged."""
-        return ENOUGH if self._partners() else 1
+        return max(1, min(ENOUGH, len(self._counted())))
 
     async def prepare(self, log: Log) -> bool:
-        """Wait briefly for new nodes to become voters. Return whether the logs have two voters, or need none.
+        """Wait briefly for new nodes to become voters. Return whether a commit alone makes enough copies.
 
         Raises:
             UnavailableError: No second node is available; nothing was changed.
         """
-        if all(len(_voters(each)) >= COPIES for each in self._logs(log)):
+        if all(self._always_on_voters(each) >= COPIES for each in self._logs(log)) and self._is_replicated(log):
             return True
         until = trio.current_time() + JOIN_S
         while self._lacks_partner(joining=True) or self._awaits_voters(log):
@@ -108,13 +110,13 @@ class Redundancy:
         with trio.move_on_at(deadline):
             for each, wanted in {self._ledger: self._ledger.state.applied, log: index}.items():
                 while partners := self._partners():
-                    if await self._is_on_two(each, wanted, partners):
+                    if await self._is_on_enough(each, wanted, partners):
                         break
                     await trio.sleep(JOIN_POLL_S)
             return
         raise OutcomeUnknown(
             "the change was written, but may be stored on one node only",
-            why=f"no second node confirmed a copy in time ({self._names()})",
+            why=f"no second node confirmed a copy in time ({self._names(self._partners())})",
             hint="check `freecloud status`, then try again",
         )
 
@@ -129,37 +131,44 @@ class Redundancy:
     def warning(self) -> str:
         """Describe why stored files may have one copy although the mesh has several trusted nodes, or return ""."""
         state = self._ledger.state
-        if sum(member.trusted for member in state.active_members().values()) < ENOUGH:
+        if sum(member.is_always_on for member in state.active_members().values()) < ENOUGH:
             return ""
-        if not self._partners():
+        if self.copies_needed() < ENOUGH:
             return "only one trusted node is left after the recovery: new files are stored without a second copy"
         table = state.layout.table
         if table is not None and any(len(place.holders) < ENOUGH for place in table.places):
             return "older files may have only one copy until replication finishes; see `freecloud storage status`"
         return ""
 
+    def _counted(self) -> list[NodeId]:
+        """List the nodes whose copies count, including this one unless it is part-time."""
+        return [holder.node_id for holder in counted_in(self._ledger.state, self.lost())]
+
     def _partners(self) -> list[NodeId]:
-        """List the other nodes that are expected to hold a second copy."""
-        counted = counted_in(self._ledger.state, self.lost())
-        return [holder.node_id for holder in counted if holder.node_id != self._me]
+        """List the other nodes that are expected to hold a copy."""
+        return [node_id for node_id in self._counted() if node_id != self._me]
+
+    def _absent(self) -> list[NodeId]:
+        return [node_id for node_id in self._partners() if not self._is_here(node_id)]
 
     def _refusal(self) -> UnavailableError:
-        names = self._names()
-        if len(self._partners()) == 1:
-            why = f"the only other trusted node, {names}, is stopped or unreachable"
+        absent = self._absent()
+        names, kind = self._names(absent), "always-on" if part_time_in(self._ledger.state) else "trusted"
+        if len(absent) == 1:
+            why = f"the only other {kind} node, {names}, is stopped or unreachable"
             hint = f"start {names}, or run `freecloud nodes remove {names}` if it will not return"
         else:
-            why = f"all other trusted nodes ({names}) are stopped or unreachable"
+            why = f"all other {kind} nodes ({names}) are stopped or unreachable"
             hint = "start one of them, or run `freecloud nodes remove NAME` for each that will not return"
         return UnavailableError("cannot store a second copy", why=why, hint=hint)
 
-    def _names(self) -> str:
-        return ", ".join(sorted(self._ledger.state.members[node_id].name for node_id in self._partners()))
+    def _names(self, nodes: Sequence[NodeId]) -> str:
+        return ", ".join(sorted(self._ledger.state.members[node_id].name for node_id in nodes))
 
     def _lacks_partner(self, *, joining: bool) -> bool:
         """Check whether a second node is needed and none is alive; with `joining`, only while one is still starting."""
-        partners = self._partners()
-        if not partners or any(map(self._is_here, partners)):
+        counted = len(self._counted())
+        if counted < ENOUGH or counted - len(self._absent()) >= ENOUGH:
             return False
         return not joining or has_newcomers(self._ledger.state)
 
@@ -167,7 +176,17 @@ class Redundancy:
         return (log,) if log is self._ledger else (self._ledger, log)
 
     def _is_replicated(self, log: Log) -> bool:
-        return all(len(_voters(each)) >= ENOUGH for each in self._logs(log))
+        copies = min(map(self._copies_at_commit, self._logs(log)))
+        return copies >= ENOUGH or copies >= self.copies_needed()
+
+    def _always_on_voters(self, log: Log) -> int:
+        members = self._ledger.state.members
+        return sum(voter not in members or not members[voter].is_part_time for voter in _voters(log))
+
+    def _copies_at_commit(self, log: Log) -> int:
+        """Count the always-on nodes in any quorum. A node that has just become part-time may still be a voter."""
+        voters = len(_voters(log))
+        return voters // 2 + 1 - (voters - self._always_on_voters(log))
 
     def _awaits_voters(self, log: Log) -> bool:
         """Check whether a log is about to gain voters. A node that does not become one delays uploads only once."""
@@ -191,10 +210,10 @@ class Redundancy:
             is_waiting = is_waiting or now < self._waits[number][1]
         return is_waiting
 
-    async def _is_on_two(self, log: Log, index: int, partners: Sequence[NodeId]) -> bool:
+    async def _is_on_enough(self, log: Log, index: int, partners: Sequence[NodeId]) -> bool:
         """Ask the live nodes how far they have applied the log. A node applies only what is durable on its disk."""
         status, number = _status(log), _number(log)
-        copies = int(status.applied >= index)
+        copies = int(status.applied >= index and self._me in self._counted())
         request = PullRequest(status.mesh_id, number, status.epoch, PAST_THE_END, 0, 0)
         for node_id in filter(self._is_here, partners):
             if number != LEDGER_GROUP:
@@ -202,7 +221,7 @@ class Redundancy:
             with suppress(FreecloudError):  # the node is asked again, and `confirm` names it if it never answers
                 answer = await self._peers.call(node_id, PULL_LOG, request, deadline=trio.current_time() + ASK_S)
                 copies += answer.commit >= index and answer.heard_ms_ago <= STALE_S * 1000
-            if copies >= ENOUGH:
+            if copies >= self.copies_needed():
                 return True
         return False
 

@@ -182,6 +182,20 @@ class ChunkReplicator:
             raise UnavailableError(
                 what, why=why, hint="start or add a node, or remove lost nodes with `freecloud nodes remove`"
             )
+        if self._me in tally.places.part_time:
+            await self._mend(name, sealed)  # its extra copy, which it would otherwise download again
+
+    async def renew(self, name: bytes, *, deadline: float) -> None:
+        """Restart a chunk's grace period in garbage collection, and store it again if too few holders still have it.
+
+        Raises as `fetch` and `keep`.
+        """
+        places, copies = self._places(), 0
+        for node_id in places.holders(name):
+            if node_id not in places.gone and self._is_here(node_id):
+                copies += await self.vouched(name, (node_id,), deadline=min(deadline, trio.current_time() + KEEP_S))
+        if copies < places.enough(name):
+            await self.keep(name, await self.fetch(name, deadline=deadline), deadline=deadline)
 
     async def _try_to_keep(self, name: bytes, sealed: bytes, deadline: float) -> WriteQuorum:
         """By the layout as it is known now."""
@@ -239,7 +253,7 @@ class ChunkReplicator:
 
     def _expected_s(self, seat: NodeId | None) -> float:
         """How long a copy for it may take."""
-        if seat is None or not self._is_here(seat):
+        if seat is None or not self._is_here(seat) or seat in self._places().part_time:
             return inf
         return 0.0 if seat == self._me else self._pace.expected_s(seat)
 
@@ -275,7 +289,8 @@ class ChunkReplicator:
         tally, now, is_doubted = carried.tally, trio.current_time(), False
         due = now + self._pace.patience_s()
         is_large = not self._writer.takes(carried.chunk.sealed)
-        if seat is not None and is_large and self._is_here(seat) and self._pace.may_leave(seat, now):
+        may_leave = is_large and seat not in tally.places.part_time
+        if seat is not None and may_leave and self._is_here(seat) and self._pace.may_leave(seat, now):
             # Where they are quick they have left after a third of their time, and the rest is their disks'.
             is_early = expected_s < QUICK_S
             await tally.wait_until(now + expected_s / 3 if is_early else due)
@@ -301,6 +316,10 @@ class ChunkReplicator:
     async def give(self, node_id: NodeId, name: bytes, sealed: bytes, *, deadline: float) -> None:
         """Have this very node keep a copy. Raises as `Peers.call`."""
         await self._peers.call(node_id, KEEP, KeepChunk(name, sealed, self._places().version), deadline=deadline)
+
+    async def keep_here(self, name: bytes, sealed: bytes) -> None:
+        """Store a chunk that `fetch` returned on this node. Raises NoSpace, or DiskError, which also ends `run`."""
+        await self._put(name, sealed, is_compared=True)
 
     # --- who holds what ---------------------------------------------------------------------------------------
 

@@ -297,9 +297,12 @@ def _leave_the_files(services: Services, member: Member, *, knows_all: bool = Tr
     is_empty = knows_all and not any(bucket.objects or bucket.old_versions for bucket in services.files.buckets())
     if table is None or is_empty:
         return frozenset()
-    others = [other for other in services.ledger.state.active_members().values() if other.trusted]
+    state = services.ledger.state
+    others = [other for other in state.active_members().values() if other.is_always_on]
     here = {other.node_id for other in others if observed(services, other.node_id).state in HERE}
-    is_here = member.node_id in here
+    is_here = observed(services, member.node_id).state in HERE
+    if not is_here and not state.layout.mirrored.keys().isdisjoint(here):
+        return frozenset()  # a former part-time node has copies that the table does not show; the audit counts them
     # Who is gone takes no copy with it that anybody could still read; it must not have had the last one, though.
     enough = min(ENOUGH if is_here else 1, len(here - {member.node_id}))
     relies_on: set[NodeId] = set()
@@ -321,6 +324,8 @@ async def _leave_the_pieces(services: Services, member: Member) -> frozenset[Nod
     Raises:
         RefusedError: Some have too few other copies still, or there are too many to see to them at once.
     """
+    if member.is_part_time:
+        return await _leave_extra_copies(services, member)
     if not member.trusted:  # what it alone has is brought back, but it has no way to make itself needed
         with trio.move_on_after(COUNT_S), suppress(UnavailableError):
             await services.census.take()
@@ -335,6 +340,18 @@ async def _leave_the_pieces(services: Services, member: Member) -> frozenset[Nod
             return frozenset(spared.relies_on)
         why = f"chunks affected: {spared.left}; see `freecloud storage check`"
     raise _still_needed(member, "may have", why)
+
+
+async def _leave_extra_copies(services: Services, member: Member) -> frozenset[NodeId]:
+    """Copy back what only a part-time node has. It needs no drain, so an audit that cannot finish does not refuse.
+
+    Raises:
+        RefusedError: No always-on node has some chunks that it has, or may have because it is asleep.
+    """
+    with trio.move_on_after(COUNT_S), suppress(UnavailableError):
+        if left := (await services.census.spare(member.node_id)).left:
+            raise _still_needed(member, "may have", f"chunks affected: {left}; see `freecloud storage check`")
+    return frozenset()
 
 
 def _still_needed(member: Member, has: str, why: str) -> RefusedError:

@@ -32,7 +32,7 @@ async def _wait_for_first_contact(services: Services) -> None:
     """Wait briefly for nodes that this one has not heard since it started, or their copies would count as missing."""
     with trio.move_on_after(FIRST_CONTACT_S):
         while any(
-            member.trusted and observed(services, member.node_id).state == "unknown"
+            member.is_always_on and observed(services, member.node_id).state == "unknown"
             for member in services.ledger.state.active_members().values()
         ):
             await services.pulse.wait_after(services.pulse.count)
@@ -55,6 +55,8 @@ async def _follow(services: Services, emit: Emit[FilesChecked], *, reads: bool) 
 
 def _document(services: Services, count: Count, *, done: bool) -> FilesChecked:
     members = services.ledger.state.active_members().values()
+    # A sleeping part-time node matters only if it may have what is lost.
+    asked = [each for each in members if each.is_always_on or (each.is_part_time and count.lost)]
     return {
         "objects": count.objects,
         "pieces": count.chunks,
@@ -72,7 +74,7 @@ def _document(services: Services, count: Count, *, done: bool) -> FilesChecked:
         ],
         "unchecked": count.unlisted,
         "stale_groups": count.stale,
-        "silent": sorted(each.name for each in members if each.trusted and each.node_id not in count.answering),
+        "silent": sorted(each.name for each in asked if each.node_id not in count.answering | count.part_time),
         "done": done,
     }
 

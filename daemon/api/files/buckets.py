@@ -14,6 +14,7 @@ from daemon.api.body import json_of
 from daemon.api.cluster.groups import group_states
 from daemon.api.files import objects
 from daemon.api.operations import Call, Operation
+from daemon.api.services import Services
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.files import (
@@ -22,6 +23,7 @@ from daemon.documents.files import (
     FilesStatus,
     HolderState,
     ObjectPage,
+    PartTimeCopies,
     Rekeying,
 )
 from daemon.web.validation import check, schema
@@ -37,6 +39,7 @@ from storage.objects.conditions import (
 from storage.objects.redact import short_id
 from storage.objects.service import VERSIONS_LEVEL
 from storage.replication.chunk_calls import NodeDebts
+from storage.replication.placement import part_time_in
 
 BUCKET = "/v1/buckets/{bucket}"
 
@@ -196,13 +199,15 @@ async def files_status(call: Call) -> FilesStatus:
     here, table = services.chunks.statistics(), services.ledger.state.layout.table
     buckets, unavailable = services.files.indexes.buckets_at_hand(), services.files.indexes.unavailable()
     partition_bytes = sum(bucket.size_bytes for bucket in buckets) / PARTITIONS
-    debts = await services.debts.of(() if table is None else table.nodes)
+    part_time = part_time_in(services.ledger.state)
+    debts = await services.debts.of([] if table is None else [each for each in table.nodes if each not in part_time])
     holders = [] if table is None else _holders(table, services.ledger.state, partition_bytes, debts)
     left_s = [each.left_s for each in debts.values() if each.left_s is not None]
     is_known = len(left_s) == len(debts) and all(holder["answers"] for holder in holders)
     return {
         "copies": COPIES,
         "holders": holders,
+        "part_time": sorted((_extra_copies(services, each) for each in part_time), key=lambda each: each["node"]),
         "groups": group_states(services),
         "moving": 0 if table is None else len(table.moving()),
         "pieces_here": here.chunks,
@@ -218,6 +223,18 @@ async def files_status(call: Call) -> FilesStatus:
         "damaged": here.damaged,
         "under_old_keys": services.rekey.old(buckets),
         "unavailable_groups": unavailable,
+    }
+
+
+def _extra_copies(services: Services, node_id: NodeId) -> PartTimeCopies:
+    from daemon.files.part_time import file_lag
+
+    lag = file_lag(services, node_id)
+    return {
+        "node": services.ledger.state.members[node_id].name,
+        "missing_chunks": lag.missing_chunks,
+        "is_full": lag.is_full,
+        "synced_at": when(lag.synced_ms) if lag.synced_ms else None,
     }
 
 
@@ -239,7 +256,7 @@ def _holders(
                     "awaited": awaited,
                     "awaited_bytes": round(awaited * partition_bytes),
                     "missing": sum(debt.copies for debt in owed if debt.node_id == node_id),
-                    "answers": node_id in debts,
+                    "answers": node_id in debts or member.is_part_time,
                 }
             )
     return sorted(found, key=lambda holder: holder["node"])

@@ -35,7 +35,7 @@ def services_of(
 ) -> Services:
     """As the first of these members sees them."""
     state = SimpleNamespace(
-        layout=SimpleNamespace(table=table, offers={}),
+        layout=SimpleNamespace(table=table, offers={}, mirrored={}),
         active_members=lambda: {each.node_id: each for each in members},
         members={each.node_id: each for each in members},
         assignments={},

@@ -40,10 +40,10 @@ CIPHER = ChunkCipher(b"k" * 32)
 
 @asynccontextmanager
 async def voter_and_observer(folder: Path, down: set[NodeId]) -> AsyncIterator[tuple[Filer, Filer]]:
-    """Start two nodes, of which the second may not vote, with a bucket. Gossip reports the nodes in `down` as down."""
+    """Start two nodes, of which the second is drained, with a bucket. Gossip reports the nodes in `down` as down."""
     async with filers(folder, 2, voters=1) as (mesh, (one, two)):
         await allow_groups(mesh)
-        no_vote = replace(ChangeMember(two.member.node.id, *[None] * 8), may_vote=False)
+        no_vote = replace(ChangeMember(two.member.node.id, *[None] * 8), draining=True)
         await one.member.ledger.propose(no_vote, deadline=soon())
         for filer in (one, two):
             node, own = filer.member.node, filer.member.ledger

@@ -123,6 +123,8 @@ class BulkDouble(HttpDouble):
         self.documents: dict[str, dict[str, Any]] = {}  # by id
         self.failures: dict[str, deque[int]] = {}
         """For a document's `message`: the statuses of the next attempts to create it."""
+        self.has_failure_store = False
+        """Whether it reports a malformed document as created, as Elasticsearch does with a failure store."""
 
     def respond(self, request: Request) -> Response:
         try:
@@ -136,6 +138,10 @@ class BulkDouble(HttpDouble):
             self.violations.append(repr(error))
             return Response(400, json.dumps({"error": {"reason": repr(error)}}).encode())
         items = [{"create": self._create(*pair)} for pair in pairs]
+        for item in items if self.has_failure_store else ():
+            if item["create"]["status"] == 400:
+                is_asked = "items.*.failure_store" in request.query["filter_path"]
+                item["create"] = {"status": 201, **({"failure_store": "used"} if is_asked else {})}
         return Response(200, json.dumps({"items": items}).encode(), {"Content-Type": "application/json"})
 
     def _create(self, name: str, document: dict[str, Any]) -> dict[str, Any]:

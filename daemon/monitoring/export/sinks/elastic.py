@@ -24,12 +24,15 @@ DEFAULT_INDEX = "logs-freecloud-default"
 ECS_VERSION = "8.11.0"
 TIMEOUT_S = 30.0
 HEADERS = {"Content-Type": "application/x-ndjson", "Content-Encoding": "gzip"}
-RESULT_FIELDS = "items.*.status,items.*.error.type,items.*.error.reason"
+RESULT_FIELDS = "items.*.status,items.*.error.type,items.*.error.reason,items.*.failure_store"
 
 ALREADY_STORED = 409
 BUSY = frozenset({429, 503})
 MISCONFIGURED = frozenset({401, 403, 404})
 """The index is missing or may not be written. That is no fault of the line, so it waits for the repair."""
+
+IN_FAILURE_STORE = (400, "put in the data stream's failure store, which has the reason")
+"""The result for a line that Elasticsearch refused, but reports as created because its failure store took it."""
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -137,6 +140,9 @@ def results_of(reply: Reply) -> list[tuple[int, str]]:
             [result] = item.values()
             if not isinstance(result["status"], int):
                 return []
+            if result.get("failure_store") == "used":
+                results.append(IN_FAILURE_STORE)
+                continue
             error = result.get("error") or ""
             parts = [error.get("type"), error.get("reason")] if isinstance(error, dict) else [error]
             results.append((result["status"], ": ".join(str(part) for part in parts if part)))

@@ -73,6 +73,13 @@ def test_each_item_has_its_own_outcome(server: BulkDouble) -> None:
     assert delivery.error.endswith("refused 4 of 6 lines: 400 scripted_exception: refused")
 
 
+def test_a_line_in_the_failure_store_is_rejected(server: BulkDouble) -> None:
+    server.has_failure_store, server.failures = True, {"bad": deque([400])}
+    delivery = send(Target(server.url), "good", "bad")
+    assert (delivery.retry, delivery.rejected) == ((), 1)
+    assert "refused 1 of 2 lines" in delivery.error and "failure store" in delivery.error
+
+
 def test_lines_wait_while_the_index_may_not_be_written(server: BulkDouble) -> None:
     server.failures = {"a": deque([403])}
     delivery = send(Target(server.url), "a")

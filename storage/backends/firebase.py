@@ -134,10 +134,14 @@ class FirebaseBackend(Backend):
         except (LookupError, TypeError, AttributeError):
             said, reason = reply.text(), ""  # a download reports errors as plain text
         if reply.status == 404 and "bucket does not exist" in said:
-            hint = "a Firebase project's bucket is named PROJECT.firebasestorage.app or PROJECT.appspot.com"
+            hint = (
+                "Firebase Storage needs the pay-as-you-go (Blaze) plan, and a bucket that you create in its console; "
+                "that bucket is named PROJECT.firebasestorage.app or PROJECT.appspot.com"
+            )
             return self._http.error(what, reply, said, BucketMissing, hint=hint)
         if reply.status == 402 or (reply.status == 403 and "billing account" in said):
-            return self._http.error(what, reply, said, RemotePaused, hint="check the project's billing account")
+            hint = "check the project's billing account; Firebase Storage needs the pay-as-you-go (Blaze) plan"
+            return self._http.error(what, reply, said, RemotePaused, hint=hint)
         return self._http.error(what, reply, said, _REASONS.get(reason))
 
 

@@ -240,6 +240,13 @@ def test_firebase_keeps_a_token_until_it_expires_or_is_rejected():
         assert double.requests.count(("POST", "/token")) == 3
 
 
+def test_firebase_names_the_plan_that_a_bucket_needs():
+    with FirebaseDouble() as double, backend_of(double, bucket="absent") as backend:
+        with pytest.raises(BackendError) as caught:
+            backend.probe()
+        assert "pay-as-you-go" in caught.value.hint
+
+
 def test_firebase_refuses_a_damaged_private_key():
     with FirebaseDouble() as double:
         account = json.loads(double.credential["service_account"])

@@ -23,7 +23,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     listing = verb(place, "list", "list domains and their certificates", list_domains, "freecloud domains list")
     about(listing, "--app", "app", help="list only the domains of this app")
     for word, summary, run in (
-        ("remove", "remove a domain and its certificate", remove_domain),
+        ("remove", "stop serving a domain", remove_domain),
         ("retry", "retry a failed certificate order now", retry_domain),
     ):
         command = verb(place, word, summary, run, f"freecloud domains {word} shop.example.com")

@@ -170,19 +170,24 @@ def test_a_failed_order_names_its_cure_and_succeeds_after_it(ca: Pebble, mesh: C
     ca.point(name, 2)
     assert node.run("domains", "retry", name).status == 0
     wait_for_certificate(node, name)
-    ca.served(node, name)
+    certificate, orders = ca.served(node, name), ca.orders()
 
     assert node.run("domains", "remove", name).status == 0
     wait_until("the name is gone", lambda: get(node, name)[0] == 404)
 
-    def has_no_key() -> bool:
+    def is_refused(node: Daemon) -> bool:
         try:
             ca.served(node, name)
         except ssl.SSLError:
             return True
         return False
 
-    wait_until("its key is gone", has_no_key)
+    for each in mesh.nodes:
+        wait_until("its certificate is not served", lambda each=each: is_refused(each))
+    assert node.run("domains", "add", name, "--app", "shop").status == 0
+    wait_until("the name is served again", lambda: not is_refused(node))
+    assert (ca.served(node, name), ca.orders()) == (certificate, orders)
+    assert node.run("domains", "remove", name).status == 0
 
 
 @pytest.mark.soak
@@ -267,3 +272,7 @@ def test_certificates_survive_key_rotation_and_a_restart_without_flags(tmp_path:
         assert node.run("domains", "add", SHOP, "--app", "shop").status == 0
         wait_for_certificate(node, SHOP)
         assert ca.orders() == 2
+
+        node.client.delete("/v1/apps/shop")
+        assert deploy(node, "shop").status == 0
+        wait_until("the key that the removed node knew is replaced", lambda: ca.served(node, name) != certificate)

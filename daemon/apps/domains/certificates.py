@@ -59,8 +59,8 @@ class Certificates:
         self._sealed = sealed
         self._known: dict[SecretRecord, Issued] = {}
         self._context_of = lru_cache(CONTEXTS_MAX)(self._load)
-        self.served: Container[str] | None = None
-        """The names whose certificates this node presents; None for all."""
+        self.served: Container[str] = ()
+        """The names whose certificates this node presents. Others are stored, such as those of removed apps."""
 
     def issued(self) -> Mapping[str, Issued]:
         """Return the certificates that this node can decrypt, by name."""
@@ -87,7 +87,7 @@ class Certificates:
     def _select(self, connection: ssl.SSLSocket | ssl.SSLObject, name: str | None, _: object) -> int | None:
         host = (name or "").lower().removesuffix(".")
         record = self._ledger.state.secrets.get(PREFIX + host)
-        if record is None or (self.served is not None and host not in self.served):
+        if record is None or host not in self.served:
             return ssl.ALERT_DESCRIPTION_UNRECOGNIZED_NAME
         try:
             connection.context = self._context_of(record)

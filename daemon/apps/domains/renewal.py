@@ -4,6 +4,7 @@ All of the state is Raft-replicated, so a new leader makes the same decisions as
 recorded before the certificate authority is contacted, and counts even if its leader dies.
 
 Source: Let's Encrypt allows 5 failed validations per name and hour, and 300 new orders per account in 3 hours.
+It issues 5 certificates for a name in 7 days, so a certificate outlives its name until it is that old.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from consensus.ledger.ledger_domains import (
     NodeRecord,
     Order,
 )
+from consensus.ledger.records import KeyGeneration
 from mesh.dataclass import dataclass
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
@@ -36,6 +38,14 @@ ATTEMPT_MS = 90_000
 
 CERTIFICATES_MAX = 500
 """Each certificate is one of the mesh's 1,000 secrets."""
+
+KEEP_LEVEL = 26
+"""The first feature level whose nodes do not present a stored certificate that no name needs."""
+
+KEEP_MS = 7 * 24 * HOUR_MS
+KEPT_MAX = 50
+SPARE_SECRETS = 100
+"""Certificates without a name give way so that the mesh has room for this many more secrets."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +68,17 @@ class Issued:
     @property
     def renew_ms(self) -> int:
         return self.not_before_ms + (self.not_after_ms - self.not_before_ms) * 2 // 3
+
+
+@dataclass(frozen=True, slots=True)
+class Retention:
+    """The bounds on certificates that are kept without a name, in case it returns. The default keeps none."""
+
+    room: int = 0  # for all certificates, among the mesh's secrets
+    issued_after_ms: int = 0  # a removed node may know the key of an older one
+
+
+NO_RETENTION = Retention()
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,11 +109,29 @@ def choose_authority(nodes: Iterable[NodeRecord]) -> Authority | None:
     return Authority(chosen.directory or LETS_ENCRYPT, email, ca_bundle)
 
 
+def retention_of(feature_level: int, data_key: KeyGeneration | None, room: int) -> Retention:
+    """Return the bounds on kept certificates. The data key is replaced whenever a trusted node is removed.
+
+    Args:
+        room: The mesh's limit of secrets, less those that are not certificates.
+    """
+    if feature_level < KEEP_LEVEL or data_key is None or data_key.retire:
+        return NO_RETENTION
+    backdated_ms = HOUR_MS if data_key.generation == 1 else 0  # by Let's Encrypt; a still older one was restored
+    return Retention(room - SPARE_SECRETS, data_key.created_ms - backdated_ms)
+
+
 def plan(
-    now_ms: int, names: Collection[str], issued: Mapping[str, Issued], part: DomainsState, authority: Authority | None
+    now_ms: int,
+    names: Collection[str],
+    issued: Mapping[str, Issued],
+    part: DomainsState,
+    authority: Authority | None,
+    retention: Retention = NO_RETENTION,
 ) -> Plan:
     """Decide what is due for these public names, given the stored certificates and the open orders."""
-    unwanted = tuple(sorted(name for name in issued if name not in names))
+    kept = {} if authority is None else _kept_until(now_ms, names, issued, authority.directory, retention)
+    unwanted = tuple(sorted(name for name in issued if name not in names and name not in kept))
     needed = {} if authority is None else _needed_from(names, issued, part.orders, authority.directory)
     finished = tuple(
         DropOrder(name, order.index)
@@ -100,19 +139,35 @@ def plan(
         if name not in needed or needed[name] > now_ms
     )
     if authority is None or not needed:
-        return Plan(finished, unwanted, None, None)
+        return Plan(finished, unwanted, None, min(kept.values(), default=None))
     orders = {name: order for name, order in part.orders.items() if order.directory == authority.directory}
     allowed_ms = part.attempts_ms[0] + HOUR_MS if len(part.attempts_ms) >= ATTEMPTS_KEPT else 0
     due = {name: max(at, allowed_ms, orders[name].next_ms if name in orders else 0) for name, at in needed.items()}
     ready = [name for name, at in due.items() if at <= now_ms]
     if not ready:
-        return Plan(finished, unwanted, None, min(due.values()))
+        return Plan(finished, unwanted, None, min([*due.values(), *kept.values()]))
     attempts = {name: orders[name].attempts if name in orders else 0 for name in ready}
     # Renewals go first, and names that keep failing go last, so that they cannot use up the hourly allowance.
     name = min(ready, key=lambda name: (name not in issued, attempts[name], needed[name], name))
     after = part.orders[name].index if name in part.orders else 0
     begin = BeginAttempt(name, after, authority.directory, max(ATTEMPT_MS, backoff_ms(attempts[name] + 1)))
     return Plan(finished, unwanted, begin, None)
+
+
+def _kept_until(
+    now_ms: int, names: Collection[str], issued: Mapping[str, Issued], directory: str, retention: Retention
+) -> dict[str, int]:
+    """Map the certificates that stay without a name to the time of their deletion. The newest ones get the room."""
+    until = {
+        name: min(certificate.not_before_ms + KEEP_MS, certificate.renew_ms)
+        for name, certificate in issued.items()
+        if name not in names
+        and certificate.directory == directory
+        and certificate.not_before_ms > retention.issued_after_ms
+    }
+    room = min(KEPT_MAX, min(CERTIFICATES_MAX, retention.room) - len(names))
+    newest = sorted((name for name in until if until[name] > now_ms), key=lambda name: (-until[name], name))
+    return {name: until[name] for name in newest[: max(0, room)]}
 
 
 def _needed_from(

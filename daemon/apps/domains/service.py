@@ -11,6 +11,7 @@ import trio
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_domains import BeginAttempt, NodeSettings, SetNode, for_domains
 from consensus.ledger.ledger_entries import Entry, RemoveSecret
+from consensus.ledger.ledger_facts import LEDGER_LIMITS
 from daemon.apps.domains.certificates import PREFIX, Certificates
 from daemon.apps.domains.ownership import (
     gateway_hosts,
@@ -21,7 +22,7 @@ from daemon.apps.domains.ownership import (
     reconcile_records,
     wildcard_suffixes,
 )
-from daemon.apps.domains.renewal import Authority, Issued, choose_authority, cure, plan
+from daemon.apps.domains.renewal import Authority, Issued, choose_authority, cure, plan, retention_of
 from daemon.base.clock import deadline_in, wall_ms, when
 from daemon.config.config import split_address
 from daemon.config.domain_settings import DomainSettings
@@ -81,7 +82,6 @@ class Domains:
         self._is_ordering = False
         self._woken = trio.Event()
         self.certificates = Certificates(ledger, sealed)
-        self.certificates.served = () if is_gateway else None
         self.started = trio.Event()
         """Set after the first attempt to give the ingress its names."""
 
@@ -139,6 +139,8 @@ class Domains:
         if self._is_gateway:
             public = {app for app in state.apps if is_public(state, app)}
             self.certificates.served = {own_host, *(name for name, app in names.items() if app in public)}
+        else:
+            self.certificates.served = {*names, *gateway_hosts(state).values()}
         secure_host = own_host if own_host in issued else ""
         self._publish(PublicNames(hosts, suffixes, https_port, self._answer_challenge, secure_host))
         return self._facts(issued)
@@ -205,7 +207,9 @@ class Domains:
             return 0.0
         authority, now_ms = self.authority(), wall_ms()
         names = {*self._public_names(), *gateway_hosts(state).values()}
-        due = plan(now_ms, names, self.certificates.issued(), state.domains, authority)
+        issued, level = self.certificates.issued(), state.mesh.feature_level if state.mesh else 0
+        room = LEDGER_LIMITS.secrets - len(state.secrets) + len(issued)
+        due = plan(now_ms, names, issued, state.domains, authority, retention_of(level, state.newest_key("data"), room))
         # Each of these is decided again after the one before, because a name can come back in between.
         if due.drop_orders:
             await self._propose(for_domains(due.drop_orders[0]))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from dataclasses import replace
 from itertools import pairwise
 
 import pytest
@@ -21,18 +22,25 @@ from consensus.ledger.ledger_domains import (
 )
 from consensus.ledger.ledger_entries import Done, Result
 from consensus.ledger.ledger_facts import Context
+from consensus.ledger.records import KeyGeneration
 from daemon.apps.domains.renewal import (
     ATTEMPT_MS,
     CERTIFICATES_MAX,
     HOUR_MS,
+    KEEP_LEVEL,
+    KEEP_MS,
+    KEPT_MAX,
     LETS_ENCRYPT,
     MINUTE_MS,
+    NO_RETENTION,
+    SPARE_SECRETS,
     Authority,
     Issued,
     Plan,
     choose_authority,
     failure,
     plan,
+    retention_of,
 )
 from mesh.names import NodeId
 from tests.tiers import simulator_seeds
@@ -41,6 +49,8 @@ DAY_MS = 24 * HOUR_MS
 START_MS = 1_700_000_000_000
 CA = Authority("https://ca.test/directory")
 SHOP = "shop.example.com"
+DATA_KEY = KeyGeneration("data", 1, START_MS, (), retire=False)
+RETENTION = retention_of(KEEP_LEVEL, DATA_KEY, 1000)
 
 
 class Mesh:
@@ -49,6 +59,7 @@ class Mesh:
     def __init__(self, *names: str) -> None:
         self.names = set(names)
         self.authority: Authority | None = CA
+        self.retention = NO_RETENTION
         self.part = DomainsState()
         self.issued: dict[str, Issued] = {}
         self.now_ms = START_MS
@@ -60,7 +71,7 @@ class Mesh:
         return self.part.run(DOMAINS.encode(change), Context(self._index, 1, self.now_ms, NodeId("leader")))
 
     def plan(self) -> Plan:
-        return plan(self.now_ms, self.names, self.issued, self.part, self.authority)
+        return plan(self.now_ms, self.names, self.issued, self.part, self.authority, self.retention)
 
     def elect(self) -> None:
         """Continue on a node that has only a snapshot."""
@@ -170,6 +181,49 @@ def test_a_removed_name_loses_its_order_and_its_certificate() -> None:
     mesh.names.clear()
     due = mesh.plan()
     assert ([drop.name for drop in due.drop_orders], due.drop_certificates, due.wake_ms) == ([SHOP], (SHOP,), None)
+
+
+def test_a_name_that_returns_within_a_week_has_its_certificate() -> None:
+    mesh = Mesh(SHOP)
+    mesh.retention = RETENTION
+    mesh.succeed(mesh.begin_next())
+    mesh.names.clear()
+    due = mesh.plan()
+    assert (due.drop_certificates, due.wake_ms) == ((), mesh.issued[SHOP].not_before_ms + KEEP_MS)
+    mesh.now_ms, mesh.names = due.wake_ms - 1, {SHOP}
+    assert mesh.plan().begin is None
+    mesh.now_ms, mesh.names = due.wake_ms, set()
+    assert mesh.plan().drop_certificates == (SHOP,)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"retention": retention_of(KEEP_LEVEL - 1, DATA_KEY, 1000)},
+        {"retention": retention_of(KEEP_LEVEL, replace(DATA_KEY, retire=True), 1000)},
+        {"retention": retention_of(KEEP_LEVEL, replace(DATA_KEY, generation=2, created_ms=START_MS + 1), 1000)},
+        {"retention": retention_of(KEEP_LEVEL, replace(DATA_KEY, created_ms=START_MS + DAY_MS), 1000)},
+        {"retention": retention_of(KEEP_LEVEL, DATA_KEY, SPARE_SECRETS)},
+        {"authority": Authority("https://other.test/directory")},
+        {"authority": None},
+    ],
+    ids=["older nodes", "node removed", "key replaced", "restored", "few secrets left", "other authority", "no https"],
+)
+def test_a_certificate_that_is_unsafe_or_useless_to_keep_is_deleted(change: dict[str, object]) -> None:
+    mesh = Mesh()
+    mesh.retention, mesh.issued = RETENTION, {SHOP: Issued(CA.directory, START_MS, START_MS + 90 * DAY_MS)}
+    assert mesh.plan().drop_certificates == ()
+    vars(mesh).update(change)
+    assert mesh.plan().drop_certificates == (SHOP,)
+
+
+def test_the_oldest_kept_certificates_give_way() -> None:
+    mesh, names = Mesh(), [f"old{number:03}.example.com" for number in range(KEPT_MAX + 2)]
+    mesh.retention = RETENTION
+    mesh.issued = {name: Issued(CA.directory, START_MS + age, START_MS + 90 * DAY_MS) for age, name in enumerate(names)}
+    assert mesh.plan().drop_certificates == tuple(names[:2])
+    mesh.names = {f"app{number}.example.com" for number in range(CERTIFICATES_MAX - 1)}
+    assert mesh.plan().drop_certificates == tuple(names[:-1])
 
 
 def test_many_names_stay_within_the_hourly_limit_and_the_limit_of_certificates() -> None:

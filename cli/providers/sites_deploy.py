@@ -27,6 +27,7 @@ from mesh.errors import ConflictError, UsageError
 from scheduler.providers.adapter import StaticHost
 from scheduler.providers.api import on_wait
 from scheduler.providers.catalog import Provider, find_provider, open_adapter
+from scheduler.providers.visibility import visitor_problem
 
 if TYPE_CHECKING:
     from daemon.documents.apps import Plan, Site, SiteLine, Step
@@ -93,7 +94,10 @@ def deploy_site(options: argparse.Namespace, project: Project) -> int:
         say(f"publishing {output.count(len(files), 'file')} at {provider.title}")
         origin = ids[0] + CURRENT_RULES * (rules > 1)
         url = publish_site(client, session, SiteRequest(app.name, files, app.spa, origin), progress=say)
-    say(f"{app.name} is live at {provider.title}", url)
+    problem = visitor_problem(provider.name, url)
+    say(f"{app.name} is {'published' if problem else 'live'} at {provider.title}", url)
+    if problem:
+        output.warn(problem)
     return 0
 
 

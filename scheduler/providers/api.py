@@ -9,7 +9,7 @@
 | 409 | ConflictError | provider.conflict |
 | 429, after retries | ExhaustedError | provider.rate-limit |
 | Any other 3xx or 4xx | FailedError | provider.invalid |
-| 5xx or no answer, after retries | UnavailableError | provider.unavailable |
+| 408, 5xx or no answer, after retries | UnavailableError | provider.unavailable |
 | The same, if the request must not be repeated | OutcomeUnknown | outcome-unknown |
 | A body that is not as documented | FailedError | provider.bad-answer |
 """
@@ -58,12 +58,13 @@ RETRY_AFTER_S_MAX = 90.0
 PAGES_MAX = 100
 MESSAGE_CHARS_MAX = 300
 SECRET_CHARS_MIN = 8
+QUIET_PAUSE_S_MAX = 8.0
 
 TOKEN = re.compile(r"[!-~]+( [!-~]+)?")
 """The characters that a header can carry. A Fly.io token has a space after its scheme."""
 
 on_wait: ContextVar[Callable[[str], None] | None] = ContextVar("on_wait", default=None)
-"""Gets a sentence before each pause for a rate limit."""
+"""Gets a sentence before each pause that is long, or is for a rate limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +72,24 @@ class Reply:
     status: int
     headers: Mapping[str, str]
     data: Any  # the parsed JSON, or None if the body is not JSON
+
+
+@dataclass(frozen=True, slots=True)
+class Retries:
+    """The number of attempts at a request, the pauses between them, and further statuses that are worth another."""
+
+    attempts: int = ATTEMPTS_MAX
+    first_pause_s: float = FIRST_PAUSE_S
+    growth: float = 2.0
+    statuses: tuple[int, ...] = ()
+
+    def pause_s(self, attempt: int) -> float:
+        return min(self.first_pause_s * self.growth ** (attempt - 1) * random.uniform(1, 1.5), RETRY_AFTER_S_MAX)
+
+
+QUICK = Retries()
+PATIENT = Retries(attempts=6, first_pause_s=1.0, growth=3.0)
+"""For uploads, where one failure would waste the others. Its pauses add up to at least two minutes."""
 
 
 class ProviderApi:
@@ -103,6 +122,7 @@ class ProviderApi:
         headers: Mapping[str, str] | None = None,
         accept: Collection[int] = (),
         repeatable: bool | None = None,
+        retries: Retries = QUICK,
     ) -> Reply:
         """Send a request, and retry it while that is safe.
 
@@ -113,28 +133,29 @@ class ProviderApi:
             repeatable: Whether a request that may have taken effect can be sent again. By default only POST cannot.
         """
         repeatable = method != "POST" if repeatable is None else repeatable
-        for attempt in range(1, ATTEMPTS_MAX + 1):
-            pause_s = FIRST_PAUSE_S * 2 ** (attempt - 1) * random.uniform(1, 1.5)
+        for attempt in range(1, retries.attempts + 1):
+            pause_s, asked_s, is_last = retries.pause_s(attempt), 0.0, attempt == retries.attempts
             try:
                 own = self._headers()
                 reply = self._send(method, path, query, body, content, {**own, **(headers or {})})
             except httpx.HTTPError as error:
                 was_sent = not isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.ProxyError)
                 why = f"no answer from {urlsplit(self.base_url).netloc}: {str(error) or type(error).__name__}"
-                if attempt == ATTEMPTS_MAX or (was_sent and not repeatable):
+                if is_last or (was_sent and not repeatable):
                     raise self._unavailable(action, why, is_unknown=was_sent and not repeatable) from None
             else:
-                if attempt < ATTEMPTS_MAX and _rejects_token(reply) and self._headers() != own:
+                if not is_last and _rejects_token(reply) and self._headers() != own:
                     continue  # the token was rotated while the request was on its way
                 if reply.status < 300 or reply.status in accept:
                     return reply
                 asked_s = retry_after_s(reply)
-                may_retry = reply.status == 429 or (reply.status >= 500 and repeatable)
-                if attempt == ATTEMPTS_MAX or not may_retry or asked_s > RETRY_AFTER_S_MAX:
+                may_retry = reply.status in (408, 429, *retries.statuses) or (reply.status >= 500 and repeatable)
+                if is_last or not may_retry or asked_s > RETRY_AFTER_S_MAX:
                     raise self.error(action, reply, is_unknown=not repeatable)
                 pause_s = max(pause_s, asked_s)
-                if asked_s and (notify := on_wait.get()):
-                    notify(f"waiting {math.ceil(pause_s)} s, as {self.provider.title} asks")
+            if (asked_s or pause_s > QUIET_PAUSE_S_MAX) and (notify := on_wait.get()):
+                reason = f", as {self.provider.title} asks" if asked_s else f" before another attempt to {action}"
+                notify(f"waiting {math.ceil(pause_s)} s{reason}")
             pause(pause_s)
         raise AssertionError("the last attempt returns or raises")
 
@@ -186,6 +207,8 @@ class ProviderApi:
                 return RefusedError(what, why=f"permission denied{detail}", hint=hint, code="provider.forbidden")
             case 404 | 410:
                 return MissingError(what, why=said or "not found", code="provider.not-found")
+            case 408:
+                return self._unavailable(action, f"the request did not arrive in time (408){detail}", is_unknown=False)
             case 409:
                 return ConflictError(what, why=said or "conflict", code="provider.conflict")
             case 429:
@@ -226,7 +249,7 @@ class ProviderApi:
         query = {name: value for name, value in (query or {}).items() if value not in (None, "")}
         url, received = self.base_url + path, bytearray()
         with (
-            _client(self.base_url) as client,
+            http_client(self.base_url) as client,
             client.stream(method, url, params=query or None, json=body, content=content, headers=headers) as response,
         ):
             deadline = time.monotonic() + RESPONSE_S
@@ -281,7 +304,8 @@ def _is_loopback(url: str) -> bool:
     return host == "localhost"
 
 
-def _client(base_url: str) -> httpx.Client:
+def http_client(base_url: str) -> httpx.Client:
+    """Return a client that follows no redirects, and uses the configured proxy unless the URL is on this machine."""
     timeout = httpx.Timeout(SILENT_S, connect=CONNECT_S)
     try:
         return httpx.Client(verify=_tls(), timeout=timeout, trust_env=not _is_loopback(base_url))

@@ -6,6 +6,7 @@ import codecs
 import hashlib
 import json
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -13,7 +14,7 @@ from urllib.parse import quote
 
 from mesh.errors import ConflictError, FailedError, MissingError, OutcomeUnknown, UsageError
 from scheduler.providers.adapter import Account, Site, StaticHost, Workspace
-from scheduler.providers.api import ProviderApi, segment
+from scheduler.providers.api import PATIENT, ProviderApi, segment
 from scheduler.providers.uploads import (
     Upload,
     check_limits,
@@ -36,6 +37,9 @@ SYNC_FILES_MAX = 100
 REDIRECTS = "_redirects"
 SPA_RULE = b"/* /index.html 200\n"
 """Netlify applies the first rule that matches, and only if the path has no file."""
+
+UPLOAD_RETRIES = replace(PATIENT, statuses=(401,))
+"""Netlify now and then answers an upload with 401 although the token is valid; its own client retries that too."""
 
 UPLOADED = ("uploaded", "processing", "processed", "ready")
 FAILED = ("error", "rejected")
@@ -147,7 +151,9 @@ class Netlify(StaticHost):
     def _upload(self, deploy_path: str, upload: Upload) -> None:
         path, action = f"{deploy_path}/files/{quote(upload.path)}", f"upload {upload.path}"
         headers = {"Content-Type": "application/octet-stream"}
-        reply = self._api.request("PUT", path, action, content=upload.read(), headers=headers, accept=(422,))
+        reply = self._api.request(
+            "PUT", path, action, content=upload.read(), headers=headers, accept=(422,), retries=UPLOAD_RETRIES
+        )
         if reply.status == 422:  # also the answer to a retry of an upload that had arrived
             deploy = self._deploy(deploy_path)
             with self._api.reading(action):

@@ -11,7 +11,7 @@ from typing import Any
 
 from mesh.errors import ConflictError, FailedError, MissingError, OutcomeUnknown
 from scheduler.providers.adapter import Account, Site, StaticHost, TokenInfo, TokenIssuer, Workspace
-from scheduler.providers.api import ProviderApi, Reply, segment
+from scheduler.providers.api import PATIENT, ProviderApi, Reply, segment
 from scheduler.providers.uploads import (
     Upload,
     check_limits,
@@ -29,6 +29,17 @@ FILES_MAX = 14_999  # Vercel takes 15,000, and one is the configuration
 PAGE_ITEMS = 100
 UPLOAD_ROUNDS_MAX = 3
 OUTPUT = ".vercel/output"
+
+HOBBY_UPLOADS_MAX = 5000
+"""The Hobby plan refuses further uploads for a day."""
+
+ENDS = {
+    "ERROR": "no reason given",
+    "CANCELED": "it was cancelled",
+    "DELETED": "it was deleted",
+    "BLOCKED": "Vercel blocked it; check the account's usage limits and your role in the team",
+}
+"""The states in which a deployment has failed, each with the reason to give if Vercel gives none."""
 
 
 class Vercel(StaticHost, TokenIssuer):
@@ -155,7 +166,13 @@ class Vercel(StaticHost, TokenIssuer):
                     return text_field(reply.data, "id")
             if _error_of(reply).get("code") != "missing_files":
                 raise self._api.error(action, reply)
-            upload_all(requested_uploads(self._api, uploads, _error_of(reply).get("missing")), self._upload, progress)
+            missing = requested_uploads(self._api, uploads, _error_of(reply).get("missing"))
+            if len(missing) > HOBBY_UPLOADS_MAX:
+                progress(
+                    f"warning: this deploy needs {len(missing):,} uploads, and Vercel's Hobby plan refuses those after "
+                    f"the first {HOBBY_UPLOADS_MAX:,} for a day; a later deploy uploads only the rest"
+                )
+            upload_all(missing, self._upload, progress)
         raise self._api.bad_answer(action, "it keeps asking for files that were uploaded")
 
     def _upload(self, upload: Upload) -> None:
@@ -167,7 +184,14 @@ class Vercel(StaticHost, TokenIssuer):
         }
         action = f"upload {upload.path.removeprefix(f'{OUTPUT}/static/')}"
         self._request(
-            "POST", "/v2/files", action, self._team(), content=upload.read(), headers=headers, repeatable=True
+            "POST",
+            "/v2/files",
+            action,
+            self._team(),
+            content=upload.read(),
+            headers=headers,
+            repeatable=True,
+            retries=PATIENT,
         )
 
     def _wait(self, deployment_id: str) -> None:
@@ -177,10 +201,9 @@ class Vercel(StaticHost, TokenIssuer):
             found = self._request("GET", f"/v13/deployments/{segment(deployment_id)}", action, self._team()).data
             with self._api.reading(action):
                 state, why = found["readyState"], ""
-                if state in ("ERROR", "CANCELED"):
-                    why = found.get("errorMessage") or (
-                        "it was cancelled" if state == "CANCELED" else "no reason given"
-                    )
+                if state in ENDS:
+                    said = found.get("errorMessage") or found.get("readyStateReason")
+                    why = f"Vercel blocked it: {said}" if said and state == "BLOCKED" else said or ENDS[state]
                 elif found.get("aliasError"):
                     why = found["aliasError"]["message"]
                 elif found.get("checksConclusion") == "failed":

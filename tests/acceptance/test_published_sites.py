@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import Daemon, cluster
-from tests.providers.double import Double, cloud
+from tests.providers.double import Double, Response, cloud
 from tests.providers.netlify import NetlifyDouble
 from tests.providers.site_server import fetch
 from tests.providers.vercel import VercelDouble
@@ -69,6 +69,11 @@ def test_a_site_is_published_updated_listed_and_removed_at_both_providers(world,
         assert (done.status, done.out.split()[-1], double.uploaded) == (0, urls[name], [b"two"]), done.err
         assert "no effect" in done.err and ("credits" in done.err) == (name == "netlify")
         assert fetch(double.cloud, f"{urls[name]}/app.js") == (200, "two")
+        assert "is live" in done.out and "visitors" not in done.err
+    (site,) = doubles["netlify"].sites.values()
+    site.server.login = Response(401, b"Sign in")
+    done = node.run("deploy", folder, "--provider", "netlify")
+    assert (done.status, "is live" in done.out, "Project visibility" in done.err) == (0, False, True), done.err
     listed = node.client.get("/v1/apps")
     assert (listed["apps"], {site["provider"]: site["url"] for site in listed["sites"]}) == ([], urls)
     assert all(url in node.run("apps", "list").out for url in urls.values())

@@ -16,7 +16,10 @@ from tests.providers.double import Cloud, Response
 
 
 class SiteServer:
-    """Listens on this process's loopback. `respond` gets the path as it was sent, without the query."""
+    """Listens on this process's loopback. `respond` gets the path as it was sent, without the query.
+
+    If `login` is set, it answers every request, as for a site that is not public.
+    """
 
     def __init__(self, cloud: Cloud, respond: Callable[[str], Response]) -> None:
         pem = cloud.containers.folder / f"site-{secrets.token_hex(8)}.pem"
@@ -24,9 +27,12 @@ class SiteServer:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(pem)
 
+        self.login: Response | None = None
+        site = self
+
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
-                response = respond(urlsplit(self.path).path)
+                response = site.login or respond(urlsplit(self.path).path)
                 self.send_response(response.status)
                 for name, value in {**response.headers, "Content-Length": str(len(response.data))}.items():
                     self.send_header(name, value)

@@ -27,6 +27,7 @@ def add_missing_parameters(document: dict[str, Any]) -> None:
         {"name": "prebuilt", "in": "query", "schema": {"enum": ["1"]}}
     )
     paths["/v5/user/tokens"]["get"]["parameters"] = [{"name": "until", "in": "query", "schema": {"type": "number"}}]
+    add_blocked_state(paths["/v13/deployments/{idOrUrl}"])
 
 
 @dataclass
@@ -67,6 +68,14 @@ def _first_match(rules: list[dict[str, Any]], path: str) -> tuple[dict[str, Any]
     return {}, path
 
 
+def add_blocked_state(node: Any) -> None:
+    """Add the state of a deployment that is newer than this copy of Vercel's schema."""
+    if isinstance(node, dict) and "CANCELED" in node.get("enum", ()):
+        node["enum"].append("BLOCKED")
+    for child in node.values() if isinstance(node, dict) else node if isinstance(node, list) else ():
+        add_blocked_state(child)
+
+
 class VercelDouble(Double):
     """`uploaded` lists the content of each upload. `token_records` has the metadata of each token, by its secret."""
 
@@ -74,6 +83,7 @@ class VercelDouble(Double):
 
     def __init__(self, cloud: Cloud) -> None:
         super().__init__(cloud)
+        self.failed_state = "ERROR"  # in which a deployment ends with `fail_builds`
         self.teams: list[dict[str, Any]] = [{"id": "team_first", "slug": "first", "name": "First"}]
         self.default_team: str | None = "team_first"
         self.projects: dict[str, Project] = {}
@@ -166,7 +176,7 @@ class VercelDouble(Double):
         assert all(len(files[file["file"]]) == file["size"] for file in body["files"])
         assert all(name == CONFIG or name.startswith(STATIC) for name in files), "Vercel would build this"
         assert json.loads(files[CONFIG])["version"] == 3 and body["target"] == "production"
-        states = ["BUILDING", "ERROR"] if self.fail_builds else ["BUILDING", "READY", "assigned"]
+        states = ["BUILDING", self.failed_state] if self.fail_builds else ["BUILDING", "READY", "assigned"]
         deployment_id = f"dpl_{secrets.token_hex(10)}"
         self.deployments[deployment_id] = {"project": project, "files": files, "states": states}
         return {"id": deployment_id, "readyState": "QUEUED", "aliasAssigned": False, "url": "protected.invalid"}

@@ -5,10 +5,11 @@ from urllib.parse import quote
 
 import pytest
 
-from mesh.errors import ConflictError, FreecloudError, MissingError, OutcomeUnknown, UsageError
-from scheduler.providers import uploads, vercel_routes
+from mesh.errors import ConflictError, FreecloudError, MissingError, OutcomeUnknown, UnavailableError, UsageError
+from scheduler.providers import api, uploads, vercel, vercel_routes
 from scheduler.providers.catalog import open_adapter
-from tests.providers.double import DROP
+from scheduler.providers.visibility import visitor_problem
+from tests.providers.double import DROP, NOWHERE, Response
 from tests.providers.netlify import NetlifyDouble
 from tests.providers.site_server import fetch
 from tests.providers.suite import NAME, StaticHostSuite
@@ -19,6 +20,7 @@ PAGES = {"index.html": "home", "about.html": "about", "docs/index.html": "docs",
 
 class SiteCases(StaticHostSuite):
     UPLOAD: str
+    SETTING: str  # that makes a site public
 
     @pytest.fixture
     def write(self, tmp_path):
@@ -68,6 +70,30 @@ class SiteCases(StaticHostSuite):
         double.fail(self.UPLOAD, DROP, after=True)
         assert publish(PAGES)("/") == (200, "home")
 
+    def test_an_upload_is_repeated_for_minutes(self, double, publish, pauses):
+        double.fail(self.UPLOAD, 408, times=2)
+        assert publish(PAGES)("/") == (200, "home")
+        pauses.clear()
+        double.fail(self.UPLOAD, 408, times=math.inf)
+        with pytest.raises(UnavailableError, match=r"cannot upload index\.html.*408"):
+            publish(PAGES | {"index.html": "new"})
+        assert sum(pauses) >= 120 and max(pauses) <= api.RETRY_AFTER_S_MAX
+
+    def test_a_site_behind_a_login_is_reported_with_its_setting(self, double, adapter, files, monkeypatch):
+        monkeypatch.setattr(api, "_tls", api._tls.__wrapped__)  # each test has its own certificate authority
+        site = self.make(adapter, files)
+        server = (double.sites if double.provider == "netlify" else double.projects)[site.id].server
+        assert visitor_problem(double.provider, site.url) == ""
+        for server.login, is_private in (
+            (Response(401, b"Sign in"), True),
+            (Response(302, b"", {"Location": "https://app.netlify.com/login"}), True),
+            (Response(302, b"", {"Location": "/en/"}), False),
+            (Response(404, b"no index.html"), False),
+        ):
+            problem = visitor_problem(double.provider, site.url)
+            assert self.SETTING in problem if is_private else problem == ""
+        assert "cannot check" in visitor_problem(double.provider, NOWHERE)
+
     def test_a_file_that_changes_during_the_upload_leaves_the_live_site(self, adapter, publish, write):
         get, files = publish(PAGES), write({"index.html": "second"})
         with pytest.raises(ConflictError, match=r"index\.html changed during the upload"):
@@ -109,6 +135,22 @@ class SiteCases(StaticHostSuite):
 class TestVercel(SiteCases):
     kind = VercelDouble
     UPLOAD = "POST /v2/files"
+    SETTING = "Deployment Protection"
+
+    def test_a_blocked_deployment_fails_at_once(self, double, files, pauses):
+        double.fail_builds, double.failed_state = True, "BLOCKED"
+        assert "Vercel blocked it" in self.failure(double, files).why
+        assert len(pauses) == 1
+
+    def test_more_uploads_than_the_hobby_plan_allows_are_announced_first(self, double, adapter, write, monkeypatch):
+        def warnings(texts):
+            lines = []
+            adapter.publish(NAME, write(texts), lambda line: lines.append((line, len(double.uploaded))))
+            return [uploaded for line, uploaded in lines if "Hobby" in line]
+
+        monkeypatch.setattr(vercel, "HOBBY_UPLOADS_MAX", 3)
+        assert warnings(PAGES) == [0]
+        assert warnings(PAGES | {"index.html": "new"}) == []
 
     def test_folders_and_missing_assets_are_answered_as_by_a_node(self, publish):
         get = publish(PAGES | {"c++ (é)/index.html": "c", "what?#.txt": "odd"}, spa=True)
@@ -154,6 +196,11 @@ class TestVercel(SiteCases):
 class TestNetlify(SiteCases):
     kind = NetlifyDouble
     UPLOAD = "PUT /api/v1/deploys"
+    SETTING = "Project visibility"
+
+    def test_a_stray_401_does_not_end_the_uploads(self, double, publish):
+        double.fail(self.UPLOAD, 401)
+        assert publish(PAGES)("/") == (200, "home")
 
     @pytest.mark.parametrize("name", ["a#b.txt", "a?b.txt", "INDEX.html"])
     def test_names_that_netlify_cannot_serve_are_refused(self, double, adapter, files, name):

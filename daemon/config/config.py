@@ -99,6 +99,7 @@ class Config:
     network: NetworkSettings = field(default_factory=NetworkSettings)
     limits: NodeLimits = field(default_factory=NodeLimits)
     hosted: bool = False  # started from FREECLOUD_IDENTITY and FREECLOUD_MEMBERS
+    visitor_header: str = ""  # of a hosted node: the header in which its provider's edge names the visitor
     ready_descriptor: int | None = None
     join_token: str = field(default="", repr=False)
     join_key: bytes = field(default=b"", repr=False)  # derived from the join secret

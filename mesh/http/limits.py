@@ -26,6 +26,7 @@ class GatewayMode:
 
     is_https: bool = False  # TLS ends in front of the server, so plain connections carry HTTPS requests
     private_peers_are_edge: bool = False
+    visitor_header: bytes = b""  # in lower case; that edge overwrites it with the visitor's address
 
 
 @dataclass(frozen=True, slots=True)

@@ -133,6 +133,7 @@ class Endpoints:
     via: Via | None = None  # set if each request names its visitor
     visitor: str = ""  # the address that one request names; `client` then has it too
     gateway: str = ""  # the node id, for `Via.GATEWAY`
+    visitor_header: bytes = b""  # for `Via.EDGE`, the header that the edge overwrites with the visitor's address
 
 
 class HttpRefused(ProtocolError):

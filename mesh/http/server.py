@@ -310,7 +310,7 @@ def _with_proxies(endpoints: Endpoints, limits: HttpLimits) -> Endpoints:
     if limits.trusted_proxies and is_within(peer, limits.trusted_proxies):
         return replace(endpoints, is_proxy=True, via=None if gateway is None else Via.PROXY)
     if gateway is not None and gateway.private_peers_are_edge and is_private(peer):
-        return replace(endpoints, via=Via.EDGE)
+        return replace(endpoints, via=Via.EDGE, visitor_header=gateway.visitor_header)
     return endpoints
 
 

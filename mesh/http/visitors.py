@@ -24,12 +24,13 @@ def visitor_endpoints(request: RequestHead, endpoints: Endpoints, proxies: tuple
     """Return a proxied request's addresses with the original client in place of the proxy, if a header names one.
 
     An invalid address is ignored. A hosting provider's proxy passes on whatever headers the client sent, so only the
-    entries that it appends are believed.
+    entries that it appends are believed, and a header that this node was told the proxy overwrites.
     """
     if endpoints.via is Via.GATEWAY:
         return _resolve(endpoints, (request.header(VISITOR_FIELD) or b"",), (), b"")
     schemes = tokens_of(request.headers, b"x-forwarded-proto") if endpoints.via is Via.EDGE else []
-    return _resolve(endpoints, _hops(request), proxies, schemes[-1] if schemes else b"")
+    hops = _named_by_edge(request, endpoints) or _hops(request)
+    return _resolve(endpoints, hops, proxies, schemes[-1] if schemes else b"")
 
 
 def claimed_address(request: RequestHead) -> str:
@@ -54,6 +55,20 @@ def is_private(address: str) -> bool:
     """Check whether an IP address is outside the public internet, as the addresses inside a provider's network are."""
     parsed = ipaddress.ip_address(address.partition("%")[0])
     return not (getattr(parsed, "ipv4_mapped", None) or parsed).is_global
+
+
+def _named_by_edge(request: RequestHead, endpoints: Endpoints) -> tuple[bytes, ...]:
+    """Return the edge's own header if it is one public address. With several values, the edge did not overwrite it."""
+    if endpoints.via is not Via.EDGE or not endpoints.visitor_header:
+        return ()
+    values = tuple(tokens_of(request.headers, endpoints.visitor_header))
+    return values if len(values) == 1 and _is_public(values[0]) else ()
+
+
+@lru_cache(maxsize=256)
+def _is_public(hop: bytes) -> bool:
+    address = _address(hop)
+    return bool(address) and not is_private(address)
 
 
 def _hops(request: RequestHead) -> tuple[bytes, ...]:

@@ -26,7 +26,8 @@ def ingress_config(config: Config, addresses: Addresses) -> IngressConfig:
     ingress = for_ingress(config.limits, config.trusted_proxies)
     if not config.network.public_url:
         return ingress
-    mode = GatewayMode(is_behind_edge(config, addresses), config.hosted and not config.trusted_proxies)
+    has_edge = config.hosted and not config.trusted_proxies
+    mode = GatewayMode(is_behind_edge(config, addresses), has_edge, config.visitor_header.encode() if has_edge else b"")
     return replace(ingress, http=replace(ingress.http, gateway=mode))
 
 

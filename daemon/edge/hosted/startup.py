@@ -70,7 +70,7 @@ class HostedStart:
         config = load_config(flags, defaults | given)
         if not config.network.public_url:
             raise UsageError("a hosted node needs its public URL", hint="omit `--public-url off`")
-        return replace(config, hosted=True)
+        return replace(config, hosted=True, visitor_header=_visitor_header(environment))
 
     def check_home(self, home: Home, config: Config) -> None:
         """Raise RefusedError if the state directory belongs to another node. This changes nothing in it."""
@@ -128,6 +128,14 @@ def _public_url(url: str, environment: Mapping[str, str]) -> str:
             with suppress(UsageError):
                 return parse_public_url(form.format(environment[name].strip()))
     return url
+
+
+def _visitor_header(environment: Mapping[str, str]) -> str:
+    """Return the header that `nodes add` named for this provider. None is guessed, because a visitor can send any."""
+    name = environment.get("FREECLOUD_VISITOR_HEADER", "").strip(" \t\r\n\"'").lower()
+    if not re.fullmatch("[a-z0-9-]{0,64}", name):
+        raise UsageError(f"invalid FREECLOUD_VISITOR_HEADER {name[:70]!r}", hint="give one name, such as X-Real-IP")
+    return name
 
 
 def _port(environment: Mapping[str, str]) -> int:

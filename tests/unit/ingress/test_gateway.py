@@ -281,6 +281,27 @@ async def test_an_edge_is_believed_only_for_the_address(tmp_path: Path, mode: Ga
         assert odd["x-forwarded-for"] == "127.0.0.1"
 
 
+@pytest.mark.parametrize(
+    ("mode", "value", "visitor"),
+    [
+        (GatewayMode(True, True, b"cf-connecting-ip"), "9.9.9.9", "9.9.9.9"),
+        (GatewayMode(True, True, b"cf-connecting-ip"), "2.2.2.2, 9.9.9.9", "11.2.3.4"),
+        (GatewayMode(True, True, b"cf-connecting-ip"), "127.0.0.1", "11.2.3.4"),
+        (GatewayMode(True, True, b"cf-connecting-ip"), "<script>", "11.2.3.4"),
+        (GatewayMode(True, True, b"x-real-ip"), "9.9.9.9", "8.8.8.8"),
+        (GatewayMode(True, True), "9.9.9.9", "11.2.3.4"),
+        (GatewayMode(True, False, b"cf-connecting-ip"), "9.9.9.9", "127.0.0.1"),
+    ],
+)
+async def test_only_the_header_of_the_nodes_own_provider_names_the_visitor(
+    tmp_path: Path, mode: GatewayMode, value: str, visitor: str
+) -> None:
+    async with gateway_of(tmp_path, gateway=mode) as gateway, ClientConnection(await gateway.field.connect()) as link:
+        for _ in range(3):  # the later requests take the fast path
+            seen = (await ask(link, "/apps/shop/", cf_connecting_ip=value, x_real_ip="8.8.8.8", **FORGED)).json
+            assert seen["x-forwarded-for"] == visitor
+
+
 async def test_behind_a_trusted_proxy_each_visitor_has_a_limit_of_its_own(tmp_path: Path) -> None:
     limits = {"trusted_proxies": LOOPBACK, "connections_an_address_max": 2}
     async with gateway_of(tmp_path, **limits) as gateway, AsyncExitStack() as stack:

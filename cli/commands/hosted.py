@@ -43,9 +43,11 @@ def add_verbs(place: Any) -> None:
     where.add_argument("--provider", help="render, railway or fly; or manual, for any other host")
     add_token_flags(add)
     add.add_argument("--name", help="name of the node (default: from the host name, provider or URL)")
-    add.add_argument("--image", help="public image to run; remembered for the next node")
+    add.add_argument("--image", help="image to run; remembered for the next node")
     add.add_argument(
-        "--repo", metavar="URL", help="public Git repository to build (default: the one this copy was installed from)"
+        "--repo",
+        metavar="URL",
+        help="public Git repository (default: this copy's origin; at Railway, an upload)",
     )
     add.add_argument("--ref", help="branch or commit of the repository")
     add.add_argument("--region", help="the provider's region (default: the provider chooses)")

@@ -81,8 +81,9 @@ def _create(
 
 def _ask_for_source(request: nodes.NodeRequest, missing: UsageError) -> nodes.NodeRequest:
     output.note(f"{missing.what}: {missing.why}")
+    output.note(f"hint: {missing.hint}")
     if request.provider in IMAGES_ONLY:
-        question = "Public image built from freecloud's Dockerfile (REGISTRY/NAME:TAG):"
+        question = "Image built from freecloud's Dockerfile (REGISTRY/NAME:TAG):"
     else:
         question = "URL of a public Git repository with freecloud's source, or an image (REGISTRY/NAME:TAG):"
     for _ in range(prompts.ATTEMPTS_MAX):

@@ -26,6 +26,9 @@ PART = "services"
 SERVICES_LEVEL = 16
 """The first feature level that supports services at providers."""
 
+UPLOADS_LEVEL = 26
+"""The first feature level whose nodes take a service without an image or a repository for an uploaded one."""
+
 SERVICES_MAX = 256
 ENTRY_BYTES_MAX = 32 * 1024
 
@@ -37,7 +40,10 @@ SERVICES = Codec(Limits(total_bytes_max=2 * SERVICES_MAX * ENTRY_BYTES_MAX))
 
 @dataclass(frozen=True, slots=True)
 class NodeSource:
-    """The code that a hosting provider runs for a node: a container image, or a repository and a branch or commit."""
+    """The code that a hosting provider runs for a node: a container image, or a repository and a branch or commit.
+
+    All fields are empty if the code was uploaded.
+    """
 
     image: str = ""
     repo: str = ""

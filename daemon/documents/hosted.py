@@ -16,7 +16,10 @@ class HostedVariables(TypedDict):
 
 
 class NodeSource(TypedDict):
-    """The container image or Git repository that a node at a hosting provider runs. Either `image` or `repo` is set."""
+    """The container image or Git repository that a node at a hosting provider runs.
+
+    At most one of `image` and `repo` is set. With neither, the source was uploaded to the provider.
+    """
 
     image: str  # Container image
     repo: str  # HTTPS URL of a public Git repository
@@ -54,6 +57,7 @@ class NodeServices(TypedDict):
     services: list[NodeService]  # Sorted by node name
     sources: list[NodeSource]  # The last image and repository that a user chose, the newer one first
     prefix: str  # The start of each service's name; the node name follows
+    uploads: bool  # Whether the mesh's feature level allows a service whose source is uploaded
 
 
 class ServiceReserved(TypedDict):

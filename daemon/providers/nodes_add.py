@@ -16,6 +16,7 @@ from dataclasses import asdict, replace
 from daemon.client import Client
 from daemon.documents.hosted import NodeAdded, NodeService, NodeServices, ServiceReserved
 from daemon.edge.hosted import IDENTITY, MEMBERS
+from daemon.providers.build_context import pack_context
 from daemon.providers.nodes_deploy import CONNECT_S, await_node
 from daemon.providers.nodes_records import (
     Owner,
@@ -69,6 +70,8 @@ def add_node(
                 progress(f"{record['name']} was created before, as {record['service_name']}")
                 break
             assert spec is not None
+            if wanted.source == Source():
+                spec = replace(spec, context=pack_context())
             if (cost := host_of(session).check(spec)) in ("", accepted):
                 settings = _settings(session, request, wanted, record, is_free=not cost)
                 settings |= {"workspace": owner.workspace, "owner": owner.label}
@@ -160,6 +163,7 @@ def _settings(
         "name_given": record["name_given"] if record else bool(request.name),
         "source_given": request.source != Source() or bool(record and record["source_given"]),
         "sleeps": session.provider.sleeps and (is_free or wanted.plan in ("", "free")),
+        **({"upload": True} if wanted.source == Source() else {}),  # an older daemon refuses the field
     }
 
 
@@ -204,9 +208,10 @@ def _withdraw(client: Client, session: Session, record: NodeService) -> bool:
 def _added(client: Client, record: NodeService, *, existed: bool) -> NodeAdded:
     source, name, notices = record["source"], record["name"], []
     if record["outdated"]:
+        newer = "with a newer --image or --ref" if any(source.values()) else "again from an upgraded copy of freecloud"
         notices.append(
             f"{name} runs an older version of freecloud than the mesh, from {Source(**source)}, and lacks its newer "
-            f"features; to upgrade it, run `freecloud nodes remove {name}` and add it with a newer --image or --ref"
+            f"features; to upgrade it, run `freecloud nodes remove {name}` and add it {newer}"
         )
     elif record["source_given"] and _should_remember(client, record, existed=existed):
         client.post(f"{path_of(record)}/source")

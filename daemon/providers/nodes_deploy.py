@@ -103,7 +103,8 @@ def _failure(session: Session, record: NodeService, deployment: Deployment) -> B
     except FreecloudError as error:
         log = (f"(the log is not available: {error.why or error.what})",)
     if any("was made by a newer version of freecloud" in line for line in log):
-        why, hint = "its version of freecloud is older than the mesh's", f"pass a newer --image or --ref; {hint}"
+        newer = "pass a newer --image or --ref" if any(record["source"].values()) else "upgrade this copy of freecloud"
+        why, hint = "its version of freecloud is older than the mesh's", f"{newer}; {hint}"
     elif deployment.state == "live" and log and not any("this is hosted node" in line for line in log):
         hint = f"check that the image is freecloud, and not older than the mesh's version; {hint}"
     failure = BuildFailed(what, why=why, hint=hint, code="service.failed")

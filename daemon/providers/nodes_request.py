@@ -8,14 +8,18 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 from daemon.documents.hosted import NodeService, NodeServices
-from daemon.providers.source import Source, given_source, installed_source
+from daemon.providers.source import Source, given_source, installed_source, local_clone, resolved_ref
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, UsageError
 from mesh.security.validation import check_labels, check_name, check_text, labels_of
 from scheduler.providers.catalog import PROVIDERS, find_provider
+from scheduler.providers.sources import FLY_STEPS, RENDER_STEPS
 
 IMAGES_ONLY = frozenset({"fly"})
 """Providers whose API cannot build a repository."""
+
+UPLOADS = frozenset({"railway"})
+"""Providers that build an uploaded source."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +89,7 @@ def free_name(provider: str, known: NodeServices, members: Collection[str]) -> s
 
 
 def completed(request: NodeRequest, known: NodeServices, members: Collection[str]) -> NodeRequest:
-    """Fill in the name, the source, and the settings of an unfinished add.
+    """Fill in the name, the source, and the settings of an unfinished add. An empty source stands for an upload.
 
     Raises:
         ConflictError: Another node has the name.
@@ -96,7 +100,8 @@ def completed(request: NodeRequest, known: NodeServices, members: Collection[str
         what = f"a node named {request.name} already exists"
         raise ConflictError(what, hint="choose another --name", code="hosted.exists")
     source = _source(request, known, record)
-    request = replace(request, image=source.image, repo=source.repo, ref=source.ref)
+    ref = resolved_ref(source.repo, source.ref, local_clone())
+    request = replace(request, image=source.image, repo=source.repo, ref=ref)
     if record is None:
         return replace(request, name=request.name or free_name(request.provider, known, members))
     return replace(
@@ -114,22 +119,28 @@ def changed_flags(request: NodeRequest, record: NodeService) -> list[str]:
     recorded: Mapping[str, object] = {**record, **record["source"], "label": sorted(record["labels"])}
     flags = ("image", "repo", "ref", "region", "plan", "zone")
     given = {flag: getattr(request, flag) for flag in flags} | {"label": sorted(request.labels)}
+    if request.ref != recorded["ref"]:
+        given["ref"] = resolved_ref(record["source"]["repo"], request.ref, local_clone())
     return [f"--{flag}" for flag, value in given.items() if value and value != recorded[flag]]
 
 
 def _source(request: NodeRequest, known: NodeServices, record: NodeService | None) -> Source:
     if request.image or request.repo:
         return request.source
-    earlier = Source(**record["source"]) if record else None
+    earlier = Source(**record["source"]) if record and any(record["source"].values()) else None
     chosen = earlier if record and record["source_given"] else None
+    if request.provider in UPLOADS and known.get("uploads") and not request.ref and chosen is None:
+        return Source()
     for source in (chosen, *(Source(**each) for each in known["sources"]), installed_source(), earlier):
         if source is None or (source.repo and request.provider in IMAGES_ONLY) or (source.image and request.ref):
             continue
         return replace(source, ref=request.ref or source.ref)
     title = PROVIDERS[request.provider].title
     why = "this copy of freecloud was not installed from a public Git repository"
-    hint = "pass --repo https://HOST/OWNER/NAME with freecloud's source (and --ref), or --image REGISTRY/NAME:TAG"
+    hint = RENDER_STEPS
     if request.provider in IMAGES_ONLY:
-        why = f"{title} runs only images"
-        hint = "build freecloud's Dockerfile, push the image to a public registry, and pass --image REGISTRY/NAME:TAG"
+        why, hint = f"{title} runs only images", FLY_STEPS
+    elif request.provider in UPLOADS:
+        first = "leave out --ref" if known.get("uploads") else "upgrade all trusted nodes"
+        hint = f"{first} to upload this copy, or pass --repo https://github.com/OWNER/NAME or --image REGISTRY/NAME:TAG"
     raise UsageError(f"cannot tell which code to run at {title}", why=why, hint=hint, code="service.no-source")

@@ -1,4 +1,4 @@
-"""The code that a provider's service runs: a container image, or a public Git repository with a Dockerfile."""
+"""The code that a provider's service runs: a container image, a public Git repository, or an upload of this copy."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import json
 import os
 import re
 import subprocess
+from collections.abc import Iterable
 from contextlib import suppress
 from importlib import metadata
 from pathlib import Path
@@ -15,6 +16,7 @@ from urllib.request import url2pathname
 
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
+from scheduler.providers.sources import BRANCHES, COMMIT, TAGS, VERSION
 
 FORGES = ("github.com", "gitlab.com", "bitbucket.org", "codeberg.org", "git.sr.ht")
 """Hosts that serve a repository at the same path over SSH and HTTPS."""
@@ -25,17 +27,22 @@ LOCAL_SUFFIXES = (".local", ".localhost", ".internal", ".lan", ".home.arpa")
 IMAGE = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:/-]{0,380}(@sha[0-9]{3}:[0-9a-f]{64,128})?")
 REF = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._/+@-]{0,199}")
 REPO_PATH = re.compile(r"(/[A-Za-z0-9._~%+-]{1,100}){1,4}")
-ARCHIVE = re.compile(r"(https://github\.com/[^/]+/[^/]+)/archive/(?:refs/(?:heads|tags)/)?(.+)\.(?:zip|tar\.gz)")
+ARCHIVE = re.compile(r"(https://github\.com/[^/]+/[^/]+)/archive/(?:refs/heads/)?(.+)\.(?:zip|tar\.gz)")
 GIT_S = 10.0
+PACKAGE_ROOT = Path(__file__).parents[2]
 
 
 @dataclass(frozen=True, slots=True)
 class Source:
+    """An image, or a repository with a reference. A service that has neither got its code by upload."""
+
     image: str = ""
     repo: str = ""
     ref: str = ""
 
     def __str__(self) -> str:
+        if not self.image and not self.repo:
+            return "an upload of freecloud's source"
         ref = self.ref[:12] if re.fullmatch("[0-9a-f]{40,}", self.ref) else self.ref
         return f"the image {self.image}" if self.image else self.repo + (f" at {ref}" if ref else "")
 
@@ -79,12 +86,42 @@ def https_url(remote: str) -> str:
 
 def installed_source() -> Source | None:
     """Return the public repository and the commit that this copy was installed from, if they are known."""
+    direct_url = _direct_url(metadata.distributions(name="freecloud"))
+    return source_of_install(direct_url) or source_of_checkout(PACKAGE_ROOT)
+
+
+def local_clone(root: Path = PACKAGE_ROOT) -> Path | None:
+    """Return the Git clone that the packages in `root` belong to or were installed from, if it still exists."""
+    folders = [root]
+    with suppress(ValueError, LookupError, TypeError, AttributeError):  # a malformed file names no folder
+        url = json.loads(_direct_url(metadata.distributions(name="freecloud", path=[str(root)])))["url"]
+        if url.startswith("file:"):
+            folders.append(Path(url2pathname(urlsplit(url).path)))
+    return next((folder for folder in folders if (folder / ".git").exists()), None)
+
+
+def resolved_ref(repo: str, ref: str, clone: Path | None) -> str:
+    """Return the whole commit of a short one or of a tag, if the clone knows it. Return any other reference as it is.
+
+    A tag counts only if the repository is one of the clone's remotes, because a fork may have another of that name.
+    """
+    if clone is None or not ref or ref.startswith(BRANCHES) or re.fullmatch("[0-9a-f]{40}", ref):
+        return ref
+    if git_output(clone, "for-each-ref", "--count=1", f"{BRANCHES}{ref}", f"refs/remotes/*/{ref}"):
+        return f"{BRANCHES}{ref}" if COMMIT.fullmatch(ref) or VERSION.fullmatch(ref) else ref
+    name = ref if COMMIT.fullmatch(ref) else TAGS + ref.removeprefix(TAGS)
+    commit = git_output(clone, "rev-parse", "--verify", "--quiet", f"{name}^{{commit}}")
+    remotes = git_output(clone, "config", "--get-regexp", r"^remote\..*\.url$").split()
+    if commit and name.startswith(TAGS) and repo.lower() not in (https_url(each).lower() for each in remotes):
+        return name
+    return commit or ref
+
+
+def _direct_url(installs: Iterable[metadata.Distribution]) -> str:
     try:
-        files = (each.read_text("direct_url.json") for each in metadata.distributions(name="freecloud"))
-        direct_url = next(filter(None, files), "")
+        return next(filter(None, (each.read_text("direct_url.json") for each in installs)), "")
     except (OSError, ValueError):
-        direct_url = ""
-    return source_of_install(direct_url) or source_of_checkout(Path(__file__).parents[2])
+        return ""
 
 
 def source_of_install(direct_url: str) -> Source | None:
@@ -109,9 +146,14 @@ def source_of_checkout(folder: Path) -> Source | None:
     """Return a checkout's origin, and the newest commit of its history that the origin is known to have."""
     if not (folder / ".git").exists():  # Git would look in the parents, which may be another project
         return None
-    pushed = _git(folder, "for-each-ref", "--count=200", "--format=%(objectname)", "refs/remotes/origin").split()
-    commit = (_git(folder, "merge-base", "HEAD", *pushed) if pushed else "") or _git(folder, "rev-parse", "HEAD")
-    remotes = _git(folder, "config", "--get", "remote.origin.url"), _git(folder, "remote", "get-url", "origin")
+    pushed = git_output(folder, "for-each-ref", "--count=200", "--format=%(objectname)", "refs/remotes/origin").split()
+    commit = (git_output(folder, "merge-base", "HEAD", *pushed) if pushed else "") or git_output(
+        folder, "rev-parse", "HEAD"
+    )
+    remotes = (
+        git_output(folder, "config", "--get", "remote.origin.url"),
+        git_output(folder, "remote", "get-url", "origin"),
+    )
     return _source(remotes[0], commit) or _source(remotes[1], commit)
 
 
@@ -120,7 +162,7 @@ def _source(remote: str, ref: str) -> Source | None:
     return Source(repo=url, ref=ref) if url and REF.fullmatch(ref) else None
 
 
-def _git(folder: Path, *arguments: str) -> str:
+def git_output(folder: Path, *arguments: str) -> str:
     """Return the output of a local Git command, or "" if Git is missing or fails."""
     environment = {name: os.environ[name] for name in ("PATH", "HOME", "SYSTEMROOT", "SUDO_UID") if name in os.environ}
     command = ["git", "-C", str(folder), *arguments]

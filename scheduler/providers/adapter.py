@@ -17,6 +17,9 @@ from mesh.dataclass import dataclass
 NODE_PORT = 8080
 """The port of the node image when the provider sets no PORT."""
 
+VISITOR_HEADER = "FREECLOUD_VISITOR_HEADER"
+"""The variable that tells a node which header its provider's edge overwrites with the visitor's address."""
+
 
 @dataclass(frozen=True, slots=True)
 class Workspace:
@@ -37,7 +40,7 @@ class Account:
 class ServiceSpec:
     """The settings for creating a container service that runs one freecloud node at a hosting provider.
 
-    Exactly one of `image` and `repo` is set.
+    Exactly one of `image`, `repo` and `context` is set.
     """
 
     name: str  # "fc-", eight characters of the mesh id, "-", and the node's name
@@ -48,6 +51,7 @@ class ServiceSpec:
     region: str = ""
     plan: str = ""  # empty for the free or smallest plan
     service_id: str = ""  # of the service that an earlier attempt created, which its owner may have renamed
+    context: bytes = field(default=b"", repr=False)  # a gzipped tar archive with a Dockerfile at its root
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,6 +14,7 @@ from scheduler.providers import api
 from scheduler.providers.adapter import NODE_PORT, Deployment, LogLine, NodeHost, Service, ServiceSpec
 from scheduler.providers.api import FIRST_PAUSE_S, segment
 from scheduler.providers.fly_account import FlyAccount
+from scheduler.providers.sources import FLY_STEPS
 
 
 @dataclass(frozen=True, slots=True)
@@ -239,11 +240,7 @@ def _path(app: str) -> str:
 def _size_of(spec: ServiceSpec) -> Size:
     """Check that Fly.io can run a service, and return its machine's size."""
     if not spec.image:
-        raise UsageError(
-            "Fly.io needs an image, and cannot build a repository",
-            hint="in freecloud's source folder, run `docker build --platform linux/amd64 -t REGISTRY/NAME .` and "
-            "`docker push REGISTRY/NAME`; make the image public, and pass --image REGISTRY/NAME",
-        )
+        raise UsageError("Fly.io needs an image, and cannot build a repository", hint=FLY_STEPS)
     if (size := SIZES.get(spec.plan or DEFAULT_SIZE)) is None:
         raise UsageError(f"Fly.io has no plan {spec.plan[:40]!r}", hint=f"choose one of {', '.join(SIZES)}")
     return size

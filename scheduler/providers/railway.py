@@ -1,25 +1,35 @@
-"""Runs nodes at Railway: one project for each mesh, and one service for each node."""
+"""Runs nodes at Railway: one project for each mesh, and one service for each node.
+
+A service has an image or a repository as its source, or has none and gets its code by upload, as with `railway up`.
+
+Source: railwayapp/cli, src/controllers/upload.rs and src/commands/redeploy.rs.
+"""
 
 from __future__ import annotations
 
 import hashlib
 import re
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any, Literal
 
 from mesh.dataclass import dataclass
-from mesh.errors import FailedError, MissingError, RefusedError, UsageError
+from mesh.errors import ConflictError, FailedError, MissingError, RefusedError, UsageError
 from scheduler.providers import railway_queries as queries
-from scheduler.providers.adapter import NODE_PORT, Deployment, LogLine, NodeHost, Service, ServiceSpec
-from scheduler.providers.railway_account import PEAK_HINT, NotAuthorized, RailwayAccount, nodes_of
+from scheduler.providers.adapter import NODE_PORT, VISITOR_HEADER, Deployment, LogLine, NodeHost, Service, ServiceSpec
+from scheduler.providers.api import PATIENT, segment
+from scheduler.providers.railway_account import LINK_HINT, PEAK_HINT, NotAuthorized, RailwayAccount, nodes_of
+from scheduler.providers.sources import branch_or_commit
 
 PROJECT_MARK = "Hosted nodes of a freecloud mesh. freecloud deletes this project with its last service."
 """The description of our projects. A project without it is never deleted."""
 
 NAME_CHARS_MAX = 32
 GITHUB_REPO = re.compile(r"https://(?:www\.)?github\.com/([\w.-]+/[\w.-]+?)(?:\.git)?/?", re.IGNORECASE)
-COMMIT = re.compile(r"[0-9a-fA-F]{7,40}")
+
+EDGE = {VISITOR_HEADER: "X-Real-IP"}
+"""Railway's edge sets this header, and may put a public address of its own last in X-Forwarded-For."""
 
 SETTINGS = {
     "healthcheckPath": "/.freecloud/health",
@@ -52,13 +62,15 @@ class Project:
 
 @dataclass(frozen=True, slots=True)
 class Source:
+    """An image, a repository, or neither for a service that gets its code by upload."""
+
     image: str = ""
     repo: str = ""  # OWNER/NAME at GitHub
     branch: str = ""
     commit: str = ""
 
     def location(self) -> dict[str, str]:
-        return {"image": self.image} if self.image else {"repo": self.repo}
+        return {key: value for key, value in (("image", self.image), ("repo", self.repo)) if value}
 
 
 class Railway(RailwayAccount, NodeHost):
@@ -100,7 +112,7 @@ class Railway(RailwayAccount, NodeHost):
         action = "create the service"
         self._api.hide(*spec.variables.values())
         # The domain and the health check lead to PORT, which Railway would otherwise choose.
-        variables = {**spec.variables, "PORT": str(NODE_PORT)}
+        variables = {**spec.variables, **EDGE, "PORT": str(NODE_PORT)}
         with self._api.reading(action):
             source = self._with_branch(_source_of(spec))
             service_id = spec.service_id
@@ -117,17 +129,17 @@ class Railway(RailwayAccount, NodeHost):
                 **ids,
             )
             url = self._ensure_domain(project, service_id, instance["domains"]["serviceDomains"])
-            has_trigger = bool(nodes_of(instance["service"]["repoTriggers"]))
             if not _is_connected(instance, source):
-                wanted = {**source.location(), **({"branch": source.branch} if source.branch else {})}
-                self._run("change the source", queries.CONNECT_SERVICE, repeatable=True, id=service_id, input=wanted)
-                has_trigger = bool(nodes_of(self._instance(action, service_id)["service"]["repoTriggers"]))
+                self._connect(service_id, source)
+                instance = self._instance(action, service_id)
             # A deployment that Railway started by itself lacks the domain and the settings. This one replaces it.
-            if source.branch:
+            if spec.context:
+                self._upload(project, service_id, spec.context)
+            elif source.branch and not source.commit:
                 self._run("deploy the service", queries.DEPLOY_BRANCH, repeatable=True, **ids)
             else:
                 self._run("deploy the service", queries.DEPLOY, repeatable=True, commit=source.commit or None, **ids)
-            if has_trigger:
+            if nodes_of(instance["service"]["repoTriggers"]):
                 off = {**_ids(project, service_id), "projectId": project.id, "enabled": False}
                 self._run("turn off deployments on push", queries.SET_AUTO_DEPLOY, repeatable=True, input=off)
         return Service(service_id, spec.name, url)
@@ -147,12 +159,14 @@ class Railway(RailwayAccount, NodeHost):
         action = "set the service's variables"
         self._api.hide(*variables.values())
         with self._api.reading(action):
-            self._latest(action, service)
-            project = self._project(action, service.id)
+            instance, project = self._existing(action, service), self._project(action, service.id)
+            uploaded = "" if _has_source(instance) else _redeployable(service, instance["latestDeployment"])
         self._run(action, queries.SET_VARIABLES, repeatable=True, variables=_upsert(project, service.id, variables))
-        # Without a commit, Railway deploys the one that the service has.
-        ids: dict[str, Any] = {"service": service.id, "environment": project.environment}
-        self._run("restart the service", queries.DEPLOY, repeatable=True, **ids)
+        if uploaded:  # only that deployment has the code
+            self._run("restart the service", queries.REDEPLOY, repeatable=True, id=uploaded)
+        else:  # without a commit, Railway deploys the one that the service has
+            ids: dict[str, Any] = {"service": service.id, "environment": project.environment}
+            self._run("restart the service", queries.DEPLOY, repeatable=True, **ids)
 
     def logs(self, service: Service, since_ms: int, *, build: bool = False) -> Sequence[LogLine]:
         action = "read the logs"
@@ -221,8 +235,11 @@ class Railway(RailwayAccount, NodeHost):
 
     def _latest(self, action: str, service: Service) -> Any:
         """Return a service's newest deployment, or None. Raise MissingError if the service was deleted."""
+        return self._existing(action, service)["latestDeployment"]
+
+    def _existing(self, action: str, service: Service) -> Any:
         try:
-            return self._instance(action, service.id)["latestDeployment"]
+            return self._instance(action, service.id)
         except NotAuthorized as error:  # Railway also says this about an id that it does not know
             found = self.find(service.name)
             if found and found.id == service.id:
@@ -230,15 +247,39 @@ class Railway(RailwayAccount, NodeHost):
             raise MissingError(error.what, why="the service does not exist", code="provider.not-found") from None
 
     def _with_branch(self, source: Source) -> Source:
-        if not source.repo or source.branch or source.commit:
+        """Add the default branch. Railway's own client connects no repository without a branch."""
+        if not source.repo or source.branch:
             return source
         try:
             data = self._run("find the default branch", queries.DEFAULT_BRANCH, repo=source.repo)
         except (MissingError, RefusedError) as error:
             if error.stable_code != "provider.unauthorized":
-                error.hint = f"check that {source.repo} is public, or name a branch with --ref"
+                error.hint = f"check that {source.repo} is public, or name a branch with --ref. {LINK_HINT}"
             raise
-        return Source(repo=source.repo, branch=str(data["githubRepo"]["defaultBranch"]))
+        return replace(source, branch=str(data["githubRepo"]["defaultBranch"]))
+
+    def _connect(self, service_id: str, source: Source) -> None:
+        if location := source.location():
+            wanted = {**location, **({"branch": source.branch} if source.branch else {})}
+            self._run("change the source", queries.CONNECT_SERVICE, repeatable=True, id=service_id, input=wanted)
+        else:
+            self._run("change the source", queries.DISCONNECT_SERVICE, repeatable=True, id=service_id)
+
+    def _upload(self, project: Project, service_id: str, context: bytes) -> None:
+        """Start a deployment of a build context. One that is sent twice replaces the first."""
+        action = "upload the source"
+        reply = self._api.request(
+            "POST",
+            f"/project/{segment(project.id)}/environment/{segment(project.environment)}/up",
+            action,
+            query={"serviceId": service_id},
+            content=context,
+            headers={"Content-Type": "application/gzip"},
+            repeatable=True,
+            retries=PATIENT,
+        )
+        if not isinstance(reply.data, dict) or not reply.data.get("deploymentId"):
+            raise self._api.bad_answer(action, "it names no deployment")
 
     def _ensure_service(self, action: str, name: str, source: Source, variables: Mapping[str, str]) -> str:
         projects = self._projects(action, name)
@@ -252,8 +293,8 @@ class Railway(RailwayAccount, NodeHost):
             "projectId": projects[0].id,
             "environmentId": projects[0].environment,
             "name": service_name(name),
-            "source": source.location(),
             "variables": variables,
+            **({"source": source.location()} if source.location() else {}),
             **({"branch": source.branch} if source.branch else {}),
         }
         service_id = str(self._run(action, queries.CREATE_SERVICE, input=service)["serviceCreate"]["id"])
@@ -327,18 +368,34 @@ def service_name(name: str) -> str:
 
 
 def _source_of(spec: ServiceSpec) -> Source:
-    if spec.image:
+    if spec.image or spec.context:
         return Source(image=spec.image)
     if not (match := GITHUB_REPO.fullmatch(spec.repo)):
         why = "Railway builds only repositories at https://github.com"
-        raise UsageError("cannot build this repository at Railway", why=why, hint="give such a --repo, or an --image")
-    if COMMIT.fullmatch(spec.ref):
-        return Source(repo=match[1], commit=spec.ref.lower())
-    return Source(repo=match[1], branch=spec.ref)
+        raise UsageError("cannot build this repository at Railway", why=why, hint=LINK_HINT)
+    branch, commit = branch_or_commit(spec.ref, "Railway", commit_chars_min=7)
+    return Source(repo=match[1], branch=branch, commit=commit)
+
+
+def _has_source(instance: Any) -> bool:
+    return any((instance["source"] or {}).values())
+
+
+def _redeployable(service: Service, latest: Any) -> str:
+    """Return the id of an uploaded service's newest deployment, if Railway can deploy its code again."""
+    if latest and latest["canRedeploy"]:
+        return str(latest["id"])
+    what = f"cannot restart {service.name} at Railway"
+    if latest and STATES.get(latest["status"], "queued") in ("queued", "building", "starting"):
+        raise ConflictError(what, why="a deployment is under way", hint="try again later", code="provider.conflict")
+    why, hint = "Railway no longer has its uploaded source", "remove the node and add it again"
+    raise ConflictError(what, why=why, hint=hint, code="provider.conflict")
 
 
 def _is_connected(instance: Any, source: Source) -> bool:
     current = instance["source"] or {}
+    if not source.location():
+        return not _has_source(instance)
     if source.image:
         return bool(current.get("image") == source.image)
     branches = [trigger["branch"] for trigger in nodes_of(instance["service"]["repoTriggers"])]

@@ -25,6 +25,10 @@ CREATE_TOKEN = "mutation CreateToken($input: ApiTokenCreateInput!) { apiTokenCre
 DELETE_TOKEN = "mutation DeleteToken($id: String!) { apiTokenDelete(id: $id) }"
 
 PEAK_HINT = "the free plan cannot deploy from 8:00 to 20:00 in a region's local time; wait, or choose another --region"
+LINK_HINT = (
+    "Railway builds a repository only for an account that is linked to GitHub; link yours and pass a fork with --repo, "
+    "or pass none of --repo, --ref and --image to upload this copy of freecloud"
+)
 SHOWN_CHARS_MIN = 4
 
 
@@ -41,8 +45,7 @@ class RailwayApi(ProviderApi):
         if reply.status == 401 and not reply.headers:  # only a GraphQL error has no headers
             return NotAuthorized(error.what, why=error.why, hint=error.hint, code=error.stable_code)
         if "access to the repo" in said:
-            hint = "connect your GitHub account to Railway and give it a fork with --repo, or use --image"
-            return RefusedError(error.what, why=error.why, hint=hint, code="provider.forbidden")
+            return RefusedError(error.what, why=error.why, hint=LINK_HINT, code="provider.forbidden")
         if reply.status != 400:
             return error
         if "too quickly" in said:

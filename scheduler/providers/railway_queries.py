@@ -55,6 +55,8 @@ CREATE_SERVICE = "mutation CreateService($input: ServiceCreateInput!) { serviceC
 CONNECT_SERVICE = """
 mutation ConnectService($id: String!, $input: ServiceConnectInput!) { serviceConnect(id: $id, input: $input) { id } }"""
 
+DISCONNECT_SERVICE = "mutation DisconnectService($id: String!) { serviceDisconnect(id: $id) { id } }"
+
 DELETE_SERVICE = "mutation DeleteService($id: String!) { serviceDelete(id: $id) }"
 
 INSTANCE = """
@@ -62,7 +64,7 @@ query Instance($service: String!, $environment: String!) {
   serviceInstance(serviceId: $service, environmentId: $environment) {
     source { image repo }
     domains { serviceDomains { id domain targetPort } }
-    latestDeployment { id status meta }
+    latestDeployment { id status meta canRedeploy }
     service { repoTriggers(first: 1) { edges { node { branch } } } }
   }
 }"""
@@ -93,6 +95,8 @@ DEPLOY_BRANCH = """
 mutation DeployBranch($service: String!, $environment: String!) {
   serviceInstanceDeploy(serviceId: $service, environmentId: $environment, latestCommit: true)
 }"""
+
+REDEPLOY = "mutation Redeploy($id: String!) { deploymentRedeploy(id: $id) { id } }"
 
 SET_AUTO_DEPLOY = """
 mutation SetAutoDeploy($input: ServiceInstanceAutoDeployUpdateInput!) {

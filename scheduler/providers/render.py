@@ -5,13 +5,25 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
+from urllib.parse import urlsplit
 
 from mesh.errors import FailedError, OutcomeUnknown, UsageError
 from mesh.transports.address import HEALTH_PATH
-from scheduler.providers.adapter import Account, Deployment, LogLine, NodeHost, Service, ServiceSpec, Workspace
+from scheduler.providers.adapter import (
+    VISITOR_HEADER,
+    Account,
+    Deployment,
+    LogLine,
+    NodeHost,
+    Service,
+    ServiceSpec,
+    Workspace,
+)
 from scheduler.providers.api import ProviderApi, segment
+from scheduler.providers.sources import RENDER_STEPS, branch_or_commit
 
 BASE_URL = "https://api.render.com/v1"
 FREE = "free"
@@ -19,7 +31,10 @@ PAGE_SIZE = 100
 LOG_AGE_S_MAX = 24 * 3600
 """Render refuses to search before its retention period, which is a week on the free plan."""
 
-COMMIT = re.compile(r"[0-9a-f]{40}")
+FORGES = ("github.com", "gitlab.com", "bitbucket.org")
+
+EDGE = {VISITOR_HEADER: "CF-Connecting-IP"}
+"""Every request passes Cloudflare, which sets this header and puts its own public address in X-Forwarded-For."""
 
 STATES: dict[str, Any] = {
     "created": "queued",
@@ -45,6 +60,10 @@ class Render(NodeHost):
             return Account(str(self._api.request("GET", "/users", action).data["email"]), self._workspaces())
 
     def check(self, spec: ServiceSpec) -> str:
+        if not spec.image and (urlsplit(spec.repo).hostname or "").removeprefix("www.") not in FORGES:
+            why = f"Render builds only repositories at {', '.join(FORGES)}"
+            raise UsageError("cannot build this repository at Render", why=why, hint=RENDER_STEPS)
+        _revision(spec)
         if spec.region and not re.fullmatch("[a-z]+", spec.region):
             raise UsageError(f"invalid Render region {spec.region[:40]!r}", hint="try oregon, frankfurt or singapore")
         return "" if spec.plan in ("", FREE) else f"Render charges for the {spec.plan} plan until you remove the node."
@@ -56,7 +75,7 @@ class Render(NodeHost):
 
     def create(self, spec: ServiceSpec) -> Service:
         self._api.hide(*spec.variables.values())
-        commit = spec.ref if spec.repo and COMMIT.fullmatch(spec.ref) else ""
+        spec, (_, commit) = replace(spec, variables={**spec.variables, **EDGE}), _revision(spec)
         with self._api.reading("create the service"):
             found = self._get(spec.service_id) or self._find(spec.name)
             if found is not None and (found["serviceDetails"]["runtime"] == "image") != bool(spec.image):
@@ -142,7 +161,8 @@ class Render(NodeHost):
     def _source(self, spec: ServiceSpec) -> dict[str, Any]:
         if spec.image:
             return {"image": {"ownerId": self._owner(), "imagePath": spec.image}}
-        return {"repo": spec.repo, **({"branch": spec.ref} if spec.ref and not COMMIT.fullmatch(spec.ref) else {})}
+        branch, _ = _revision(spec)
+        return {"repo": spec.repo, **({"branch": branch} if branch else {})}
 
     def _put_variables(self, service: Service, variables: Mapping[str, str]) -> None:
         for key, value in variables.items():
@@ -204,6 +224,10 @@ class Render(NodeHost):
                 return
             yield from (item[key] for item in page)
             cursor = page[-1]["cursor"]
+
+
+def _revision(spec: ServiceSpec) -> tuple[str, str]:
+    return branch_or_commit(spec.ref if spec.repo else "", "Render", commit_chars_min=40)
 
 
 def _service(found: Any) -> Service:

@@ -16,8 +16,10 @@ import pytest
 
 from daemon.edge.hosted import IDENTITY, MEMBERS
 from daemon.edge.hosted.variables import decode_members
+from tests.e2e.build_context import install_context, unpack
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, Done, cluster, wait_until
 from tests.e2e.dialog import dialog
+from tests.e2e.wheel import install_wheel
 from tests.providers.double import DROP, Cloud, Double, cloud
 from tests.providers.fly import FlyDouble
 from tests.providers.railway import RailwayDouble
@@ -240,7 +242,34 @@ def test_a_failed_build_is_retried_with_another_source_which_is_remembered(world
     assert (node["state"], node["zone"], node["labels"]["tier"], node["provider"]) == ("alive", "eu", "edge", provider)
     assert "another --zone" in world.fails(*world.add_line(provider, "--name", "box", "--zone", "us"))
     second = world.ok(*world.add_line(provider, "--no-wait", "--json")).json
-    assert (second["name"], second["source"]["image"]) == (provider, IMAGE)
+    assert (second["name"], second["source"]["image"]) == (provider, "" if provider == "railway" else IMAGE)
+    assert world.node.client.get("/v1/services")["sources"][0]["image"] == IMAGE
+
+
+@pytest.mark.soak
+@pytest.mark.deadline(1500)
+def test_the_upload_of_a_clone_or_a_wheel_installs_and_runs_a_node(world: World, tmp_path: Path) -> None:
+    railway = world.doubles["railway"]
+    railway.has_github = False
+    railway.build = lambda context: install_context(context, tmp_path / f"image{len(railway.uploads)}")
+    for number, command in enumerate((world.node.command, install_wheel(tmp_path / "laptop")), 1):
+        world.node.command = command  # the second round is an upgrade: remove the node, and add it from another copy
+        added = world.ok(*world.add_line("railway", "--no-wait", "--json")).json
+        assert (added["source"], added["source_given"]) == ({"image": "", "repo": "", "ref": ""}, False)
+        container = railway.container
+        wait_until("the upload is built and runs", lambda c=container: c.state == "live", limit_s=600)
+        world.ok(*world.add_line("railway"))
+        world.wait_alive("railway")
+        assert container.running.process.args[0] == str(tmp_path / f"image{number}/venv/bin/freecloud")
+        world.ok("nodes", "refresh", "railway", "--token", railway.token)
+        wait_until("the container has restarted", lambda c=container: (c.starts, c.state) == (2, "live"))
+        world.wait_alive("railway")
+        assert "already exists" in world.ok(*world.add_line("railway")).out
+        world.ok(*world.remove_line("railway"))
+        world.assert_empty()
+    trees = [unpack(context, tmp_path / f"tree{number}") for number, context in enumerate(railway.uploads)]
+    of_clone, of_wheel = ({path.relative_to(tree) for path in tree.rglob("*")} for tree in trees)
+    assert of_clone <= of_wheel and all("guestbook" in path.parts for path in of_wheel - of_clone)
 
 
 @pytest.mark.soak
@@ -253,7 +282,7 @@ def test_costs_are_asked_for_and_a_refusal_leaves_nothing(world: World) -> None:
     fly = ("nodes", "add", "--provider", "fly", "--token", world.doubles["fly"].token)
     assert "pass --image" in world.fails(*fly)
     with dialog(world.node, *fly, environment={"FREECLOUD_VAULT_PASSPHRASE": PASSPHRASE}) as user:
-        user.answer("Public image", IMAGE)
+        user.answer("Image built from", IMAGE)
         user.expect("a month")
         user.answer("Create the service", "")
         assert user.finish() != 0

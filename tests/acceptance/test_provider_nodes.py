@@ -20,7 +20,7 @@ pytestmark = pytest.mark.skipif(bool(missing()), reason=missing())
 
 SOURCES = {
     "render": ("--image", "registry.example.com/freecloud:1"),
-    "railway": ("--repo", "https://github.com/someone/freecloud", "--ref", "a" * 40),
+    "railway": (),
     "fly": ("--image", "registry.example.com/freecloud:1", "--yes"),
 }
 
@@ -93,7 +93,7 @@ def test_an_app_answers_at_the_nodes_url_and_removal_leaves_nothing(world: World
     [
         ("railway", "projectCreate"),
         ("railway", "serviceCreate"),
-        ("railway", "serviceInstanceDeployV2"),
+        ("railway", "/up$"),
         ("fly", "POST /v1/apps$"),
         ("fly", "POST .*/machines$"),
     ],
@@ -116,6 +116,7 @@ def test_a_killed_add_is_finished_by_the_same_command(world: World, provider: st
 def test_a_refresh_restarts_the_node_as_the_same_member(world: World, provider: str) -> None:
     double, laptop = world.log_in(provider), world.laptop
     url = json.loads(ok(laptop, *world.adding(provider), "--json"))["url"]
+    wait_until("the deployment has ended", lambda: double.container.state == "live")  # an upload cannot restart earlier
     ok(laptop, "nodes", "refresh", provider)
     wait_until("the container has restarted", lambda: (double.container.starts, double.container.state) == (2, "live"))
     ok(laptop, "deploy", "--manifest", world.manifest)
@@ -137,7 +138,11 @@ def test_a_failed_build_shows_its_log_and_the_next_attempt_succeeds(world: World
 @pytest.mark.soak
 def test_fly_makes_nothing_without_an_image_and_consent_to_its_cost(world: World) -> None:
     world.log_in("fly")
-    for source, text in ((SOURCES["railway"], "docker push"), (SOURCES["fly"][:2], "$4 a month")):
+    for source, text in (
+        ((), "fly deploy --build-only"),
+        (("--repo", "github.com/a/b"), "fly apps create"),
+        (SOURCES["fly"][:2], "$4 a month"),
+    ):
         done = world.laptop.run("nodes", "add", "--provider", "fly", *source)
         assert done.status != 0 and text in done.err
     assert world.fly.resources() == []

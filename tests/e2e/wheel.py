@@ -15,11 +15,17 @@ def install_wheel(folder: Path) -> tuple[str]:
 
     The dependencies come from the environment of the tests, so that no package index is needed.
     """
-    source, environment = folder / "source", folder / "venv"
+    source = folder / "source"
     for package in PACKAGES:
         shutil.copytree(ROOT / package, source / package, ignore=shutil.ignore_patterns("__pycache__"))
     for name in ("pyproject.toml", "README.md", "LICENSE"):
         shutil.copy(ROOT / name, source)
+    return install_source(source, folder)
+
+
+def install_source(source: Path, folder: Path) -> tuple[str]:
+    """Install the wheel of a source tree in the same way, and delete the tree."""
+    environment = folder / "venv"
     _pip("wheel", "--no-build-isolation", "--no-deps", "--no-index", "--wheel-dir", str(folder), str(source))
     shutil.rmtree(source)
     venv.create(environment, symlinks=True)

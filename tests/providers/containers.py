@@ -14,7 +14,7 @@ import socket
 import subprocess
 import threading
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import count
@@ -74,6 +74,7 @@ class Container:
 
     def __init__(self, owner: Containers, name: str) -> None:
         self.name = name
+        self.build: Callable[[], Sequence[str]] = lambda: owner.command  # gives each start its `freecloud` command
         self.state: Literal["none", "starting", "live", "failed"] = "none"  # of the newest deployment
         self.variables: dict[str, str] = {}
         self.logs: list[tuple[float, str]] = []  # with the wall time in seconds
@@ -169,6 +170,7 @@ class Container:
             return None
         owner, home, self._wiped = self._owner, self._wiped or self._folder("disk") / "node", None
         remove_tree(home)
+        command = self.build()
         machine: Machine | None = owner.net.neighbour(self._machine) if owner.net and self._machine else None
         address = (machine.address, self._port) if machine else (LOOPBACK, _free_port())
         environment = {name: value for name, value in os.environ.items() if name.startswith(("PATH", "PYTHON"))}
@@ -176,9 +178,9 @@ class Container:
         environment |= owner.environment | ({} if machine else {"PORT": str(address[1])})
         prefix = machine.prefix if machine else ()
         streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-        process = subprocess.Popen([*prefix, *owner.command, "up"], env=environment, start_new_session=True, **streams)
+        process = subprocess.Popen([*prefix, *command, "up"], env=environment, start_new_session=True, **streams)
         threading.Thread(target=self._read_log, args=(process,), daemon=True).start()
-        start = Start(Daemon(self.name, home, prefix=prefix, command=owner.command), process, address)
+        start = Start(Daemon(self.name, home, prefix=prefix, command=command), process, address)
         self.starts += 1
         deadline = time.monotonic() + WAIT_S
         while process.poll() is None and time.monotonic() < deadline and not self._closed.wait(0.05):

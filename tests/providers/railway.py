@@ -2,24 +2,28 @@
 
 from __future__ import annotations
 
+import io
 import secrets
+import tarfile
 import time
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from functools import cache, partial
 from typing import Any
 
 from graphql import GraphQLError
 
 from tests.providers.containers import Container
-from tests.providers.double import Cloud, Double, Request, route
+from tests.providers.double import Cloud, Double, Refusal, Request, route
 from tests.providers.resolvers import page_of, resolvers
 
 BUILD_ERROR = "failed to solve: the planned build failure"
 SERVERLESS_ERROR = "Free plan deployments must be serverless."
 PEAK_ERROR = "Free-tier deploys to this region are not available during peak hours."
 REGIONS = ("us-west2", "us-east4-eqdc4a", "europe-west4-drams3a", "asia-southeast1-eqsg3a")
+ENDED = ("SUCCESS", "SLEEPING", "FAILED", "CRASHED")
 STATUS = {"none": "QUEUED", "starting": "DEPLOYING", "live": "SUCCESS", "failed": "CRASHED"}
 
 
@@ -72,6 +76,10 @@ class RailwayDouble(Double):
         self.services: dict[str, RailwayService] = {}
         self.denied: set[str] = set()  # the fields that the user's role does not allow
         self.is_peak_time = False
+        self.has_github = True  # the account is linked to one at GitHub
+        self.uploads: list[bytes] = []
+        self.build: Callable[[bytes], Sequence[str]] | None = None
+        """Installs an upload and returns its command. Without it, containers run this checkout."""
         self._root = resolvers(self, self._authorize)
 
     @property
@@ -104,6 +112,27 @@ class RailwayDouble(Double):
     @route("POST", "/graphql/v2", public=True, in_schema=False)
     def graphql(self, request: Request) -> Any:
         return self.execute(request, self._root)
+
+    @route("POST", "/project/{project}/environment/{environment}/up", in_schema=False)
+    def upload(self, request: Request, project: str, environment: str) -> Any:
+        """Deploy a build context, as for `railway up`. Without a service's id, Railway would create a service."""
+        assert request.headers["Content-Type"] == "application/gzip"
+        try:
+            ids = {"projectId": project, "environmentId": environment, "serviceId": request.query["serviceId"]}
+            service = self._service(request, ids)
+        except GraphQLError as error:
+            raise Refusal(404, body={"message": error.message}) from None
+        if self.is_peak_time and self._is_free(request, service):
+            raise Refusal(400, body={"message": PEAK_ERROR})
+        with tarfile.open(fileobj=io.BytesIO(request.content), mode="r:gz") as tar:
+            assert "./Dockerfile" in tar.getnames(), "Railway would guess how to build this"
+        self.uploads.append(request.content)
+        if self.build:
+            service.container.build = cache(partial(self.build, request.content))
+        self._queue(service, upload=len(self.uploads))
+        self._start(request, service)
+        urls = dict.fromkeys(("url", "logsUrl"), "https://railway.invalid")
+        return {"deploymentId": service.deployments[0]["id"], "deploymentDomain": service.container.host, **urls}
 
     def on_me(self, request: Request, _: Any) -> Any:
         return {"email": "owner@example.com", "name": "Owner", "workspaces": self.workspaces}
@@ -174,7 +203,8 @@ class RailwayDouble(Double):
             raise GraphQLError(f'A service named "{name}" already exists in this project')
         service = RailwayService(name, project, variables=_variables(given.get("variables", {})))
         service.settings["sleepApplication"] = self._is_free(request, service)
-        self._connect(service, given["source"] | {"branch": given.get("branch")})
+        if given.get("source"):
+            self._connect(service, given["source"] | {"branch": given.get("branch")})
         service.container = self.cloud.containers.add(name)
         self.services[service.id] = service
         return {"id": service.id}
@@ -182,6 +212,11 @@ class RailwayDouble(Double):
     def on_service_connect(self, request: Request, arguments: Any) -> Any:
         self._connect(self._service(request, {"serviceId": arguments["id"]}), arguments["input"])
         return {"id": arguments["id"]}
+
+    def on_service_disconnect(self, request: Request, arguments: Any) -> Any:
+        service = self._service(request, {"serviceId": arguments["id"]})
+        service.source, service.branch, service.commit, service.deploys_on_push = {}, None, None, False
+        return {"id": service.id}
 
     def on_service_delete(self, request: Request, arguments: Any) -> Any:
         if container := self._service(request, {"serviceId": arguments["id"]}).container:
@@ -200,9 +235,9 @@ class RailwayDouble(Double):
             latest["status"] = STATUS[service.container.state]
         triggers = [{"branch": service.branch}] if service.deploys_on_push else []
         return {
-            "source": service.source,
+            "source": service.source or None,
             "domains": {"serviceDomains": service.domains},
-            "latestDeployment": latest,
+            "latestDeployment": latest and latest | {"canRedeploy": latest["status"] in ENDED},
             "service": {"repoTriggers": self._connection(triggers)},
         }
 
@@ -248,6 +283,8 @@ class RailwayDouble(Double):
         service = self._service(request, arguments)
         if self.is_peak_time and self._is_free(request, service):
             raise GraphQLError(PEAK_ERROR)
+        if not service.source:
+            raise GraphQLError("The service has no source")
         if arguments.get("commitSha") and "repo" not in service.source:
             raise GraphQLError("Commit not found")
         latest = secrets.token_hex(20) if arguments.get("latestCommit") else service.commit
@@ -256,13 +293,24 @@ class RailwayDouble(Double):
         self._start(request, service)
         return service.deployments[0]["id"]
 
+    def on_deployment_redeploy(self, request: Request, arguments: Any) -> Any:
+        """Deploy the same code with the current variables."""
+        service, earlier = self._deployment(arguments["id"])
+        if self.is_peak_time and self._is_free(request, service):
+            raise GraphQLError(PEAK_ERROR)
+        if earlier["status"] not in ENDED:
+            raise GraphQLError("The deployment cannot be redeployed")
+        self._queue(service, upload=earlier["upload"])
+        self._start(request, service)
+        return service.deployments[0]
+
     def on_deployment_events(self, request: Request, arguments: Any) -> Any:
         error = self._deployment(arguments["id"])[1].get("error")
         return page_of([{"payload": None}, {"payload": {"error": error}}], 100)
 
     def on_build_logs(self, request: Request, arguments: Any) -> Any:
-        service, _ = self._deployment(arguments["deploymentId"])
-        if "repo" not in service.source:
+        service, deployment = self._deployment(arguments["deploymentId"])
+        if "repo" not in service.source and not deployment["upload"]:
             raise GraphQLError("Deployment does not have an associated build")
         return _lines(service.build_log, arguments)
 
@@ -340,17 +388,21 @@ class RailwayDouble(Double):
 
     def _connect(self, service: RailwayService, given: dict[str, Any]) -> None:
         """Set a service's source. Railway then deploys by itself, and again on each push to the branch."""
-        if "private" in given.get("repo", ""):
+        if "repo" in given and ("private" in given["repo"] or not self.has_github):
             raise GraphQLError("User does not have access to the repo")
+        assert "repo" not in given or given.get("branch"), "Railway's own client always names a branch"
         service.source = {key: given[key] for key in ("image", "repo") if key in given}
         service.branch, service.commit = given.get("branch"), None
         service.deploys_on_push = bool(service.branch)
         self._queue(service)
 
-    def _queue(self, service: RailwayService) -> None:
-        """Add a deployment that starts when it has been read twice, unless a newer one replaces it."""
+    def _queue(self, service: RailwayService, upload: int = 0) -> None:
+        """Add a deployment that starts when it has been read twice, unless a newer one replaces it.
+
+        `upload` counts `uploads` from 1, and is 0 for a deployment of the service's source.
+        """
         meta = {"branch": service.branch, "commitHash": service.commit}
-        service.deployments.insert(0, {"id": new_id(), "status": "QUEUED", "meta": meta})
+        service.deployments.insert(0, {"id": new_id(), "status": "QUEUED", "meta": meta, "upload": upload})
 
     def _start(self, request: Request, service: RailwayService) -> None:
         deployment = service.deployments[0]

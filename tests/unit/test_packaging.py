@@ -14,6 +14,7 @@ import pytest
 
 from cli.main import COMMANDS
 from cli.ssh.remote.installation import SELF_TEST
+from daemon.providers.build_context import BUILD_FILES
 from query.functions.all import FAMILIES
 from tests.unit.test_house import PACKAGES, ROOT
 
@@ -38,7 +39,7 @@ def test_the_wheel_has_all_modules_all_data_and_the_demo_app(tmp_path: Path) -> 
     source = tmp_path / "source"  # a copy, because building writes into the source tree
     for name in (*PACKAGES, "examples"):
         shutil.copytree(ROOT / name, source / name, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
-    for name in ("pyproject.toml", "README.md", "LICENSE"):
+    for name in BUILD_FILES:
         shutil.copy(ROOT / name, source)
     wanted = {f"{package}/{name}": path for package in PACKAGES for name, path in files_in(source / package).items()}
     wanted |= {f"cli/demo/guestbook/{name}": path for name, path in files_in(source / "examples/guestbook").items()}

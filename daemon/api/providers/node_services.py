@@ -11,6 +11,7 @@ import trio
 
 from consensus.ledger.ledger_hosted import SetListed, for_hosted
 from consensus.ledger.ledger_services import (
+    UPLOADS_LEVEL,
     BeginDelete,
     ForgetService,
     NodeSource,
@@ -25,6 +26,7 @@ from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.level_check import require_level
 from daemon.documents.hosted import NodeService, NodeServices, ServiceLock, ServiceReserved
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
@@ -48,6 +50,7 @@ RESERVE = schema(
     sleeps="boolean",
     name_given="boolean",
     source_given="boolean",
+    upload="boolean",
     **dict.fromkeys(TEXTS, "string"),
 )
 ADMIT = schema(("id", "service_id", "url"), id="string", service_id="string", url="string")
@@ -92,8 +95,10 @@ async def reserve(call: Call) -> ServiceReserved:
     state, name = services.ledger.state, body["name"]
     texts = {key: _text(key, body.get(key) or "") for key in TEXTS}
     source = NodeSource(texts.pop("image"), texts.pop("repo"), texts.pop("ref"))
-    if bool(source.image) == bool(source.repo):
-        raise UsageError("a service needs either an image or a repository")
+    if sum(map(bool, (source.image, source.repo, body.get("upload")))) != 1:
+        raise UsageError("a service needs either an image or a repository, or `upload`")
+    if body.get("upload"):
+        require_level(state, UPLOADS_LEVEL, "cannot record a service whose source is uploaded")
     known = next((each for each in state.services.records.values() if each.name == name), None)
     wanted = ServiceRecord(
         service_name=known.service_name if known else service_prefix(state) + name,
@@ -133,7 +138,10 @@ async def admit(call: Call) -> NodeService:
 
 
 async def remember_source(call: Call) -> NodeServices:
-    await _propose(call.services, RememberSource(_find(call.services, call.path("name")).source))
+    source = _find(call.services, call.path("name")).source
+    if not source.image and not source.repo:
+        raise UsageError("an uploaded source cannot be the default for other services")
+    await _propose(call.services, RememberSource(source))
     return _all(call.services)
 
 
@@ -191,6 +199,7 @@ def _all(services: Services) -> NodeServices:
         "services": [_document(services, record) for record in records],
         "sources": [{"image": each.image, "repo": each.repo, "ref": each.ref} for each in state.services.sources],
         "prefix": service_prefix(state),
+        "uploads": state.mesh is not None and state.mesh.feature_level >= UPLOADS_LEVEL,
     }
 
 

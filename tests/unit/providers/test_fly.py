@@ -29,7 +29,7 @@ class TestFly(SeveralObjectsSuite):
     @pytest.mark.parametrize(
         ("change", "text"),
         [
-            ({"image": "", "repo": "https://github.com/a/b"}, "docker build.*docker push.*--image"),
+            ({"image": "", "repo": "https://github.com/a/b"}, "fly apps create.*--build-only --push.*--image"),
             ({"region": "mad"}, "ams, iad, sjc, syd"),
             ({"plan": "free"}, "shared-cpu-1x"),
         ],

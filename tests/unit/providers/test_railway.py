@@ -1,17 +1,31 @@
 """The Railway adapter, against a double that runs each document on Railway's schema."""
 
+import io
+import tarfile
 from dataclasses import replace
 
 import pytest
 
-from mesh.errors import FreecloudError, RefusedError, UsageError
+from mesh.errors import ConflictError, FreecloudError, RefusedError, UsageError
 from scheduler.providers.catalog import open_adapter
 from tests.providers.composite_suite import SeveralObjectsSuite
+from tests.providers.double import DROP
 from tests.providers.railway import BUILD_ERROR, REGIONS, RailwayDouble, RailwayProject, RailwayService
 from tests.providers.suite import NAME, SPEC
 
 FROM_REPO = replace(SPEC, image="", repo="https://github.com/someone/freecloud.git")
 PROJECT = "freecloud-1a2b3c4d"
+
+
+def context_of(dockerfile: bytes) -> bytes:
+    archive, entry = io.BytesIO(), tarfile.TarInfo("./Dockerfile")
+    with tarfile.open(fileobj=archive, mode="w:gz") as tar:
+        entry.size = len(dockerfile)
+        tar.addfile(entry, io.BytesIO(dockerfile))
+    return archive.getvalue()
+
+
+UPLOADED = replace(SPEC, image="", context=context_of(b"FROM first"))
 
 
 def with_token(token, workspace=""):
@@ -53,6 +67,7 @@ class TestRailway(SeveralObjectsSuite):
         [
             ({"image": "", "repo": "https://git.example.com/a/b"}, "github.com"),
             ({"image": "", "repo": "https://github.com/a/b/tree/main"}, "github.com"),
+            ({"image": "", "repo": "https://github.com/a/b", "ref": "refs/tags/v1"}, "looks like a tag"),
             ({"region": "moon"}, REGIONS[1]),
             ({"plan": "pro"}, "whole workspace"),
         ],
@@ -70,6 +85,47 @@ class TestRailway(SeveralObjectsSuite):
         service = adapter.create(replace(FROM_REPO, ref="a" * 40))
         self.open(double).set_env(service, {"FREECLOUD_MEMBERS": "a-new-list"})
         assert [each["meta"]["commitHash"] for each in double.services[service.id].deployments[:2]] == ["a" * 40] * 2
+        assert (double.services[service.id].branch, double.services[service.id].deploys_on_push) == ("trunk", False)
+
+    def test_an_upload_needs_no_github_account_and_is_deployed_once(self, double, adapter):
+        double.has_github = False
+        with pytest.raises(RefusedError, match=r"linked to GitHub.*to upload"):
+            adapter.create(FROM_REPO)
+        assert adapter.check(UPLOADED) == ""
+        service = adapter.create(UPLOADED)
+        assert (adapter.deployment(service).state, double.uploads) == ("live", [UPLOADED.context])
+        assert len(double.services[service.id].deployments) == 1
+        assert double.container.variables["RAILWAY_PUBLIC_DOMAIN"] == double.container.host
+        assert double.container.variables["FREECLOUD_VISITOR_HEADER"] == "X-Real-IP"
+
+    @pytest.mark.parametrize("first", [UPLOADED, FROM_REPO, SPEC], ids=["upload", "repository", "image"])
+    def test_the_newest_upload_is_deployed_again_when_variables_change(self, double, adapter, first):
+        adapter.create(first)
+        service = adapter.create(newer := replace(UPLOADED, context=context_of(b"FROM second")))
+        for members in ("a-new-list", "another-list"):
+            self.open(double).set_env(service, {"FREECLOUD_MEMBERS": members})
+            assert double.container.variables["FREECLOUD_MEMBERS"] == members
+            assert double.uploads[double.services[service.id].deployments[0]["upload"] - 1] == newer.context
+        assert double.services[adapter.create(SPEC).id].source == {"image": SPEC.image}
+
+    @pytest.mark.parametrize(("status", "hint"), [("INITIALIZING", "try again later"), ("REMOVED", "add it again")])
+    def test_an_upload_that_cannot_be_deployed_again_is_explained(self, double, adapter, status, hint):
+        service = adapter.create(UPLOADED)
+        double.services[service.id].deployments[0]["status"] = status
+        with pytest.raises(ConflictError, match=hint):
+            adapter.set_env(service, {"FREECLOUD_MEMBERS": "a-new-list"})
+
+    def test_an_upload_is_repeated_and_its_failures_have_a_cause(self, double, adapter):
+        double.fail("/up$", 408)
+        double.fail("/up$", DROP, after=True)
+        double.fail_builds = True
+        assert adapter.logs(adapter.create(UPLOADED), 0, build=True)[-1].text == BUILD_ERROR
+        for status, body, text in ((413, b"<html>", "413"), (200, {}, "names no deployment")):
+            double.fail("/up$", status, body=body)
+            with pytest.raises(FreecloudError, match=f"upload the source.*{text}"):
+                adapter.create(UPLOADED)
+        adapter.delete(NAME)
+        assert double.resources() == []
 
     def test_the_source_can_change_and_a_push_deploys_nothing(self, double, adapter):
         service = double.services[adapter.create(FROM_REPO).id]
@@ -97,10 +153,11 @@ class TestRailway(SeveralObjectsSuite):
         adapter.set_env(service, {})
         assert "must be serverless" in adapter.deployment(service).detail
 
-    def test_peak_hours_are_explained(self, double, adapter):
+    @pytest.mark.parametrize("spec", [SPEC, UPLOADED], ids=["image", "upload"])
+    def test_peak_hours_are_explained(self, double, adapter, spec):
         double.is_peak_time = True
         with pytest.raises(FreecloudError, match=r"peak hours.*another --region"):
-            adapter.create(SPEC)
+            adapter.create(spec)
 
     def test_nodes_share_a_project_that_goes_with_the_last(self, double, adapter):
         adapter.create(SPEC)

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from mesh.errors import RefusedError
+from mesh.errors import RefusedError, UsageError
 from scheduler.providers.adapter import Deployment
 from scheduler.providers.api import ProviderApi
 from scheduler.providers.catalog import open_adapter
@@ -14,7 +14,7 @@ from tests.providers.render import RenderDouble
 from tests.providers.schemas import require_schemas
 from tests.providers.suite import NAME, SPEC, NodeHostSuite
 
-FROM_REPO = replace(SPEC, image="", repo="https://git.example.com/freecloud")
+FROM_REPO = replace(SPEC, image="", repo="https://gitlab.com/someone/freecloud")
 
 
 class TestRender(NodeHostSuite):
@@ -32,6 +32,32 @@ class TestRender(NodeHostSuite):
         service = adapter.create(replace(FROM_REPO, ref="a" * 40))
         adapter.set_env(service, {"FREECLOUD_MEMBERS": "a-new-list"})
         assert [deploy["commit"]["id"] for deploy in double.services[service.id].deploys[:2]] == ["a" * 40] * 2
+
+    @pytest.mark.parametrize(
+        ("change", "text"),
+        [
+            ({"repo": "https://codeberg.org/a/b"}, r"only repositories at github\.com.*git push"),
+            ({"repo": "https://github.com.example.org/a/b"}, "only repositories"),
+            ({"ref": "0123456789ab"}, "a short commit.*git rev-list -1 0123456789ab"),
+            ({"ref": "refs/tags/stable"}, "a tag.*git rev-list -1 stable"),
+            ({"ref": "v1.2.3"}, r"a tag.*refs/heads/v1\.2\.3"),
+        ],
+    )
+    def test_a_source_that_render_cannot_build_is_refused_first(self, double, adapter, change, text):
+        with pytest.raises(UsageError, match=text):
+            adapter.check(replace(FROM_REPO, **change))
+        assert double.requests == []
+
+    def test_a_branch_may_look_like_a_commit(self, double, adapter):
+        spec = replace(FROM_REPO, ref="refs/heads/20260101")
+        assert adapter.check(spec) == ""
+        assert double.services[adapter.create(spec).id].settings["branch"] == "20260101"
+
+    def test_the_node_is_told_which_header_names_the_visitor(self, double, adapter):
+        service = double.services[adapter.create(SPEC).id]
+        assert service.variables.pop("FREECLOUD_VISITOR_HEADER") == "CF-Connecting-IP"
+        adapter.create(SPEC)
+        assert double.container.variables["FREECLOUD_VISITOR_HEADER"] == "CF-Connecting-IP"
 
     def test_a_repository_can_be_replaced_by_an_image(self, double, adapter):
         assert double.services[adapter.create(replace(FROM_REPO, ref="stable")).id].settings["branch"] == "stable"

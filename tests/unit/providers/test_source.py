@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import json
 import subprocess
-from dataclasses import replace
+from collections.abc import Callable
+from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
 
+from daemon.edge.gateway.settings import ingress_config
 from daemon.edge.hosted import UNKNOWN_URL
-from daemon.providers.source import Source, given_source, https_url, source_of_checkout, source_of_install
+from daemon.providers import nodes_request
+from daemon.providers.nodes_request import NodeRequest, completed
+from daemon.providers.source import Source, given_source, https_url, resolved_ref, source_of_checkout, source_of_install
 from mesh.errors import UsageError
+from tests.unit.daemon.test_gateway_settings import LOCAL
 from tests.unit.daemon.test_hosted_start import START
 
 REPO = "https://github.com/owner/freecloud"
@@ -45,6 +50,7 @@ def test_a_remote_becomes_a_public_https_url_without_credentials(remote: str, ur
     [
         ({"url": REPO, "vcs_info": {"vcs": "git", "commit_id": COMMIT}}, Source("", REPO, COMMIT)),
         ({"url": f"{REPO}/archive/refs/heads/main.zip", "archive_info": {}}, Source("", REPO, "main")),
+        ({"url": f"{REPO}/archive/refs/tags/one.zip", "archive_info": {}}, Source("", REPO, "refs/tags/one")),
         ({"url": REPO, "vcs_info": {"vcs": "hg", "commit_id": COMMIT}}, None),
         ({"url": "https://example.org/freecloud-1.0-py3-none-any.whl", "archive_info": {}}, None),
         ({"url": "file:///nonexistent/freecloud", "dir_info": {}}, None),
@@ -56,11 +62,16 @@ def test_the_installers_record_names_the_source(record: object, source: Source |
     assert source_of_install(json.dumps(record)) == source
 
 
-def test_a_checkout_gives_its_origin_and_its_newest_pushed_commit(tmp_path: Path) -> None:
+def git_in(folder: Path) -> Callable[..., str]:
     def git(*words: str) -> str:
-        command = ["git", "-C", str(tmp_path), "-c", "user.name=t", "-c", "user.email=t@example.org", *words]
+        command = ["git", "-C", str(folder), "-c", "user.name=t", "-c", "user.email=t@example.org", *words]
         return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
 
+    return git
+
+
+def test_a_checkout_gives_its_origin_and_its_newest_pushed_commit(tmp_path: Path) -> None:
+    git = git_in(tmp_path)
     git("init")
     git("commit", "--allow-empty", "-m", "pushed")
     assert source_of_checkout(tmp_path) is None
@@ -70,6 +81,47 @@ def test_a_checkout_gives_its_origin_and_its_newest_pushed_commit(tmp_path: Path
     assert source_of_install(json.dumps({"url": tmp_path.as_uri(), "dir_info": {}})) == Source("", REPO, pushed)
     (tmp_path / "site-packages").mkdir()
     assert source_of_checkout(tmp_path / "site-packages") is None
+
+
+def test_a_clone_resolves_short_commits_and_the_tags_of_its_own_remotes(tmp_path: Path) -> None:
+    git = git_in(tmp_path)
+    git("init")
+    git("commit", "--allow-empty", "-m", "first")
+    git("remote", "add", "origin", "git@github.com:owner/freecloud.git")
+    git("tag", "-a", "-m", "a release", "one")
+    git("update-ref", "refs/remotes/origin/20260101", commit := git("rev-parse", "HEAD"))
+    assert {resolved_ref(REPO, ref, tmp_path) for ref in (commit[:12], "one", "refs/tags/one")} == {commit}
+    assert resolved_ref(f"{REPO}-fork", "one", tmp_path) == "refs/tags/one"
+    assert resolved_ref(REPO, "20260101", tmp_path) == "refs/heads/20260101"
+    for ref in ("", "HEAD", "unknown", "0123456789ab", COMMIT):
+        assert resolved_ref(REPO, ref, tmp_path) == resolved_ref(REPO, ref, None) == ref
+
+
+def test_railway_gets_an_upload_unless_a_flag_or_the_feature_level_prevents_it(monkeypatch) -> None:
+    def source(provider: str, *, uploads: bool = True, sources: tuple[Source, ...] = (), **flags: str) -> Source:
+        known = {"services": [], "sources": [asdict(each) for each in sources], "prefix": "fc-", "uploads": uploads}
+        return completed(NodeRequest(provider, **flags), known, ()).source
+
+    monkeypatch.setattr(nodes_request, "installed_source", lambda: Source("", REPO, COMMIT))
+    assert source("railway") == source("railway", sources=(Source("a/b"),)) == Source()
+    assert source("railway", ref="stable") == Source("", REPO, "stable")
+    assert source("railway", uploads=False) == source("render") == Source("", REPO, COMMIT)
+    monkeypatch.setattr(nodes_request, "installed_source", lambda: None)
+    steps = {"render": "git push URL.*--repo URL", "fly": "fly deploy --build-only --push", "railway": "upgrade all"}
+    for provider, text in steps.items():
+        with pytest.raises(UsageError, match=text):
+            source(provider, uploads=False)
+
+
+def test_a_container_trusts_only_the_header_that_it_is_told_of(tmp_path: Path) -> None:
+    def header(**variables: str) -> bytes:
+        return ingress_config(START.configure({"home": str(tmp_path)}, variables), LOCAL).http.gateway.visitor_header
+
+    assert header(FREECLOUD_VISITOR_HEADER="X-Real-IP") == b"x-real-ip"
+    assert header(RENDER="true", RAILWAY_PUBLIC_DOMAIN="a.up.railway.app") == b""
+    assert header(FREECLOUD_VISITOR_HEADER="X-Real-IP", FREECLOUD_TRUSTED_PROXIES="10.0.0.0/8") == b""
+    with pytest.raises(UsageError, match="invalid FREECLOUD_VISITOR_HEADER"):
+        header(FREECLOUD_VISITOR_HEADER="a, b")
 
 
 def test_flags_are_read_as_pasted_and_errors_quote_no_password() -> None:

@@ -281,6 +281,7 @@ PRINTED: dict[str, Any] = {
     "nodes add --ssh": MachineAdded,
     "nodes add": hosted.NodeAdded,
     "nodes refresh": hosted.HostedVariables,
+    "nodes standalone": hosted.Standalone,
     "init": detection.Detection,
     "deploy": apps.DeployLine,
     "deploy --plan": apps.Plan,

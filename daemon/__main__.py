@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from consensus.log.disk import NoSpace, disk_failure, is_disk_failure
 from daemon.config.config import SETTINGS, Config, load_config
 from daemon.container import container_lifetime
-from daemon.edge.hosted import IDENTITY, MEMBERS
+from daemon.edge.hosted import IDENTITY, MEMBERS, STANDALONE
 from daemon.local.ready import say
 from daemon.web.problems import problem
 from mesh.dataclass import write_when_asked
@@ -71,12 +71,12 @@ def _end(error: FreecloudError, ready: int | None) -> int:
 
 def _take_hosted_variables() -> HostedStart | None:
     """Read a hosted node's variables and remove them from the environment, so that no child process inherits them."""
-    identity, members = (os.environ.pop(name, "").strip() for name in (IDENTITY, MEMBERS))
+    identity, members, standalone = (os.environ.pop(name, "").strip() for name in (IDENTITY, MEMBERS, STANDALONE))
     if not identity and not members:
         return None
     from daemon.edge.hosted.startup import read_variables
 
-    return read_variables(identity, members)
+    return read_variables(identity, members, standalone)
 
 
 def _check_certificate(config: Config) -> None:

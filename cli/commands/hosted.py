@@ -24,6 +24,9 @@ if TYPE_CHECKING:
 
 STDOUT = 1
 
+STANDALONE_EXAMPLE = """freecloud nodes standalone box --remote s3 \\
+    --access-key-id READ-ONLY-ID"""
+
 PROVIDER_FLAGS = (
     *("token", "workspace", "no_rotate", "image", "repo", "ref", "region", "plan"),
     *("timeout", "no_wait", "keeper"),
@@ -79,6 +82,29 @@ def add_verbs(place: Any) -> None:
     refresh.add_argument(
         "--print", action="store_true", help="print the variable instead of setting it at the provider"
     )
+    _add_standalone_verb(place)
+
+
+def _add_standalone_verb(place: Any) -> None:
+    summary = "let a hosted node start its apps from a bucket, with no trusted node online"
+    parser = verb(place, "standalone", summary, _standalone, STANDALONE_EXAMPLE)
+    about(parser, "name", "node", help="node name or ID")
+    parser.add_argument("--remote", help="the S3 or Supabase remote that holds the node's apps")
+    parser.add_argument("--public-url", metavar="URL", help="where anyone can read the remote's bucket")
+    parser.add_argument("--access-key-id", metavar="ID", help="id of a read-only S3 key, instead of --public-url")
+    secret = "file with the secret of the read-only key (default: FREECLOUD_REMOTE_SECRET, stdin or a prompt)"
+    parser.add_argument("--secret-file", metavar="FILE", help=secret)
+    parser.add_argument("--allow-http", action="store_true", help="accept a public URL without TLS")
+    parser.add_argument("--off", action="store_true", help="stop using the bucket, and delete the node's objects")
+    parser.add_argument("--print", action="store_true", help="print the variable instead of setting it at the provider")
+    add_token_flags(parser)
+    parser.set_defaults(service_account=None)  # for `read_credential`
+
+
+def _standalone(options: argparse.Namespace) -> int:
+    from cli.commands.standalone import run
+
+    return run(options)
 
 
 def _add_ssh_flags(group: Any) -> None:
@@ -168,7 +194,7 @@ def _add_manual_node(options: argparse.Namespace) -> int:
     given = {name: getattr(options, name) for name in ("provider", "url", "name", "zone", "labels", "sleeps")}
     with _explaining_old_nodes():
         answer: HostedVariables = client_of(options).post("/v1/nodes", {key: one for key, one in given.items() if one})
-    _make_output_private()
+    make_output_private()
     _print(options, answer)
     if not options.json:
         name = answer["name"]
@@ -195,8 +221,8 @@ def refresh_node(options: argparse.Namespace) -> int:
     return 0
 
 
-def _make_output_private() -> None:
-    """Let only its owner read a file that stdout was redirected to, because the node's key goes there."""
+def make_output_private() -> None:
+    """Let only its owner read a file that stdout was redirected to, because a secret goes there."""
     try:
         if sys.platform != "win32" and stat.S_ISREG(os.fstat(STDOUT).st_mode):
             os.fchmod(STDOUT, 0o600)

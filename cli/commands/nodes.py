@@ -120,8 +120,12 @@ def show_node(options: argparse.Namespace) -> int:
         output.result(node)
         return 0
     shown = {**node, "role": _role(node), "state": _state(node), "link": _link(node.get("link"))}
-    hidden = ("asleep", "sleep", "part_time", *(() if options.verbose else INTERNAL))
+    hidden = ("asleep", "sleep", "standalone", "part_time", *(() if options.verbose else INTERNAL))
     fields = dict(_readable(key, value) for key, value in shown.items() if key not in hidden)
+    if bucket := node.get("standalone"):
+        from cli.commands.standalone import bucket_fields
+
+        fields |= bucket_fields(bucket)
     output.fields(fields | (_sleep_fields(sleep) if (sleep := node.get("sleep")) else {}))
     return 0
 

@@ -44,7 +44,7 @@ def add(options: argparse.Namespace) -> int:
     wanted = {"name": name, "kind": options.kind, "settings": _settings(options), "cap_bytes": size_bytes(options.cap)}
     planned: RemoteSettings = client.post(PATH, {**wanted, "dry_run": True})
     keepers = _keepers(client, options.keeper or [""])
-    credential = _credential(options, options.kind)
+    credential = read_credential(options, options.kind)
     endpoint = new_login(options.kind, planned["settings"], planned["prefix"], credential).service_endpoint()
     if endpoint != planned["endpoint"]:
         output.note(f"using the endpoint {endpoint}, without the bucket's name")
@@ -84,7 +84,8 @@ def rotate(options: argparse.Namespace) -> int:
     if old is not None and not login_in(old).is_for(remote["kind"], remote["settings"], remote["prefix"]):
         what, hint = f"vault entry {entry} is for another bucket", "remove the remote and add it again"
         raise RefusedError(what, hint=hint, code="remote.mismatch")
-    token = _tested_login(_credential(options, remote["kind"]), remote, "the stored credential is unchanged").encode()
+    credential = read_credential(options, remote["kind"])
+    token = _tested_login(credential, remote, "the stored credential is unchanged").encode()
     is_same = old is not None and replace(login_in(old), prefix=remote["prefix"]).encode() == token
     issued_ms = old.issued_ms if old is not None and is_same else _now_ms()
     is_off = options.no_rotate or (old is not None and old.rotation == OFF)
@@ -149,7 +150,7 @@ def _tested_login(credential: dict[str, str], remote: RemoteSettings, otherwise:
     return login
 
 
-def _credential(options: argparse.Namespace, kind: str) -> dict[str, str]:
+def read_credential(options: argparse.Namespace, kind: str, name: str = "") -> dict[str, str]:
     for flag, flag_kind in (("access_key_id", "s3"), ("service_account", "firebase")):
         if getattr(options, flag) is not None and kind != flag_kind:
             raise UsageError(f"--{flag.replace('_', '-')} does not apply to a remote of kind {kind}")
@@ -157,12 +158,13 @@ def _credential(options: argparse.Namespace, kind: str) -> dict[str, str]:
         if not options.access_key_id and not prompts.can_ask():
             raise UsageError("the s3 remote has no access key id", hint="pass --access-key-id")
         key_id = options.access_key_id or prompts.ask("Access key id:")
-        return {"access_key_id": key_id, "secret_access_key": read_secret(options, kind)}
-    return {"key" if kind == "supabase" else "service_account": read_secret(options, kind)}
+        return {"access_key_id": key_id, "secret_access_key": read_secret(options, kind, name)}
+    return {"key" if kind == "supabase" else "service_account": read_secret(options, kind, name)}
 
 
-def read_secret(options: argparse.Namespace, kind: str) -> str:
-    name, path = SECRET_NAMES[kind], options.secret_file if options.service_account is None else options.service_account
+def read_secret(options: argparse.Namespace, kind: str, name: str = "") -> str:
+    name = name or SECRET_NAMES[kind]
+    path = options.secret_file if options.service_account is None else options.service_account
     if path not in (None, "-"):
         return _read_file(path)
     if path is None and os.environ.get(SECRET):

@@ -104,6 +104,7 @@ def _delete_chunks(login: RemoteLogin, name: str) -> int:
     progress, deleted = output.Progress(), 0
     try:
         with login.open() as backend, ThreadPoolExecutor(AT_ONCE) as pool:
+            list(pool.map(backend.delete, list(login.standalone_keys(backend))))
             chunks = [chunk for chunk, _ in login.chunks(backend)]
             for start in range(0, len(chunks), BATCH):
                 deleted += len(list(pool.map(backend.delete, map(login.key_of, chunks[start : start + BATCH]))))

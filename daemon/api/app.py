@@ -33,7 +33,7 @@ from daemon.api.apps import (
 )
 from daemon.api.backup import backup, backup_schedule
 from daemon.api.body import check_query
-from daemon.api.cluster import groups, hosted, leaving, nodes, recovery, status, system, wake
+from daemon.api.cluster import groups, hosted, leaving, nodes, recovery, standalone, status, system, wake
 from daemon.api.files import audit, buckets, cdn, remotes, s3_keys, shares, uploads, versions
 from daemon.api.large_bodies import LargeBodies
 from daemon.api.monitoring import alerts, events, metrics, telemetry
@@ -72,6 +72,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
     *nodes.OPERATIONS,
     *leaving.OPERATIONS,
     *hosted.OPERATIONS,
+    *standalone.OPERATIONS,
     *wake.OPERATIONS,
     *node_services.OPERATIONS,
     *providers.OPERATIONS,

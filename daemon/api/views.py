@@ -57,7 +57,7 @@ def node_document(services: Services, member: Member) -> Node:
     record = seen.record
     is_linked = services.peers.transport_of(member.node_id) is not None
     mesh_addresses = record.mesh_addresses if record else member.addresses
-    return {
+    document: Node = {
         "id": member.node_id,
         "name": member.name,
         "state": state_of(services, member),
@@ -95,6 +95,11 @@ def node_document(services: Services, member: Member) -> Node:
         "direct": seen.direct,
         "source": "itself" if member.node_id == services.identity.node_id else "gossip" if member.trusted else "link",
     }
+    if member.node_id in state.standalone.nodes:
+        from daemon.edge.standalone.state import bucket_document
+
+        document["standalone"] = bucket_document(services, member.node_id)
+    return document
 
 
 def app_summary(services: Services, name: str) -> AppSummary:

@@ -100,6 +100,7 @@ class Config:
     limits: NodeLimits = field(default_factory=NodeLimits)
     hosted: bool = False  # started from FREECLOUD_IDENTITY and FREECLOUD_MEMBERS
     visitor_header: str = ""  # of a hosted node: the header in which its provider's edge names the visitor
+    standalone: str = field(default="", repr=False)  # a hosted node's FREECLOUD_STANDALONE
     ready_descriptor: int | None = None
     join_token: str = field(default="", repr=False)
     join_key: bytes = field(default=b"", repr=False)  # derived from the join secret

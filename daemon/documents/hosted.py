@@ -88,3 +88,26 @@ class NodeDeleted(TypedDict):
     notices: list[str]  # What is left to do, one sentence each
     deleted_service: str | None  # Name of the provider's service that was deleted
     refreshed: list[str]  # Hosted nodes that got a new FREECLOUD_MEMBERS
+
+
+class NodeBucket(TypedDict):
+    """The bucket from which a standalone node starts its apps."""
+
+    remote: str  # Name of the remote
+    folder: str  # Random name of the node's folder there
+    public_url: str | None  # Where the container reads the bucket; null if it has a read-only credential
+    state: Literal["current", "behind", "failing"]  # Current: after a wipe, the node would follow its present orders
+    reason: str  # Why it is not current; otherwise empty
+    saved_apps: list[str]  # Apps on the node that start without building
+    unsaved_apps: list[str]  # Apps on the node whose build is not in the bucket
+    size_bytes: int  # Size of its sources and builds
+
+
+class Standalone(TypedDict):
+    """Whether a hosted node starts from a bucket."""
+
+    name: str  # Node name
+    id: str  # Node id
+    bucket: NodeBucket | None  # Null unless the node is standalone
+    variables: dict[str, str]  # To be set on the container after a change; the command adds FREECLOUD_STANDALONE
+    notices: list[str]  # Warnings, one sentence each

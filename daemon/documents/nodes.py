@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal, NotRequired, TypedDict
 
 from daemon.documents.apps import Replica
+from daemon.documents.hosted import NodeBucket
 
 NodeState = Literal["alive", "suspect", "down", "left", "away", "unknown", "draining", "removed"]
 TransportName = Literal["tcp", "websocket", "webrtc", "relay"]
@@ -65,6 +66,7 @@ class Node(TypedDict):
     hosted: bool  # Whether it is a container that was added with `nodes add`
     asleep: bool  # Whether it is asleep or waking; its state is then away
     sleep: NodeSleep | None  # Null unless its provider stops idle containers
+    standalone: NotRequired[NodeBucket]  # Only for a hosted node that starts from a bucket
     url: str | None  # Public URL of a hosted node or another gateway
     addresses: KnownAddresses  # Its addresses
     api_url: str | None  # Where browsers reach its API and dashboard; null while any node runs an older version

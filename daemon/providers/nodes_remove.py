@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from daemon.client import Client, segment
 from daemon.documents.hosted import HostedVariables, NodeDeleted, NodeService
 from daemon.edge.hosted import MEMBERS
@@ -110,8 +112,10 @@ def _check_reaches(session: Session, record: NodeService, action: str) -> None:
             check_owner(session, record, owner, action)
 
 
-def refresh_node(client: Client, connect: Connect, name: str, *, progress: Progress) -> HostedVariables:
-    """Set the current FREECLOUD_MEMBERS on a node's service, which restarts it."""
+def refresh_node(
+    client: Client, connect: Connect, name: str, *, progress: Progress, more: Mapping[str, str] | None = None
+) -> HostedVariables:
+    """Set the current FREECLOUD_MEMBERS and any `more` variables on a node's service, which restarts it."""
     record = find_service(client, name)
     if record is None:
         hint = f"run `freecloud nodes refresh {name[:80]}`, which prints the variable for a manually added node"
@@ -123,8 +127,9 @@ def refresh_node(client: Client, connect: Connect, name: str, *, progress: Progr
     session = connect(record["provider"])
     _check_reaches(session, record, "update")
     answer: HostedVariables = client.get(f"/v1/nodes/{segment(record['id'])}/variables")
-    progress(f"setting {MEMBERS} of {name} at {session.provider.title}")
-    host_of(session).set_env(service_of(record), answer["variables"])
+    variables = {**answer["variables"], **(more or {})}
+    progress(f"setting {' and '.join(variables)} of {name} at {session.provider.title}")
+    host_of(session).set_env(service_of(record), variables)
     try:
         client.post(f"{path_of(record)}/refreshed", {"members": answer["variables"][MEMBERS]})
     except NoQuorumError:  # the quorum may depend on this very node

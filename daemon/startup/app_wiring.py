@@ -473,7 +473,7 @@ class AppServices:
         self._shards = Shards(core, mesh.store, self._shard_calls)
         self._exports = Exports(core, self._read_sample, server)
         self._cdn = Cdn(core, storage.files, server)
-        self._remotes = RemoteService(core, storage.files, mesh.groups, server, storage.copies)
+        self._remotes = RemoteService(core, storage.files, mesh.groups, server, storage.copies, self._exchange)
         self._versions = Versions(storage.files)
         self._s3 = S3Service(core, self._cdn, storage.chunks, self._exports, storage.files, self._versions)
         self._backups = BackupScheduler(core, self._jobs, server)

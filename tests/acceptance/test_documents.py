@@ -487,6 +487,12 @@ def _remotes(ask: Asker, vault: Vault, remote: S3Double) -> None:
     ask("POST", "/v1/remotes", wanted)
     wait_until("the keeper has listed it", lambda: ask("GET", "/v1/remotes")["remotes"][0]["state"] == "ok")
     assert ask("PUT", "/v1/remotes/far/cap", {"cap_bytes": 10**7})["cap_bytes"] == 10**7
+    ask("POST", "/v1/nodes", {"provider": "manual", "url": CLOSED_URL, "name": "alone"})
+    assert ask("PUT", "/v1/nodes/alone/standalone", {"remote": "far"})["bucket"]
+    assert ask("GET", "/v1/nodes/alone/standalone")["bucket"]["remote"] == "far"
+    assert ask("GET", "/v1/nodes/alone")["standalone"]["state"] == "behind"
+    assert ask("DELETE", "/v1/nodes/alone/standalone")["bucket"] is None
+    ask("DELETE", "/v1/nodes/alone")
     ask("DELETE", "/v1/remotes/far")
 
 

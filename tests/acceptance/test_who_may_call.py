@@ -14,6 +14,8 @@ from pathlib import Path
 import msgpack
 import pytest
 
+from daemon.edge.hosted import STANDALONE
+from daemon.edge.standalone.location import Location, encode_location
 from gossip.stream_probe import STREAM_PROBE
 from mesh.errors import RefusedError
 from mesh.names import NodeId, Role
@@ -25,7 +27,7 @@ from tests.tools.declared import methods, tunnels
 from tests.unit.mesh.nodes import soon
 from tests.unit.mesh.ways_in import WAYS, is_meant, ways_in
 
-ON_HOSTED_NODES = ("hosted.started-with", "sleep.await-activity")
+ON_HOSTED_NODES = ("hosted.started-with", "sleep.await-activity", "standalone.list-builds", "standalone.fetch-build")
 
 NO_MESSAGE = b"\xc1"
 """Whoever is told so has got past the check of its role, and has changed nothing."""
@@ -54,7 +56,9 @@ def nodes() -> Iterator[list[Daemon]]:
         guest.kill_daemon()
         start(guest, started)
         added = first.client.post("/v1/nodes", {"provider": "manual", "url": "https://127.0.0.1:9", "name": "hosted"})
-        hosted.environment = added["variables"] | {"PORT": str(free_port())}
+        port = str(free_port())
+        bucket = Location("url", (("url", f"http://127.0.0.1:{port}"),), (), "", "0" * 32)  # its own port, so no index
+        hosted.environment = added["variables"] | {"PORT": port, STANDALONE: encode_location(bucket)}
         start(hosted, started)
         yield made.nodes
     shutil.rmtree(folder, ignore_errors=True)

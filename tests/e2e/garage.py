@@ -46,6 +46,7 @@ class Garage:
         self.url = f"http://127.0.0.1:{port}"
         self.settings = {"endpoint": self.url, "bucket": BUCKET, "region": "garage"}
         self.credential = {"access_key_id": "GK" + secrets.token_hex(12), "secret_access_key": secrets.token_hex(32)}
+        self.read_only = {"access_key_id": "GK" + secrets.token_hex(12), "secret_access_key": secrets.token_hex(32)}
 
     def run(self, *arguments: str) -> str:
         """Run one of Garage's own commands, such as `bucket set-quotas`."""
@@ -78,6 +79,8 @@ def garage() -> Iterator[Garage]:
         server.run("bucket", "create", BUCKET)
         server.run("key", "import", "--yes", *server.credential.values())
         server.run("bucket", "allow", "--read", "--write", BUCKET, "--key", server.credential["access_key_id"])
+        server.run("key", "import", "--yes", *server.read_only.values())
+        server.run("bucket", "allow", "--read", BUCKET, "--key", server.read_only["access_key_id"])
         yield server
 
 

@@ -28,6 +28,7 @@ class S3Double(StorageDouble):
     def __init__(self, host: str = "127.0.0.1", port: int = 0) -> None:
         super().__init__(host, port)
         self.credential = {"access_key_id": "TESTKEY", "secret_access_key": "a/b+" + secrets.token_hex(16)}
+        self.read_only = {"access_key_id": "READKEY", "secret_access_key": secrets.token_hex(16)}
         self.region = "us-east-1"
         self.clock_offset_s = 0
         self.root = ""
@@ -36,6 +37,10 @@ class S3Double(StorageDouble):
     @property
     def settings(self) -> dict[str, str]:
         return {"endpoint": self.url, "bucket": BUCKET}
+
+    @property
+    def public_url(self) -> str:
+        return f"{self.url}/{BUCKET}"
 
     def respond(self, request: Request) -> Response:
         if refusal := self._refusal(request):
@@ -56,6 +61,9 @@ class S3Double(StorageDouble):
         return Response(200, self.objects[key]) if key in self.objects else s3_error(404, "NoSuchKey", "No such key")
 
     def _refusal(self, request: Request) -> Response | None:
+        if "authorization" not in request.headers:
+            is_allowed = self.is_public and request.method == "GET" and not request.raw_query and not self.paused
+            return None if is_allowed else s3_error(403, "AccessDenied", "Access Denied")
         claim = _AUTHORIZATION.fullmatch(request.headers["authorization"])
         assert claim
         names, timestamp, now_s = claim[3].split(";"), request.headers["x-amz-date"], time.time() + self.clock_offset_s
@@ -67,14 +75,17 @@ class S3Double(StorageDouble):
             body = s3_error(403, "RequestTimeTooSkewed", "The difference is too large").body
             return Response(403, body, {"Date": email.utils.formatdate(now_s, usegmt=True)})
         is_known = request.headers.get("x-amz-security-token") == self.credential.get("session_token")
-        if self.revoked or claim[1] != self.credential["access_key_id"] or not is_known:
+        key = self.read_only if claim[1] == self.read_only["access_key_id"] else self.credential
+        if self.revoked or claim[1] != key["access_key_id"] or not is_known:
             return s3_error(403, "InvalidAccessKeyId", "The access key does not exist")
-        signer = S3SigV4Auth(Credentials(claim[1], self.credential["secret_access_key"]), "s3", self.region)
+        signer = S3SigV4Auth(Credentials(claim[1], key["secret_access_key"]), "s3", self.region)
         url = f"{self.url}{request.path}?{request.raw_query}"
         signed = AWSRequest(request.method, url, {name: request.headers[name] for name in names})
         signed.context["timestamp"] = timestamp
         if claim[4] != signer.signature(signer.string_to_sign(signed, signer.canonical_request(signed)), signed):
             return s3_error(403, "SignatureDoesNotMatch", "Check your key and signing method")
+        if key is self.read_only and request.method != "GET":
+            return s3_error(403, "AccessDenied", "Access Denied")
         if self.paused:
             return s3_error(403, "AllAccessDisabled", "All access to this object has been disabled")
         if self.throttle_s is not None:

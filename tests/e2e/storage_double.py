@@ -56,6 +56,8 @@ class StorageDouble:
         self.capacity: int | None = None
         """Writes that would bring the objects above this many bytes are refused."""
         self.revoked = False
+        self.is_public = False
+        """Whether anyone may read objects below `public_url`."""
         self.page_entries = 1000
         self.in_transit: Callable[[bytes], bytes] = lambda content: content
         """Applied to the content of each upload, before the service checks it."""

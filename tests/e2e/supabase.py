@@ -13,7 +13,7 @@ from urllib.parse import unquote
 from tests.e2e.storage_double import BUCKET, Request, Response, StorageDouble, json_response
 
 _KEY = re.compile(r"[A-Za-z0-9_/!.*'() &$=@;:+,?-]+")
-_ROUTE = re.compile(r"/storage/v1/object/(?:(authenticated|list-v2)/)?([^/]+)(?:/(.+))?")
+_ROUTE = re.compile(r"/storage/v1/object/(?:(authenticated|public|list-v2)/)?([^/]+)(?:/(.+))?")
 
 
 class SupabaseDouble(StorageDouble):
@@ -22,6 +22,8 @@ class SupabaseDouble(StorageDouble):
     def __init__(self, host: str = "127.0.0.1") -> None:
         super().__init__(host)
         self.credential = {"key": "sb_secret_" + secrets.token_hex(16)}
+        self.read_only = {"key": "sb_publishable_" + secrets.token_hex(16)}
+        """The project's public key, with a policy that lets it select objects."""
         self.file_size_limit = 50 * 1024 * 1024
         self.has_md5_etags = True
         """False for a self-hosted server that stores files on its own disk."""
@@ -29,6 +31,10 @@ class SupabaseDouble(StorageDouble):
     @property
     def settings(self) -> dict[str, str]:
         return {"endpoint": self.url, "bucket": BUCKET}
+
+    @property
+    def public_url(self) -> str:
+        return f"{self.url}/storage/v1/object/public/{BUCKET}"
 
     def respond(self, request: Request) -> Response:
         if refusal := self._gateway(request):
@@ -61,7 +67,12 @@ class SupabaseDouble(StorageDouble):
             return Response(540, b"Project paused. Please unpause the project before proceeding.")
         if self.throttle_s is not None:
             return json_response(429, {"message": "API rate limit exceeded"}, {"Retry-After": str(self.throttle_s)})
+        if request.path.startswith("/storage/v1/object/public/"):
+            return None if self.is_public else _error(404, "NoSuchBucket", "Bucket not found", "Bucket not found")
         assert request.headers["authorization"] == f"Bearer {request.headers['apikey']}"
+        if not self.revoked and request.headers["apikey"] == self.read_only["key"]:
+            denial = _error(403, "AccessDenied", "Unauthorized", "new row violates row-level security policy")
+            return None if request.method in ("GET", "HEAD") else denial
         if self.revoked or request.headers["apikey"] != self.credential["key"]:
             return _error(403, "AccessDenied", "Unauthorized", "Invalid Compact JWS")
         return None
@@ -97,7 +108,7 @@ class SupabaseDouble(StorageDouble):
         return f'"{hashlib.md5(content, usedforsecurity=False).hexdigest() if self.has_md5_etags else len(content)}"'
 
 
-_READS = (("GET", "authenticated"), ("HEAD", "authenticated"))
+_READS = (("GET", "authenticated"), ("HEAD", "authenticated"), ("GET", "public"))
 
 
 def _error(status: int, code: str, error: str, message: str) -> Response:

@@ -6,17 +6,17 @@ import base64
 from contextlib import suppress
 from dataclasses import replace
 
+from daemon.edge.hosted.envelope import PREFIXES, _checksum
 from daemon.edge.hosted.variables import (
-    PREFIXES,
     VARIABLES,
     HostedIdentity,
     ListedMember,
     MemberList,
-    _checksum,
     decode_identity,
     decode_members,
     encode_variable,
 )
+from daemon.edge.standalone.location import decode_location
 from daemon.providers.source import given_source, https_url
 from daemon.sql.tunnel_server import user_in
 from mesh.errors import UpgradeNeeded, UsageError
@@ -44,7 +44,7 @@ EXAMPLES = (
 def parse(raw: bytes) -> None:
     """Read the bytes as a pasted value, as the content of a valid value, as a startup message and as a source."""
     content = base64.urlsafe_b64encode(raw + _checksum(raw)).decode().rstrip("=")
-    for decode, prefix in zip((decode_identity, decode_members), PREFIXES.values(), strict=True):
+    for decode, prefix in zip((decode_identity, decode_members, decode_location), PREFIXES.values(), strict=True):
         for value in (raw.decode(errors="surrogateescape"), prefix + content):
             with suppress(UsageError, UpgradeNeeded):
                 decode(value)

@@ -222,6 +222,12 @@ class _Rollout:
                 *await self._try_front_page(told["urls"]),
             ]
             await self._relay.drain()
+            if services.ledger.state.standalone.nodes:
+                from daemon.edge.standalone.waiting import wait_for_buckets
+
+                warnings += await wait_for_buckets(
+                    services, app.name, lambda text: self._emit(deploy_line(app.name, release, text))
+                )
             text = f"release {release} is healthy"
             line = deploy_line(app.name, release, text, "healthy", urls=told["urls"], debts=warnings)
             if "service" in told:

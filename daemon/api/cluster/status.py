@@ -238,6 +238,15 @@ def _part_time_warnings(services: Services, member: Member) -> list[str]:
     return [f"{member.name} is part-time but still a voter; keep it running until an always-on node has taken over"]
 
 
+def _standalone_warnings(services: Services) -> list[str]:
+    standalone = services.ledger.state.standalone
+    if not standalone.nodes and not standalone.unused:
+        return []
+    from daemon.edge.standalone.state import standalone_warnings
+
+    return warnings_of("standalone nodes", lambda: standalone_warnings(services))
+
+
 def _volume_warnings(services: Services) -> list[str]:
     volumes = services.ledger.state.volumes
     if not volumes.apps and not volumes.leftovers:
@@ -275,6 +284,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found.extend(warnings_of("telemetry", services.exports.warnings))
     found.extend(warnings_of("CDNs", services.cdn.warnings))
     found.extend(warnings_of("remotes", services.remotes.warnings))
+    found.extend(_standalone_warnings(services))
     found.extend(_volume_warnings(services))
     found.extend(warnings_of("sources", services.scheduler.warnings))
     if (postgres := services.postgres.health()) is not None:

@@ -56,6 +56,10 @@ def key_prefix(packages: Packages) -> str:
     return digest(packages.lock_id, packages.listed, packages.versions)
 
 
+def lock_key(packages: Packages, platform: str, missing: tuple[str, ...]) -> str:
+    return " ".join((key_prefix(packages), platform, *sorted(missing)))
+
+
 def used_locks(state: LedgerState) -> Iterator[PackageLock]:
     """Yield the locks of all stored releases."""
     manifests = (decode_manifest(release.manifest) for release in state.releases.values())
@@ -83,7 +87,7 @@ class Locks:
 
     async def get(self, packages: Packages, platform: str, missing: tuple[str, ...] = ()) -> PackageLock:
         """Return the recorded lock, after resolving and recording it if there is none."""
-        ledger, key = self._ledger, " ".join((key_prefix(packages), platform, *sorted(missing)))
+        ledger, key = self._ledger, lock_key(packages, platform, missing)
         locks = ledger.state.packages.locks
         if key in locks:
             return locks[key]

@@ -62,6 +62,12 @@ class UntrustedGateway:
         self._is_fresh = config.hosted  # no link has opened yet, so it cannot know whether it sleeps
         self._peers = peers
         self._apps = apps
+        self._is_standalone = bool(config.standalone)
+        serving = GatewayProxyRequest
+        if self._is_standalone:
+            from daemon.edge.standalone.serving import StandaloneProxyRequest
+
+            serving = StandaloneProxyRequest
         self._ingress = Ingress(
             replace(ingress_config(config, addresses), connect_s=HOLD_S, connect_try_s=OPEN_S),
             GatewayUpstreams(peers, apps.local),
@@ -71,7 +77,7 @@ class UntrustedGateway:
             gateway=GatewayEndpoints(
                 peers, is_behind_edge=is_behind_edge(config, addresses), before_join=self._await_member
             ).handle,
-            serving=GatewayProxyRequest,
+            serving=serving,
         )
         refusals.ask_http(self._ingress.http_statistics)
 
@@ -131,6 +137,8 @@ class UntrustedGateway:
         trusted = tuple(map(trusted_target, self._peers.dependable(self._peers.linked())))
         self._is_fresh &= not trusted
         routes = {app.name: AppRoute(app.name, self._apps.ready(app.name), (), 0) for app in public}
+        if self._is_standalone and not trusted:
+            routes = {name: replace(route, coming=self._apps.starting(name)) for name, route in routes.items()}
         if not trusted and self._may_sleep():  # these requests wait for the link that they need
             routes |= {name: AppRoute(name, (), (), 0) for name in routes if self._apps.uses_database(name)}
         autoscaled = self._apps.orders.autoscaled if self._apps.orders else ()

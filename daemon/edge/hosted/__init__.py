@@ -4,6 +4,9 @@ IDENTITY = "FREECLOUD_IDENTITY"
 MEMBERS = "FREECLOUD_MEMBERS"
 STANDALONE = "FREECLOUD_STANDALONE"
 
+OFF = "off"
+"""A value of FREECLOUD_STANDALONE that counts as unset, because a provider may refuse an empty one."""
+
 LIST_FILE = "hosted-members"
 """In a hosted node's state directory: the value of FREECLOUD_MEMBERS at its latest start."""
 

@@ -15,9 +15,9 @@ from daemon.cluster.joining import with_matching_passphrase
 from daemon.cluster.membership import NOT_TOLD, MeshFile, load_mesh_file, save_mesh_file
 from daemon.config.config import Config, load_config
 from daemon.config.home import Home, NameListFile
-from daemon.edge.hosted import IDENTITY, LIST_FILE, MEMBERS, UNKNOWN_URL
+from daemon.edge.hosted import IDENTITY, LIST_FILE, MEMBERS, OFF, UNKNOWN_URL
+from daemon.edge.hosted.envelope import HINTS
 from daemon.edge.hosted.variables import (
-    HINTS,
     HostedIdentity,
     MemberList,
     decode_identity,
@@ -49,6 +49,7 @@ class HostedStart:
 
     identity: HostedIdentity = field(repr=False)
     listed: MemberList
+    standalone: str = field(default="", repr=False)  # the checked value of FREECLOUD_STANDALONE
 
     def configure(self, flags: Mapping[str, object], environment: Mapping[str, str]) -> Config:
         """Load the configuration of a gateway on $PORT. Flags and other variables override these defaults.
@@ -70,7 +71,7 @@ class HostedStart:
         config = load_config(flags, defaults | given)
         if not config.network.public_url:
             raise UsageError("a hosted node needs its public URL", hint="omit `--public-url off`")
-        return replace(config, hosted=True, visitor_header=_visitor_header(environment))
+        return replace(config, hosted=True, visitor_header=_visitor_header(environment), standalone=self.standalone)
 
     def check_home(self, home: Home, config: Config) -> None:
         """Raise RefusedError if the state directory belongs to another node. This changes nothing in it."""
@@ -108,8 +109,8 @@ class HostedStart:
         kept.write([value])
 
 
-def read_variables(identity: str, members: str) -> HostedStart:
-    """Decode both values.
+def read_variables(identity: str, members: str, standalone: str = "") -> HostedStart:
+    """Decode the values. The last is optional.
 
     Raises:
         UsageError: One is missing or invalid, or they are for different meshes.
@@ -118,7 +119,12 @@ def read_variables(identity: str, members: str) -> HostedStart:
     start = HostedStart(decode_identity(identity), decode_members(members))
     if not start.identity.mesh_id.startswith(start.listed.mesh_prefix):
         raise UsageError(f"{MEMBERS} is for another mesh than {IDENTITY}", hint=HINTS[MEMBERS])
-    return start
+    if standalone.strip("\"'") in ("", OFF):
+        return start
+    from daemon.edge.standalone.location import decode_location
+
+    decode_location(standalone)
+    return replace(start, standalone=standalone)
 
 
 def _public_url(url: str, environment: Mapping[str, str]) -> str:

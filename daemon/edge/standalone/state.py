@@ -9,6 +9,7 @@ from consensus.ledger.ledger_standalone import Folder
 from consensus.ledger.ledger_state import LedgerState
 from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
+from daemon.documents.hosted import NodeBucket
 from daemon.edge.hosted import MEMBERS, STANDALONE
 from daemon.edge.standalone.wanted import wanted_for
 from daemon.secrets.sealed_secrets import SealedSecrets
@@ -51,6 +52,20 @@ def bucket_state(services: NodeCore, node_id: NodeId) -> BucketState:
     condition, reason = _condition(services, node_id, folder, folder.contents.digest == wanted.digest, bool(unsaved))
     saved = set(wanted.replicas.values()) - unsaved
     return BucketState(condition, reason, folder.remote, tuple(sorted(saved)), tuple(sorted(unsaved)))
+
+
+def bucket_document(core: NodeCore, node_id: NodeId) -> NodeBucket:
+    folder, found = core.ledger.state.standalone.nodes[node_id], bucket_state(core, node_id)
+    return {
+        "remote": folder.remote,
+        "folder": folder.name,
+        "public_url": folder.public_url or None,
+        "state": found.state,
+        "reason": found.reason,
+        "saved_apps": list(found.saved_apps),
+        "unsaved_apps": list(found.unsaved_apps),
+        "size_bytes": folder.contents.size_bytes,
+    }
 
 
 def running_keepers(core: NodeCore, remote: str) -> list[NodeId]:

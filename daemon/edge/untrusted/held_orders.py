@@ -38,6 +38,9 @@ class HeldOrders:
         """Replicas of further apps on a node without a sandbox."""
         self.one_app = False
         """Whether this node has no sandbox, and so runs only the app that was assigned first."""
+        self.is_from_link = False
+        """Whether a trusted node has sent orders since this start."""
+        self._saved = OrdersVersion()  # of the orders from a bucket
         self._me = me
         self._running_apps = running_apps
         self._on_change = on_change
@@ -58,8 +61,23 @@ class HeldOrders:
         """Follow these orders, unless newer ones are held."""
         if not version.is_newer_than(self.version):
             return
+        self.is_from_link = True
+        self._follow(version, version.index, orders)
+
+    def accept_saved(self, version: OrdersVersion, orders: Orders) -> bool:
+        """Follow orders from a bucket, unless a link has delivered any. Return whether they are followed.
+
+        They are held without their position in the log, so that any offer on a link counts as newer.
+        """
+        if self.is_from_link or not version.is_newer_than(self._saved):
+            return False
+        self._saved = version
+        self._follow(OrdersVersion(digest=version.digest), version.index, orders)
+        return True
+
+    def _follow(self, version: OrdersVersion, index: int, orders: Orders) -> None:
         self.orders, self.version = orders, version
-        self._applied = max(self._applied, version.index)  # a recovery can set the index back
+        self._applied = max(self._applied, index)  # a recovery can set the index back
         first = min(orders.replicas, key=lambda plan: plan.assignment_index, default=None)
         self.declined = tuple(plan for plan in orders.replicas if self.one_app and first and plan.app != first.app)
         self.plans = {plan.replica_id: plan for plan in orders.replicas if plan not in self.declined}
@@ -71,6 +89,7 @@ class HeldOrders:
     def forget_secrets(self) -> None:
         """Drop the orders of a node that has been removed from the mesh."""
         self.orders, self.plans, self.declined = None, {}, ()
+        self.is_from_link = True  # so that a bucket cannot bring them back
 
     async def secrets(self, names: tuple[str, ...]) -> dict[str, str]:
         """Return the values of secrets that the orders carry."""

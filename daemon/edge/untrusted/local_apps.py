@@ -24,6 +24,7 @@ from daemon.edge.untrusted.orders import FETCH_BUNDLE, OFFER_ORDERS, Orders
 from daemon.edge.untrusted.own_report import OwnReport
 from daemon.edge.untrusted.reports import AWAIT_REPORT, Presence
 from daemon.local.confinement import Confinement, find_confinement
+from daemon.local.ready import say
 from daemon.sql.replica_secrets import replica_variables
 from daemon.sql.untrusted_tunnel import UntrustedTunnel
 from gossip.record import ReplicaHealth, ReplicaReport
@@ -44,10 +45,16 @@ from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
 
 if TYPE_CHECKING:
+    from consensus.ledger.ledger_packages import PackageLock
     from daemon.apps.packages.channel import Channel
     from daemon.apps.packages.environments import FindLock
+    from daemon.edge.standalone.build_server import BuildServer
+    from daemon.edge.standalone.reader import BucketReader
+    from mesh.names import MeshId
+    from scheduler.runtimes.messages import ReplicaPlan
 
 DECLINED = "this node has no sandbox, so it runs only one app"
+PACKED_BUILD = "packed-build"
 
 
 class LocalApps:
@@ -75,6 +82,7 @@ class LocalApps:
         self.confinement: Confinement | None = None
         self._config = config
         self._home = home
+        self._identity = identity
         self._me = identity.node_id
         self._peers = peers
         self._server = server
@@ -100,6 +108,15 @@ class LocalApps:
         self._runner: Runner | None = None
         self._report: OwnReport | None = None
         self._exec: AppExec | None = None
+        self._bucket: BucketReader | None = None
+        self._builds: BuildServer | None = None
+
+    def use_bucket(self, mesh_id: MeshId, signers: Callable[[], Mapping[NodeId, bytes]]) -> BucketReader:
+        """Make this a standalone node. Call this before `run`, and run the returned reader."""
+        from daemon.edge.standalone.reader import BucketReader
+
+        self._bucket = BucketReader(self._config.standalone, self._identity, mesh_id, self._held, signers, say)
+        return self._bucket
 
     @property
     def orders(self) -> Orders | None:
@@ -111,10 +128,11 @@ class LocalApps:
         return self._held.version.digest
 
     def has_task(self) -> bool:
-        """Return whether something runs here that needs no visitors: a worker, a command, a build or a start."""
+        """Return whether there is work that needs no visitors: a worker, a command, a build, a start or an upload."""
         is_executing = self._exec is not None and self._exec.is_running
         has_worker = any(plan.worker for plan in self._held.plans.values())
-        return is_executing or has_worker or any(map(is_first_start, self.reports()))
+        awaits_upload = self._builds is not None and self._builds.awaits_upload()
+        return is_executing or has_worker or awaits_upload or any(map(is_first_start, self.reports()))
 
     def uses_database(self, app: str) -> bool:
         """Return whether an app needs a link to reach its database."""
@@ -158,6 +176,13 @@ class LocalApps:
             if (report.replica_id, report.assignment_index) in ordered
         )
 
+    def starting(self, app: str) -> int:
+        """Count the ordered replicas of an app that a gateway may serve once their first start has ended."""
+        private = self.orders.private_replicas if self.orders else ()
+        started = {report.assignment_index for report in self.reports() if not is_first_start(report)}
+        plans = (plan for plan in self._held.plans.values() if plan.app == app and plan.replica_id not in private)
+        return sum(plan.assignment_index not in started for plan in plans)
+
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Adopt the replicas of an earlier daemon, then follow orders. Cancelling leaves the replicas running."""
         confinement = self.confinement = await find_confinement(self._config, self._home, self._me)
@@ -194,7 +219,7 @@ class LocalApps:
             self._runner_config,
             ledger=None,
             source=self._held,
-            bundles=_OrderedBundles(self._bundles, self._peers),
+            bundles=_OrderedBundles(self._bundles, self._peers, self._bucket),
             runtime=ProcessRuntime(sandbox, groups=confinement.groups) if probed else RefusingRuntime(),
             sandbox=sandbox,
             folders=folders_under(self._home.root),
@@ -203,14 +228,20 @@ class LocalApps:
             rng=random.Random(),
             wait_idle=self.local.wait_idle,
             packages=package_source(self._package_parts),
+            saved_builds=self._bucket,
         )
 
     def _package_parts(self) -> tuple[Channel, FindLock]:
         from daemon.apps.packages.channel import Channel
-        from daemon.apps.packages.locks import fetch_lock
 
         channel = Channel(folders_under(self._home.root).packages, self._config.network.package_mirror)
-        return channel, partial(fetch_lock, self._peers)
+        return channel, self._find_lock
+
+    async def _find_lock(self, plan: ReplicaPlan, platform: str, missing: tuple[str, ...]) -> PackageLock:
+        from daemon.apps.packages.locks import fetch_lock, lock_key
+
+        saved = self._bucket.lock(lock_key(plan.packages, platform, missing)) if self._bucket else None
+        return saved or await fetch_lock(self._peers, plan, platform, missing)
 
     def _register(self, runner: Runner, sandbox: str) -> None:
         server, peers = self._server, self._peers
@@ -229,6 +260,11 @@ class LocalApps:
         self._exec.register(server)
         logs = AppLogs(self._home.logs, peers, lambda: frozenset(each.replica_id for each in runner.reports()))
         logs.register(server)
+        if self._bucket is not None:
+            from daemon.edge.standalone.build_server import BuildServer
+
+            self._builds = BuildServer(runner, self._bucket, self._identity.public_key, self._home.root / PACKED_BUILD)
+            self._builds.register(server)
 
     async def _collect_bundles(self) -> None:
         """Delete the sources that no order names."""
@@ -251,12 +287,14 @@ class LocalApps:
 
 
 class _OrderedBundles:
-    """Fetches the source archives of an untrusted node's apps from the nearest connected trusted node.
+    """Fetches the source archives of an untrusted node's apps: from its bucket, or else the nearest trusted node.
 
     It fetches one at a time, because a trusted node serves only a few at once.
     """
 
-    def __init__(self, store: BundleStore, peers: Peers) -> None:
+    def __init__(self, store: BundleStore, peers: Peers, bucket: BucketReader | None) -> None:
+        self._store = store
+        self._bucket = bucket
         self._peers = peers
         self._fetcher = BundleFetcher(store, peers, self._holders, method=FETCH_BUNDLE)
         self._turn = trio.Lock()
@@ -264,6 +302,8 @@ class _OrderedBundles:
     async def unpack(self, bundle: str, folder: Path, *, deadline: float) -> None:
         budget_s = deadline - trio.current_time()
         async with self._turn:
+            if self._bucket is not None and not self._store.has(bundle):
+                await self._bucket.fetch_source(bundle, self._store)
             await self._fetcher.unpack(bundle, folder, deadline=trio.current_time() + budget_s)
 
     def _holders(self, bundle: str) -> list[NodeId]:

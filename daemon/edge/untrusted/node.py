@@ -118,6 +118,7 @@ class UntrustedNode:
         self._refusals = Refusals(self._events.add)
         self._refusals.ask_links(self._peers, server)
         self._apps = LocalApps(config, home, self.identity, self._peers, server, known.name, self._events.add)
+        self._bucket = self._apps.use_bucket(known.mesh_id, self._signers) if config.standalone else None
         self._gateway: UntrustedGateway | None = None
         hosting = self._hosting
         self._idle = IdleWatch(self._peers, server, self._usage, lambda: hosting.is_replaced) if hosting else None
@@ -134,11 +135,13 @@ class UntrustedNode:
             nursery.start_soon(self._watch_signals)
             nursery.start_soon(Journal(self._events, self._home.daemon_log).run)
             nursery.start_soon(self._store.run)
+            tasks = BackgroundTasks(self._events.add)
+            await nursery.start(tasks.run)
+            if self._bucket is not None:
+                tasks.start("bucket", self._bucket.run)
             await nursery.start(self._apps.run)
             await nursery.start(self._peers.run, [trio_listener(self._listeners.mesh)])
             nursery.start_soon(self._keep_links)
-            tasks = BackgroundTasks(self._events.add)
-            await nursery.start(tasks.run)
             tasks.start("refusal events", self._refusals.watch)
             tasks.start("heap trimming", _trim_heap)
             api = UntrustedApi(
@@ -227,6 +230,10 @@ class UntrustedNode:
         for member in trusted.values():
             addresses = self._hosting.to_dial(member.addresses) if self._hosting else member.addresses
             self._peers.set_addresses(member.node_id, addresses)
+
+    def _signers(self) -> dict[NodeId, bytes]:
+        """Return the keys that may sign the index in this node's bucket: those that may open a link."""
+        return {member.node_id: member.public_key for member in self._known.members if member.trusted}
 
     async def _keep_links(self) -> None:
         """To some of the trusted members; one that is gone is replaced by another."""

@@ -20,8 +20,10 @@ from daemon.files.remotes.frames import (
     DELETE,
     DONE,
     FAILED,
+    FOLDER_BYTES,
     GET,
     HEAD,
+    IN_FOLDER,
     LISTED,
     MISSING,
     PAGE,
@@ -83,7 +85,10 @@ class _Server:
         self._write(number, status, content)
 
     def _do(self, number: int, operation: int, body: bytes) -> tuple[int, bytes]:
-        key = self._login.key_of(body[:32])
+        folder = ""
+        if operation & IN_FOLDER:
+            operation, folder, body = operation ^ IN_FOLDER, body[:FOLDER_BYTES].hex(), body[FOLDER_BYTES:]
+        key = self._login.key_of(body[:32], folder)
         if operation == PUT:
             self._backend.put(key, body[32:])
         elif operation == GET:
@@ -92,11 +97,11 @@ class _Server:
         elif operation == DELETE:
             self._backend.delete(key)
         else:
-            self._list(number)
+            self._list(number, folder)
         return DONE, b""
 
-    def _list(self, number: int) -> None:
-        chunks, count = self._login.chunks(self._backend), 0
+    def _list(self, number: int, folder: str) -> None:
+        chunks, count = self._login.chunks(self._backend, folder), 0
         while page := list(islice(chunks, PAGE_CHUNKS)):
             if (count := count + len(page)) > CHUNKS_MAX:
                 raise too_many_objects()

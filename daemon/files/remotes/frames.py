@@ -10,6 +10,9 @@ HEAD = struct.Struct(">QBI")
 PUT, GET, DELETE, LIST = range(4)
 """The body of a request is the chunk's name, and for `PUT` its content after that."""
 
+IN_FOLDER, FOLDER_BYTES = 0x80, 16
+"""With this bit in the operation, the object is a standalone node's, and the body starts with the folder's name."""
+
 DONE, MISSING, FAILED, PAGE = range(4)
 """`FAILED` has an error in JSON. `PAGE` has `LISTED` records, and more frames follow it."""
 

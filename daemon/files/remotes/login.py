@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import asdict, field
 
+from daemon.edge.standalone.location import folder_key
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError
 from scheduler.providers.credential import Credential
@@ -20,6 +21,7 @@ from storage.backends.settings import check_credential
 from storage.maintenance.remote_inventory import CHUNKS_MAX
 
 _CHUNK_KEY = re.compile(r"[0-9a-f]{64}")
+_STANDALONE_KEY = re.compile(r"[0-9a-f]{32}/[0-9a-f]{64}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,12 +51,21 @@ class RemoteLogin:
 
         return service_endpoint(self.settings, self.credential, self.prefix)
 
-    def key_of(self, name: bytes) -> str:
-        return f"{self.prefix}chunks/{name.hex()}"
+    def key_of(self, name: bytes, standalone: str = "") -> str:
+        """Return the key of a chunk, or of an object in a standalone node's folder."""
+        return self._folder(standalone) + name.hex()
 
-    def chunks(self, backend: Backend) -> Iterator[tuple[bytes, int]]:
-        """List the names and sizes of this mesh's chunks. Any other key is ignored, and so is never deleted."""
-        folder = f"{self.prefix}chunks/"
+    def standalone_keys(self, backend: Backend) -> Iterator[str]:
+        """List the keys of the objects of all this mesh's standalone nodes."""
+        folder = folder_key(self.prefix)
+        return (each.key for each in backend.list(folder) if _STANDALONE_KEY.fullmatch(each.key, len(folder)))
+
+    def chunks(self, backend: Backend, standalone: str = "") -> Iterator[tuple[bytes, int]]:
+        """List the names and sizes of this mesh's chunks, or of the objects in a standalone node's folder.
+
+        Any other key is ignored, and so is never deleted.
+        """
+        folder = self._folder(standalone)
         for count, entry in enumerate(backend.list(folder)):
             if count >= 2 * CHUNKS_MAX:
                 raise too_many_objects()
@@ -65,6 +76,9 @@ class RemoteLogin:
         """List the keys of this mesh's deleted chunks that still have versions."""
         folder = f"{self.prefix}chunks/"
         return (key for key in backend.hidden(folder) if _CHUNK_KEY.fullmatch(key, len(folder)))
+
+    def _folder(self, standalone: str) -> str:
+        return folder_key(self.prefix, standalone) if standalone else f"{self.prefix}chunks/"
 
 
 def too_many_objects() -> BackendError:

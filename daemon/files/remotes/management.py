@@ -6,6 +6,7 @@ import re
 from dataclasses import replace
 from typing import Any
 
+from consensus.ledger.ledger_standalone import ForgetFolder, for_standalone
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.ledger_vault import DeleteEntry, for_vault
 from daemon.base.clock import wall_ms
@@ -72,10 +73,18 @@ async def remove_remote(core: NodeCore, remotes: RemoteService, name: str, keep_
         return {other: record for other, record in known.items() if other != name}
 
     await ledger.read_barrier(deadline=change_deadline(core))
+    standalone = ledger.state.standalone
+    if users := sorted(ledger.state.members[key].name for key, each in standalone.nodes.items() if each.remote == name):
+        why = f"it holds the apps of the standalone node {', '.join(users)}"
+        hint = f"first run `freecloud nodes standalone {users[0]} --off`"
+        raise ConflictError(f"cannot remove remote {name}", why=why, hint=hint, code="remote.in-use")
     if name in read_records(core) or entry_of(name) not in ledger.state.vault.entries:
         index = await change_records(core, without_it, deadline=change_deadline(core))
         core.events.add("remote.removed", f"remote {name} removed")
         await remotes.manager().wait_stopped(name, index)
+    for folder in [folder for folder, remote in standalone.unused.items() if remote == name]:
+        await ledger.propose(for_standalone(ForgetFolder(folder)), deadline=change_deadline(core))
+        core.events.add("standalone.failed", f"remote {name} was removed before its folder {folder} was emptied")
     if not keep_credential and (entry := ledger.state.vault.entries.get(entry_of(name))):
         await ledger.propose(for_vault(DeleteEntry(entry.name, entry.revision)), deadline=change_deadline(core))
     return {"name": name, "deleted_chunks": None}

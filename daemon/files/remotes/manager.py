@@ -12,6 +12,7 @@ import random
 from contextlib import suppress
 from dataclasses import replace
 from math import inf
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -32,6 +33,10 @@ from storage.chunks.chunks import name_of
 from storage.maintenance.remote_copies import RemoteCopies
 from storage.objects.service import Files
 from storage.replication.replicator import ChunkReplicator
+
+if TYPE_CHECKING:
+    from daemon.files.remotes.folders import FolderTasks
+    from scheduler.bundles.transfer import BundleExchange
 
 REPORT_S = 5.0
 REPORT_EVERY_S = 30.0
@@ -60,9 +65,9 @@ class _Kept:
         self.identity = _identity(record, entry)
         job = {"job": "remote", "kind": record.kind, "settings": record.settings, "prefix": record.prefix}
         job |= {"name": entry.name, "header": core.ledger.state.vault.header.hex(), "entry": entry.encrypted.hex()}
-        self._process = RemoteProcess(core, job)
+        self.process = RemoteProcess(core, job)
         self.copies = RemoteCopies(
-            self._process,
+            self.process,
             MeshSource(core, files, groups, copies),
             cap_bytes=record.cap_bytes,
             sweep_after_s=core.config.limits.remote_sweep_after_s,
@@ -89,7 +94,7 @@ class _Kept:
             self.ended, self._working = trio.Event(), trio.CancelScope()
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._process.run)
+                nursery.start_soon(self.process.run)
                 while True:
                     working = self._working
                     await self._activated.wait()
@@ -100,8 +105,12 @@ class _Kept:
 
 
 class Manager:
-    def __init__(self, core: NodeCore, files: Files, groups: Groups, copies: ChunkReplicator) -> None:
+    def __init__(
+        self, core: NodeCore, files: Files, groups: Groups, copies: ChunkReplicator, bundles: BundleExchange
+    ) -> None:
         self._core = core
+        self._bundles = bundles
+        self._folders: FolderTasks | None = None
         self._files = files
         self._groups = groups
         self._copies = copies
@@ -136,8 +145,19 @@ class Manager:
                 self._kept[name] = _Kept(
                     self._core, self._files, self._groups, self._copies, record, state.vault.entries[record.entry]
                 )
-            self._kept[name].copies.plan.set_cap(record.cap_bytes)
+            self._kept[name].copies.plan.set_cap(record.cap_bytes - state.standalone.size_bytes(name))
             self._kept[name].set_keepers(self._running(record.entry), self._me)
+        if self._folders is None and self._kept and (state.standalone.nodes or state.standalone.unused):
+            from daemon.files.remotes.folders import FolderTasks
+
+            self._folders = FolderTasks(self._core, self._bundles, self._room_bytes)
+        if self._folders is not None:
+            self._folders.refresh({name: kept.process for name, kept in self._kept.items()})
+
+    def _room_bytes(self, name: str) -> int:
+        """Return the space that a remote's cap leaves beside its chunks."""
+        record = self._records.get(name)
+        return record.cap_bytes - (self._progress(record)["used_bytes"] or 0) if record else 0
 
     async def _follow(self) -> None:
         wait = self._core.pulse.reader()
@@ -197,6 +217,8 @@ class Manager:
         for record in self._records.values():
             running = self._running(record.entry)
             remote: Remote = {**record.describe(), **self._progress(record), "keepers": []}
+            if remote["used_bytes"] is not None:
+                remote["used_bytes"] += self._core.ledger.state.standalone.size_bytes(record.name)
             for each in self._keepers(record.entry):
                 is_up, is_active = each in running, running[:1] == [each]
                 remote["keepers"].append({"id": each, "name": members[each].name, "up": is_up, "active": is_active})

@@ -75,8 +75,22 @@ class RemoteProcess:
         await self._call(frames.DELETE, (name,))
 
     async def list(self, on_page: OnPage) -> None:
+        await self._list(frames.LIST, (), on_page)
+
+    async def put_in(self, folder: str, name: bytes, content: bytes) -> None:
+        await self._call(frames.PUT | frames.IN_FOLDER, (bytes.fromhex(folder), name, content))
+
+    async def delete_in(self, folder: str, name: bytes) -> None:
+        await self._call(frames.DELETE | frames.IN_FOLDER, (bytes.fromhex(folder), name))
+
+    async def list_in(self, folder: str) -> dict[bytes, int]:
+        sizes: dict[bytes, int] = {}
+        await self._list(frames.LIST | frames.IN_FOLDER, (bytes.fromhex(folder),), sizes.update)
+        return sizes
+
+    async def _list(self, operation: int, parts: tuple[bytes, ...], on_page: OnPage) -> None:
         with trio.move_on_after(LIST_S):
-            await self._call(frames.LIST, (), on_page)
+            await self._call(operation, parts, on_page)
             return
         self._watchdog.cancel()
         raise base.RemoteUnreachable("cannot list the remote", why=f"it took longer than {LIST_S:.0f} s")

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from consensus.groups.service import Groups
     from daemon.cluster.core import NodeCore
     from daemon.files.remotes.manager import Manager
+    from scheduler.bundles.transfer import BundleExchange
     from storage.objects.service import Files
     from storage.replication.replicator import ChunkReplicator
 
@@ -61,8 +62,15 @@ FETCH = Method(
 
 class RemoteService:
     def __init__(
-        self, core: NodeCore, files: Files, groups: Groups, server: RpcServer, copies: ChunkReplicator
+        self,
+        core: NodeCore,
+        files: Files,
+        groups: Groups,
+        server: RpcServer,
+        copies: ChunkReplicator,
+        bundles: BundleExchange,
     ) -> None:
+        self._bundles = bundles
         self._core = core
         self._files = files
         self._groups = groups
@@ -87,7 +95,7 @@ class RemoteService:
         if self._manager is None:
             from daemon.files.remotes.manager import Manager
 
-            self._manager = Manager(self._core, self._files, self._groups, self._copies)
+            self._manager = Manager(self._core, self._files, self._groups, self._copies, self._bundles)
             self._manager.refresh()
         return self._manager
 

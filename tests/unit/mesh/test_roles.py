@@ -31,7 +31,7 @@ OF_UNTRUSTED = {
     "gossip.stream-probe",
     *("guest.introduce", "guest.keep", "guest.fetch", "guest.ask", "guest.list", "guest.drop", "guest.prove"),
     *("app.exec", "app.logs", "hosted.started-with", "untrusted.await-report", "untrusted.offer-orders"),
-    "sleep.await-activity",
+    *("sleep.await-activity", "standalone.list-builds", "standalone.fetch-build"),
 }
 """The only things that it is asked: nobody goes by its word on anything else."""
 

@@ -1,0 +1,43 @@
+"""Routes for standalone nodes: hosted nodes that start their apps from a remote's bucket.
+
+Their code is imported at the first request. No route takes the container's credential: the client tests it, and puts it
+into FREECLOUD_STANDALONE.
+"""
+
+from __future__ import annotations
+
+from daemon.api.body import json_of
+from daemon.api.operations import Call, Operation
+from daemon.documents.hosted import Standalone
+from daemon.web.validation import schema
+
+SET = schema(
+    ("remote",), remote="string", public_url="string", allow_http="boolean", folder="string", dry_run="boolean"
+)
+
+
+async def show(call: Call) -> Standalone:
+    from daemon.files.remotes import standalone
+
+    return standalone.describe(call.services, call.path("name"))
+
+
+async def turn_on(call: Call) -> Standalone:
+    from daemon.files.remotes import standalone
+
+    return await standalone.turn_on(call.services, call.path("name"), await json_of(call, SET))
+
+
+async def turn_off(call: Call) -> Standalone:
+    from daemon.files.remotes import standalone
+
+    return await standalone.turn_off(call.services, call.path("name"))
+
+
+PATH = "/v1/nodes/{name}/standalone"
+
+OPERATIONS = (
+    Operation("GET", PATH, "read", "Show the state of a hosted node's bucket", show, Standalone),
+    Operation("PUT", PATH, "admin", "Keep a hosted node's apps in a bucket", turn_on, Standalone, SET, adds=True),
+    Operation("DELETE", PATH, "admin", "Delete a hosted node's apps from its bucket", turn_off, Standalone),
+)

@@ -211,6 +211,10 @@ class PortableBuilds:
     def _publish_part(self, path: Path, tree: Path) -> None:
         if self._is_ready(path):  # another app has installed the same packages meanwhile
             return
+        if path.parent == self._folders.packages:  # as after an install, a power cut must not leave empty files
+            from scheduler.volumes.tools.worker.settling import sync_file_system
+
+            sync_file_system(str(tree))
         _make_passable(path.parent)
         remove_tree(path)
         tree.rename(path)

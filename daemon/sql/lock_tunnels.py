@@ -2,7 +2,7 @@
 
 The daemon does not decode them. It delivers a message only after this node has reached the sender's applied index, so a
 transaction that gets a lock sees what the previous holder committed. Locks are lost when their tunnel closes: when the
-link breaks, either process exits, or the leader changes.
+link breaks, either process exits, or the leader or the node's role changes.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from query.channel.messages import (
     TenuresKnown,
     encode,
 )
-from query.store.entries import TENURES_LEVEL
+from query.store.entries import PART_TIME_LEVEL, TENURES_LEVEL
 from query.store.lock_leases import ADVISORY_LEVEL
 
 logger = logging.getLogger(__name__)
@@ -123,13 +123,13 @@ class LockTunnels:
         self._started.set()
         try:
             while True:
-                leader = self._ledger.leader
+                leader, is_part_time = self._ledger.leader, self._is_part_time()
                 async with trio.open_nursery() as nursery:
                     if leader is None or leader == self._me:
-                        say(KeeperAt(0, is_leader=leader is not None))
+                        say(KeeperAt(0, leader is not None, is_part_time))
                     else:
-                        nursery.start_soon(self._reach, leader, say)
-                    await self._wait_replaced(leader)
+                        nursery.start_soon(self._reach, leader, say, is_part_time)
+                    await self._wait_replaced(leader, is_part_time)
                     nursery.cancel_scope.cancel()
         finally:
             self._say, self._started, self.wanted = None, trio.Event(), trio.Event()
@@ -137,12 +137,18 @@ class LockTunnels:
                 if end.is_known:
                     end.scope.cancel()
 
-    async def _wait_replaced(self, leader: NodeId | None) -> None:
+    async def _wait_replaced(self, leader: NodeId | None, is_part_time: bool = False) -> None:
         """While nobody leads the locks stay where they are: the same node may lead again."""
         async with self._ledger.watch() as changes:
-            while self._ledger.leader in (leader, None):
+            while self._ledger.leader in (leader, None) and (
+                leader == self._me or self._is_part_time() == is_part_time
+            ):
                 self._tell_level()
                 await changes.receive()
+
+    def _is_part_time(self) -> bool:
+        mesh, member = self._ledger.state.mesh, self._ledger.state.members.get(self._me)
+        return mesh is not None and mesh.feature_level >= PART_TIME_LEVEL and member is not None and member.is_part_time
 
     def _tell_level(self) -> None:
         if self._say is None or (mesh := self._ledger.state.mesh) is None:
@@ -153,14 +159,14 @@ class LockTunnels:
             self._say(AdvisoryLocksKnown())
         self._told_level = mesh.feature_level
 
-    async def _reach(self, leader: NodeId, say: Callable[[AboutLocks], None]) -> None:
+    async def _reach(self, leader: NodeId, say: Callable[[AboutLocks], None], is_part_time: bool) -> None:
         """Have a tunnel to the leader. While it gives none, as an older program does, the process keeps its own locks,
         and nobody waits for the next attempt."""
         pause_s, has_failed, backoff = 0.0, False, Backoff(FIRST_PAUSE_S, LAST_PAUSE_S)
         while True:
             with self._end() as end:
                 if not has_failed:
-                    say(KeeperAt(end.number))
+                    say(KeeperAt(end.number, is_part_time=is_part_time))
                 await trio.sleep(pause_s)
                 deadline = trio.current_time() + OPEN_S
                 try:
@@ -168,11 +174,11 @@ class LockTunnels:
                 except FreecloudError as error:
                     if not has_failed:
                         logger.info("SQL locks temporarily apply only within this node: %s", error)
-                        say(KeeperAt(0))
+                        say(KeeperAt(0, is_part_time=is_part_time))
                     pause_s, has_failed = backoff.failed(), True
                     continue
                 if has_failed:
-                    say(KeeperAt(end.number))
+                    say(KeeperAt(end.number, is_part_time=is_part_time))
                 backoff.reset()
                 pause_s, has_failed = backoff.failed(), False
                 await self._carry(end, tunnel)
@@ -180,7 +186,7 @@ class LockTunnels:
                 logger.info(
                     "SQL locks temporarily apply only within this node: the leader's database process is not responding"
                 )
-                say(KeeperAt(0))
+                say(KeeperAt(0, is_part_time=is_part_time))
                 backoff.skip_to_max()
                 pause_s, has_failed = backoff.failed(), True
 

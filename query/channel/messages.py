@@ -163,6 +163,7 @@ class KeeperAt:
 
     tunnel: int  # 0: the process keeps them itself
     is_leader: bool = False  # with 0: it keeps them for the whole mesh, and not for want of a tunnel
+    is_part_time: bool = False  # this node's role
 
 
 @CHANNEL.message("tenures-known")

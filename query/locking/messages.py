@@ -140,5 +140,11 @@ class Tenure:
     number: int
 
 
-ToKeeper = Ask | LetGo | WantsPermit
+@LOCKS.message("locks.part-time")
+@dataclass(frozen=True, slots=True)
+class PartTime:
+    """A part-time node's first message. It gets a sub-epoch (`query.store.lock_epochs`), and no cached insert locks."""
+
+
+ToKeeper = Ask | LetGo | WantsPermit | PartTime
 FromKeeper = Granted | Permitted | Tenure

@@ -7,15 +7,19 @@ import secrets
 from collections.abc import Callable
 from functools import partial
 
-from mesh.errors import ProtocolError, UpgradeNeeded
-from query.access import Access
+import trio
+
+from mesh.errors import FreecloudError, ProtocolError, UpgradeNeeded
+from query.access import NEWEST_S, Access
 from query.channel.messages import AboutLocks, AdvisoryLocksKnown, Closed, KeeperAt, Passed, TenuresKnown
 from query.execution.concurrency.locks import RowLocks
 from query.locking.advisory.messages import Reply, ToManager
 from query.locking.advisory.node import AdvisoryNode, Link
 from query.locking.client import LockClient
 from query.locking.manager import HOLDERS_MAX, LockManager
-from query.locking.messages import LOCKS, FromKeeper, Granted, Permitted, Tenure, ToKeeper, WantsPermit
+from query.locking.messages import LOCKS, FromKeeper, Granted, PartTime, Permitted, Tenure, ToKeeper, WantsPermit
+from query.store.entries import SQL
+from query.store.lock_epochs import SUB_EPOCHS, RevokeLocks, sub_epoch
 
 logger = logging.getLogger(__name__)
 
@@ -33,6 +37,8 @@ class TunnelEnds:
         self._locks, self._access, self._say = locks, access, say
         self._to_keeper = 0
         self._keepers: dict[int, LockManager] = {}
+        self._part_time: set[int] = set()  # the tunnels from such nodes
+        self._must_introduce = False  # this part-time node has sent nothing through its tunnel yet
         self._advisory = locks.advisory = AdvisoryNode(locks, access)
         locks.remote_holders = lambda: (each for keeper in self._keepers.values() for each in keeper.holders.values())
         self.heard = 0
@@ -54,10 +60,11 @@ class TunnelEnds:
         """What the daemon says."""
         locks = self._locks
         match message:
-            case KeeperAt(tunnel, is_leader):
+            case KeeperAt(tunnel, is_leader, is_part_time):
                 if locks.keeper is not None:
                     locks.keeper.end()
                 self._to_keeper = tunnel
+                locks.is_part_time = self._must_introduce = is_part_time and not is_leader
                 locks.go_by(LockClient(locks, partial(self._pass, tunnel)) if tunnel else None)
                 if is_leader:
                     self._advisory.lead()
@@ -70,11 +77,7 @@ class TunnelEnds:
             case TenuresKnown():
                 self._begin_tenure()
             case Closed(tunnel):
-                if (keeper := self._keepers.pop(tunnel, None)) is not None:
-                    if locks.tenure is not None and (keeper.holders or keeper.permits):
-                        self._begin_tenure()  # before anybody gets what they had: their commits may be under way
-                    self._advisory.disconnect(tunnel)
-                    keeper.end()
+                self._close(tunnel)
             case Passed(tunnel, payload):
                 try:
                     self._hear(tunnel, payload)
@@ -83,10 +86,42 @@ class TunnelEnds:
                     self._say(Closed(tunnel))
         locks.are_handed_on = bool(self._keepers)
 
+    def _close(self, tunnel: int) -> None:
+        """Pass a node's locks on, after fencing its commits that may still be under way."""
+        keeper, tenure = self._keepers.get(tunnel), self._locks.tenure
+        if keeper is None:
+            return
+        if tenure is None or not keeper.holders or tunnel not in self._part_time:
+            self._release(tunnel, is_fenced=not (keeper.holders or keeper.permits))
+            return
+
+        def release(result: str | FreecloudError) -> None:
+            if isinstance(result, FreecloudError):
+                logger.info("could not revoke the locks of a part-time node, so a new lock epoch begins: %s", result)
+            self._release(tunnel, is_fenced=not isinstance(result, FreecloudError))
+
+        entry = SQL.encode(RevokeLocks(sub_epoch(tenure, tunnel)))
+        if not self._access.propose_soon(entry, deadline=trio.current_time() + NEWEST_S, tell=release):
+            self._release(tunnel, is_fenced=False)
+
+    def _release(self, tunnel: int, *, is_fenced: bool) -> None:
+        if (keeper := self._keepers.pop(tunnel, None)) is None:
+            return
+        self._part_time.discard(tunnel)
+        if not is_fenced and self._locks.tenure is not None:
+            self._begin_tenure()
+        self._advisory.disconnect(tunnel)
+        keeper.end()
+        self._locks.are_handed_on = bool(self._keepers)
+
     def _begin_tenure(self) -> None:
-        self._locks.tenure = 1 + secrets.randbits(62)
+        self._locks.tenure = (1 + secrets.randbelow(2**62 // SUB_EPOCHS)) * SUB_EPOCHS
         for tunnel in self._keepers:
-            self._pass(tunnel, Tenure(self._locks.tenure))
+            self._tell_tenure(tunnel)
+
+    def _tell_tenure(self, tunnel: int) -> None:
+        if (tenure := self._locks.tenure) is not None:
+            self._pass(tunnel, Tenure(sub_epoch(tenure, tunnel) if tunnel in self._part_time else tenure))
 
     def _hear(self, tunnel: int, payload: bytes) -> None:
         said: object = LOCKS.decode(payload)
@@ -106,11 +141,15 @@ class TunnelEnds:
             raise ProtocolError("unexpected reply sent to the lock manager")
         if tunnel not in self._keepers:
             self._keepers[tunnel] = LockManager(self._locks, self._access, partial(self._pass, tunnel))
-            if self._locks.tenure is not None:
-                self._pass(tunnel, Tenure(self._locks.tenure))
+            if isinstance(said, PartTime):
+                self._part_time.add(tunnel)
+            self._tell_tenure(tunnel)
         self.heard += 1
+        if isinstance(said, PartTime):
+            return
         if isinstance(said, WantsPermit):
-            self._keepers[tunnel].permits.take(said)
+            if tunnel not in self._part_time:  # a sleeping node could not give it back
+                self._keepers[tunnel].permits.take(said)
         elif isinstance(said, ToManager):
             if len(holders := self._keepers[tunnel].holders) > HOLDERS_MAX:
                 raise ProtocolError("too many transactions hold locks")
@@ -119,4 +158,7 @@ class TunnelEnds:
             self._keepers[tunnel].take(said)
 
     def _pass(self, tunnel: int, said: ToKeeper | FromKeeper | ToManager | Reply) -> None:
+        if self._must_introduce and tunnel == self._to_keeper:  # not sooner, because a message starts a SQL process
+            self._must_introduce = False
+            self._say(Passed(tunnel, LOCKS.encode(PartTime())))
         self._say(Passed(tunnel, LOCKS.encode(said)))

@@ -51,7 +51,7 @@ from query.store.entries import (
 from query.store.equal_values import provide
 from query.store.index_backfill import IndexBackfill
 from query.store.last_changes import LastChanges
-from query.store.lock_epochs import LockEpochs
+from query.store.lock_epochs import LockEpochs, RevokeLocks
 from query.store.lock_leases import SetLeases, check_lease, set_leases
 from query.store.references import ROWS_AT_ONCE, References
 from query.store.refusals import NOT_SHARDED_COMMIT, NotApplied, stale
@@ -306,6 +306,8 @@ class StoreTables:
                 self._sequences.set(entry)
             case SetLeases():
                 return set_leases(self._state, entry)
+            case RevokeLocks():
+                self._tenures.revoke(entry, context.index)
             case Together():
                 raise ProtocolError("entries within entries within an entry")
             case _ if payload.startswith(SHARD_MAP_KINDS, 2):

@@ -24,6 +24,7 @@ from query.execution.concurrency.holders import CachedInsertLock, Holder, Scope,
 from query.execution.concurrency.row_numbers import RowNumbers
 from query.execution.concurrency.table_locks import AGAINST_WRITING, TableLocks, has_rows_of
 from query.store.entries import NO_TENURE
+from query.store.lock_epochs import REVOKED
 
 if TYPE_CHECKING:
     from query.locking.advisory.node import AdvisoryNode
@@ -81,6 +82,8 @@ class RowLocks:
         """The remote lock manager, to use instead of `take`; None if this process manages the locks."""
         self.tenure: int | None = None
         """The lock epoch of this process's locks; None if the mesh does not use lock epochs."""
+        self.is_part_time = False
+        """Whether this is a part-time node, whose commits count only with locks from the leader."""
         self.permits: list[CachedInsertLock] = []
         """The cached insert locks granted to other nodes, and to local transactions by `let_refer`."""
         self.are_handed_on = False
@@ -115,6 +118,8 @@ class RowLocks:
         """
         if self.tenure is None:
             return None
+        if self.is_part_time and (holder.has_lapsed or self.keeper is None):
+            return REVOKED
         return NO_TENURE if holder.has_lapsed else (self.keeper or self).tenure
 
     def lapse_if_elsewhere(self, holder: Holder) -> None:

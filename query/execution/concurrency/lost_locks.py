@@ -55,10 +55,12 @@ def reliance(transaction: Transaction, rows: Sequence[ChangedRows]) -> Reliance 
             is_new = each.inserted or (each.updated and not set(key.columns).isdisjoint(each.columns))
             if is_new and key.target not in referred and key.target in transaction.stored.objects:
                 referred += (key.target,)
-    if not (referred or transaction.locked.since):
+    tenure = transaction.tools.locks.tenure_of(transaction.holder)
+    is_revocable = tenure is not None and tenure < 0  # on a part-time node, so that no late commit fails another's
+    if tenure is None or not (referred or transaction.locked.since or is_revocable):
         return None
-    tenure, locked = transaction.tools.locks.tenure_of(transaction.holder), tables_locked(transaction)
-    if tenure is None or not (locked or referred):
+    locked = tables_locked(transaction)
+    if not (locked or referred or is_revocable):
         return None
     return Reliance(tenure, transaction.locked.since, locked, referred)
 

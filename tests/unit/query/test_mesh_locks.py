@@ -51,6 +51,7 @@ class Nodes:
         ]
         self.leader, self._numbers = 0, count(1)
         self._tunnels: dict[int, int] = {}  # who asks through each
+        self.part_time: set[int] = set()
         self.ends[0].take(KeeperAt(0, is_leader=True))
         for node in (1, 2):
             self.link(node)
@@ -70,15 +71,19 @@ class Nodes:
     async def at(self, node: int) -> SqlSession:
         return await self._sessions[node].begin("freecloud", "freecloud", {})
 
-    def cut_off(self, node: int) -> None:
+    def suspend(self, node: int) -> None:
+        """Close a node's tunnel without its noticing."""
         for tunnel in [tunnel for tunnel, asker in self._tunnels.items() if asker == node]:
             del self._tunnels[tunnel]
             self.ends[self.leader].take(Closed(tunnel))
-        self.ends[node].take(KeeperAt(0))
+
+    def cut_off(self, node: int) -> None:
+        self.suspend(node)
+        self.ends[node].take(KeeperAt(0, is_part_time=node in self.part_time))
 
     def link(self, node: int) -> None:
         self._tunnels[tunnel := next(self._numbers)] = node
-        self.ends[node].take(KeeperAt(tunnel))
+        self.ends[node].take(KeeperAt(tunnel, is_part_time=node in self.part_time))
 
     def elect(self, leader: int) -> None:
         for node in list(self._tunnels.values()):

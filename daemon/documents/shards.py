@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal, TypedDict
 
 HolderState = Literal["ok", "unreachable", "problem", "damaged", "draining", "detaching", "removed"]
+ExtraState = Literal["current", "behind", "away", "problem"]
 ShardState = Literal["ok", "moving", "degraded", "unavailable", "buffered"]
 
 
@@ -36,6 +37,17 @@ class Shard(TypedDict):
     size_bytes: int | None  # Size of those rows, without indexes; null if no holder answered
 
 
+class ExtraCopies(TypedDict):
+    """The extra copies that a part-time node keeps of all shards but the pinned ones, as it last reported them."""
+
+    id: str  # Node id
+    name: str  # Node name
+    state: ExtraState  # `behind`: it is catching up; `away`: it is asleep or off
+    detail: str  # Why it cannot store its copies; empty if it can
+    shards: int  # Shards of which its copy is current
+    behind: int  # Shards of which its copy is older or missing
+
+
 class ShardBuffer(TypedDict):
     """The size of recent writes to sharded tables, which every node buffers until they are copied into their shards."""
 
@@ -51,6 +63,7 @@ class Shards(TypedDict):
     shards: list[Shard]  # Sorted by number; empty if no table was ever sharded
     buffer: ShardBuffer | None  # Null if no table was ever sharded
     warnings: list[str]  # Problems that need attention
+    extra_copies: list[ExtraCopies]  # One for each part-time node, sorted by name
 
 
 class ShardPinned(TypedDict):
@@ -64,3 +77,4 @@ class ShardsForgotten(TypedDict):
     """The result of giving up the rows of lost shards."""
 
     shards: list[int]  # Numbers of the shards that were emptied
+    adopted: list[int]  # Numbers of the shards that continue from a node's extra copy instead, which may be older

@@ -102,6 +102,24 @@ class Report:
     wants_horizon: int = 0  # it deletes a dropped or truncated table once the horizon reaches this index
 
 
+@HOLDER.message("shards.extra-poll")
+@dataclass(frozen=True, slots=True)
+class ExtraPoll(Poll):
+    """A `Poll` that also tells a node whether to keep extra copies of the shards that the map does not give it."""
+
+    keeps: bool = True
+    accepted: tuple[int, ...] = ()  # shards that continue from its older copy, after `Adopt`
+
+
+@HOLDER.message("shards.extra-report")
+@dataclass(frozen=True, slots=True)
+class ExtraReport(Report):
+    """The `Report` of a node that keeps extra copies."""
+
+    extra: tuple[int, ...] = ()  # as `complete`, for the shards that the map does not give it
+    older: tuple[int, ...] = ()  # shards of which it may lack changes that have left the buffer
+
+
 @HOLDER.message("shards.measure")
 @dataclass(frozen=True, slots=True)
 class Measure:

@@ -45,7 +45,17 @@ class NamedShard:
     pinned: tuple[str, ...] = ()  # holder ids; empty: any
 
 
-@SHARD_MAP.message("shards.map")
+@dataclass(frozen=True, slots=True)
+class ExtraCopy:
+    """The last reported progress of a part-time node's extra copies. It is only shown, and decides nothing."""
+
+    id: str
+    as_of: int = 0
+    lacking: tuple[int, ...] = ()  # shards whose copy was not current to `as_of`
+    problem: str = ""
+
+
+@SHARD_MAP.message("shards.map", version=2, upgrades={1: lambda fields: [*fields, []]})
 @dataclass(frozen=True, slots=True)
 class ShardMap:
     """The placement and replication progress of all shards, as of one Raft log index."""
@@ -55,6 +65,7 @@ class ShardMap:
     holders: tuple[Holder, ...] = ()
     places: tuple[Place, ...] = (Place(),) * PARTITIONS
     named: tuple[NamedShard, ...] = ()
+    extras: tuple[ExtraCopy, ...] = ()
 
     def place(self, shard: int) -> Place:
         if shard < PARTITIONS:
@@ -70,6 +81,17 @@ class ShardMap:
     def pinned(self) -> dict[int, tuple[str, ...]]:
         """Return the holder ids of each pinned shard."""
         return {one.number: one.pinned for one in self.named if one.pinned}
+
+    def copied_extra(self) -> list[int]:
+        """Return the shards of which part-time nodes keep extra copies: all but the pinned ones."""
+        return [*range(PARTITIONS), *(one.number for one in self.named if not one.pinned)]
+
+    def extra_lag(self, node: str) -> int:
+        """Count the shards of which a part-time node is not known to have all rows that have left the buffer."""
+        copy = next((one for one in self.extras if one.id == node), ExtraCopy(node))
+        lacking, places = frozenset(copy.lacking), self.all_places()
+        floors = ((shard, places[shard].floor) for shard in self.copied_extra())
+        return sum(floor > (0 if shard in lacking else copy.as_of) for shard, floor in floors)
 
     def assigned(self, holder: str) -> list[int]:
         """Return the shards that a holder has or is receiving."""

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from consensus.layout.table import PARTITIONS
 from mesh.dataclass import dataclass
-from query.shards.shard_map import Holder, NamedShard, Place, ShardMap
+from query.shards.shard_map import ExtraCopy, Holder, NamedShard, Place, ShardMap
 from query.store.entries import SQL
 from query.store.refusals import NotApplied, stale
 
@@ -39,6 +39,14 @@ class Advance:
     horizon: int
     copied: tuple[Holder, ...]  # see `shard_map.reported`
     has_others: bool = False  # the mesh has a second possible holder, even if the map does not name it
+
+
+@SQL.message("sql.shards.advance-extras")
+@dataclass(frozen=True, slots=True)
+class AdvanceWithExtras(Advance):
+    """An `Advance` that also replaces the records of part-time nodes' extra copies."""
+
+    extras: tuple[ExtraCopy, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +92,22 @@ class Forget:
     shards: tuple[int, ...]
 
 
-MapEntry = Advance | Assign | Pin | Forget
+@SQL.message("sql.shards.adopt")
+@dataclass(frozen=True, slots=True)
+class Adopt:
+    """A Raft log entry that makes a node a holder of shards of which it has an extra copy.
+
+    An older copy replaces all other holders, because the valid copies of a shard must have the same rows.
+    """
+
+    version: int  # of the map in which no valid copy was found
+    holder: str
+    shards: tuple[int, ...]
+    as_of: int  # of the holder's report
+    is_older: bool = False  # the operator has accepted the loss of the changes that it lacks
+
+
+MapEntry = Advance | Assign | Pin | Forget | Adopt
 
 
 class _Reports:
@@ -117,6 +140,10 @@ def next_map(current: ShardMap, entry: MapEntry, index: int) -> ShardMap:
         if not current.all_places().keys() >= set(entry.shards):
             raise _invalid("A shard does not exist.")
         return _with_places(current, dict.fromkeys(entry.shards, Place()), index)
+    if isinstance(entry, Adopt):
+        return _adopted(current, entry, index)
+    if isinstance(entry, AdvanceWithExtras):
+        current = _with_extras(current, entry.extras)
     return _advanced(current, entry, index) if isinstance(entry, Advance) else _assigned(current, entry, index)
 
 
@@ -155,6 +182,39 @@ def _advanced(current: ShardMap, entry: Advance, index: int) -> ShardMap:
         places=tuple(raised(shard, place) for shard, place in enumerate(current.places)),
         named=tuple(replace(one, place=raised(one.number, one.place, one.pinned)) for one in current.named),
     )
+
+
+def _with_extras(current: ShardMap, extras: tuple[ExtraCopy, ...]) -> ShardMap:
+    if len(extras) > HOLDERS_MAX:
+        raise _invalid(f"There would be more than {HOLDERS_MAX} nodes with extra copies.")
+    _check_ids({one.id for one in extras}, HOLDERS_MAX)
+    shards = current.all_places().keys()
+    bounded = (
+        replace(one, lacking=tuple(sorted(shards & one.lacking)), problem=one.problem[:PROBLEM_MAX]) for one in extras
+    )
+    return replace(current, extras=tuple(bounded))
+
+
+def _adopted(current: ShardMap, entry: Adopt, index: int) -> ShardMap:
+    _check_ids({entry.holder}, 1)
+    if all(one.id != entry.holder for one in current.holders):
+        current = replace(current, holders=(*current.holders, Holder(entry.holder)))
+    position = [one.id for one in current.holders].index(entry.holder)
+    places, pins, changed = current.all_places(), current.pinned(), dict[int, Place]()
+    for shard in entry.shards:
+        if shard not in places or entry.holder not in pins.get(shard, (entry.holder,)):
+            raise _invalid("A shard does not exist, or is pinned to other holders.")
+        place = places[shard]
+        if not entry.is_older and not place.floor <= entry.as_of <= current.horizon:
+            raise stale("The extra copy of a shard is not current.")
+        others = () if entry.is_older else [one for one in place.holders if one != position]
+        if len(others) >= PLACE_MAX:
+            raise _invalid(f"A shard would have more than {PLACE_MAX} holders.")
+        changed[shard] = Place(tuple(sorted([position, *others])), (), place.floor)
+    after = _with_places(current, changed, index)
+    if len(after.holders) > HOLDERS_MAX:
+        raise _invalid(f"There would be more than {HOLDERS_MAX} holders.")
+    return after
 
 
 def _noted(current: ShardMap, reports: _Reports) -> tuple[Holder, ...]:

@@ -10,12 +10,22 @@ from typing import TYPE_CHECKING, cast
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.cluster.leader_wait import change_deadline
-from daemon.documents.shards import HolderState, Shard, ShardHolder, ShardPinned, Shards, ShardsForgotten, ShardState
+from daemon.documents.shards import (
+    ExtraCopies,
+    ExtraState,
+    HolderState,
+    Shard,
+    ShardHolder,
+    ShardPinned,
+    Shards,
+    ShardsForgotten,
+    ShardState,
+)
 from daemon.web.validation import schema
 from mesh.errors import UsageError
 
 if TYPE_CHECKING:
-    from daemon.sql.shards.operations import HolderOverview, ShardOverview
+    from daemon.sql.shards.operations import ExtraOverview, HolderOverview, ShardOverview
 
 PATH = "/v1/db/shards"
 PIN = schema(("name", "holders"), name="string", holders="string[]")
@@ -32,7 +42,7 @@ async def list_shards(call: Call) -> Shards:
             "parameter 'table' must be the oid of a table", hint="find it with SELECT 'NAME'::regclass::oid"
         )
     if (found := await overview(call.services.shards, int(table))) is None:
-        return {"holders": [], "shards": [], "buffer": None, "warnings": []}
+        return {"holders": [], "shards": [], "buffer": None, "warnings": [], "extra_copies": []}
     return {
         "holders": [_holder(holder) for holder in found.holders],
         "shards": [_shard(shard) for shard in sorted(found.shards, key=lambda shard: shard.number)],
@@ -42,6 +52,18 @@ async def list_shards(call: Call) -> Shards:
             "size_bytes_max": found.buffer_bytes_max,
         },
         "warnings": list(found.warnings),
+        "extra_copies": [_extra(extra) for extra in found.extras],
+    }
+
+
+def _extra(extra: ExtraOverview) -> ExtraCopies:
+    return {
+        "id": extra.id,
+        "name": extra.name,
+        "state": cast(ExtraState, extra.state),
+        "detail": extra.detail,
+        "shards": extra.shards,
+        "behind": extra.behind,
     }
 
 
@@ -91,11 +113,8 @@ async def forget_shards(call: Call) -> ShardsForgotten:
     if bool(wanted.get("shards")) == bool(wanted.get("lost")):
         raise UsageError("give either a list in `shards`, or `lost: true`")
     deadline = change_deadline(call.services) + ASK_S  # a silent holder is waited for first
-    return {
-        "shards": list(
-            await forget(call.services, call.services.shards, wanted.get("shards") or None, deadline=deadline)
-        )
-    }
+    done = await forget(call.services, call.services.shards, wanted.get("shards") or None, deadline=deadline)
+    return {"shards": list(done.emptied), "adopted": list(done.adopted)}
 
 
 OPERATIONS = (

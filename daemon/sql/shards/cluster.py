@@ -23,6 +23,7 @@ from query.shards.messages import Poll, Report
 from query.shards.placing.facts import Candidate, Facts
 from query.shards.placing.safety import endangered_by_removal, left_on, shard_warnings
 from query.shards.shard_map import INSTANCE_PREFIX
+from query.store.entries import PART_TIME_LEVEL
 from query.store.tables import StoreTables
 
 if TYPE_CHECKING:
@@ -72,6 +73,7 @@ class Cluster:
     def _nodes(self) -> dict[str, Candidate]:
         state, now = self._core.ledger.state, trio.current_time()
         sights = self._core.views.sights(state)
+        has_extra_copies = state.mesh is not None and state.mesh.feature_level >= PART_TIME_LEVEL
         nodes: dict[str, Candidate] = {}
         for node, member in sorted(state.active_members().items()):
             if not member.trusted:
@@ -92,6 +94,7 @@ class Cluster:
                 absent_s=absent_s,
                 is_restarting=seen is not None and seen.sight is GossipStatus.AWAY,
                 boot=member.boot.nonce,
+                is_part_time=member.is_part_time and has_extra_copies,
             )
         return nodes
 
@@ -122,10 +125,10 @@ class Cluster:
                     nursery.start_soon(ask, holder)
         return responses
 
-    async def reports(self, facts: Facts) -> dict[str, Report]:
-        """Poll the holders, and return the reports of those that answer."""
-        holders, poll = [one.id for one in facts.map.holders], Poll(facts.map.version, facts.map.horizon)
-        responses = await self.ask_all(facts, holders, poll, Report)
+    async def reports(self, facts: Facts, *, with_extras: bool = False) -> dict[str, Report]:
+        """Poll the holders, or all candidates, and return the reports of those that answer."""
+        holders = facts.candidates if with_extras else [one.id for one in facts.map.holders]
+        responses = await self.ask_all(facts, holders, Poll(facts.map.version, facts.map.horizon), Report)
         return {holder: report for holder, report in responses.items() if isinstance(report, Report)}
 
     def warnings(self) -> list[str]:
@@ -133,6 +136,20 @@ class Cluster:
 
     def left_on(self, member: Member) -> int:
         return left_on(self._latest(), member.node_id)
+
+    def part_time_lag(self, node: str) -> int:
+        facts = self._latest()
+        return facts.map.extra_lag(node) if facts.has_tables else 0
+
+    async def check_part_time(self, member: Member) -> None:
+        """Raise RefusedError if a shard is pinned to the member, because it would then remain a holder."""
+        if pinned := [one.name for one in (await self.facts()).map.named if member.node_id in one.pinned]:
+            raise RefusedError(
+                f"cannot make {member.name} part-time",
+                why=f"SQL shard {pinned[0]} is pinned to it",
+                hint=f"first run `freecloud db shards pin {pinned[0]} --on OTHER`, or unpin the shard",
+                code="member.shards",
+            )
 
     async def check_removal(self, member: Member) -> frozenset[NodeId]:
         """Return the nodes that have the other copies of a member's shards. They must not be removed before it is.
@@ -176,4 +193,5 @@ def _stored_facts(connection: apsw.Connection, index: int, with_marks: bool) -> 
         size,
         snapshot.BUFFER_BYTES_MAX,
         {one.id: one for one in instances},
+        has_tables=bool(connection.execute("SELECT 1 FROM shard_tables LIMIT 1").get),
     )

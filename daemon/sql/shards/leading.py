@@ -16,8 +16,8 @@ from mesh.errors import FreecloudError
 from query.shards.messages import Poll, Report
 from query.shards.placing.coordinator import MOVING_S, Coordinator, Decision
 from query.shards.snapshot import MORE_TO_TRIM
-from query.shards.transitions import Advance, MapEntry
-from query.store.entries import SHARDS_LEVEL, SQL
+from query.shards.transitions import Adopt, Advance, AdvanceWithExtras, MapEntry
+from query.store.entries import PART_TIME_LEVEL, SHARDS_LEVEL, SQL
 from query.store.proposing import propose
 from query.store.refusals import CODE
 
@@ -36,7 +36,8 @@ TRIMS_MAX = 8
 
 async def propose_change(core: NodeCore, entry: MapEntry, deadline: float) -> str:
     """Apply an entry to the shard map, and return its result. It raises like `Ledger.propose`."""
-    return (await propose(core.ledger, SQL.encode(entry), deadline=deadline, level=SHARDS_LEVEL)).detail
+    level = PART_TIME_LEVEL if isinstance(entry, Adopt | AdvanceWithExtras) else SHARDS_LEVEL
+    return (await propose(core.ledger, SQL.encode(entry), deadline=deadline, level=level)).detail
 
 
 class Leadership:

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import msgpack
 
 from consensus.layout.table import PARTITIONS
 from daemon.cluster.member_status import find_member
+from daemon.sql.shards.adopting import adopt
 from daemon.sql.shards.cluster import Cluster
 from daemon.sql.shards.leading import propose_change
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, MissingError, RefusedError, UsageError
 from query.shards.messages import Measure, Sizes
+from query.shards.placing.extras import adoptions
 from query.shards.placing.facts import Facts
 from query.shards.placing.safety import available_copies, shard_warnings, valid_copies, wanted_copies
 from query.shards.shard_map import INSTANCE_PREFIX, Holder
@@ -54,6 +57,22 @@ class ShardOverview:
 
 
 @dataclass(frozen=True, slots=True)
+class ExtraOverview:
+    id: str
+    name: str
+    state: str  # current, behind, away or problem
+    detail: str
+    shards: int  # of which its copy is current
+    behind: int
+
+
+@dataclass(frozen=True, slots=True)
+class Forgotten:
+    emptied: tuple[int, ...]
+    adopted: tuple[int, ...]  # these continue from an extra copy instead
+
+
+@dataclass(frozen=True, slots=True)
 class Overview:
     holders: tuple[HolderOverview, ...]
     shards: tuple[ShardOverview, ...]
@@ -61,6 +80,7 @@ class Overview:
     buffer_bytes: int
     buffer_bytes_max: int
     warnings: tuple[str, ...]
+    extras: tuple[ExtraOverview, ...]
 
 
 async def overview(shards: Shards, table: int = 0) -> Overview | None:
@@ -85,7 +105,18 @@ async def overview(shards: Shards, table: int = 0) -> Overview | None:
         facts.buffer_bytes,
         facts.buffer_bytes_max,
         tuple(shard_warnings(facts)),
+        tuple(sorted((_extra(facts, node) for node in facts.part_time()), key=lambda extra: extra.name)),
     )
+
+
+def _extra(facts: Facts, node: str) -> ExtraOverview:
+    """Describe a part-time node's copies from the map, because it may be asleep."""
+    problem = next((one.problem for one in facts.map.extras if one.id == node), "")
+    behind = facts.map.extra_lag(node) if facts.has_tables else 0
+    state = "problem" if problem else "behind" if behind else "current"
+    if facts.candidates[node].absent_s is not None:
+        state = "away"
+    return ExtraOverview(node, facts.name(node), state, problem, len(facts.map.copied_extra()) - behind, behind)
 
 
 def _holder(
@@ -174,13 +205,15 @@ def _holder_id(core: NodeCore, facts: Facts, name: str) -> str:
     else:
         holder = find_member(core, name).node_id
     if all(one.id != holder or one.is_draining for one in facts.usable()):
-        why = "a holder is an attached instance, or a trusted node that may vote, and is not draining or detaching"
+        why = "a holder is an attached instance, or an always-on trusted node, and is not draining or detaching"
         raise RefusedError(f"{name} cannot store shards", why=why, code="shards.holder")
     return holder
 
 
-async def forget(core: NodeCore, shards: Shards, names: Sequence[str] | None, *, deadline: float) -> tuple[int, ...]:
-    """Give up the rows of shards without a valid, reachable copy, so that they can be used again. Return their numbers.
+async def forget(core: NodeCore, shards: Shards, names: Sequence[str] | None, *, deadline: float) -> Forgotten:
+    """Give up the rows of shards without a valid, reachable copy, so that they can be used again.
+
+    A shard of which a reachable node has an extra copy, even an older one, continues from that copy.
 
     Args:
         names: Numbers or names; None: every such shard.
@@ -188,12 +221,12 @@ async def forget(core: NodeCore, shards: Shards, names: Sequence[str] | None, *,
     Raises:
         MissingError: A shard does not exist.
         RefusedError: A shard has a valid copy; nothing was changed.
-        ConflictError: The shard map changed meanwhile; nothing was changed.
+        ConflictError: The shard map changed meanwhile; the remaining shards were not changed.
     """
     cluster = await _cluster(core, shards, deadline)
     facts = await cluster.facts()
     chosen = None if names is None else {_shard_number(facts, name): name for name in names}
-    reports = await cluster.reports(facts)
+    reports = await cluster.reports(facts, with_extras=True)
     places = facts.map.all_places()
     lost = {shard for shard, place in places.items() if place.floor and not valid_copies(facts, shard, reports)}
     for shard, name in (chosen or {}).items():
@@ -201,16 +234,27 @@ async def forget(core: NodeCore, shards: Shards, names: Sequence[str] | None, *,
             holders = ", ".join(sorted(map(facts.name, valid_copies(facts, shard, reports))))
             why = f"it has a valid copy on {holders}" if places[shard].floor else "all its rows are in the buffer"
             raise RefusedError(f"cannot forget shard {name}", why=why, code="shards.not-lost")
-    numbers = tuple(sorted(lost if chosen is None else chosen))
-    if numbers:
-        try:
-            await propose_change(core, Forget(facts.map.version, numbers), deadline)
-        except FreecloudError as error:
-            if error.stable_code != f"{CODE}40001":
-                raise
-            raise ConflictError("the shards moved while their copies were checked", hint="try again") from error
-        core.events.add("shards.lost", f"shards whose rows were given up: {len(numbers)}")
-    return numbers
+    numbers, version = set(lost if chosen is None else chosen), facts.map.version
+    planned = adoptions(facts.map, reports, numbers)
+    emptied = tuple(sorted(numbers.difference(*(one.shards for one in planned))))
+    try:
+        for entry in planned:
+            await adopt(core, cluster, replace(entry, version=version), deadline)
+            version = _version_if_unmoved(facts, await cluster.facts(), numbers := numbers.difference(entry.shards))
+        if emptied:
+            await propose_change(core, Forget(version, emptied), deadline)
+            core.events.add("shards.lost", f"shards whose rows were given up: {len(emptied)}")
+    except FreecloudError as error:
+        if error.stable_code != f"{CODE}40001":
+            raise
+        raise ConflictError("the shards moved while their copies were checked", hint="try again") from error
+    return Forgotten(emptied, tuple(sorted(shard for one in planned for shard in one.shards)))
+
+
+def _version_if_unmoved(checked: Facts, now: Facts, shards: set[int]) -> int:
+    """Return the map's new version if these shards have the same holders, and else the one that is now refused."""
+    before, after = ([one.map.ids(one.map.place(shard).holders) for shard in shards] for one in (checked, now))
+    return (now if before == after else checked).map.version
 
 
 def _shard_number(facts: Facts, shard: str) -> int:

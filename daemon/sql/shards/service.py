@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
 from math import inf
 from typing import TYPE_CHECKING
@@ -68,8 +69,33 @@ class Shards:
         return [] if (cluster := self.cluster()) is None else cluster.warnings()
 
     def left_on(self, member: Member) -> int:
-        """Count the shards that have yet to be copied from a draining node."""
+        """Count the shards that have yet to be copied from a draining or part-time node."""
         return 0 if (cluster := self.cluster()) is None else cluster.left_on(member)
+
+    def part_time_lag(self, node_id: NodeId) -> int:
+        """Count the shards of which a part-time node has no current copy, as far as the shard map knows."""
+        return 0 if (cluster := self.cluster()) is None else cluster.part_time_lag(node_id)
+
+    async def check_part_time(self, member: Member) -> None:
+        """See `Cluster.check_part_time`."""
+        if (cluster := await self.between_entries()) is not None:
+            await cluster.check_part_time(member)
+
+    async def preview_recovery(self, survivors: Collection[NodeId]) -> str:
+        """Describe the rows of sharded tables that a recovery with these nodes would lack, or return ""."""
+        if (cluster := await self.between_entries()) is None:
+            return ""
+        from daemon.sql.shards.adopting import preview_recovery
+
+        return await preview_recovery(cluster, survivors)
+
+    async def finish_recovery(self, survivors: Collection[NodeId], *, deadline: float) -> str:
+        """Continue from the survivors' extra copies once the new epoch is open. Describe what is lost, or return ""."""
+        if (cluster := await self.between_entries()) is None:
+            return ""
+        from daemon.sql.shards.adopting import finish_recovery
+
+        return await finish_recovery(self._core, cluster, survivors, deadline)
 
     async def check_removal(self, member: Member) -> frozenset[NodeId]:
         """See `Cluster.check_removal`."""

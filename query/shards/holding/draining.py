@@ -47,9 +47,14 @@ class Round:
         self._pending_bytes = 0
         self.wanted = set(view.map.assigned(holder))
 
-    def begin(self) -> bool:
-        """Act on the shard map and the catalog. Return False if there is nothing to do, or the store is too old."""
+    def begin(self, keeps_extra: bool | None = None) -> bool:
+        """Act on the shard map and the catalog. Return False if there is nothing to do, or the store is too old.
+
+        Args:
+            keeps_extra: Whether to keep extra copies from now on; None: as before.
+        """
         view, state = self.view, self.state
+        keeps_extra = state.keeps_extra if keeps_extra is None else keeps_extra
         if (view.epoch, view.index) < (state.epoch, state.seen):
             return False
         is_recovered = state.changes > 0 and state.epoch != view.epoch
@@ -58,12 +63,15 @@ class Round:
             self._backend.set_aside(state)
             self._saved = self.state = state = CopyState()
             is_recovered = False
-        if not state.changes and not self.wanted:
+        if not (state.changes or self.wanted or keeps_extra):
             return False
-        self._release(min(state.as_of, view.survived(state.epoch)) if is_recovered else state.as_of, is_recovered)
+        as_of = min(state.as_of, view.survived(state.epoch)) if is_recovered else state.as_of
+        self._release(as_of, is_recovered)
+        if keeps_extra or state.keeps_extra:
+            self._sort_extra(state, as_of, keeps=keeps_extra, is_recovered=is_recovered)
         self.update(tables=view.followed(self._catalog, state.tables))
         if is_recovered:  # a drain skips rows that changed again, and those later changes may have been lost
-            self.replay(self.state.complete, 0, view.map.horizon)
+            self.replay(sorted(self.state.followed_shards()), 0, view.map.horizon)
             self.update(as_of=view.map.horizon)
         self.update(epoch=view.epoch, version=view.map.version)
         self.save()
@@ -89,11 +97,23 @@ class Round:
         leaving = self.state.stored_shards().difference(complete, *(group.shards for group in incoming))
         self.update(complete=complete, incoming=tuple(incoming), leaving=tuple(sorted(leaving)))
 
+    def _sort_extra(self, before: CopyState, as_of: int, *, keeps: bool, is_recovered: bool) -> None:
+        """Take the extra copies out of the shards that `_release` has given up, or give up the unassigned ones too."""
+        from query.shards.holding.extra_copies import keep_extra, promote
+
+        keep_extra(self, before, as_of, is_recovered=is_recovered)
+        promote(self)
+        self.update(keeps_extra=keeps)
+        if not keeps:
+            state = self.state
+            leaving = before.stored_shards().intersection(state.leaving + state.extra + state.older)
+            self.update(extra=(), older=(), comparing=(), leaving=tuple(sorted(leaving)))
+
     def drain(self) -> None:
         """Copy the changes up to the horizon."""
         horizon = self.view.map.horizon
         if horizon > self.state.as_of:
-            self.replay(self.state.complete, self.state.as_of, horizon)
+            self.replay(sorted(self.state.followed_shards()), self.state.as_of, horizon)
             self.update(as_of=horizon)
             self.save()
 

@@ -99,7 +99,7 @@ class ShardFile:
             for statement in file_sql.alterations(before, after):
                 writer.execute(statement)
         purged = sum(file_sql.apply(writer, change) for change in changes)
-        writer.execute("UPDATE copy_state SET state = ?", (COPY.encode(new),))
+        writer.execute("UPDATE copy_state SET state = ?", (COPY.encode_oldest(new),))
         writer.execute("COMMIT")
         return purged
 
@@ -263,7 +263,7 @@ class ShardFile:
             with closing(self._connect(fresh)) as connection:
                 connection.pragma("auto_vacuum", "incremental")
                 connection.execute("CREATE TABLE copy_state (state BLOB NOT NULL) STRICT")
-                connection.execute("INSERT INTO copy_state VALUES (?)", (COPY.encode(CopyState()),))
+                connection.execute("INSERT INTO copy_state VALUES (?)", (COPY.encode_oldest(CopyState()),))
 
     @contextmanager
     def _next_file(self) -> Iterator[Path]:

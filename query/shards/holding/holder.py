@@ -8,6 +8,7 @@ import time
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from dataclasses import astuple, replace
 
 import apsw
 import msgpack
@@ -21,7 +22,7 @@ from query.shards.holding.draining import Round
 from query.shards.holding.state import CopyState, HeldTable, readable_table
 from query.shards.holding.store_view import StoreView
 from query.shards.holding.transfer import Transfer
-from query.shards.messages import Measure, Poll, Report, Scope, Sizes
+from query.shards.messages import ExtraPoll, ExtraReport, Measure, Poll, Report, Scope, Sizes
 
 logger = logging.getLogger(__name__)
 
@@ -67,6 +68,8 @@ class Holder:
         self._changed = threading.Condition()
         self._is_running = self._is_due = self._is_closed = False
         self._failure: Exception | None = None
+        self._keeps_extra: bool | None = None  # as the last `ExtraPoll` said
+        self._accepted: tuple[int, ...] = ()  # for the next round
         self._sizes: tuple[CopyState, dict[int, list[tuple[int, int, int]]]] = CopyState(), {}
 
     @property
@@ -90,6 +93,8 @@ class Holder:
         self._catch_up(request)
         with self._changed:
             self._check_running()
+            if isinstance(request, ExtraPoll):
+                self._keeps_extra, self._accepted = request.keeps, request.accepted or self._accepted
             self._is_due = True
             if not self._is_running:
                 threading.Thread(target=self._work, name=f"holder {self.name}", daemon=True).start()
@@ -106,7 +111,7 @@ class Holder:
         elif state.epoch != view.epoch:
             version = as_of = 0
         waits = (table.dropped_at or table.truncated_at for table in state.tables)
-        return Report(
+        report = Report(
             version,
             since,
             as_of,
@@ -114,9 +119,12 @@ class Holder:
             self.backend.used_bytes(),
             "" if failure is None else str(failure) or type(failure).__name__,
             is_full=isinstance(failure, NoSpace),
-            is_working=is_running or bool(state.incoming or state.leaving),
+            is_working=is_running or bool(state.incoming or state.leaving or state.older),
             wants_horizon=max(waits, default=0),
         )
+        if not state.keeps_extra:
+            return report
+        return replace(ExtraReport(*astuple(report)), extra=state.extra, older=state.older)
 
     def measure(self, request: Measure) -> Sizes:
         state = self.backend.state()
@@ -187,7 +195,7 @@ class Holder:
             if not view.has_shards:
                 return False
             current = Round(self.name, self.backend, view, self._store.catalogs.read(connection), self._check_running)
-            if not current.begin():
+            if not current.begin(self._keeps_extra):
                 self._note(None)
                 return False
             has_more, failure = current.purge(), None
@@ -195,12 +203,22 @@ class Holder:
                 current.drain()
                 if current.wanted.difference(current.state.complete):
                     has_more |= Transfer(current, self._access.holders, skipped).run()
+                if current.state.older:
+                    has_more |= self._catch_up_extra(current, skipped)
                 current.build_indexes()
             except NoSpace as error:  # purging and compaction go on, and may make room
                 failure = error
         current.reclaim(is_settled=not has_more)
         self._note(failure)
         return has_more
+
+    def _catch_up_extra(self, current: Round, skipped: set[int]) -> bool:
+        from query.shards.holding.extra_copies import CatchUp, accept_older
+
+        with self._changed:
+            accepted, self._accepted = self._accepted, ()
+        accept_older(current, accepted)
+        return CatchUp(current, self.backend, self._access.holders, skipped).run()
 
     def _note(self, failure: Exception | None) -> None:
         if failure is not None and type(failure) is not type(self._failure):

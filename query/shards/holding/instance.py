@@ -113,7 +113,7 @@ class InstanceCopy:
 
     def write(self, old: CopyState, new: CopyState, changes: Sequence[Change]) -> int:
         self._check_room(old, new, changes)
-        written = COPY.encode(new)
+        written = COPY.encode_oldest(new)
         statements: list[Statement] = [("SET LOCAL synchronous_commit = on", ()), *self._fence(old, written)]
         for before, after in altered_tables(old, new):
             statements += ((text, ()) for text in instance_sql.alterations(self._schema, before, after))
@@ -140,7 +140,7 @@ class InstanceCopy:
         """Return statements that store the new state, and fail unless the stored one is `old`."""
         table = f"{self._schema}.copy_state"
         if old.changes:
-            digest = hashlib.sha256(COPY.encode(old)).digest()
+            digest = hashlib.sha256(COPY.encode_oldest(old)).digest()
             text = f"UPDATE {table} SET state = CASE WHEN sha256(state) = $1::bytea THEN $2::bytea END"
             return [(text, (digest, written))]
         return [
@@ -216,7 +216,7 @@ class InstanceCopy:
         self._may_have_gaps, self._next_rewrite = False, began + REWRITE_PAUSE * (time.monotonic() - began)
 
     def set_aside(self, state: CopyState) -> None:
-        self._rename(f"ahead_{state.epoch}", self._fence(state, COPY.encode(state)))
+        self._rename(f"ahead_{state.epoch}", self._fence(state, COPY.encode_oldest(state)))
 
     def erase(self) -> None:
         """Drop the schema, and a damaged predecessor."""

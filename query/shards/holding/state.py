@@ -55,7 +55,7 @@ class Incoming:
     after: tuple[int, int] = (0, 0)
 
 
-@COPY.message("shards.copy")
+@COPY.message("shards.copy", version=2, upgrades={1: lambda fields: [*fields, False, [], [], []]})
 @dataclass(frozen=True, slots=True)
 class CopyState:
     changes: int = 0  # the number of committed writes, which fences writers; 0: there is no copy
@@ -69,13 +69,21 @@ class CopyState:
     leaving: tuple[int, ...] = ()  # shards whose rows are still to be deleted
     tables: tuple[HeldTable, ...] = ()
     purged: int = 0  # rows deleted in bulk since the last compaction
+    keeps_extra: bool = False  # the node is part-time, or was until recently; see `extra_copies`
+    extra: tuple[int, ...] = ()  # as `complete`, for the shards that the map does not give it
+    older: tuple[int, ...] = ()  # extra copies that may lack changes that have left the buffer
+    comparing: tuple[Incoming, ...] = ()  # the progress of their catching up, without floors
 
     def table(self, oid: int) -> HeldTable | None:
         return next((table for table in self.tables if table.oid == oid), None)
 
     def stored_shards(self) -> set[int]:
         """Return every shard that can have rows in the copy."""
-        return {*self.complete, *self.leaving, *(shard for group in self.incoming for shard in group.shards)}
+        return self.followed_shards().union(self.leaving, *(group.shards for group in self.incoming))
+
+    def followed_shards(self) -> set[int]:
+        """Return the shards into which the buffer is drained."""
+        return {*self.complete, *self.extra, *self.older}
 
 
 @lru_cache(8)

@@ -57,6 +57,10 @@ class StoreView:
                 followed[oid] = table
         return tuple(followed[oid] for oid in sorted(followed))
 
+    def is_marked(self, table: int, row: int, shard: int) -> bool:
+        text = "SELECT 1 FROM shard_marks WHERE oid = ? AND id = ? AND shard = ?"
+        return bool(self.connection.execute(text, (table, row, shard)).get)
+
     def deleted(self, table: HeldTable, shards: Iterable[int], above: int, up_to: int) -> Iterator[Row]:
         """Yield entry, `_id` and shard of the rows that left these shards between two log indexes."""
         return self._marked("SELECT m.entry, m.id, m.shard FROM shard_marks m", "NOT", table, shards, above, up_to)

@@ -13,18 +13,19 @@ from math import inf
 from consensus.layout.change import Holder as Member
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
-from query.shards.messages import Poll, Report
-from query.shards.placing.facts import FULL, Facts
+from query.shards.messages import ExtraReport, Poll, Report
+from query.shards.placing.extras import Extras, has_news, recorded_copies
+from query.shards.placing.facts import FILLING, FULL, Facts
 from query.shards.placing.health import SILENT_S, Health
 from query.shards.placing.moves import Conditions, Copies, Step, next_step
 from query.shards.placing.targets import Targets, choose_targets
 from query.shards.shard_map import Holder
-from query.shards.transitions import Advance, Assign, next_map
+from query.shards.transitions import Adopt, Advance, AdvanceWithExtras, Assign, next_map
 
 MOVING_S, FILLING_S, POLL_S, RETRY_S = 0.25, 0.5, 2.0, 10.0
 """The pause between rounds: during moves, while the buffer fills, with other work, and for failing holders alone."""
 
-FILLING, FILLING_MARKS = 1 / 32, 2000
+FILLING_MARKS = 2000
 
 TIMER_S = 2.0
 """While a holder is absent, draining or in trouble, the coordinator looks at the time this often, without polling."""
@@ -41,7 +42,7 @@ MEMBERS_MAX = 128
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    entries: tuple[Advance | Assign, ...]  # to be proposed in this order
+    entries: tuple[Advance | Assign | Adopt, ...]  # to be proposed in this order
     events: tuple[tuple[str, str], ...]  # kinds and texts, to be logged once the entries are applied
 
 
@@ -63,6 +64,8 @@ class Coordinator:
         self._targets: tuple[object, Targets] = None, {}
         self._indexes: deque[tuple[float, int]] = deque()
         self._was_moving = self._was_full = False
+        self._extras = Extras()
+        self._unawaited: set[str] = set()  # part-time nodes that are no holders
         self.wake_at = inf
         """Call `polls` again at this time, or when the facts have changed."""
 
@@ -72,7 +75,7 @@ class Coordinator:
         members = self._members(now, facts)
         present = [one.id for one in facts.candidates.values() if one.absent_s is None]
         states = [(facts.candidates[one].boot, self._is_well(one)) for one in present]
-        situation = facts.map.version, members, sorted(facts.candidates), present, states
+        situation = facts.map.version, members, sorted(facts.candidates), facts.part_time(), present, states
         failing = [one for one in present if not self._is_well(one)]
         round_at = self._polled_at + (MOVING_S if situation != self._polled else self._interval_s(facts))
         retry_at = self._retried_at + RETRY_S if failing else inf
@@ -84,9 +87,11 @@ class Coordinator:
             self._polled, self._polled_at = situation, now
         poll = Poll(facts.map.version, facts.map.horizon, OLD_TRANSACTION_S if facts.fill >= FULL else 0.0)
         asked = [one for one in (present if now >= round_at else failing) if self._health[one].asking is None]
+        polls = {holder: self._extras.poll(poll, holder, facts) for holder in asked}
         for holder in asked:
-            self._health[holder].asked(now, poll)
-        return dict.fromkeys(asked, poll)
+            self._health[holder].asked(now, polls[holder])
+        self._unawaited = set(facts.part_time()).difference(one.id for one in facts.map.holders)
+        return polls
 
     def answered(self, now: float, holder: str, report: Report | str) -> None:
         """Record a poll's report, or the reason why it failed. It may come after its round."""
@@ -94,27 +99,42 @@ class Coordinator:
 
     def is_waiting(self, now: float, patience_s: float) -> bool:
         """Return whether a round should wait for an open poll: its holder has not been silent for this long."""
-        return any(one.asking is not None and one.silent_s(now) < patience_s for one in self._health.values())
+        awaited = (health for holder, health in self._health.items() if holder not in self._unawaited)
+        return any(one.asking is not None and one.silent_s(now) < patience_s for one in awaited)
 
     def decide(self, now: float, facts: Facts) -> Decision:
         """End a round."""
         self._update(now, facts)
+        self._extras.note(now, facts)
         evidence = [self._health[holder].evidence(now, holder, facts) for holder in facts.candidates]
         copied = tuple(one for one in evidence if one is not None)
         members = self._members(now, facts)
-        step = next_step(facts, self._targets_for(facts, members), self._conditions(now, facts, copied, members))
+        conditions = self._conditions(now, facts, copied, members)
+        step = next_step(facts, self._targets_for(facts, members), conditions)
+        adoption = self._extras.adoption(
+            facts, self._health, conditions, is_quiet=not (step.moving or step.assignments)
+        )
+        if adoption is not None:
+            self._pause_s = MOVING_S
+            text = f"shards that continue from the extra copy on {facts.name(adoption.holder)}: {len(adoption.shards)}"
+            return Decision((adoption,), (("shards.adopted", text),))
         named = {one.id for one in facts.map.holders}.union(*(one.target for one in step.assignments))
         relevant = tuple(one for one in copied if one.id in named) + self._problems(now, facts, copied)
         has_others = len(named.union(one.id for one in facts.usable() if not one.is_draining)) > 1
-        advance = Advance(facts.map.version, self._horizon(now, facts), relevant, has_others)
+        held_back = self._extras.held_back(now, facts, self._health, relevant)
+        advance = Advance(facts.map.version, self._horizon(now, facts), held_back, has_others)
+        if (extras := recorded_copies(facts, self._health, conditions.copies)) != facts.map.extras:
+            advance = AdvanceWithExtras(advance.version, advance.horizon, held_back, has_others, extras)
         goal = max([facts.changed_at, *(one.report.wants_horizon for one in self._health.values() if one.report)])
+        if facts.marks and facts.part_time():  # see `Extras.held_back`
+            goal = max(goal, facts.map.version)
         entries: list[Advance | Assign] = [advance] if _is_useful(advance, facts, goal) else []
         if step.assignments:
             entries.append(Assign(facts.map.version, step.assignments, relevant))
         if step.moving or step.assignments:
             self._pause_s = MOVING_S
         else:
-            self._pause_s = POLL_S if entries or self._is_unsettled(now, facts) else inf
+            self._pause_s = POLL_S if entries or self._extras.has_needless or self._is_unsettled(now, facts) else inf
         return Decision(tuple(entries), tuple(self._events(facts, step, relevant)))
 
     def _update(self, now: float, facts: Facts) -> None:
@@ -166,6 +186,7 @@ class Coordinator:
                 or report.wants_horizon
                 or report.version != current.version
                 or (report.complete and report.as_of < min(current.horizon, facts.changed_at))
+                or (report.as_of < current.horizon if isinstance(report, ExtraReport) else candidate.is_part_time)
                 or health.complete.difference(current.assigned(holder))
             ):
                 return True
@@ -208,8 +229,9 @@ class Coordinator:
 
     def _horizon(self, now: float, facts: Facts) -> int:
         """Return the oldest `since` of the nodes that answer. A full buffer also passes nodes whose log lags."""
-        nodes = [self._health[one.id] for one in facts.candidates.values() if one.is_node]
+        nodes = [self._health[one.id] for one in facts.candidates.values() if one.is_node and not one.is_part_time]
         horizon = min((one.since for one in nodes if one.silent_s(now) < SILENT_S), default=0)
+        horizon = min(horizon, self._extras.horizon_max(now, facts, self._health))
         self._indexes.append((now, facts.index))
         while len(self._indexes) > 1 and self._indexes[1][0] <= now - OLD_TRANSACTION_S:
             self._indexes.popleft()
@@ -242,6 +264,8 @@ def _is_useful(advance: Advance, facts: Facts, goal: int) -> bool:
     """Return whether an entry brings the horizon closer to this index, trims the buffer, or has news of a holder."""
     current = facts.map
     if current.horizon < min(advance.horizon, goal):
+        return True
+    if isinstance(advance, AdvanceWithExtras) and has_news(current, advance.extras):
         return True
     after = next_map(current, advance, facts.index + 1)
     if any(oldest <= after.place(shard).floor for shard, oldest in facts.oldest_marks.items()):

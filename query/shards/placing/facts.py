@@ -10,6 +10,9 @@ from query.shards.shard_map import INSTANCE_PREFIX, ShardMap
 FULL = 3 / 4
 """The buffer counts as full at this share of its limit, because larger transactions are refused before it is."""
 
+FILLING = 1 / 32
+"""From this share on, the leader polls more often."""
+
 SILENT = "it does not answer"
 """The leader records a problem that starts with this for a holder whose polls fail, so that all nodes know."""
 
@@ -29,6 +32,7 @@ class Candidate:
     absent_s: float | None = None  # for how long gossip has known it to be down or stopped
     is_restarting: bool = False  # it announced its absence
     boot: bytes = b""  # changes with each start of the node
+    is_part_time: bool = False  # it keeps extra copies, and is not eligible
 
     @property
     def is_node(self) -> bool:
@@ -45,6 +49,7 @@ class Facts:
     buffer_bytes: int
     buffer_bytes_max: int
     candidates: Mapping[str, Candidate]  # a holder that is missing here was removed
+    has_tables: bool = True  # False: all sharded tables have been dropped
 
     @property
     def fill(self) -> float:
@@ -53,7 +58,10 @@ class Facts:
     def name(self, holder: str) -> str:
         return self.candidates[holder].name if holder in self.candidates else holder
 
+    def part_time(self) -> list[str]:
+        return [one.id for one in self.candidates.values() if one.is_part_time]
+
     def usable(self) -> list[Candidate]:
         """Return the candidates that may store shards, whether or not they are reachable."""
-        staying = [one for one in self.candidates.values() if not one.is_detaching]
+        staying = [one for one in self.candidates.values() if not (one.is_detaching or one.is_part_time)]
         return [one for one in staying if one.is_eligible] or staying

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 
 from consensus.layout.table import COPIES
 from query.shards.messages import Report
-from query.shards.placing.facts import FULL, SILENT, Facts
+from query.shards.placing.facts import FULL, SILENT, Candidate, Facts
 
 ENOUGH = 2
 """Copies that remain when a running node is removed, if there are that many other holders."""
@@ -62,23 +62,37 @@ def shard_warnings(facts: Facts) -> list[str]:
         found.append(f"the buffer of the sharded tables is nearly full ({used}), so writes may fail; {SEE}")
     troubled = [one for one in facts.map.holders if one.problem and one.id in facts.candidates]
     found += [f"shard holder {facts.name(one.id)}: {one.problem}" for one in troubled]
+    failing = [one for one in facts.map.extras if one.problem and one.id in facts.part_time()]
+    found += [f"{facts.name(one.id)} cannot keep its extra copies of SQL shards: {one.problem}" for one in failing]
     return found + list(_pin_warnings(facts))
 
 
 def _pin_warnings(facts: Facts) -> Iterator[str]:
     for shard in facts.map.named:
         for holder in shard.pinned:
-            candidate = facts.candidates.get(holder)
-            if candidate is None or candidate.is_detaching or candidate.is_draining:
-                state = "was removed" if candidate is None else "is draining" if candidate.is_node else "is detaching"
+            if state := _leaving(facts.candidates.get(holder)):
                 yield (
                     f"shard {shard.name} is pinned to {facts.name(holder)}, which {state}; pin it elsewhere with "
                     "`freecloud db shards pin`"
                 )
 
 
+def _leaving(candidate: Candidate | None) -> str:
+    if candidate is None:
+        return "was removed"
+    if candidate.is_detaching or candidate.is_draining:
+        return "is draining" if candidate.is_node else "is detaching"
+    return "is part-time" if candidate.is_part_time else ""
+
+
 def left_on(facts: Facts, holder: str) -> int:
-    """Count a holder's shards that have fewer copies elsewhere than the other holders can store."""
+    """Count a holder's shards that have fewer copies elsewhere than the other holders can store.
+
+    For a part-time node every shard counts that the map still gives it, because floors and reads rely on it.
+    """
+    if holder in facts.part_time():
+        return len(facts.map.assigned(holder))
+    has_others = len(facts.candidates) - len(facts.part_time()) > 1
     takers = {one.id for one in facts.usable() if one.takes and not one.is_draining} - {holder}
     pins, left = facts.map.pinned(), 0
     for shard, place in facts.map.all_places().items():
@@ -86,7 +100,7 @@ def left_on(facts: Facts, holder: str) -> int:
         if place.floor and holder in holders:
             others = holders.intersection(facts.candidates) - {holder}
             possible = others | takers.intersection(pins.get(shard, takers))
-            left += len(others) < max(min(COPIES, len(possible)), len(facts.candidates) > 1)
+            left += len(others) < max(min(COPIES, len(possible)), has_others)
     return left
 
 

@@ -98,7 +98,7 @@ def _with_used_names(state: SqliteState, current: ShardMap, index: int) -> Shard
 
 
 def _write_map(state: SqliteState, changed: ShardMap, index: int) -> None:
-    written = SHARD_MAP.encode(changed)
+    written = SHARD_MAP.encode_oldest(changed)
     decode_map(written)  # a map that cannot be read would make every sharded table unreadable
     state.run("INSERT OR REPLACE INTO shard_map VALUES (1, ?, ?)", (index, written))
 

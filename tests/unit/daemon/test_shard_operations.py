@@ -14,7 +14,7 @@ import pytest
 
 from daemon.sql.shards import operations
 from daemon.sql.shards.cluster import Cluster
-from daemon.sql.shards.operations import forget, overview, pin
+from daemon.sql.shards.operations import Forgotten, forget, overview, pin
 from mesh.errors import MissingError, RefusedError, UnreachableError
 from query.shards.keys import named_shard
 from query.shards.messages import Poll, Report, Sizes
@@ -122,5 +122,5 @@ async def test_only_a_shard_without_a_copy_is_forgotten_and_its_only_holder_is_n
     with pytest.raises(RefusedError, match="cannot forget shard 1"):
         await forget(mesh.services, mesh.services.shards, ["eu", "1"], deadline=inf)
     assert world.map.place(EU).floor
-    assert await forget(mesh.services, mesh.services.shards, None, deadline=inf) == (EU,)
+    assert await forget(mesh.services, mesh.services.shards, None, deadline=inf) == Forgotten((EU,), ())
     assert not world.map.place(EU).floor

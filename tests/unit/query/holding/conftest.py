@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import pytest
 
 from mesh.errors import DiskError
-from query.shards.holding import backend, draining, file_sql, instance_sql, transfer
+from query.shards.holding import backend, draining, extra_copies, file_sql, instance_sql, transfer
 from query.shards.holding.file import ShardFile
 from query.shards.holding.instance import InstanceCopy
 from query.shards.holding.state import CopyState
@@ -19,6 +19,8 @@ def small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make a few rows take several pages, transactions and rounds."""
     monkeypatch.setattr(draining, "BATCH_BYTES", 1000)
     monkeypatch.setattr(transfer, "SLICE_S", 0.0)
+    for name, value in (("SLICE_S", 0.0), ("LISTED_ROWS", 25), ("FETCHED_ROWS", 15)):
+        monkeypatch.setattr(extra_copies, name, value)
     for module in (backend, instance_sql):
         monkeypatch.setattr(module, "PAGE_BYTES", 200)
     for module in (draining, file_sql, instance_sql):

@@ -176,7 +176,7 @@ async def run_history(rig: Rig, holders: Sequence[str], seed: int, steps: int) -
     for step in range(steps):
         choice, holder = rng.random(), rng.choice(holders)
         if choice < 0.3:
-            await rig.both(_random_statement(rng, step))
+            await rig.both(random_statement(rng, step))
         elif choice < 0.4:
             rig.holders.move(range(rng.randrange(4), 1024, rng.choice((2, 4))), rng.sample(holders, 2))
         elif choice < 0.46:
@@ -201,7 +201,7 @@ async def run_history(rig: Rig, holders: Sequence[str], seed: int, steps: int) -
     return outcomes
 
 
-def _random_statement(rng: random.Random, step: int) -> str:
+def random_statement(rng: random.Random, step: int) -> str:
     some = f"id % {rng.randint(2, 6)} = {rng.randrange(2)}"
     statements = {
         f"INSERT INTO @ (id, k) SELECT g, g % 50 FROM generate_series({100 + 10 * step}, {109 + 10 * step}) g": 6,

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
 from cli import output
+from cli.db import local_backup
 from cli.db.dumping import AS_CSV, BEGIN, END, Contents, Dump, between_statements
 from cli.db.other_engines import check_source, is_freecloud
 from cli.db.postgres.dumps import CONVERT, PlainDump, as_dump, managed_databases, upload
@@ -23,7 +24,7 @@ from cli.db.restoring import is_built_in_dump, restore_from
 from cli.options import LINUX_ONLY, home_of, is_linux
 from daemon.postgres.dump_script import CUSTOM
 from daemon.sql.csv_lines import csv_line
-from mesh.errors import ConflictError, MissingError, UnavailableError, UsageError
+from mesh.errors import ConflictError, FreecloudError, Kind, MissingError, UnavailableError, UsageError
 
 if TYPE_CHECKING:
     from cli.documents import Backup
@@ -95,11 +96,24 @@ def backup(options: argparse.Namespace) -> int:
         raise UsageError("--csv needs a folder", why="each table is written to its own file")
     if options.file == "-" and options.json:
         raise UsageError("--json needs a file", why="the backup itself goes to stdout")
+    try:
+        return _backup(options)
+    except FreecloudError as error:
+        if error.kind is Kind.UNAVAILABLE:
+            error.hint = local_backup.hint_for(error, _local_client(options), is_local=options.local) or error.hint
+        raise
+
+
+def _backup(options: argparse.Namespace) -> int:
     path, progress = Path(options.file), output.Progress()
     with closing(session_of(options)) as session:
         dump: Dump | PlainDump
-        _warn_of_managed_apps(options)
-        client = _managing_node(options)
+        client = None
+        if options.local:
+            local_backup.read_locally(session, _local_client(options), options.database)
+        else:
+            _warn_of_managed_apps(options)
+            client = _managing_node(options)
         if client is not None and not options.csv:
             dump = PlainDump(client, options.database, lambda rows: progress.show(f"{rows} rows"))
         else:

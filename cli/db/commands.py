@@ -76,6 +76,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
             file.add_argument(
                 "--csv", action="store_true", help="write a new folder with schema.sql and a CSV file per table"
             )
+            file.add_argument("--local", action="store_true", help="save this node's copy, even without a quorum")
         common_to_sql(file)
     _configure_import(verb(place, "import", "create or fill a table from a CSV file", _import, IMPORT_EXAMPLE))
     common_to_sql(verb(place, "shell", "open an interactive SQL shell", shell, "freecloud db shell"))

@@ -16,6 +16,7 @@ from math import inf
 import trio
 
 from consensus.ledger.ledger import Ledger
+from consensus.ledger.records import PART_TIME_LEVEL
 from mesh.backoff import Backoff
 from mesh.dataclass import dataclass
 from mesh.errors import DeadlineError, FreecloudError, UnavailableError
@@ -34,7 +35,7 @@ from query.channel.messages import (
     TenuresKnown,
     encode,
 )
-from query.store.entries import PART_TIME_LEVEL, TENURES_LEVEL
+from query.store.entries import TENURES_LEVEL
 from query.store.lock_leases import ADVISORY_LEVEL
 
 logger = logging.getLogger(__name__)
@@ -140,9 +141,9 @@ class LockTunnels:
     async def _wait_replaced(self, leader: NodeId | None, is_part_time: bool = False) -> None:
         """While nobody leads the locks stay where they are: the same node may lead again."""
         async with self._ledger.watch() as changes:
-            while self._ledger.leader in (leader, None) and (
-                leader == self._me or self._is_part_time() == is_part_time
-            ):
+            while self._ledger.leader in (leader, None):
+                if leader != self._me and self._is_part_time() != is_part_time:
+                    return
                 self._tell_level()
                 await changes.receive()
 

@@ -5,7 +5,7 @@
 - A *mark* records that the holders' version of a row is outdated.
 - `since` is the log index at which a transaction began, and the *horizon* is the oldest open `since`.
 - A shard's *floor* is the log index up to which all of its holders have drained.
-- An *extra copy* is a part-time node's copy of a shard. No reader uses it, and no writer waits for it.
+- An *extra copy* is a part-time node's copy of a shard. No other node reads it, and no writer waits for it.
 
 See docs/design/sharding.md.
 """

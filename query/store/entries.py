@@ -36,9 +36,6 @@ ROUTINES_LEVEL = 20
 SHARDS_LEVEL = 17
 """The cluster feature level that adds sharded tables and attached PostgreSQL servers."""
 
-PART_TIME_LEVEL = 26
-"""The cluster feature level that adds part-time nodes' extra copies of shards, and their revocable lock epochs."""
-
 SHARD_MAP_KINDS = b"sql.shards."
 """The kind prefix of shard map entries (`query.shards.transitions`). A kind must be shorter than 32 characters."""
 

@@ -26,9 +26,7 @@ REVOKED = -1
 REVOKED_MAX = 1000
 """Revocations that are remembered. A sleeping node's commit expires long before so many others follow."""
 
-_CREATE_REVOKED = (
-    "CREATE TABLE IF NOT EXISTS revoked_tenures (entry INTEGER, tenure INTEGER, PRIMARY KEY (tenure)) STRICT"
-)
+_CREATE_REVOKED = "CREATE TABLE IF NOT EXISTS revoked_tenures (tenure INTEGER PRIMARY KEY, entry INTEGER) STRICT"
 _FORGET_REVOKED = f"""DELETE FROM revoked_tenures WHERE entry <
     (SELECT entry FROM revoked_tenures ORDER BY entry DESC LIMIT 1 OFFSET {REVOKED_MAX - 1})"""
 
@@ -91,7 +89,7 @@ class LockEpochs:
 
     def revoke(self, entry: RevokeLocks, index: int) -> None:
         self._state.run(_CREATE_REVOKED)
-        self._state.run("INSERT OR REPLACE INTO revoked_tenures VALUES (?, ?)", (index, entry.tenure))
+        self._state.run("INSERT OR REPLACE INTO revoked_tenures VALUES (?, ?)", (entry.tenure, index))
         self._state.run(_FORGET_REVOKED)
 
     def _epoch_of(self, sub: int) -> int:

@@ -81,7 +81,7 @@ def _copy(services: Services, member: Member, is_living: bool) -> PartTimeCopy:
         "behind_s": 0.0 if is_connected else None if away_s == inf else round(away_s, 1),
         "entries_behind": entries,
         "missing_chunks": None,
-        "stale_shards": 0,
+        "stale_shards": services.shards.part_time_lag(member.node_id),
         "is_full": False,
     }
 

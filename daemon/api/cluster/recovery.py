@@ -33,6 +33,9 @@ LOOK_S = 5.0
 RECOVER_S = 30.0
 """To open the epoch on the best survivor and to have this node hear of it."""
 
+SHARDS_S = 15.0
+"""After that, for the survivors' extra copies of SQL shards to replace the lost holders."""
+
 
 async def look(call: Call) -> RecoveryPlan:
     services = call.services
@@ -56,7 +59,10 @@ async def look(call: Call) -> RecoveryPlan:
 
         if preview := recovery_preview(services, {each.node_id for each in survivors}):
             plan["text"] += f". {preview}"
-    if lacking := _lacking(services, survivors, lost):
+    lacking = _lacking(services, survivors, lost)
+    if all(survivor.leader is None for survivor in survivors):
+        lacking = _joined(lacking, await services.shards.preview_recovery([each.node_id for each in survivors]))
+    if lacking:
         plan["text"] += (
             f". COMMITTED DATA WOULD BE LOST: {lacking}. If you can start an unreachable node, do that instead"
         )
@@ -75,6 +81,10 @@ def _lacking(services: Services, survivors: tuple[Survivor, ...], lost: dict[int
     if groups := [number for number, remains in lost.items() if not remains[0].is_complete]:
         found.append(f"the best copy of {_groups(groups)} has no object index, so its objects are missing")
     return "; ".join(found)
+
+
+def _joined(*texts: str) -> str:
+    return "; ".join(filter(None, texts))
 
 
 async def _look_around(services: Services) -> tuple[tuple[Survivor, ...], dict[int, list[Remains]]]:
@@ -225,6 +235,9 @@ async def recover(call: Call) -> Recovered:
         return {"epoch": epoch_number(mesh.epoch), "leader": _name(services, leader), "text": text}
     best = await services.ledger.recover(wanted["epoch"], deadline=deadline)
     await services.group_recovery.see_through(lost, deadline=deadline)
+    nodes = [survivor.node_id for survivor in survivors]
+    if shards := await services.shards.finish_recovery(nodes, deadline=deadline_in(SHARDS_S)):
+        loss = f". COMMITTED DATA WAS LOST: {_joined(lacking, shards)}"
     opened = services.ledger.state.mesh
     epoch = epoch_number(opened.epoch) if opened is not None else wanted["epoch"]
     role = await _wait_for_promotion(services, best, deadline) if needs_promotion else ""

@@ -32,6 +32,7 @@ async def set_role(call: Call) -> NodeRole:
             require_level(ledger.state, PART_TIME_LEVEL, f"cannot make {member.name} part-time")
             check_not_last(services, member)
             _check_successors(services, member)
+            await services.shards.check_part_time(member)
         else:
             _check_running(services, member)
         entry = ChangeMember(member.node_id, None, None, None, None, not part_time, None, None, None)

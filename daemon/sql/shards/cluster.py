@@ -12,7 +12,7 @@ import trio
 from consensus.fsm.encrypted_sqlite import told
 from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.leader_duties import GossipStatus
-from consensus.ledger.records import Member, MemberStatus
+from consensus.ledger.records import PART_TIME_LEVEL, Member, MemberStatus
 from daemon.base.clock import wall_ms
 from daemon.sql.shards.calls import ShardCalls
 from mesh.errors import FreecloudError, RefusedError
@@ -23,7 +23,6 @@ from query.shards.messages import Poll, Report
 from query.shards.placing.facts import Candidate, Facts
 from query.shards.placing.safety import endangered_by_removal, left_on, shard_warnings
 from query.shards.shard_map import INSTANCE_PREFIX
-from query.store.entries import PART_TIME_LEVEL
 from query.store.tables import StoreTables
 
 if TYPE_CHECKING:

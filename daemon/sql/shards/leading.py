@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.ledger.leadership import Term
+from consensus.ledger.records import PART_TIME_LEVEL
 from daemon.sql.shards.cluster import Cluster
 from mesh.errors import FreecloudError
 from query.shards.messages import Poll, Report
 from query.shards.placing.coordinator import MOVING_S, Coordinator, Decision
 from query.shards.snapshot import MORE_TO_TRIM
 from query.shards.transitions import Adopt, Advance, AdvanceWithExtras, MapEntry
-from query.store.entries import PART_TIME_LEVEL, SHARDS_LEVEL, SQL
+from query.store.entries import SHARDS_LEVEL, SQL
 from query.store.proposing import propose
 from query.store.refusals import CODE
 

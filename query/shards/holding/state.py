@@ -102,7 +102,7 @@ def readable_table(state: CopyState, scope: Scope, survived: int | None) -> Held
     """
     if survived is not None and state.ceiling > survived:
         raise CopyUnusable("its copy is from another history of the mesh")
-    if not set(state.complete).issuperset(scope.shards):
+    if not set(state.complete + state.extra).issuperset(scope.shards):
         raise CopyUnusable("it has no complete copy of the shard")
     as_of = state.as_of if survived is None else min(state.as_of, survived)
     if as_of < scope.floor:

@@ -294,7 +294,10 @@ def _cover(
         for positions, members in groups.items():
             counts.update({position: len(members) for position in positions if holders[position].id not in without})
         if not counts:
-            return chosen, next(iter(groups.values()))[0]
+            left = [shard for members in groups.values() for shard in members]
+            if local in without or local in chosen or all(one.id != local for one in snapshot.map.extras):
+                return chosen, left[0]
+            return chosen | {local: tuple(sorted(left))}, None  # a part-time node's last resort is its extra copy
         best = min(counts, key=rank)
         taken = [groups.pop(positions) for positions in list(groups) if best in positions]
         chosen[holders[best].id] = tuple(sorted(shard for members in taken for shard in members))

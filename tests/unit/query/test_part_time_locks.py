@@ -46,7 +46,7 @@ async def test_its_late_commit_is_refused_instead_of_the_next_holders(tmp_path: 
     await do(server, "BEGIN")
     async with waiting(server, ADD + "1"):
         (nodes.cut_off if has_noticed else nodes.suspend)(LAPTOP)
-    assert (await refusal(laptop, "COMMIT")).sqlstate == "40001"
+    assert await refusal(laptop, "COMMIT") == "40001"
     await do(server, "COMMIT")
     nodes.cut_off(LAPTOP)
     nodes.link(LAPTOP)

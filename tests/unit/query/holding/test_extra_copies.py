@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -52,23 +51,17 @@ def adopt(rig: Rig, report: ExtraReport, *, is_older: bool = False) -> None:
 
 
 def check_extra(rig: Rig) -> None:
-    """Assert that the laptop's current extra copies have the rows of `w`, by reading them as ordinary ones."""
-    holder = rig.holders.service(LAPTOP)._own
-    real = holder.check
-    holder.check = lambda state, scope: real(replace(state, complete=state.complete + state.extra), scope)  # type: ignore[method-assign]
-    try:
-        assert rig.check(LAPTOP, holder.backend.state().extra) is None
-    finally:
-        del holder.check
+    """Assert that the laptop's current extra copies have the rows of `w`."""
+    assert rig.check(LAPTOP, rig.holders.service(LAPTOP).file.state().extra) is None
 
 
-async def test_an_extra_copy_serves_no_reader_until_it_is_adopted(tmp_path: Path) -> None:
+async def test_an_extra_copy_follows_changes_and_can_be_adopted(tmp_path: Path) -> None:
     async with placed(tmp_path) as rig:
         report = wake(rig)
         assert (report.complete, report.extra, report.older) == ((), tuple(ALL), ())
         await rig.both("UPDATE @ SET v = 'new' WHERE id < 10", "DELETE FROM @ WHERE id > 50")
         rig.store.drain()
-        assert rig.marks == 0 and isinstance(rig.check(LAPTOP), Unusable)
+        assert rig.marks == 0 and rig.check(LAPTOP) is None
         rig.store.stop_holder(SERVER)
         adopt(rig, wake(rig))
         assert wake(rig).complete == tuple(ALL) and rig.check(LAPTOP) is None

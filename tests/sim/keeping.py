@@ -14,7 +14,7 @@ from consensus.layout.state import Arrived, Offer, for_layout
 from consensus.layout.table import COPIES
 from consensus.ledger.ledger_entries import Entry
 from mesh.names import NodeId
-from storage.replication.placement import ChunkPlacement, others_in, partition_of_chunk, reserves_in
+from storage.replication.placement import ChunkPlacement, others_in, part_time_in, partition_of_chunk, reserves_in
 from tests.sim.agreeing import Agreeing
 from tests.sim.checkers.pieces import Pieces
 from tests.sim.client import Answer
@@ -66,7 +66,9 @@ class Keeping:
 
     def _places(self) -> ChunkPlacement:
         state = self._agreeing.state
-        return ChunkPlacement(state.layout.table, others_in(state), reserves=reserves_in(state))
+        part_time = part_time_in(state)
+        others, reserves = others_in(state), reserves_in(state)
+        return ChunkPlacement(state.layout.table, others, reserves=reserves, gone=part_time, part_time=part_time)
 
     # --- to the holders (copies.py) ---------------------------------------------------------------------------
 
@@ -172,13 +174,15 @@ class Keeping:
     def _look_after(self) -> None:
         """Give holders what they lack; throw away what belongs elsewhere and is there (upkeep.py)."""
         places = self._places()
-        if places.table is None or self._me not in places.table.nodes:
+        if places.table is None or self._me not in (*places.table.nodes, *places.part_time):
             return
         for piece, generation in list(self._held.items()):
             _Care(self, places, piece, generation).begin()
 
     def drop(self, places: ChunkPlacement, piece: bytes, generation: int) -> None:
         """Throw it away, unless its place, or the piece, is another one since."""
+        if self._me in places.part_time | self._places().part_time:
+            return
         if self._places().accepts(piece, places.version) and self._held.get(piece) == generation:
             self._world.note(self._host.name, "drop", piece.hex()[:8])
             self._pieces.drop(self._host.name, piece)
@@ -214,7 +218,7 @@ class _Attempt:
             self._end(is_outdated=False)
 
     def _fill(self, seat: NodeId | None, candidates: Iterator[NodeId]) -> None:
-        node = next(candidates, None)
+        node = next((each for each in candidates if each not in self._places.gone), None)
 
         def answered(told: object | None) -> None:
             if told == KEPT:

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
+import trio
+
 from consensus.groups.placement import wished_voters
 from consensus.ledger.apply_members import last_always_on_refusal
 from consensus.ledger.ledger_entries import ChangeMember, Refused
@@ -16,9 +20,11 @@ from daemon.cluster.member_status import find_member, living_in
 from daemon.cluster.roles import size_warning
 from daemon.documents.nodes import NodeRole
 from daemon.web.validation import schema
-from mesh.errors import MissingError, RefusedError
+from mesh.errors import MissingError, RefusedError, UnavailableError
 
 ROLE = schema(("part_time",), part_time="boolean")
+
+AUDIT_S = 15.0
 
 
 async def set_role(call: Call) -> NodeRole:
@@ -108,7 +114,18 @@ async def _role_document(services: Services, member: Member) -> NodeRole:
             step, postgres_warnings = await drain_progress(services, member)
             pending += [f"PostgreSQL ({step})"] if step else []
             warnings += postgres_warnings
+        if not pending:
+            warnings += await _take_back_chunks(services, member)
     return {"name": member.name, "part_time": member.is_part_time, "pending": pending, "warnings": warnings}
+
+
+async def _take_back_chunks(services: Services, member: Member) -> list[str]:
+    """Copy the chunks that only this member has to always-on nodes before repair would; warn if some may remain."""
+    later = f"keep {member.name} running, and run `freecloud storage check`"
+    with trio.move_on_after(AUDIT_S), suppress(UnavailableError):
+        left = (await services.census.spare(member.node_id)).left
+        return [f"{member.name} may have the only copy of {left} chunks; {later}"] * bool(left)
+    return [f"could not check in time that the always-on nodes have every file; {later}"]
 
 
 def _moving_votes(services: Services, member: Member) -> list[str]:

@@ -66,4 +66,5 @@ class Pieces(Workload):
 
 
 def _counted_on(state: LedgerState) -> int:
-    return sum(member.seen_alive and node not in state.outs for node, member in state.active_members().items())
+    members = state.active_members().items()
+    return sum(member.is_always_on and member.seen_alive and node not in state.outs for node, member in members)

@@ -39,6 +39,7 @@ class Mesh:
     layout: LayoutState = field(default_factory=LayoutState)
     others: tuple[Holder, ...] = ()
     away: set[NodeId] = field(default_factory=set)
+    part_time: frozenset[NodeId] = frozenset()
     behind: dict[NodeId, Layout | None] = field(default_factory=dict)  # who has not heard of the newest table
     refreshed: int = 0
     throttle: Throttle = field(default_factory=Throttle)  # of all nodes
@@ -49,7 +50,8 @@ class Mesh:
         return self.layout.table
 
     def places(self, node_id: NodeId) -> ChunkPlacement:
-        return ChunkPlacement(self.behind.get(node_id, self.layout.table), self.others)
+        table = self.behind.get(node_id, self.layout.table)
+        return ChunkPlacement(table, self.others, gone=self.part_time, part_time=self.part_time)
 
     async def refresh(self, node_id: NodeId) -> None:
         await trio.lowlevel.checkpoint()

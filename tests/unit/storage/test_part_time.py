@@ -1,0 +1,324 @@
+"""Part-time nodes hold no partitions, count for no write, and keep an extra copy of every referenced chunk."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+from math import inf
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+import trio
+
+from consensus.groups.liveness import NUDGE_EVERY_S, Liveness, Notice, Rouse
+from consensus.layout.state import LayoutState, Mirrored, Offer, for_layout
+from consensus.layout.table import PARTITIONS
+from consensus.ledger.ledger_entries import ChangeMember, ForPart
+from mesh.errors import OutcomeUnknown, UnavailableError
+from mesh.job import Jobs
+from mesh.names import NodeId
+from storage.chunks.chunks import CHUNK_BYTES
+from storage.index.index_entries import MakeBucket
+from storage.index.indexes import Indexes
+from storage.maintenance import mirror as mirror_module
+from storage.maintenance.audit import ReplicaAudit
+from storage.maintenance.mirror import Mirror
+from storage.objects.incoming import Upload, streamed
+from storage.objects.service import Files
+from storage.objects.uploads import ASK_PART_TIME_S, PART_TIME_S, Uploads
+from storage.replication.placement import ChunkPlacement
+from storage.replication.read_order import read_order
+from storage.replication.redundancy import Redundancy
+from storage.replication.throttle import Throttle
+from tests.unit.consensus import test_layout_agreed as agreed
+from tests.unit.consensus.test_layout_agreed import IDS, NODES, holders
+from tests.unit.consensus.test_leader_duties import ledger
+from tests.unit.consensus.test_ledger import soon
+from tests.unit.consensus.test_ledger_state import member
+from tests.unit.storage.fake_files import FakeLedger, fake_files
+from tests.unit.storage.keepers import Keeper, Mesh, keepers
+from tests.unit.storage.test_index_model import put
+from tests.unit.storage.test_indexes import allow_groups, filers
+from tests.unit.storage.test_places import NAME, table
+
+# --- the layout ---------------------------------------------------------------------------------------------------
+
+
+def test_a_part_time_node_gets_partitions_only_once_it_is_always_on() -> None:
+    mesh = agreed.Mesh(1)
+    mesh.join(2, may_vote=False)
+    mesh.settle()
+    assert mesh.table.nodes == (IDS[1],)
+    mesh.put(NODES[2])
+    mesh.settle()
+    assert holders(mesh) == {IDS[1], IDS[2]}
+
+
+@pytest.mark.parametrize("count", [2, 3, 5])
+def test_a_sleeping_holder_that_becomes_part_time_loses_its_partitions_at_once(count: int) -> None:
+    mesh = agreed.Mesh(*range(1, count + 1))
+    mesh.settle()
+    mesh.here.remove(IDS[1])
+    mesh.put(replace(NODES[1], may_vote=False))
+    assert mesh.look()
+    assert IDS[1] not in mesh.table.nodes
+
+
+@pytest.mark.parametrize("is_moving", [False, True])
+def test_the_only_holder_keeps_its_partitions_until_they_have_arrived(is_moving: bool) -> None:
+    mesh = agreed.Mesh(1)
+    mesh.settle()
+    mesh.join(2)
+    if is_moving:
+        mesh.look()
+        mesh.look(60)
+    mesh.put(replace(NODES[1], may_vote=False))
+    for _ in range(3):
+        mesh.look(60)
+    assert (holders(mesh), len(mesh.state.layout.awaited(IDS[2]))) == ({IDS[1]}, PARTITIONS)
+    mesh.settle()
+    assert holders(mesh) == {IDS[2]}
+
+
+def test_a_report_keeps_the_time_of_the_last_complete_one_and_survives_a_snapshot() -> None:
+    mesh = agreed.Mesh(1)
+    assert mesh.state.layout.snapshot().startswith(b"\x93\xaflayout.snapshot\x01"), "older nodes can read it"
+    mesh.say(2, Mirrored(5, 1000, 0, False))
+    mesh.say(2, Mirrored(7, 0, 3, True))
+    restored = LayoutState()
+    restored.restore(mesh.state.layout.snapshot())
+    assert restored.mirrored == {IDS[2]: Mirrored(7, 1000, 3, True)}
+
+
+# --- writes and reads ---------------------------------------------------------------------------------------------
+
+
+def test_a_part_time_node_takes_no_write_and_is_read_last_while_it_is_awake() -> None:
+    server, laptop, reader = member(1).node_id, member(2).node_id, member(3).node_id
+    places = replace(ChunkPlacement.of(ledger(replace(member(2), may_vote=False))), table=table(server))
+    assert (places.seats(NAME), places.stand_ins(NAME), places.enough(NAME)) == ((server,), (), 1)
+    assert read_order(reader, NAME, places, is_here=lambda _: True, rtt_s=lambda _: 0.0) == [server, laptop]
+    assert read_order(reader, NAME, places, is_here=lambda each: each == server, rtt_s=lambda _: 0.0) == [server]
+
+
+async def test_a_part_time_node_does_not_count_as_a_second_copy_of_the_index(tmp_path: Path) -> None:
+    async with filers(tmp_path, 3, voters=1) as (mesh, (one, two, laptop)):
+        await allow_groups(mesh)
+        down = {two.member.node.id}
+        for filer in (one, two, laptop):
+            node, own = filer.member.node, filer.member.ledger
+            await own.propose(for_layout(Offer(1, True)), deadline=soon())
+            filer.indexes.redundancy = Redundancy(node.id, own, node.peers, is_here=lambda each: each not in down)
+
+        async def make_part_time(node_id: NodeId) -> None:
+            await one.member.ledger.propose(
+                replace(ChangeMember(node_id, *[None] * 8), may_vote=False), deadline=soon()
+            )
+            await laptop.member.ledger.read_barrier(deadline=soon())
+
+        await make_part_time(laptop.member.node.id)
+        for writer in (one, laptop):
+            with pytest.raises(UnavailableError, match="cannot store a second copy"):
+                await writer.change(MakeBucket("photos", "1"))
+        await make_part_time(two.member.node.id)
+        await one.change(MakeBucket("photos", "1"))
+        await laptop.change(put("through the laptop", "1"))
+        assert (await one.keys(), one.files.warnings()) == (["through the laptop"], [])
+
+
+async def test_a_read_does_not_wait_for_a_quorum_that_is_known_to_be_lost(tmp_path: Path) -> None:
+    async with filers(tmp_path, 2) as (_, (one, two)):
+        await one.change(MakeBucket("photos", "1"))
+        own, other = one.member.ledger, two.member.node.id
+        indexes = Indexes(own, one.groups, is_down=lambda each: each == other)
+        assert await indexes.refresh("photos", or_old=True) == 0, "gossip is wrong, because the other voter answers"
+        own.quorum = lambda: SimpleNamespace(reached=(one.member.node.id,))  # a double of a silent link
+        own.is_newest, own.read_barrier = bool, AsyncMock()
+        assert await indexes.refresh("photos", or_old=True) > 0
+        own.read_barrier.assert_not_awaited()
+
+
+def test_a_leader_wakes_part_time_observers_only_when_it_applies_entries() -> None:
+    liveness = Liveness(IDS[1])
+    liveness.set_neighbours([IDS[2]], [IDS[3]])
+    assert liveness.next_deadline() == inf
+    for now in (0.0, NUDGE_EVERY_S / 2, NUDGE_EVERY_S):
+        liveness.note_applied(now, 7)
+    assert liveness.take_output().send == ((IDS[3], Notice(Rouse((7,)))),) * 2
+
+
+@pytest.mark.autojump
+@pytest.mark.parametrize(("seems_awake", "waited_s"), [(False, 0.0), (True, ASK_PART_TIME_S)])
+async def test_garbage_collection_does_not_wait_for_a_sleeping_node(seems_awake: bool, waited_s: float) -> None:
+    async def call(*_: object, deadline: float) -> None:
+        await trio.sleep_until(deadline)
+        raise UnavailableError("no answer")
+
+    peers: Any = SimpleNamespace(call=call, register=lambda method, handler: None)
+    uploads = Uploads(peers, peers, members=list, part_time=lambda: {IDS[2]: seems_awake}, boottime=trio.current_time)
+    began = trio.current_time()
+    assert await uploads.all_began_after() == began - PART_TIME_S
+    assert trio.current_time() - began == pytest.approx(waited_s)
+
+
+# --- extra copies -------------------------------------------------------------------------------------------------
+
+
+@dataclass
+class Pair:
+    """A server and a laptop with real links and chunk stores. They share a double of the cluster state."""
+
+    server: Keeper
+    laptop: Keeper
+    mesh: Mesh
+    files: Files
+    ledger: FakeLedger
+    mirror: Mirror
+    has_room: Mock
+
+    async def put(self, key: str, size_bytes: int = 20_000, files: Files | None = None) -> list[bytes]:
+        content = streamed(random.Random(f"{key}{self.ledger.applied}").randbytes(size_bytes))
+        stored = await (files or self.files).put("books", key, content, Upload("text/plain"), change_s=30)
+        return [name async for name in self.files.chunks_of(self.files.bucket("books"), stored.content)]
+
+    async def report(self) -> Mirrored:
+        await self.mirror.round()
+        return self.mesh.layout.mirrored[self.laptop.id]
+
+    def through_laptop(self) -> Files:
+        def boottime() -> float:
+            return self.ledger.slept_s
+
+        uploads = Uploads(Mock(), Mock(), members=list, is_part_time=lambda: True, boottime=boottime)
+        shared: Any = self.ledger
+        return Files(shared, self.files.indexes, self.files._keys, self.laptop.objects, uploads, boottime=boottime)
+
+
+@asynccontextmanager
+async def pair_in(folder: Path) -> AsyncIterator[Pair]:
+    async with keepers(folder, 2, holding=1) as ((server, laptop), mesh):
+        mesh.others, mesh.part_time = mesh.others[:1], frozenset([laptop.id])
+        files, shared, _ = fake_files(folder, server.objects)
+        await files.make_bucket("books", deadline=inf)
+
+        async def propose(entry: ForPart, *, deadline: float) -> None:
+            mesh.say(laptop.id, entry)
+
+        state, has_room = SimpleNamespace(layout=mesh.layout), Mock(return_value=True)
+        own: Any = SimpleNamespace(state=state, leader=server.id, propose=propose, read_barrier=shared.read_barrier)
+        laptop.upkeep._files, laptop.upkeep._ledger = files, own
+        rest: Any = {"has_room": has_room, "now_ms": AsyncMock(return_value=1000), "throttle": Throttle()}
+        mirror = Mirror(laptop.id, laptop.shelf, laptop.copies, files, own, jobs=Jobs(), **rest)
+        yield Pair(server, laptop, mesh, files, shared, mirror, has_room)
+
+
+@pytest.fixture
+def eager(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mirror_module, "REPORT_EVERY_S", 0.0)
+
+
+@pytest.mark.usefixtures("eager")
+async def test_one_scan_is_followed_by_the_changes_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mirror_module, "pages_of", scans := Mock(wraps=mirror_module.pages_of))
+    async with pair_in(tmp_path) as pair:
+        names = await pair.put("old", CHUNK_BYTES + 1)
+        assert await pair.report() == Mirrored(2, 1000, 0, False)
+        scans.reset_mock()
+        await pair.put("replaced")
+        names += await pair.put("replaced")
+        assert await pair.report() == Mirrored(4, 1000, 0, False)
+        assert (sorted(pair.laptop.shelf.names()), scans.call_count) == (sorted(names), 0)
+        pair.mirror._ledger.read_barrier = idle = pair.mirror._ledger.propose = AsyncMock()
+        await pair.mirror.round()
+        idle.assert_not_awaited()
+
+
+@pytest.mark.usefixtures("eager")
+async def test_too_many_changes_are_replaced_by_a_scan(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mirror_module, "QUEUED_BYTES_MAX", 500)
+    async with pair_in(tmp_path) as pair:
+        await pair.report()
+        names = [name for number in range(5) for name in await pair.put(str(number))]
+        assert not any(followed.entries for followed in pair.mirror._followed.values())
+        assert (await pair.report()).missing == 0
+        assert all(map(pair.laptop.holds, names))
+
+
+@pytest.mark.usefixtures("eager")
+async def test_a_full_disk_and_a_lost_chunk_are_reported_and_tried_again(tmp_path: Path) -> None:
+    async with pair_in(tmp_path) as pair:
+        await pair.report()
+        pair.has_room.return_value = False
+        (kept,), (lost,) = await pair.put("kept"), await pair.put("lost")
+        assert await pair.report() == Mirrored(3, 1000, 2, True)
+        pair.has_room.return_value = True
+        pair.server.shelf.delete(lost)
+        pair.mirror.retry()
+        await pair.files.set_quota("books", 0, deadline=inf)
+        assert await pair.report() == Mirrored(4, 1000, 1, False)
+        await pair.files.delete("books", "lost", deadline=inf)
+        pair.mirror.retry()
+        assert (await pair.report()).missing == 0
+        assert pair.laptop.holds(kept)
+
+
+async def test_repair_returns_only_what_the_index_needs_and_keeps_the_copies(tmp_path: Path) -> None:
+    async with pair_in(tmp_path) as pair:
+        (needed,), (collected,) = await pair.put("needed"), await pair.put("collected")
+        await pair.mirror.round()
+        await pair.laptop.upkeep.sweep()
+        await pair.files.delete("books", "collected", deadline=inf)
+        for name in (needed, collected):
+            pair.server.shelf.delete(name)
+        await pair.laptop.upkeep.repair()
+        assert list(pair.server.shelf.names()) == [needed]
+        assert pair.laptop.holds(needed)
+
+
+async def test_an_audit_takes_a_last_copy_back_from_a_node_that_is_awake(tmp_path: Path) -> None:
+    async with pair_in(tmp_path) as pair:
+        server, awake = pair.server, list[NodeId]()
+        (name,) = await pair.put("novel")
+        await pair.mirror.round()
+        nodes: Any = {"members": lambda: {server.id: 1}, "here": lambda: [server.id], "part_time": lambda: awake}
+        places, peers = lambda: pair.mesh.places(server.id), server.node.peers
+        census = ReplicaAudit(
+            pair.files, server.copies, peers, places=places, guests=tuple, jobs=Jobs(), note=Mock(), **nodes
+        )
+        assert (await census.take()).short == 0
+        server.shelf.delete(name)
+        assert (await census.spare(pair.laptop.id)).left == 1
+        awake.append(pair.laptop.id)
+        assert (await census.spare(pair.laptop.id)).left == 0
+        assert (server.holds(name), census.lost) == (True, 0)
+
+
+@pytest.mark.parametrize("is_committed", [False, True], ids=["before the commit", "during the commit"])
+@pytest.mark.parametrize("has_own_copy", [True, False])
+async def test_an_upload_that_slept_is_acknowledged_only_with_its_chunks_on_the_server(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_committed: bool, has_own_copy: bool
+) -> None:
+    async with pair_in(tmp_path) as pair:
+        files = pair.through_laptop()
+        owner, step = (pair.ledger, "propose") if is_committed else (files, "write_chunks")
+        original = getattr(owner, step)
+
+        async def then_sleep(*arguments: Any, **keywords: Any) -> Any:
+            result = await original(*arguments, **keywords)
+            pair.ledger.slept_s += 3600
+            for node in (pair.server,) if has_own_copy else (pair.server, pair.laptop):
+                assert [node.shelf.delete(name) for name in list(node.shelf.names())] == [True]
+            return result
+
+        monkeypatch.setattr(owner, step, then_sleep)
+        if has_own_copy:
+            assert await pair.put("novel", files=files) == list(pair.server.shelf.names())
+        else:
+            with pytest.raises(OutcomeUnknown if is_committed else UnavailableError):
+                await pair.put("novel", files=files)
+            assert pair.files.bucket("books").objects == is_committed

@@ -15,6 +15,7 @@ import pytest
 
 from cli.storage.paths import path_of
 from consensus.layout.table import PARTITIONS
+from tests.e2e import mounts
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.rivals import HASTY
 
@@ -128,12 +129,14 @@ def test_recovery_on_the_laptop_brings_back_every_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
+@pytest.mark.root
 def test_a_laptop_with_a_full_disk_says_so_and_the_check_names_what_a_recovery_lost(tmp_path: Path) -> None:
-    with cluster(tmp_path) as mesh:
-        server = mesh.add()
-        (tmp_path / "n2").mkdir(mode=0o700)
-        (tmp_path / "n2" / "freecloud.toml").write_text("[limits]\ndisk_copies_percent = 1\n")
-        laptop = mesh.add("--part-time")
+    if not mounts.can_mount(tmp_path / "probe"):
+        pytest.skip("needs root, to mount a small file system")
+    with mounts.small_disk(tmp_path / "small", 320 * MIB) as small, cluster(tmp_path) as mesh:
+        server, laptop = mesh.add(), Daemon("laptop", small / "laptop")
+        mesh.nodes.append(laptop)
+        assert laptop.join(mesh.token(), "--part-time").status == 0
         Objects(server).put(server, "only on the server")
         wait_until(
             "the laptop reports", lambda: "lacks 1 chunk because its disk is full" in ok(server, "storage", "status")

@@ -254,6 +254,9 @@ class Manager:
         advice = f"add one with `freecloud vault allow {record.entry} --on NODE`"
         if not self._keepers(record.entry):
             return without_keeper("no-keeper", f"{what}: it has no keeper; {advice}")
+        members = self._core.ledger.state.members
+        if not running and all(members[each].is_part_time for each in self._keepers(record.entry)):
+            return without_keeper("keeper-down")  # no warning, because copying resumes when a keeper wakes
         if not running:
             return without_keeper("keeper-down", f"{what}: none of its keepers is running; start one, or {advice}")
         if running[0] == self._me and name in self._kept:
@@ -283,8 +286,9 @@ class Manager:
                 answer = await self._core.peers.call(keeper, REPORT, request, deadline=deadline)
                 progress: RemoteProgress = json.loads(answer.content)
             except FreecloudError as error:
-                name = self._core.ledger.state.members[keeper].name
-                text = f"the state of remote {record.name} is unknown: its keeper {name} did not report: {error.what}"
+                member = self._core.ledger.state.members[keeper]
+                why = f"its keeper {member.name} did not report: {error.what}"
+                text = None if member.is_part_time else f"the state of remote {record.name} is unknown: {why}"
                 progress = without_keeper("keeper-down", text)
             self._reports[record.name] = reporter, progress
 

@@ -12,8 +12,9 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from query.shards.keys import named_shard
-from query.shards.messages import Poll, Report
+from query.shards.messages import ExtraPoll, ExtraReport, Poll, Report
 from query.shards.placing.coordinator import Coordinator
+from query.shards.placing.extras import adoptions
 from query.shards.placing.facts import Candidate, Facts
 from query.shards.shard_map import ShardMap
 from query.shards.transitions import Advance, MapEntry, next_map, with_named
@@ -35,6 +36,14 @@ class ModelHolder:
     version: int = 0
     as_of: int = 0
     copies: dict[int, set[int]] = field(default_factory=dict)
+    keeps_extra: bool = False
+    extra: dict[int, set[int]] = field(default_factory=dict)
+    older: dict[int, set[int]] = field(default_factory=dict)
+
+    def report(self, since: int = 0, *, is_working: bool = False) -> Report:
+        is_working |= bool(self.older)
+        fields = self.version, since, self.as_of, tuple(self.copies), 0, self.problem, False, is_working, 0
+        return ExtraReport(*fields, tuple(self.extra), tuple(self.older)) if self.keeps_extra else Report(*fields)
 
     @property
     def answers(self) -> bool:
@@ -64,6 +73,33 @@ class World:
 
     def change(self, name: str, **fields: object) -> None:
         self.holders[name].candidate = replace(self.holders[name].candidate, **fields)  # type: ignore[arg-type]
+
+    def set_role(self, name: str, *, is_part_time: bool) -> None:
+        self.change(name, is_part_time=is_part_time, is_eligible=not is_part_time)
+
+    def recover(self, name: str) -> set[int]:
+        """Lose all other nodes for good, and continue on this one. Return the shards that it says are older."""
+        survivor = self.holders[name]
+        for other in self.holders.values():
+            other.down_since = None if other is survivor else self.now
+        self._later.clear()
+        self.set_role(name, is_part_time=False)
+        self.elect()
+        self._work(name, survivor)
+        lost = {
+            shard for shard, place in self.map.all_places().items() if place.floor and name not in self.valid(shard)
+        }
+        older: set[int] = set()
+        for entry in adoptions(self.map, {name: survivor.report()}, lost):
+            self.index += 1
+            self.map = next_map(self.map, replace(entry, version=self.map.version), self.index)
+            for shard in entry.shards if entry.is_older else ():
+                survivor.copies[shard] = survivor.older.pop(shard)
+                self.rows[shard] = survivor.copies[shard] | self.buffer[shard]
+                older.add(shard)
+            self._work(name, survivor)
+        self.check()
+        return older
 
     def start(self, name: str) -> None:
         self.holders[name].down_since = self.holders[name].transaction = None
@@ -156,28 +192,48 @@ class World:
         if not holder.answers:
             return "timed out"
         if not holder.problem and self.rng.random() >= self.lateness:
+            holder.keeps_extra = poll.keeps if isinstance(poll, ExtraPoll) else holder.keeps_extra
             self._work(name, holder)
         since, began = holder.transaction or (self.index, self.now)
         if 0 < poll.ignore_after_s < self.now - began:
             since = self.index
         is_working = not holder.problem and holder.copies.keys() != set(self.map.assigned(name))
         is_working &= any(place.target for place in self.map.all_places().values())
-        return Report(holder.version, since, holder.as_of, tuple(holder.copies), 0, holder.problem, False, is_working)
+        return holder.report(since, is_working=is_working)
 
     def _work(self, name: str, holder: ModelHolder) -> None:
         """Discard, drain and copy, as a holder does. It may copy only a part of its incoming shards."""
         places, assigned = self.map.all_places(), self.map.assigned(name)
         kept = {shard for shard in assigned if places[shard].floor <= holder.as_of}
-        holder.copies = {shard: rows for shard, rows in holder.copies.items() if shard in kept}
+        had = holder.extra | holder.copies
+        holder.copies = {shard: rows for shard, rows in had.items() if shard in kept}
+        self._keep_extra(holder, had)
         holder.version, holder.as_of = self.map.version, self.map.horizon
         for shard in assigned:
             if shard not in holder.copies and name not in self.map.ids(places[shard].holders):
                 sources = [one for one in self.valid(shard) if self.holders[one].answers]
                 if (sources or not places[shard].floor) and self.rng.random() >= self.lateness / 10:
-                    holder.copies[shard] = set(self.holders[sources[0]].copies[shard] if places[shard].floor else ())
+                    holder.copies[shard] = self._fetch(sources, shard)
                     self.counts["copied"] += bool(places[shard].floor)
-        for shard in self.buffer.keys() & holder.copies.keys():
-            holder.copies[shard] |= {row for row in self.buffer[shard] if row <= holder.as_of}
+        for shard in list(holder.older):
+            sources = [one for one in self.valid(shard) if self.holders[one].answers]
+            if shard in holder.copies:
+                del holder.older[shard]
+            elif (sources or not places[shard].floor) and self.rng.random() >= self.lateness / 10:
+                holder.older.pop(shard)
+                rows = self._fetch(sources, shard)
+                (holder.copies if shard in assigned else holder.extra)[shard] = rows
+        for copies in (holder.copies, holder.extra, holder.older):
+            for shard in self.buffer.keys() & copies.keys():
+                copies[shard] |= {row for row in self.buffer[shard] if row <= holder.as_of}
+
+    def _fetch(self, sources: list[str], shard: int) -> set[int]:
+        return set(self._copy(sources[0], shard) or ()) if self.map.place(shard).floor else set()
+
+    def _keep_extra(self, holder: ModelHolder, had: dict[int, set[int]]) -> None:
+        wanted = [one for one in self.map.copied_extra() if one not in holder.copies] if holder.keeps_extra else []
+        holder.extra = {one: had[one] for one in wanted if one in had and self.map.place(one).floor <= holder.as_of}
+        holder.older = {one: had.get(one, holder.older.get(one, set())) for one in wanted if one not in holder.extra}
 
     def valid(self, shard: int) -> list[str]:
         """Return the holders whose copy a reader would accept, including those that are down."""
@@ -185,8 +241,11 @@ class World:
         return [
             name
             for name in self.map.ids(place.holders)
-            if name in self.holders and shard in self.holders[name].copies and self.holders[name].as_of >= place.floor
+            if name in self.holders and self._copy(name, shard) is not None and self.holders[name].as_of >= place.floor
         ]
+
+    def _copy(self, name: str, shard: int) -> set[int] | None:
+        return self.holders[name].copies.get(shard, self.holders[name].extra.get(shard))
 
     def check(self) -> None:
         for shard, rows in self.rows.items():
@@ -198,7 +257,10 @@ class World:
             for name in self.holders.keys() & self.map.ids(self.map.place(shard).holders):
                 assert name in valid or shard not in self.holders[name].copies, f"a floor has passed {name}"
             for name in valid:
-                assert self.holders[name].copies[shard] | self.buffer[shard] == rows, f"{name} has a wrong {shard}"
+                assert {*(self._copy(name, shard) or ()), *self.buffer[shard]} == rows, f"{name} has a wrong {shard}"
+            for name, one in self.holders.items():
+                if shard in one.extra and one.as_of >= self.map.place(shard).floor:
+                    assert one.extra[shard] | self.buffer[shard] == rows, f"{name} has a wrong extra {shard}"
 
     def shares(self) -> Counter[str]:
         return Counter(name for place in self.map.places for name in self.map.ids(place.holders))

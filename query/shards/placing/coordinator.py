@@ -208,9 +208,9 @@ class Coordinator:
 
     def _targets_for(self, facts: Facts, members: tuple[Member, ...]) -> Targets:
         """Keep the targets until the members or the pins change, so that a series of batches has one goal."""
-        key = members, [(one.number, one.pinned) for one in facts.map.named]
+        key = members, facts.part_time(), [(one.number, one.pinned) for one in facts.map.named]
         if key != self._targets[0]:
-            self._targets = key, choose_targets(facts.map, members)
+            self._targets = key, choose_targets(facts.map, members, facts.part_time())
         return self._targets[1]
 
     def _conditions(

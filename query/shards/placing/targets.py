@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from math import log
 
@@ -15,20 +15,25 @@ from query.shards.shard_map import INSTANCE_PREFIX, NamedShard, ShardMap
 Targets = dict[int, frozenset[str]]
 
 
-def choose_targets(current: ShardMap, members: Sequence[Member]) -> Targets:
-    """Return a balanced layout that is close to the current one. A shard that nobody can take has an empty set."""
-    members = _with_instance_zones(members)
+def choose_targets(current: ShardMap, members: Sequence[Member], part_time: Collection[str] = ()) -> Targets:
+    """Return a balanced layout that is close to the current one. A shard that nobody can take has an empty set.
+
+    A part-time node keeps only the shards that are pinned to it, even if the others then have fewer copies.
+    """
+    for_pins = _with_instance_zones(members)
+    members = [member for member in for_pins if member.node_id not in part_time]
     nodes = tuple(sorted(member.node_id for member in members))
     positions: dict[str, int] = {node: position for position, node in enumerate(nodes)}
     places = []
     for place in current.places:
-        named = current.ids(place.holders + place.target)
-        places.append(Place(tuple(sorted({positions[one] for one in named if one in positions})), (), 1))
+        held = current.ids(place.holders + place.target)
+        places.append(Place(tuple(sorted({positions[one] for one in held if one in positions})), (), 1))
     layout = Layout(1, nodes, tuple(places), b"")
     if members:
         layout = next_layout(layout, members, COPIES)
     targets: Targets = {shard: frozenset(layout.heirs(shard) or layout.holders(shard)) for shard in range(PARTITIONS)}
-    return targets | {shard.number: _named_target(current, shard, members) for shard in current.named}
+    named = {one.number: _named_target(current, one, for_pins if one.pinned else members) for one in current.named}
+    return targets | named
 
 
 def _with_instance_zones(members: Sequence[Member]) -> list[Member]:

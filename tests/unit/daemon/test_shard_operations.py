@@ -12,12 +12,12 @@ from unittest.mock import AsyncMock, Mock
 import msgpack
 import pytest
 
-from daemon.sql.shards import operations
+from daemon.sql.shards import adopting, operations
 from daemon.sql.shards.cluster import Cluster
 from daemon.sql.shards.operations import Forgotten, forget, overview, pin
 from mesh.errors import MissingError, RefusedError, UnreachableError
 from query.shards.keys import named_shard
-from query.shards.messages import Poll, Report, Sizes
+from query.shards.messages import ExtraPoll, Poll, Sizes
 from query.shards.placing.facts import Facts
 from query.shards.transitions import MapEntry
 from tests.sim.shard_world import World
@@ -40,8 +40,10 @@ class Mesh(Cluster):
         holder = self.world.holders[name]
         if not holder.answers:
             raise UnreachableError("no route")
+        if isinstance(request, ExtraPoll):
+            holder.copies |= {shard: holder.older.pop(shard) for shard in request.accepted if shard in holder.older}
         if isinstance(request, Poll):
-            return Report(holder.version, 0, holder.as_of, tuple(holder.copies), 0)
+            return holder.report()
         sizes = [[shard, len(rows), 10 * len(rows)] for shard, rows in holder.copies.items() if rows]
         return Sizes(msgpack.packb(sizes), msgpack.packb([]))
 
@@ -68,6 +70,7 @@ def mesh(monkeypatch: pytest.MonkeyPatch) -> Mesh:
         assert made.world.apply(entry)
 
     monkeypatch.setattr(operations, "propose_change", propose)
+    monkeypatch.setattr(adopting, "propose_change", propose)
     monkeypatch.setattr(operations, "find_member", lambda services, name: made.member(name))
     return made
 
@@ -124,3 +127,30 @@ async def test_only_a_shard_without_a_copy_is_forgotten_and_its_only_holder_is_n
     assert world.map.place(EU).floor
     assert await forget(mesh.services, mesh.services.shards, None, deadline=inf) == Forgotten((EU,), ())
     assert not world.map.place(EU).floor
+
+
+async def test_forget_continues_from_an_older_extra_copy_and_recovery_names_what_is_lost(mesh: Mesh) -> None:
+    world = mesh.world
+    laptop = world.add("laptop")
+    world.set_role("laptop", is_part_time=True)
+    await pin(mesh.services, mesh.services.shards, "eu", ["n1"], deadline=inf)
+    world.settle()
+    with pytest.raises(RefusedError, match="cannot make n1 part-time"):
+        await mesh.check_part_time(mesh.member("n1"))
+    found = await overview(mesh.services.shards)
+    assert found is not None and [(one.name, one.state, one.shards) for one in found.extras] == [
+        ("laptop", "current", 1025)
+    ]
+    assert await adopting.preview_recovery(mesh, ["laptop", "n1"]) == ""
+    laptop.older[1] = laptop.extra.pop(1)
+    for name in ("n1", "n2", "n3", "pg:far"):
+        world.holders[name].is_mute = True
+    assert "no reachable node has a copy of SQL shards eu:" in await adopting.preview_recovery(mesh, ["laptop"])
+    world.rows.clear()
+    assert await forget(mesh.services, mesh.services.shards, ["1", "eu"], deadline=inf) == Forgotten((EU,), (1,))
+    assert world.valid(1) == ["laptop"] and not world.map.place(EU).floor
+
+
+def test_shard_numbers_are_listed_as_a_bounded_number_of_ranges() -> None:
+    assert adopting.listed([9, 0, 1, 2, 7, 10]) == "0-2, 7, 9-10"
+    assert adopting.listed(range(0, 100, 2)).endswith(", 38 and 30 more")

@@ -10,10 +10,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from query.shards.keys import named_shard
-from query.shards.shard_map import SHARD_MAP, Holder, Place, ShardMap, reported
+from query.shards.shard_map import SHARD_MAP, ExtraCopy, Holder, Place, ShardMap, reported
 from query.shards.transitions import (
     NAMED_MAX,
+    Adopt,
     Advance,
+    AdvanceWithExtras,
     Assign,
     Assignment,
     Forget,
@@ -124,6 +126,7 @@ SHARDS = st.lists(NUMBERS, max_size=2).map(tuple)
 IDS = st.sampled_from(["a", "b", "c", "a", "b", "c", "", "x" * 60_000])
 NAMES = st.lists(IDS, max_size=3).map(tuple)
 REPORTS = st.lists(st.builds(Holder, IDS, NUMBERS, SHARDS, IDS, NUMBERS), max_size=3).map(tuple)
+EXTRAS = st.lists(st.builds(ExtraCopy, IDS, NUMBERS, SHARDS, IDS), max_size=3).map(tuple)
 ENTRIES = st.one_of(
     st.builds(Advance, st.just(5), NUMBERS, REPORTS, st.booleans()),
     st.builds(
@@ -131,6 +134,8 @@ ENTRIES = st.one_of(
     ),
     st.builds(Pin, st.sampled_from(["eu", ""]), NAMES),
     st.builds(Forget, st.just(5), SHARDS),
+    st.builds(Adopt, st.just(5), IDS, SHARDS, NUMBERS, st.booleans()),
+    st.builds(AdvanceWithExtras, st.just(5), NUMBERS, REPORTS, st.booleans(), EXTRAS),
 )
 MOVING = placed("ab", "bc")
 

@@ -33,6 +33,12 @@ This tests the UDP path and keeps its NAT mappings open (RFC 4787 section 4.3: r
 and many do after 30 s).
 """
 
+METERED_EVERY_S = 300.0
+"""The same for a member whose link a hosted node relays. It also spaces push-pull and changes of load."""
+
+IsMetered = Callable[[NodeId], bool]
+"""Returns whether a hosted node relays the link to a member, and the link's own pings show that the member is alive."""
+
 SilentS = Callable[[NodeId], float]
 """Returns the seconds since data last arrived on the connection to a member, or `inf` if there is none."""
 
@@ -51,9 +57,11 @@ class Prober:
         rng: random.Random,
         *,
         silent_s: SilentS,
+        is_metered: IsMetered,
         now: float,
     ) -> None:
         self._silent_s = silent_s
+        self._is_metered = is_metered
         self._profile = profile
         self._members = members
         self._awareness = awareness
@@ -205,6 +213,8 @@ class Prober:
         if self._speaks_by_itself(now, member):
             self._judgement.hear(now)
             return
+        if self._is_watched_by_link(now, member):
+            return
         probe = self._rounds.start(now, member.node_id, member.incarnation)
         self._postman.send(member, self._ping(member, probe.sequence))
 
@@ -222,6 +232,15 @@ class Prober:
             and self._awareness.score == 0
             and self._silent_s(member.node_id) < self._profile.probe_interval_s
         )
+
+    def _is_watched_by_link(self, now: float, member: Member) -> bool:
+        """Return whether a probe can be skipped because it would cost a hosted node traffic.
+
+        Probes go on until acks have restored this node's health, and until a lost direct path has been reported.
+        """
+        is_news = self._postman.routes.is_detour(member) and not member.is_indirect
+        is_well = member.state is MemberState.ALIVE and self._awareness.score == 0 and not is_news
+        return is_well and now - member.heard_at < METERED_EVERY_S and self._is_metered(member.node_id)
 
     def _ask_helpers(self, probe: Probe) -> None:
         helpers = self._members.sample(HELPERS, states=HELPING, without=probe.target)
@@ -274,7 +293,11 @@ class Prober:
         targets = [member for member in map(self._members.get, greeted) if member is not None]
         targets += self._members.sample(1, states=LOST)
         bridged = (member for member in self._members if member.is_indirect and member.state in HELPING)
-        targets += islice(bridged, GREETINGS_A_TICK)
+        for member in islice(bridged, GREETINGS_A_TICK):
+            if not self._is_metered(member.node_id):
+                targets.append(member)
+            elif (path := self._postman.routes.choose(member, is_ping=True)[0]) != LINK:
+                self._postman.send(member, self._ping(member, self._rounds.next_sequence()), source=path)
         for member in targets:
             self._greet_one(member)
             if member.state is not MemberState.ALIVE:

@@ -193,8 +193,11 @@ class RecordStore:
     def forget(self, node_id: NodeId) -> None:
         self._held.pop(node_id, None)
 
-    def publish(self, now: float, record: NodeRecord) -> None:
+    def publish(self, now: float, record: NodeRecord, *, calm_s: float = 0.0) -> None:
         """Schedule `record` to be signed and gossiped as this node's metadata, unless nothing changed.
+
+        Args:
+            calm_s: A longer minimum time between records that differ only in the node's own gauges.
 
         Raises:
             ExhaustedError: The record is too large even without its optional fields. The previous one stays in effect.
@@ -207,7 +210,8 @@ class RecordStore:
         record = fitted(record)
         slow = known is not None and _without_slow_facts(record) == _without_slow_facts(known)
         self._pending = record
-        self._due = min(self._due, self._issued_at + self._slow_facts_s if slow else now)
+        pause_s = max(self._slow_facts_s, calm_s if known is not None and record.pressures == known.pressures else 0.0)
+        self._due = min(self._due, self._issued_at + pause_s if slow else now)
 
     def next_deadline(self) -> float:
         return self._due

@@ -137,6 +137,7 @@ class Gossip:
             now=trio.current_time(),
             silent_s=peers.straight_silent_s,
             transport_of=lambda node_id: gossip_transport(peers, node_id),
+            is_metered=peers.is_metered_relay,
         )
         self._seal = DatagramCipher(
             keyring,

@@ -41,7 +41,7 @@ from gossip.messages import (
 from gossip.outbox import Exchange, Outbox, Output
 from gossip.packet_builder import PacketBuilder
 from gossip.presence import Presence
-from gossip.prober import HEARING, HELPING, LOST, Prober, SilentS
+from gossip.prober import HEARING, HELPING, LOST, METERED_EVERY_S, IsMetered, Prober, SilentS
 from gossip.profiles import AWARENESS_MAX, LINKED_UP_TO, SUSPENDED_MS, Profile
 from gossip.push_pull_queue import PushPullQueue
 from gossip.record import NodeRecord, RecordStore, Sign
@@ -61,6 +61,7 @@ class Swim:
         sign, verify: Ed25519 signing with this node's key, and verification with any public key.
         silent_s: Returns the seconds since data last arrived on a member's link, or `inf` without a link.
         transport_of: Returns the transport of a member's link, or None if no link can carry gossip.
+        is_metered: Returns whether a hosted node relays a member's link, and that link answers.
         rng: The only source of randomness.
         now: The current monotonic time.
     """
@@ -79,6 +80,7 @@ class Swim:
         now: float,
         silent_s: SilentS = lambda _: inf,
         transport_of: TransportOf = lambda _: None,
+        is_metered: IsMetered = lambda _: False,
     ) -> None:
         self._me = me
         self._profile = profile
@@ -109,6 +111,7 @@ class Swim:
             self._outbox,
             rng,
             silent_s=silent_s,
+            is_metered=is_metered,
             now=now,
         )
         self._knowledge = PushPullState(self._members, self._records, self._presence)
@@ -117,6 +120,8 @@ class Swim:
         self._lags = 0
         self._runs = False
         self._push_pull_at = now + rng.random() * profile.push_pull_interval_s
+        self._is_metered = is_metered
+        self._metered_push_pull_at = now
         self._gossip_at = inf
         self._dissemination.push(self._presence.claim)
 
@@ -211,7 +216,8 @@ class Swim:
             ExhaustedError: The record is too large. The previous one stays in effect.
         """
         self._advance(now)
-        self._records.publish(now, record)
+        is_metered = any(self._is_metered(member.node_id) for member in self._members)
+        self._records.publish(now, record, calm_s=METERED_EVERY_S if is_metered else 0.0)
 
     def leave(self, now: float) -> None:
         """Announce a graceful leave, so that this node is not suspected. It still answers probes until it stops."""
@@ -247,6 +253,7 @@ class Swim:
             return
         if not is_relayed:
             self._prober.note_direct(member)
+        self._metered_push_pull_at = now
         if member.state is not MemberState.ALIVE:
             self._wishes.want_all(node_id)
         elif self._records.get(node_id) is None:
@@ -360,8 +367,7 @@ class Swim:
             self._outbox.events.append(RecordChanged(self._me, signed.version))
         if now >= self._push_pull_at:
             self._push_pull_at = now + self._profile.push_pull_interval_s
-            for member in self._members.sample(1, states=HELPING):
-                self._wishes.want_all(member.node_id)
+            self._push_pull(now)
         if now >= self._gossip_at:
             self._spread(now)
         self._plan_gossip(now)
@@ -381,6 +387,15 @@ class Swim:
                 self._stood_still(now, late_s)
         self._now = max(self._now, now)
 
+    def _push_pull(self, now: float) -> None:
+        """Sync with a random member, but seldom over a metered link, which loses no broadcasts while it is open."""
+        for member in self._members.sample(1, states=HELPING):
+            if self._is_metered(member.node_id):
+                if now < self._metered_push_pull_at:
+                    return
+                self._metered_push_pull_at = now + METERED_EVERY_S
+            self._wishes.want_all(member.node_id)
+
     def _stood_still(self, now: float, late_s: float) -> None:
         self._lags += 1
         self._awareness.note(1 + min(2, int(late_s)))
@@ -389,7 +404,7 @@ class Swim:
         for member in self._members:
             if member.state is MemberState.UNKNOWN:
                 member.since += late_s
-        self._push_pull_at = min(self._push_pull_at, now)
+        self._push_pull_at = self._metered_push_pull_at = min(self._push_pull_at, now)
 
     def _hear(self, now: float, statement: Statement, *, tell: bool = True) -> None:
         """Apply an alive, suspect or dead message. A new suspicion of another member may trigger a local probe."""
@@ -425,7 +440,9 @@ class Swim:
         known = self._records.get(facts.node_id) is not None
         if self._records.accept(now, signed, key):
             self._outbox.events.append(RecordChanged(facts.node_id, signed.version))
-            if news or known:
+            # In so small a mesh the owner's own broadcast reaches every member.
+            is_told = self._is_metered(signed.node_id) and len(self._members) <= self._profile.gossip_fanout + 1
+            if (news or known) and not is_told:
                 self._dissemination.push(RecordAdvert(signed.node_id, signed.boot_counter, signed.version))
 
     def _tell(self, now: float, claim: Claim) -> None:

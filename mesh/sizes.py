@@ -38,6 +38,12 @@ def parse_size(text: str) -> int:
     return int(float(found["whole"] + found["fraction"]) * factor)
 
 
+def format_decimal_size(size: float) -> str:
+    """Write a number of bytes in powers of 1000, as hosting providers state their allowances."""
+    power = sum(size >= 999.5 * 1000**step for step in range(5))
+    return f"{size / 1000**power:.3g} {('B', 'kB', 'MB', 'GB', 'TB', 'PB')[power]}"
+
+
 def _syntax_error(text: str) -> str:
     if re.match(r"-[0-9]", text):
         return "a size cannot be negative"

@@ -62,8 +62,11 @@ class Access(Protocol):
             NoQuorumError: Nobody could prove in time to lead.
         """
 
-    async def age(self, *, deadline: float) -> float:
-        """How many seconds ago this node's tables were last known to be a live leader's; inf: it cannot tell."""
+    async def age(self, *, deadline: float, is_proven: bool = False) -> float:
+        """How many seconds ago this node's tables were last known to be a live leader's; inf: it cannot tell.
+
+        With `is_proven`, the result is an upper bound; see `Ledger.proven_age`.
+        """
 
     def propose_soon(
         self, entry: bytes, *, deadline: float, tell: Callable[[str | FreecloudError], None], is_blind: bool = False

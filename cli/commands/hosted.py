@@ -12,6 +12,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from cli import output
+from cli.commands.node_traffic import allowance_note
 from cli.options import about, client_of, verb
 from cli.providers.connect import add_token_flags
 from daemon.client import segment
@@ -202,6 +203,7 @@ def _add_manual_node(options: argparse.Namespace) -> int:
         output.note("1. Set both variables on the service. FREECLOUD_IDENTITY is a secret and is not shown again.")
         output.note(f"2. Within an hour, run the freecloud image with {answer['url']} routed to $PORT (default 8080).")
         output.note(f"3. Wait until `freecloud nodes list` shows {name} as alive.")
+        output.note(allowance_note(name, options.provider))
     return 0
 
 

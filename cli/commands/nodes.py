@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from cli import output
 from cli.commands.hosted import add_remove_flags, add_verbs, remove_node
 from cli.commands.node_roles import add_set_verb
+from cli.commands.node_traffic import traffic_fields
 from cli.options import Run, about, client_of, verb, verbose, verbs
 from cli.versions import are_mixed, upgrade_text, version_text
 from daemon.client import segment
@@ -120,13 +121,14 @@ def show_node(options: argparse.Namespace) -> int:
         output.result(node)
         return 0
     shown = {**node, "role": _role(node), "state": _state(node), "link": _link(node.get("link"))}
-    hidden = ("asleep", "sleep", "standalone", "part_time", *(() if options.verbose else INTERNAL))
+    hidden = ("asleep", "sleep", "traffic", "standalone", "part_time", *(() if options.verbose else INTERNAL))
     fields = dict(_readable(key, value) for key, value in shown.items() if key not in hidden)
     if bucket := node.get("standalone"):
         from cli.commands.standalone import bucket_fields
 
         fields |= bucket_fields(bucket)
-    output.fields(fields | (_sleep_fields(sleep) if (sleep := node.get("sleep")) else {}))
+    fields |= _sleep_fields(sleep) if (sleep := node.get("sleep")) else {}
+    output.fields(fields | (traffic_fields(traffic) if (traffic := node.get("traffic")) else {}))
     return 0
 
 
@@ -139,6 +141,8 @@ def _sleep_fields(sleep: NodeSleep) -> dict[str, str]:
     hours = f"about {sleep['awake_hours']:.1f} this month (UTC)"
     if sleep["free_hours"]:
         hours += f"; this mesh has used {sleep['shared_hours']:.1f} of the workspace's {sleep['free_hours']} free hours"
+    if (forecast := sleep.get("forecast_hours")) is not None:
+        hours += f"; forecast for this node: {forecast:.0f}"
     return {"sleep": state, **({"woken because": sleep["reason"]} if sleep["reason"] else {}), "awake hours": hours}
 
 

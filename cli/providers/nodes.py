@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from cli import output
+from cli.commands.node_traffic import allowance_note
 from cli.options import client_of, duration_ms
 from cli.providers import prompts
 from cli.providers.connect import Connector, stored_kinds
@@ -55,6 +56,8 @@ def add_node(options: argparse.Namespace) -> int:
         return 0
     for notice in added["notices"]:
         output.warn(notice)
+    if not added["existed"]:
+        output.note(allowance_note(added["name"], added["provider"]))
     output.note(_next_step(client, added))
     return 0
 

@@ -34,6 +34,9 @@ COMPARE_EVERY_S = 3.0
 NUDGE_EVERY_S = 2.0
 """The least time between two wake-up calls to part-time nodes for one group. An observer stays awake for longer."""
 
+ASLEEP_TOPIC, COMPARE_TOPIC = 1, 2
+"""The topics of these messages on a metered link (`mesh.link.repeats`). The cluster state's heartbeats have 0."""
+
 LIVENESS = Codec(Limits(total_bytes_max=8192, items_max=256))
 
 
@@ -206,6 +209,12 @@ class Liveness:
             for number, group in self._groups.items()
             if group.is_asleep and group.mode is Mode.OBSERVER
         )
+
+    def repetition(self, notice: Notice) -> tuple[int, float] | None:
+        """Return the topic of a message that an idle node sends to a peer again and again, and its interval."""
+        if isinstance(notice.body, Compare):
+            return COMPARE_TOPIC, COMPARE_EVERY_S * len(self._neighbours)
+        return (ASLEEP_TOPIC, TELL_EVERY_S) if isinstance(notice.body, Asleep) else None
 
     def next_deadline(self) -> float:
         return min(self._tell_at, self._compare_at, min(self._heard.values(), default=ASLEEP) + self._silent_s)

@@ -352,7 +352,12 @@ class Groups:
     def _perform(self) -> None:
         output = self._liveness.take_output()
         for notice, sent in groupby(output.send, itemgetter(1)):
-            self._peers.notify_all([to for to, _ in sent], NOTICE, notice)
+            recipients = [to for to, _ in sent]
+            if self._ledger.may_repeat() and (repeated := self._liveness.repetition(notice)):
+                for to in recipients:
+                    self._peers.repeat(to, NOTICE, notice, topic=repeated[0], every_s=repeated[1])
+            else:
+                self._peers.notify_all(recipients, NOTICE, notice)
         for number in output.fed:
             self._by_number[number].wake()
 

@@ -13,6 +13,8 @@ from __future__ import annotations
 import random
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
+from itertools import islice
+from math import inf
 
 import trio
 
@@ -21,6 +23,7 @@ from consensus.ledger.boot import Start
 from consensus.ledger.clone_checks import CloneGuard, fenced_error, mark_of
 from consensus.ledger.ledger_entries import CreateMesh, Entry, OpenEpoch
 from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import MemberStatus
 from consensus.ledger.recovery import Recovery, Survivor
 from consensus.ledger.watchers import LedgerChanged as LedgerChanged
 from consensus.ledger.watchers import NotificationLimiter, Watchers
@@ -37,6 +40,7 @@ from consensus.replica.group_effects import Fenced, GroupConfig, GroupOutput, Gr
 from consensus.replica.host import GroupRegistration, Host, HostStatistics
 from mesh.errors import ConflictError, DeadlineError, FreecloudError, MissingError, RefusedError
 from mesh.link.mux_events import ANSWERING_S
+from mesh.link.repeats import REPEATS_LEVEL, REPLAYED_S_MAX
 from mesh.names import MeshId, NodeId
 from mesh.peers.peers import Peers
 from mesh.rpc.server import RpcServer
@@ -110,11 +114,12 @@ class Ledger:
         self._copies = StateTransfers(
             parts, peers, server, sources=self._sources, epoch=self._epoch, complete=self._resume
         )
-        self.host = Host(log, snapshots, peers, server, config.stall_s)  # it runs all other groups, too
+        self.host = Host(log, snapshots, peers, server, config.stall_s, self.may_repeat)  # for all groups
         self._make_requests(server, rng, wall_ms, config.pending_max)
         told = self._take_output, self.proposals.settle, self.read_indexes.tell_lease
         self.host.add(GroupRegistration(LEDGER_GROUP, group, *told, self._sources_of_copies, self._copies.settle))
         self._moved: trio.Event | None = None  # exists while a task waits for a change
+        self._confirmed_at = -inf  # when the last successful read barrier began
         self._watchers = Watchers()
         self._pace = NotificationLimiter()
         self._untold = trio.Event()  # set while a notification is delayed by the rate limit
@@ -178,6 +183,20 @@ class Ledger:
         """Return the seconds since this node was last known to be in sync with a leader; inf if never since boot."""
         return self._group.age(trio.current_time())
 
+    def may_repeat(self) -> bool:
+        """Return whether some link of this mesh may replay heartbeats (`mesh.link.repeats`)."""
+        state = self.state
+        if not state.hosted or state.mesh is None or state.mesh.feature_level < REPEATS_LEVEL:
+            return False
+        trusted = (each for each in state.members.values() if each.trusted and each.status is not MemberStatus.REMOVED)
+        return next(islice(trusted, 1, None), None) is not None  # a relayed link needs two
+
+    def proven_age(self) -> float:
+        """Return an upper bound of `age` that holds even if heartbeats were replayed. Leases must use this one."""
+        if not self.may_repeat():
+            return self.age()
+        return min(self.age() + REPLAYED_S_MAX, trio.current_time() - self._confirmed_at)
+
     def quorum(self) -> Quorum:
         """Return the voters, and which of them this node can reach."""
         voters = self._group.configuration.all_voters()
@@ -210,6 +229,7 @@ class Ledger:
         Raises:
             NoQuorumError: No leader confirmed its leadership in time.
         """
+        began = trio.current_time()
         with trio.move_on_at(deadline):
             while True:
                 index = await self.read_indexes.ask(deadline)
@@ -217,6 +237,7 @@ class Ledger:
                     await self.wait_index(index, deadline=deadline)
                     while not self.state.is_whole:
                         await self._wait_moved(deadline, "timed out waiting for this node to replay its Raft log")
+                    self._confirmed_at = max(self._confirmed_at, began)
                     return self.state.applied
                 await self._pause(deadline)
         raise unanswered_read(self.quorum(), self.state.members, is_full=self._group.is_full)

@@ -60,6 +60,7 @@ from consensus.ledger.ledger_services import ServicesState
 from consensus.ledger.ledger_sites import SitesState
 from consensus.ledger.ledger_sleep import SleepState
 from consensus.ledger.ledger_standalone import StandaloneState
+from consensus.ledger.ledger_traffic import TrafficState
 from consensus.ledger.ledger_vault import VaultState
 from consensus.ledger.ledger_volumes import VolumesState
 from consensus.ledger.records import (
@@ -116,28 +117,10 @@ class LedgerState:
         self.sleep = SleepState(lambda: self._facts, self.hosted)
         self.services = ServicesState(lambda: self._facts, self.hosted_part)
         self.standalone = StandaloneState(lambda: self._facts, self.hosted)
+        self.traffic = TrafficState(lambda: self._facts, self.hosted)
         self.vault = VaultState(lambda: self._facts)
         self.volumes = VolumesState(lambda: self._facts)
-        own: tuple[Part, ...] = (
-            self.runs,
-            self.autoscale,
-            self.alerts,
-            self.layout,
-            self.directory,
-            self.domains,
-            self.hosted_part,
-            self.vault,
-            self.services,
-            self.sleep,
-            self.standalone,
-            self.sites,
-            self.packages,
-            self.ports,
-            self.volumes,
-            self.postgres,
-            self.moves,
-        )
-        self._parts = {part.name: part for part in (*own, *parts)}
+        self._parts = {part.name: part for part in (*self._own_parts(), *parts)}
         self._facts = Facts(limits)
         self._apply = dict(APPLY)  # a copy, so that event reporting can wrap the functions
         self.applied = 0
@@ -154,6 +137,28 @@ class LedgerState:
         self._gapless = [part for part in self._parts.values() if isinstance(part, GaplessPart)]
         self._batch = PartBatch()
         self._ahead: list[StoredPart] = list(self.stored_parts.values())  # their files may be ahead or missing
+
+    def _own_parts(self) -> tuple[Part, ...]:
+        return (
+            self.runs,
+            self.autoscale,
+            self.alerts,
+            self.layout,
+            self.directory,
+            self.domains,
+            self.hosted_part,
+            self.vault,
+            self.services,
+            self.sleep,
+            self.standalone,
+            self.traffic,
+            self.sites,
+            self.packages,
+            self.ports,
+            self.volumes,
+            self.postgres,
+            self.moves,
+        )
 
     def note_read(self, proposals: Mapping[bytes, Proposal]) -> None:
         """Cache proposals that this node decoded as leader, so that `apply` need not decode them again."""

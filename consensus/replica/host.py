@@ -14,12 +14,14 @@ from consensus.log.disk import NoSpace
 from consensus.log.log_store import LogStatistics, LogStore
 from consensus.log.log_writer import LogWriter
 from consensus.log.snapshot_store import SnapshotStore
+from consensus.raft.config import RaftConfig
 from consensus.raft.messages import RAFT, Envelope
 from consensus.raft.outputs import Outgoing
 from consensus.replica.epochs import LEDGER_GROUP
 from consensus.replica.group import Group
 from consensus.replica.group_effects import GroupOutput, ProposalOutcome, SaveSnapshot, StateMachine
 from consensus.replica.host_pulls import Pulls
+from consensus.replica.idle_messages import IdleMessages
 from consensus.replica.pull import Pull
 from consensus.replica.slowness import LagMonitor
 from mesh.dataclass import dataclass
@@ -39,6 +41,10 @@ ROUND_TRIP_S_MAX = 0.5
 """A longer round trip over one link is attributed to a stall, and does not widen the election timeouts."""
 
 ROUND_TRIP_EVERY_S = 2.0
+
+HEARTBEAT_S = RaftConfig().heartbeat_s
+
+HEARTBEATS_TOPIC = 0
 
 TURNS_MAX = 4
 """Most rounds of processing the groups' outputs before yielding to the event loop."""
@@ -80,10 +86,17 @@ class Host:
         peers: Sends messages to other nodes.
         server: Where the RPC methods are registered.
         stall_s: See `GroupConfig`.
+        may_repeat: Whether idle messages may be replayed on metered links; see `Ledger.may_repeat`.
     """
 
     def __init__(
-        self, store: LogStore, snapshots: SnapshotStore, peers: Peers, server: RpcServer, stall_s: float
+        self,
+        store: LogStore,
+        snapshots: SnapshotStore,
+        peers: Peers,
+        server: RpcServer,
+        stall_s: float,
+        may_repeat: Callable[[], bool],
     ) -> None:
         self.store = store
         self.snapshots = snapshots
@@ -93,7 +106,9 @@ class Host:
         self._fed: dict[int, GroupRegistration] = {}  # groups that received input since their output was last taken
         self._sleep = Sleep()
         self._now = reader()
-        self._pulls = Pulls(peers, server, group=self._group, wake=self.wake)
+        self._may_repeat = may_repeat
+        self._idle_messages = IdleMessages()
+        self._pulls = Pulls(peers, server, group=self._group, wake=self.wake, may_hold=may_repeat)
         self.observer_positions = self._pulls.positions
         self._nursery: trio.Nursery | None = None
         self._writer = LogWriter(store, self)
@@ -185,7 +200,7 @@ class Host:
                 self._measure(now)
             for number, seat in self._timed.items():
                 if number not in self._fed and (said := seat.group.beat(now)):
-                    self._unsent += self._peers.notify_all(said.to, MESSAGE, said.envelope)
+                    self._send(said.to, said.envelope)
                 elif seat.group.next_deadline() <= now:
                     seat.group.tick(now)
                     self._fed[number] = seat
@@ -314,8 +329,23 @@ class Host:
         for following, outgoing in enumerate(said, 1):
             to.append(outgoing.to)
             if following == len(said) or said[following].envelope is not outgoing.envelope:
-                self._unsent += self._peers.notify_all(to, MESSAGE, outgoing.envelope)
+                self._send(to, outgoing.envelope)
                 to = []
+
+    def _send(self, to: Sequence[NodeId], envelope: Envelope) -> None:
+        """Send a Raft message. The other groups' heartbeats are not repeated, because a replay would wake them."""
+        if envelope.group != LEDGER_GROUP or not self._may_repeat():
+            self._unsent += self._peers.notify_all(to, MESSAGE, envelope)
+            return
+        plain = []
+        for node_id in to:
+            if self._peers.is_metered_relay(node_id) and (idle := self._idle_messages.to_repeat(node_id, envelope)):
+                is_sent = self._peers.repeat(node_id, MESSAGE, idle, topic=HEARTBEATS_TOPIC, every_s=HEARTBEAT_S)
+                self._unsent += not is_sent
+            else:
+                plain.append(node_id)
+        if plain:
+            self._unsent += self._peers.notify_all(plain, MESSAGE, envelope)
 
     def _perform(self, seat: GroupRegistration, output: GroupOutput) -> None:
         seat.herald()
@@ -418,7 +448,8 @@ class Host:
 
     async def _pull(self, seat: GroupRegistration, pull: Pull) -> None:
         asked_in_vain = seat.group.asks_in_vain
-        await self._pulls.ask(seat.group, pull)
+        assert self._nursery is not None, "a pull is a task of the host"
+        await self._pulls.ask(seat.group, pull, self._nursery)
         if seat.group.asks_in_vain or asked_in_vain:
             self.refresh_sources(seat.number)
         self.wake(seat.number)

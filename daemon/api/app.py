@@ -33,7 +33,7 @@ from daemon.api.apps import (
 )
 from daemon.api.backup import backup, backup_schedule
 from daemon.api.body import check_query
-from daemon.api.cluster import groups, hosted, leaving, nodes, recovery, standalone, status, system, wake
+from daemon.api.cluster import allowances, groups, hosted, leaving, nodes, recovery, standalone, status, system, wake
 from daemon.api.files import audit, buckets, cdn, remotes, s3_keys, shares, uploads, versions
 from daemon.api.large_bodies import LargeBodies
 from daemon.api.monitoring import alerts, events, metrics, telemetry
@@ -70,6 +70,7 @@ if TYPE_CHECKING:
 OPERATIONS: tuple[Operation[Any], ...] = (
     *status.OPERATIONS,
     *nodes.OPERATIONS,
+    *allowances.OPERATIONS,
     *leaving.OPERATIONS,
     *hosted.OPERATIONS,
     *standalone.OPERATIONS,

@@ -23,6 +23,7 @@ from daemon.cluster.views import with_names
 from daemon.documents.apps import App, AppSummary, Release, Replica
 from daemon.documents.nodes import Node
 from daemon.edge.gateway.urls import ordered_urls
+from daemon.edge.quota.documents import traffic_document
 from daemon.edge.sleep.documents import sleep_document
 from daemon.monitoring.replicas import replica_document
 from mesh.errors import FreecloudError, MissingError, rebuild
@@ -71,6 +72,7 @@ def node_document(services: Services, member: Member) -> Node:
         "hosted": member.node_id in state.hosted,
         "asleep": services.sleep.is_resting(member.node_id),
         "sleep": sleep_document(state, services.sleep, member.node_id),
+        "traffic": traffic_document(state, member.node_id),
         "url": next((public_url_of(each) for each in member.addresses if is_url(each)), None),
         "addresses": {
             "mesh": mesh_addresses[0] if mesh_addresses else None,

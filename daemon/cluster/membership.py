@@ -22,6 +22,9 @@ from mesh.versioned import Codec, Limits
 LIED = "lied"
 """The label of an untrusted node that returned wrong storage proofs. It holds the date, and outlasts the drain."""
 
+HOSTED_LABEL = ("hosted", "true")
+"""Every hosted node has this label, so that a manifest's constraints can select them."""
+
 SLEEPS_LABEL = ("sleeps", "true")
 """The label of a node that may sleep. A starting node does not dial those until its cluster state is up to date."""
 
@@ -168,6 +171,7 @@ def trusted_peers(members: dict[NodeId, Member], voters: frozenset[NodeId]) -> l
             boot_nonce=member.boot.nonce,
             may_sleep=not member.trusted and SLEEPS_LABEL in member.labels,
             is_part_time=member.is_part_time,
+            is_hosted=not member.trusted and HOSTED_LABEL in member.labels,
         )
         for member in members.values()
     ]

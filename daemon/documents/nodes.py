@@ -48,6 +48,20 @@ class NodeSleep(TypedDict):
     awake_hours: float  # Includes the 15 minutes for which the provider keeps an idle container
     shared_hours: float  # The same for all nodes of this mesh that sleep at its provider
     free_hours: int | None  # The provider's monthly allowance for `shared_hours`; null if it is not known
+    forecast_hours: float | None  # `awake_hours` at the month's end at this month's rate; null in the first hour
+
+
+class NodeTraffic(TypedDict):
+    """A hosted node's outbound traffic in this UTC month, as the node itself reports it."""
+
+    sent_bytes: int  # Sent by this node
+    shared_bytes: int  # Counted against the allowance; a provider's allowance covers all nodes of this mesh there
+    forecast_bytes: int | None  # `shared_bytes` at the month's end at this month's rate; null in the first hour
+    allowance_bytes: int | None  # Monthly allowance; null if there is no limit
+    allowance_from: Literal["provider", "user"]  # The provider's free plan, or `nodes set --traffic-allowance`
+    counted_at: str | None  # Time of the last count (ISO 8601, UTC); null if there is none
+    partial: bool  # Whether what its apps send themselves is left out, because it shares its host's interfaces
+    repair_paused: bool  # Whether it relays no repair or rebalancing of files, because 90% of the allowance is used
 
 
 class Node(TypedDict):
@@ -67,6 +81,7 @@ class Node(TypedDict):
     asleep: bool  # Whether it is asleep or waking; its state is then away
     sleep: NodeSleep | None  # Null unless its provider stops idle containers
     standalone: NotRequired[NodeBucket]  # Only for a hosted node that starts from a bucket
+    traffic: NodeTraffic | None  # Its traffic this month; null unless it is hosted
     url: str | None  # Public URL of a hosted node or another gateway
     addresses: KnownAddresses  # Its addresses
     api_url: str | None  # Where browsers reach its API and dashboard; null while any node runs an older version

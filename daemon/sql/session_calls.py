@@ -81,7 +81,8 @@ class SessionCalls:
     async def _ask(self, call: Call, deadline: float) -> None:
         try:
             if isinstance(call, Age):
-                self._answer(Answer(call.number, f"{self._ledger.age():.3f}"))
+                age_s = self._ledger.proven_age() if call.is_proven else self._ledger.age()
+                self._answer(Answer(call.number, f"{age_s:.3f}"))
             else:
                 await self._ledger.read_barrier(deadline=deadline)
                 self._answer(Answer(call.number))

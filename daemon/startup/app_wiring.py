@@ -33,6 +33,7 @@ from daemon.config.serving_limits import FOR_OWNER, for_api, for_archives, for_r
 from daemon.config.tls import ApiTls
 from daemon.edge.gateway.settings import gateway_notices
 from daemon.edge.gateway.trusted import make_ingress
+from daemon.edge.quota.counter import TrafficCounter
 from daemon.edge.sleep.service import SleepService
 from daemon.edge.untrusted.order_contents import permitted_replicas
 from daemon.edge.untrusted.peers import UntrustedPeers
@@ -497,6 +498,7 @@ class AppServices:
         tasks.start("PostgreSQL", self._postgres.run)
         tasks.start("postgres-repair", partial(self._postgres.repair, self._instances))
         tasks.start("sleep", self._sleep.run)
+        tasks.start("traffic counts", TrafficCounter(self._mesh.ledger, self._mesh.peers, self._mesh.pulse).run)
         tasks.start("keeper", self._keeper.run)
         tasks.start("export", self._exports.run)
         tasks.start("tracing", partial(follow_destinations, self._api))

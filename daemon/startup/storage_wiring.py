@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 import trio
 
@@ -20,6 +21,7 @@ from daemon.cluster.views import with_names
 from daemon.cluster.voters_clock import VotersClock
 from daemon.config.home import Home, NameListFile
 from daemon.config.limits import NodeLimits
+from daemon.edge.quota.rationing import is_rationed
 from daemon.secrets.bucket_keys import SealedBucketKeys
 from daemon.secrets.sealed_secrets import SealedSecrets
 from gossip.members import MemberState
@@ -91,6 +93,7 @@ class StorageServices:
         self._redundancy = Redundancy(me, ledger, peers, is_here=self._is_here)
         self.chunks = LazyChunkStore(home.chunks)
         self.copies = self._make_copies(peers, server)
+        self.copies.is_rationed = partial(is_rationed, ledger, peers)
         keys = SealedBucketKeys(ledger, secrets)
         uploads = self._make_uploads(peers, server, is_first_start=is_first_start)
         self._objects = Objects(self.copies)
@@ -168,8 +171,13 @@ class StorageServices:
             throttle=throttle,
             jobs=jobs,
             note=self._note,
-            present=lambda: frozenset((each, self._ledger.state.members[each].boot.nonce) for each in self._here()),
+            present=self._present,
         )
+
+    def _present(self) -> frozenset[tuple[NodeId, bytes]]:
+        """Return the nodes that repair can reach, so that it starts when one returns or is no longer rationed."""
+        members = self._ledger.state.members
+        return frozenset((each, members[each].boot.nonce) for each in self._here() if not self.copies.is_rationed(each))
 
     def _make_moves(self, throttle: Throttle, pulse: ChangeSignal, jobs: Jobs) -> PartitionMover:
         return PartitionMover(

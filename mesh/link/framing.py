@@ -14,6 +14,7 @@ A frame with its header fits into one TLS record (16 KiB), so an urgent frame wa
     PONG       echoes the payload of a PING
     GOAWAY     the sender opens no more streams; the link closes after the last one ends
     LAST_WORD  the reason for rejecting the peer permanently (`mesh.link.close_reason`)
+    REPEAT     a one-way message that the receiver replays at an interval (`mesh.link.repeats`)
 
 Source: the frame types of HTTP/2 (RFC 9113 section 6), without the ones that are not needed here.
 """
@@ -49,6 +50,7 @@ class FrameKind(IntEnum):
     PONG = 8
     GOAWAY = 9
     LAST_WORD = 10
+    REPEAT = 11
 
 
 LANE_BITS = 0x03
@@ -72,6 +74,7 @@ _SHAPE: dict[int, tuple[frozenset[int], int, int, int, int]] = {
     FrameKind.PONG: (_NO_FLAGS, 8, 8, 0, 0),
     FrameKind.GOAWAY: (_NO_FLAGS, 0, 0, 0, 0),
     FrameKind.LAST_WORD: (_NO_FLAGS, 1, LAST_WORD_BYTES_MAX, 0, 0),
+    FrameKind.REPEAT: (_NO_FLAGS, 6, PAYLOAD_BYTES_MAX, 0, 0),
 }
 _UNKNOWN: tuple[frozenset[int], int, int, int, int] = (frozenset(), 0, 0, 0, 0)
 

@@ -16,6 +16,11 @@ ALLOWANCE_S_MAX = 1.5
 SECOND = 1.25
 """The accepting side of a link waits this many times as long as the dialling side before it pings."""
 
+METERED_ANSWER_S = 1.25
+"""Replaces `ANSWER_S` on a metered link, because a hosted node has a fraction of a CPU."""
+
+METERED_MEASURE_S = 120.0
+
 TRIPS = 3
 """The round-trip time is the minimum of this many recent samples.
 
@@ -34,6 +39,9 @@ class KeepAlive:
 
     The owner sets `last_heard` for every received frame, and calls `answered` for every pong.
 
+    On a metered link (`MuxConfig.idle_s`) silence is normal, so pings are rare. The owner also calls `sending`, which
+    brings the next ping forward: a cut that delays real traffic is noticed about as soon as on any other link.
+
     Args:
         config: The intervals.
         now: The monotonic time in seconds.
@@ -42,10 +50,12 @@ class KeepAlive:
 
     def __init__(self, config: MuxConfig, now: float, *, first: bool) -> None:
         self._config = config
-        self._patience_s = config.keepalive_s * (1 if first else SECOND)
+        self._patience_s = (config.idle_s or config.keepalive_s) * (1 if first else SECOND)
+        self._measure_every_s = METERED_MEASURE_S if config.idle_s else config.measure_every_s
         self.last_heard = now
+        self._sent_at = -inf  # the first send into the present silence of a metered link
         self._unanswered: deque[tuple[bytes, float]] = deque(maxlen=UNANSWERED_MAX)  # payload and time, oldest first
-        self._last_measured = now - config.measure_every_s
+        self._last_measured = now - self._measure_every_s
         self._count = 0
         self._trips_s: deque[float] = deque(maxlen=TRIPS)
         self.rtt_s = inf
@@ -60,6 +70,22 @@ class KeepAlive:
             pass
         self._last_measured = now
         self.rtt_s = min(self._trips_s)
+
+    def sending(self, now: float) -> bool:
+        """Record a send on a metered link, and return whether that moved the next ping.
+
+        A send just after a received frame does not count, because it is usually the last reply of an exchange.
+        """
+        if self._sent_at > self.last_heard or now - self.last_heard < self._config.keepalive_s:
+            return False
+        self._sent_at = now
+        return True
+
+    def silent_s(self, now: float) -> float:
+        """Return the seconds since the last frame, without the silence that is normal on an idle metered link."""
+        silent_s = now - self.last_heard
+        is_normal = self._config.idle_s and now < self.doubtful_at()
+        return min(silent_s, self._config.keepalive_s) if is_normal else silent_s
 
     def tick(self, now: float) -> bytes | None:
         """Return the payload of a ping if one is due, otherwise None."""
@@ -88,7 +114,8 @@ class KeepAlive:
         """Return the time at which the outstanding ping becomes overdue, or `inf` if there is none."""
         if not self._is_waiting():
             return inf
-        return max(self.last_heard + ANSWERING_S, self._unanswered[-1][1] + ANSWER_S + self.allowance_s())
+        answer_s = METERED_ANSWER_S if self._config.idle_s else ANSWER_S
+        return max(self.last_heard + ANSWERING_S, self._unanswered[-1][1] + answer_s + self.allowance_s())
 
     def next_deadline(self) -> float:
         """Return the time at which `tick` must be called next."""
@@ -99,12 +126,19 @@ class KeepAlive:
         return bool(self._unanswered) and self._unanswered[-1][1] >= self.last_heard
 
     def _dead_at(self) -> float:
-        return self.last_heard + self._config.silence_s
+        config = self._config
+        if not config.idle_s:
+            return self.last_heard + config.silence_s
+        if not self._is_waiting():
+            return inf
+        return max(self.last_heard, self._unanswered[-1][1] - config.keepalive_s) + config.silence_s
 
     def _ask_at(self) -> float:
+        due = self.last_heard + self._patience_s
+        if self._sent_at > self.last_heard:
+            due = min(due, self._sent_at + ANSWER_S)
         if self._unanswered:
-            asked_at = self._unanswered[-1][1]
-            return on_beat(min(self.last_heard + self._patience_s, asked_at + self._config.measure_every_s))
-        every_s = BEAT_S if 0 < len(self._trips_s) < TRIPS else self._config.measure_every_s
-        due = min(self.last_heard + self._patience_s, self._last_measured + every_s)
+            return on_beat(min(due, self._unanswered[-1][1] + self._measure_every_s))
+        every_s = BEAT_S if 0 < len(self._trips_s) < TRIPS else self._measure_every_s
+        due = min(due, self._last_measured + every_s)
         return due if self.rtt_s == inf else on_beat(due)  # measure a new peer's round trip immediately

@@ -39,6 +39,7 @@ from mesh.link.mux_events import (
     StreamWritable,
 )
 from mesh.link.priorities import Priority
+from mesh.link.repeats import Repeats
 from mesh.link.tail_probe import TailProbe
 from mesh.link.unary import UnaryCalls, UnaryRequest
 from mesh.loop.batch import Batch
@@ -50,6 +51,9 @@ from mesh.transports.stream import Stream
 
 WRITE_BYTES = 32 * 1024
 """The bytes per write. An urgent frame waits for at most this much plus the kernel's unsent data (`NOTSENT_LOWAT`)."""
+
+WRITE_OVERHEAD_BYTES = 110
+"""An estimate of what one write to a hosted node's link gains on the wire: TLS twice, WebSocket, TCP and IP."""
 
 _CLOSE_S = 1.0
 _PROBE = encode_frame(FrameKind.PONG, bytes(8))  # the peer ignores an unsolicited pong
@@ -130,12 +134,17 @@ class Link:
         self.opened_at = self._now()
         self.mux = Mux(config, dialled=dialled, now=self.opened_at)
         self.assembled_bytes = 0
+        self.sent_bytes = 0  # with `WRITE_OVERHEAD_BYTES` for each write
         self._slots = {lane: trio.Semaphore(count) for lane, count in STREAMS_OF_LANE.items()}
         self.long_calls = LargeCallLimiter()
         self._stream = stream
         self._batch = batch
         self._greeted = greeted
         self._keepalive_s = config.keepalive_s
+        self.is_metered = config.idle_s > 0
+        """Whether a hosting provider counts this link's bytes, because a hosted node is one end or the relay."""
+        self._time_sleep = Sleep(patient=True)
+        self._repeat_sleep = Sleep()
         self._streams: dict[int, MuxStream] = {}
         self.questions = UnaryCalls(self)
         self.lines = BulkPool(self)
@@ -174,6 +183,8 @@ class Link:
                     nursery.start_soon(self._read)
                     nursery.start_soon(self._write)
                     nursery.start_soon(self._keep_time)
+                    if self.mux.repeats is not None:
+                        nursery.start_soon(self._keep_repeats, self.mux.repeats)
         finally:
             if self._over is None:
                 self._over = LinkOver(by_kernel=False, why="this node is stopping")
@@ -203,8 +214,11 @@ class Link:
         """Send or queue a one-way message. Return False if the link is closing or the priority's queue is full."""
         if self._over is not None or self.mux.retiring:
             return False
+        if self.is_metered:
+            self._note_send()
         if self._parked and not self._is_due and len(payload) <= PAYLOAD_BYTES_MAX:
             # Nothing is queued ahead, so send directly. This saves a heartbeat two event-loop iterations.
+            self.sent_bytes += len(payload) + WRITE_OVERHEAD_BYTES
             if not self._stream.try_send(encode_frame(FrameKind.NOTICE, payload, flags=lane)):
                 self._owe()
             elif self._tail.is_lossy:
@@ -213,6 +227,15 @@ class Link:
         if not self.mux.notice(lane, payload):
             return False
         self.wake()
+        return True
+
+    def repeat(self, lane: Priority, payload: bytes, *, topic: int, every_s: float) -> bool:
+        """Send a one-way message that the caller sends every `every_s`, like `notify`. See `mesh.link.repeats`."""
+        if self.mux.repeats is None or not self.open or not self.mux.repeat(self._now(), topic, payload, every_s):
+            return self.notify(lane, payload)
+        self._repeat_sleep.shorten(self.mux.repeats.next_deadline())
+        if self.mux.has_frames():
+            self.wake()
         return True
 
     def close(self, why: str) -> None:
@@ -257,6 +280,8 @@ class Link:
 
     def wake(self) -> None:
         """Schedule sending of the queued frames."""
+        if self.is_metered and self.mux.has_frames():
+            self._note_send()
         if self._batch.later(self._answer):
             self._is_due = True
         else:
@@ -264,7 +289,13 @@ class Link:
 
     def flush(self) -> None:
         """Send the queued frames now, as far as that does not block."""
+        if self.is_metered and self.mux.has_frames():
+            self._note_send()
         self._answer()
+
+    def _note_send(self) -> None:
+        if self.mux.time.sending(self._now()):
+            self._time_sleep.shorten(self.mux.next_deadline())
 
     def _rouse(self) -> None:
         """Wake the task that writes queued frames to the connection."""
@@ -313,6 +344,8 @@ class Link:
         if frame.kind == FrameKind.PONG and frame.payload in self._proofs:
             self._proofs[frame.payload].set()
         self.mux.receive(now, frame)
+        if frame.kind == FrameKind.REPEAT and self.mux.repeats is not None:
+            self._repeat_sleep.shorten(self.mux.repeats.next_deadline())
 
     async def _write(self) -> None:
         try:
@@ -326,6 +359,7 @@ class Link:
                     self._pings.clear()
                 if frames or self._owes:
                     self._owes = False
+                    self.sent_bytes += len(frames) + WRITE_OVERHEAD_BYTES if frames else 0
                     await self._stream.send_all(frames)
                     if frames and self._tail.is_lossy:
                         self._note_tail()
@@ -347,6 +381,7 @@ class Link:
         if self._over is not None or not self._parked:
             return  # an active writer checks the mux again before it goes idle
         if frames := self.mux.take_frames(WRITE_BYTES):
+            self.sent_bytes += len(frames) + WRITE_OVERHEAD_BYTES
             if not self._stream.try_send(frames):
                 self._owe()
             elif self._tail.is_lossy:
@@ -371,8 +406,16 @@ class Link:
             if self._tail.tick(self._now()) and self._parked and not self._stream.try_send(_PROBE):
                 self._owe()
 
+    async def _keep_repeats(self, repeats: Repeats) -> None:
+        while True:
+            await self._repeat_sleep.until(repeats.next_deadline())
+            self.mux.tick_repeats(self._now())
+            self._hand_out()
+            if self.mux.has_frames():
+                self.wake()
+
     async def _keep_time(self) -> None:
-        sleep = Sleep(patient=True)
+        sleep = self._time_sleep
         while True:
             # Sleep for at most one interval, because a pong may move the next ping earlier in the meantime.
             now = trio.current_time()

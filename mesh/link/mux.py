@@ -48,6 +48,7 @@ from mesh.link.mux_events import (
 from mesh.link.mux_state import OPEN_MARK, RESET_MARK, PriorityState, StreamState
 from mesh.link.oneway import OneWayQueue
 from mesh.link.priorities import LANES, Priority
+from mesh.link.repeats import REPLAYED_S_MAX, Repeats
 from mesh.machine import ASLEEP
 
 
@@ -72,6 +73,7 @@ class Mux:
         self.events: list[MuxEvent] = []
         """The pending events. `take_events` may add a `CloseWanted` to them if the link has finished draining."""
         self.time = KeepAlive(config, now, first=dialled)
+        self.repeats = Repeats() if config.may_repeat else None
         self._unsent_opens = 0
         self.over_limit = 0  # streams and unary calls that were refused by the concurrency limit
         self._retired_here = False
@@ -180,6 +182,28 @@ class Mux:
         """Queue a notice (a one-way message) for the peer. Return False if the send queue for its priority is full."""
         return self._lanes[lane].notices.put(payload)
 
+    def repeat(self, now: float, topic: int, payload: bytes, every_s: float) -> bool:
+        """Offer a notice that the caller sends every `every_s`. Return False if it must be sent with `notice`."""
+        if self.repeats is None or not self.repeats.fits(topic, payload, every_s):
+            return False
+        if len(self._urgent) >= self._config.notices_max:
+            return False  # the path is stalled, and the queue of notices drops what does not fit
+        if (frame := self.repeats.offer(now, topic, payload, every_s)) is not None:
+            self._urge(encode_frame(FrameKind.REPEAT, frame))
+        return True
+
+    def tick_repeats(self, now: float) -> None:
+        """Withdraw the notices that are no longer offered, and replay the peer's unless it may be gone."""
+        if self.repeats is None:
+            return
+        withdrawals, replays = self.repeats.take_withdrawals(now), self.repeats.take_replays(now)
+        if self.retiring:
+            return
+        for frame in withdrawals:
+            self._urge(encode_frame(FrameKind.REPEAT, frame))
+        if now < min(self.time.doubtful_at(), self.time.last_heard + REPLAYED_S_MAX):
+            self.events += [OneWayReceived(Priority.CONSENSUS, message) for message in replays]
+
     def notices(self, lane: Priority) -> OneWayQueue:
         """Return the send queue of notices (one-way messages) for this priority. The caller must not modify it."""
         return self._lanes[lane].notices
@@ -231,6 +255,9 @@ class Mux:
                 self._pong = frame.payload  # the newest is enough: a peer that floods gets one answer
             case FrameKind.PONG:
                 self.time.answered(now, frame.payload)
+            case FrameKind.REPEAT if self.repeats is not None:
+                if message := self.repeats.receive(now, frame.payload):
+                    self.events.append(OneWayReceived(Priority.CONSENSUS, message))
             case FrameKind.GOAWAY:
                 self._retired_there = self.retiring = True
                 self.events.append(PeerRetired())

@@ -49,6 +49,8 @@ class MuxConfig:
     measure_every_s: float = 10.0  # round trips are measured at least this often, busy or not
     silence_s: float = 6.0  # the silence after which the link is dead: about three keepalive intervals
     overslept_s: float = 1.0  # a timer this late means that this node stalled, so the silence is discounted
+    idle_s: float = 0.0  # on a metered link, replaces `keepalive_s` while this node has nothing to send
+    may_repeat: bool = False  # both ends are trusted and know REPEAT frames
 
 
 ANSWERING_S = 3.0

@@ -220,6 +220,7 @@ class Dialer:
             facts = LinkFacts(link.transport, link.dialled, link.opened_at, link.hello.boot_nonce, offers_webrtc)
             paths.finder.link_opened(now, facts)
             paths.wake_callers()
+            self._bridge.forget_refusals(node_id)
             self._offer_as_relay(link)
         self._wake(paths)
 

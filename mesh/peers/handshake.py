@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from typing import NoReturn
 
 import trio
@@ -16,12 +17,20 @@ from mesh.link.hello import Hello, exchange_hellos
 from mesh.link.link import Link
 from mesh.link.link_table import LinkTable
 from mesh.link.mux_events import MuxConfig
+from mesh.link.repeats import REPEATS_LEVEL
 from mesh.loop.batch import Batch
+from mesh.names import NodeId
 from mesh.security.tls import STRANGER, TlsStream
 from mesh.security.trust import TrustedPeer, TrustStore
 from mesh.transports.kinds import Transport
 
 SENT_AWAY = "link.sent-away"
+
+HOSTED_IDLE_S = 5.0
+"""The time between pings on an idle link to a hosted node."""
+
+RELAYED_IDLE_S = 30.0
+"""The same on a link that a hosted node relays. The relay closes such a link when either of its own two links ends."""
 
 
 class Handshaker:
@@ -67,13 +76,23 @@ class Handshaker:
             certificate=peer.certificate,
             greeted=greeted,
             dialled=dialled,
-            config=self._config,
+            config=self._config_for(peer, greeted.hello, transport, via),
             batch=self._batch,
         )
         link.transport, link.via = transport, via
         if not peer.trusted:
             link.frame_rate = FrameRate(link.opened_at)
         return link
+
+    def _config_for(self, peer: TrustedPeer, hello: Hello, transport: Transport, via: str) -> MuxConfig:
+        """Return a new link's settings. The two ends need not agree on its timers, because each answers any ping."""
+        config = self._config
+        if transport is not Transport.RELAY:
+            return replace(config, idle_s=HOSTED_IDLE_S) if peer.is_hosted else config
+        # A node accepts REPEAT frames on every relayed link, because the peer may learn first that the relay is hosted.
+        relay, may_repeat = self._trust.get(NodeId(via)), peer.trusted and hello.feature_level >= REPEATS_LEVEL
+        is_metered = may_repeat and relay is not None and relay.is_hosted
+        return replace(config, idle_s=RELAYED_IDLE_S if is_metered else config.idle_s, may_repeat=may_repeat)
 
     def own_addresses(self) -> tuple[str, ...]:
         return self._hello().addresses

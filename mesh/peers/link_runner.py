@@ -39,6 +39,7 @@ class LinkRunner:
         self._hello = hello
         self._on_last_word = on_last_word
         self.calls_refused = 0  # on links that have ended
+        self.sent_bytes = 0  # likewise
         self.faults: Counter[str] = Counter()
 
     async def carry(self, link: Link) -> None:
@@ -54,6 +55,7 @@ class LinkRunner:
         try:
             over = await link.run(self)
         finally:
+            self.sent_bytes += link.sent_bytes
             # An edge or a relay can close any other link, so its end says nothing about the peer's process.
             self._links.remove(link, by_kernel=over.by_kernel and is_tcp)
         self._dialer.link_changed(node_id, over.why)

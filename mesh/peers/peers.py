@@ -238,6 +238,19 @@ class Peers:
         """
         return None if self._is_guest(node_id) else self._links.get(node_id)
 
+    def any_link_to(self, node_id: NodeId) -> Link | None:
+        """Return the open link to a peer, even an untrusted one."""
+        return self._links.get(node_id)
+
+    def sent_bytes(self) -> int:
+        """Return an estimate of the bytes that all links have sent since the start, without bulk connections."""
+        return self._runner.sent_bytes + sum(link.sent_bytes for link in self._links.everyone())
+
+    def relay_of(self, node_id: NodeId) -> NodeId | None:
+        """Return the node that relays the link to a peer, or None if the link is direct or missing."""
+        link = self._links.get(node_id)
+        return NodeId(link.via) if link is not None and link.transport is Transport.RELAY else None
+
     def hello_of(self, node_id: NodeId) -> Hello | None:
         """Return the hello message that a peer sent when its link opened, or None if it is not linked."""
         link = self._links.get(node_id)
@@ -258,16 +271,27 @@ class Peers:
         return link.transport if link else None
 
     def silent_s(self, node_id: NodeId) -> float:
-        """Return the seconds since the last frame from a peer, or `inf` if it is not linked.
+        """Return for how long a peer has been silent, or `inf` if it is not linked.
 
-        A healthy idle link is silent for about `MuxConfig.keepalive_s` between pings.
+        A healthy idle link is silent for about `MuxConfig.keepalive_s` between pings. A metered link's longer pauses
+        count as that much until a ping is overdue.
         """
+        link = self._links.get(node_id)
+        return link.mux.time.silent_s(trio.current_time()) if link else float("inf")
+
+    def is_metered_relay(self, node_id: NodeId) -> bool:
+        """Return whether a hosted node relays the link to a peer, and no ping on that link is overdue."""
+        link = self._links.get(node_id)
+        return link is not None and link.is_metered and link.transport is Transport.RELAY and not link.is_silent()
+
+    def heard_s(self, node_id: NodeId) -> float:
+        """Return the seconds since the last frame from a peer, or `inf` if it is not linked."""
         link = self._links.get(node_id)
         return trio.current_time() - link.mux.time.last_heard if link else float("inf")
 
     def straight_silent_s(self, node_id: NodeId) -> float:
         """Return the seconds since the last frame on a direct link to a peer, or `inf` for a relayed link or none."""
-        return float("inf") if self.is_relayed(node_id) else self.silent_s(node_id)
+        return float("inf") if self.is_relayed(node_id) else self.heard_s(node_id)
 
     def path_status(self, node_id: NodeId) -> PeerPath:
         """Report which transport connects this node to a member, and why each better transport is not in use."""
@@ -367,6 +391,18 @@ class Peers:
                 self._unsent(node_id)
                 unsent += 1
         return unsent
+
+    def repeat(
+        self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT, *, topic: int, every_s: float
+    ) -> bool:
+        """Send another node a one-way message that the caller sends every `every_s`, and return as `notify` does.
+
+        If a hosted node relays the link, only changes of the message are sent; see `mesh.link.repeats`.
+        """
+        if (link := self._links.get(node_id)) is None or not link.is_metered:
+            return self.notify(node_id, method, request)
+        payload = method.encode_notice(request)
+        return link.repeat(method.lane, payload, topic=topic, every_s=every_s) or self._unsent(node_id)
 
     def _unsent(self, node_id: NodeId) -> bool:
         """Count a one-way message that could not be sent, dial the peer if it has no link, and return False."""

@@ -17,9 +17,11 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from weakref import WeakKeyDictionary
 
 import trio
 
+from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FreecloudError, ProtocolError, RefusedError, UnreachableError
 from mesh.http.streams import join_streams
 from mesh.link.link import Link
@@ -43,11 +45,29 @@ LANDING = "mesh.landing"
 OPEN_S = 4.0
 """The limit for one relay to open both legs. A relay without a link to the peer refuses at once."""
 
+EAGER_S, METERED_RETRY_S = 20.0, 60.0
+"""A hosted relay that has failed to reach a peer for the first time span is then asked only once in the second.
+
+Each refusal costs the hosted node traffic. A peer that returns asks the relay itself.
+"""
+
 NEAREST, TRIED_MAX = 8, 16
 """The relays tried for one peer: all gateways, the `NEAREST` closest nodes, and random others up to `TRIED_MAX`."""
 
 CARRIED_MAX, CARRIED_FOR_ONE_MAX = 1024, 64
 """The most links that this node relays, in total (every pair of 45 nodes) and per caller. Each takes three tasks."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Refusals:
+    """A hosted relay's consecutive failures to reach one peer."""
+
+    first_at: float
+    last_at: float
+    why: str
+
+    def is_pausing(self, now: float) -> bool:
+        return self.last_at >= self.first_at + EAGER_S and now < self.last_at + METERED_RETRY_S
 
 
 class RelayedStream:
@@ -117,6 +137,7 @@ class LinkRelay:
         self.carried = 0  # links that this node is relaying now
         self.missed = 0  # requests to relay to a member without a link
         self._carried_for: Counter[NodeId] = Counter()
+        self._refusals: WeakKeyDictionary[Link, dict[NodeId, _Refusals]] = WeakKeyDictionary()
         server.register_tunnel(BRIDGE, Role.TRUSTED, self._serve)
         server.register_tunnel(LANDING, Role.MEMBER, self._serve_landing)
 
@@ -147,12 +168,21 @@ class LinkRelay:
         what = f"{relay} cannot relay"
         if (link := self._leg(relay)) is None:
             raise UnreachableError(what, why="the connection to it was just lost")
+        now, refusals = trio.current_time(), self._refusals.setdefault(link, {}) if link.is_metered else {}
+        if (before := refusals.get(to)) is not None and before.is_pausing(now):
+            raise UnreachableError(what, why=before.why)
         try:
-            return RelayedStream(await tunnel_on(link, BRIDGE, to.encode(), trio.current_time() + OPEN_S))
+            return RelayedStream(await tunnel_on(link, BRIDGE, to.encode(), now + OPEN_S))
         except LinkWentAway:
             raise UnreachableError(what, why="the connection to it was just lost") from None
         except FreecloudError as error:
-            raise UnreachableError(what, why=printable(str(error))) from error
+            refusals[to] = _Refusals(before.first_at if before else now, now, printable(str(error)))
+            raise UnreachableError(what, why=refusals[to].why) from error
+
+    def forget_refusals(self, node_id: NodeId) -> None:
+        """Let every relay be asked for a peer at once, because it has just been linked."""
+        for refusals in self._refusals.values():
+            refusals.pop(node_id, None)
 
     def _is_trusted(self, node_id: NodeId) -> bool:
         return self._trust.role_ok(node_id, Role.TRUSTED)

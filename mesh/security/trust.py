@@ -25,6 +25,7 @@ class TrustedPeer:
     boot_nonce: bytes = b""  # identifies the boot that the cluster state records for this node
     may_sleep: bool = False  # it is not dialled until `Peers.set_paused` allows that
     is_part_time: bool = False  # it may be suspended at any moment, with its links left open
+    is_hosted: bool = False  # it runs at a hosting provider, which counts the bytes that it sends
 
 
 ROLES_OF_STRANGERS = (Role.ANYONE,)

@@ -76,6 +76,7 @@ class Age:
 
     number: int
     seconds: float
+    is_proven: bool = False  # an upper bound is needed, so replayed heartbeats do not count
 
 
 @CHANNEL.message("done")

@@ -190,10 +190,10 @@ class NodeAccess:
             raise DeadlineError("this node did not answer in time")
         _check(told)
 
-    async def age(self, *, deadline: float) -> float:
+    async def age(self, *, deadline: float, is_proven: bool = False) -> float:
         """See `Access`."""
         waiting = _Waiting(trio.lowlevel.current_task(), deadline)
-        self._call(Age(self._next_number(), deadline - self._now()), [waiting])
+        self._call(Age(self._next_number(), deadline - self._now(), is_proven), [waiting])
         told = await waiting.wait()
         if told is None:
             raise DeadlineError("this node did not answer in time")

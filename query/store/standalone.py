@@ -98,7 +98,7 @@ class StandaloneStore:
         """Return immediately, because every proposed entry has already been applied."""
         await trio.lowlevel.checkpoint()
 
-    async def age(self, *, deadline: float) -> float:
+    async def age(self, *, deadline: float, is_proven: bool = False) -> float:
         """Return a staleness of zero, because there are no other replicas."""
         return 0.0
 

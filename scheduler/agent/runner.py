@@ -322,7 +322,7 @@ class Runner:
     async def _follow_leader(self, ledger: Ledger) -> None:
         """Once a second while something exclusive runs here; else there is nothing to be entitled to."""
         while True:
-            self._entitlement.tick(monotonic=trio.current_time(), boottime=boottime(), ledger_age_s=ledger.age())
+            self._entitlement.tick(monotonic=trio.current_time(), boottime=boottime(), ledger_age_s=ledger.proven_age())
             runs_exclusive = any(replica.plan.exclusive for replica in self._replicas.values())
             if runs_exclusive and self._entitlement.should_ask(boottime()):
                 self._word_wanted.set()

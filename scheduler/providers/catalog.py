@@ -27,6 +27,7 @@ class Provider:
     token_reach: str  # completes "This token can ..."
     sleeps: bool = False  # it stops a free service that gets no traffic
     free_hours: int = 0  # awake hours per month, shared by all free services of a workspace
+    free_traffic_bytes: int = 0  # outbound, per month and workspace; 0 if the provider bills all of it
 
 
 PROVIDERS = {
@@ -42,6 +43,7 @@ PROVIDERS = {
             token_reach="do everything that you can, in all of your Render workspaces",
             sleeps=True,
             free_hours=750,
+            free_traffic_bytes=5_000_000_000,  # the Hobby plan's figure as other projects quote it; not confirmed
         ),
         Provider(
             name="railway",

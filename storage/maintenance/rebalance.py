@@ -155,7 +155,8 @@ class PartitionMover:
         by_node: dict[NodeId, list[int]] = defaultdict(list)
         for partition in wanted:
             for node_id in table.holders(partition):
-                by_node[node_id].append(partition)
+                if not self._copies.is_rationed(node_id):
+                    by_node[node_id].append(partition)
         names: set[bytes] = set()
         heard: set[NodeId] = set()
 
@@ -196,7 +197,7 @@ class PartitionMover:
     async def _fetch(self, name: bytes) -> bool:
         """Whether this chunk is here now."""
         try:
-            sealed = await self._copies.fetch(name, deadline=trio.current_time() + FETCH_S)
+            sealed = await self._copies.fetch_for_repair(name, deadline=trio.current_time() + FETCH_S)
             await trio.to_thread.run_sync(self._store.put, name, sealed)
         except DiskError:
             raise

@@ -252,7 +252,7 @@ class RepairWorker:
         by_node: dict[NodeId, list[bytes]] = defaultdict(list)
         for name, nodes in wanted.items():
             for node_id in nodes:
-                if node_id != self._me:
+                if node_id != self._me and not self._copies.is_rationed(node_id):  # it counts as not answering
                     by_node[node_id].append(name)
         held: dict[tuple[NodeId, bytes], bool] = {}
         agreed: set[NodeId] = set()

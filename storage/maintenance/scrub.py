@@ -81,7 +81,7 @@ class Scrub:
             return True  # it went meanwhile
         except DamagedError:
             try:
-                sealed = await self._copies.fetch(name, deadline=trio.current_time() + FETCH_S)
+                sealed = await self._copies.fetch_for_repair(name, deadline=trio.current_time() + FETCH_S)
                 await trio.to_thread.run_sync(self._store.put, name, sealed)
             except (UnavailableError, NoSpace) as error:
                 self._note("files.damaged", f"found a damaged chunk and cannot repair it yet: {error}")

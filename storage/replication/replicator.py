@@ -126,6 +126,8 @@ class ChunkReplicator:
         """Of chunks that are safe, and whose last copy is on its way."""
         self.outside: Outside | None = None
         """Reads from the mesh's remotes, if it has any."""
+        self.is_rationed: Callable[[NodeId], bool] = lambda node_id: False
+        """Whether a node must get no repair traffic now, because its link's relay is near a traffic allowance."""
         self._restoring = 0
         self._disk = Threads(DISK_THREADS)
         self._writer = ChunkWriter(store)
@@ -399,6 +401,18 @@ class ChunkReplicator:
             self._nursery.start_soon(self._restore, name, found, trio.current_time() + SLOW_KEEP_S)
         elif self._me in self._places().seats(name) and self.late_bytes < LATE_BYTES_MAX:
             self._nursery.start_soon(self._mend, name, found)
+        return found
+
+    async def fetch_for_repair(self, name: bytes, *, deadline: float) -> bytes:
+        """Fetch a chunk for background work, which no user waits for. Like `fetch`, but it skips rationed nodes."""
+        places = self._places()
+        others = read_order(self._me, name, places, is_here=self._is_here, rtt_s=self._peers.rtt_s)
+        if not any(map(self.is_rationed, others)):
+            return await self.fetch(name, deadline=deadline)
+        others = [node_id for node_id in others if not self.is_rationed(node_id)]
+        if (found := await first_given(self._peers, name, others, (), deadline=deadline)) is None:
+            why = "the other nodes are behind a relay that is near its traffic allowance"
+            raise UnavailableError("cannot fetch a chunk", why=why, hint="see `freecloud status`")
         return found
 
     async def _from_nodes(self, name: bytes, deadline: float) -> bytes | None:

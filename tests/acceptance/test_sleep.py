@@ -114,6 +114,7 @@ def test_an_idle_node_gets_no_byte_and_one_visitor_wakes_it() -> None:
         assert box.starts == 2
         assert [each["id"] for each in first.client.get("/v1/apps/web")["placed"]] == [placed[0]["id"]]
         assert world.shown()["sleep"]["awake_hours"] >= 0.25
+        assert world.shown()["traffic"]["sent_bytes"] > 10_000, "it reports its traffic before it sleeps"
 
 
 @pytest.mark.soak

@@ -29,10 +29,10 @@ class Service:
     processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
     @classmethod
-    def add(cls, net: Internet, through: Daemon, name: str) -> Service:
+    def add(cls, net: Internet, through: Daemon, name: str, *flags: str) -> Service:
         machine = net.machine("hosted")
         url = net.edge(machine, PORT).url
-        done = through.run("nodes", "add", "--provider", "manual", "--url", url, "--name", name)
+        done = through.run("nodes", "add", "--provider", "manual", "--url", url, "--name", name, *flags)
         assert done.status == 0, done.err
         return cls(net, name, machine, url, variables_in(done.out))
 

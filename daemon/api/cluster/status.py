@@ -27,6 +27,7 @@ from daemon.documents.apps import AppSummary
 from daemon.documents.nodes import NodeState
 from daemon.documents.status import AppCounts, DatabaseUse, NodeCounts, Quorum, SandboxProblem, SeenNode, Status
 from daemon.edge.hosted.notices import hosted_warnings
+from daemon.edge.quota.documents import quota_warnings
 from daemon.edge.sleep.documents import sleep_warnings
 from daemon.version import FEATURE_LEVEL, VERSION
 from mesh.names import NodeId
@@ -278,6 +279,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found.extend(_node_warnings(services))
     found.extend(hosted_warnings(state, services.ledger.quorum().voters))
     found.extend(warnings_of("sleeping nodes", lambda: sleep_warnings(state, services.sleep)))
+    found.extend(quota_warnings(state))
     found.extend(warnings_of("provider logins", services.keeper.warnings))
     found.extend(restore_warnings(state))
     found.extend(warnings_of("backups", services.backups.warnings))

@@ -104,6 +104,10 @@ class UntrustedGateway:
         seen = self._ingress.statistics()
         return seen.requests + seen.in_flight + self._joins, seen.in_flight > 0
 
+    def sent_bytes(self) -> int:
+        """Return the size of the response bodies that visitors have received since the start."""
+        return self._ingress.statistics().bytes_sent
+
     async def _await_member(self, node_id: NodeId) -> None:
         """Count a join as a visit, and give the inviting node time to connect if this one may have been asleep."""
         if node_id not in self._peers.trusted_members():

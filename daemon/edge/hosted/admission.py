@@ -10,7 +10,7 @@ from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_hosted import HOSTED_LEVEL, LISTED_MAX, AdmitHosted, for_hosted
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, HostedNode, Labels, Member, MemberStatus
-from daemon.cluster.membership import SLEEPS_LABEL
+from daemon.cluster.membership import HOSTED_LABEL, SLEEPS_LABEL
 from daemon.edge.hosted import IDENTITY, MEMBERS
 from daemon.edge.hosted.variables import (
     MESH_PREFIX_CHARS,
@@ -28,9 +28,6 @@ from mesh.peers.direct_paths import is_private
 from mesh.security.identity import certificate_of_seed, certificate_public_key, pack_certificate
 from mesh.security.validation import NAME_CHARS_MAX, NODE_ID, check_labels, check_name, check_text
 from mesh.transports.address import link_address, parse_address, parse_public_url
-
-HOSTED_LABEL = ("hosted", "true")
-"""Every hosted node has this label, so that a manifest's constraints can select them."""
 
 
 @dataclass(frozen=True, slots=True)

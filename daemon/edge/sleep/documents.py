@@ -15,17 +15,16 @@ from daemon.edge.untrusted.order_contents import permitted_replicas
 from mesh.names import NodeId
 from scheduler.manifest.manifest import AppKind
 
-HOUR_MS = 3600 * 1000
-
-LOW_SHARE = 0.8
-"""`status` warns once this share of the free hours is used."""
-
 
 def sleep_document(state: LedgerState, service: SleepService, node_id: NodeId) -> NodeSleep | None:
     """Describe a node's sleep, or return None if it does not sleep."""
     status, hosted = service.status(node_id), state.hosted.get(node_id)
     if status is None or hosted is None:
         return None
+    from daemon.edge.quota.usage import HOUR_MS, forecast_hours, shared_hours
+    from scheduler.providers.catalog import PROVIDERS
+
+    provider = PROVIDERS.get(hosted.provider)
     record, now_ms = state.sleep.records.get(node_id, NEVER_SLEPT), wall_ms()
     is_recorded = record.index and record.phase.value == status
     kept_by: Literal["relay", "worker"] | None = "relay" if service.is_relaying(node_id) else None
@@ -39,7 +38,8 @@ def sleep_document(state: LedgerState, service: SleepService, node_id: NodeId) -
         "kept_awake_by": kept_by,
         "awake_hours": round(record.awake_ms_in_month(now_ms) / HOUR_MS, 2),
         "shared_hours": round(shared_hours(state, hosted.provider, now_ms), 2),
-        "free_hours": _allowance(hosted.provider)[1] or None,
+        "free_hours": (provider.free_hours or None) if provider else None,
+        "forecast_hours": forecast_hours(state, node_id, now_ms),
     }
 
 
@@ -49,14 +49,8 @@ def fell_asleep_unhealthy(state: LedgerState, assignment: Assignment) -> bool:
     return was_there and assignment.index not in record.last.healthy
 
 
-def shared_hours(state: LedgerState, provider: str, now_ms: int) -> float:
-    """Return this month's awake hours of all nodes at a provider, including removed ones."""
-    records = state.sleep.records.values()
-    return sum(record.awake_ms_in_month(now_ms) for record in records if record.provider == provider) / HOUR_MS
-
-
 def sleep_warnings(state: LedgerState, service: SleepService) -> Iterator[str]:
-    """Yield a warning for each node that cannot sleep or did not wake, and for each allowance that runs low."""
+    """Yield a warning for each node that cannot sleep or did not wake."""
     nodes = sorted(state.sleep.nodes, key=lambda node_id: state.members[node_id].name)
     for node_id in nodes:
         name = state.members[node_id].name
@@ -66,21 +60,7 @@ def sleep_warnings(state: LedgerState, service: SleepService) -> Iterator[str]:
             yield f"{name} stays awake and uses up free hours, because it runs the worker {workers[0]}"
         elif service.is_relaying(node_id):
             yield f"{name} stays awake and uses up free hours, because it relays a link; see `freecloud nodes links`"
-    for provider in sorted({state.hosted[node_id].provider for node_id in nodes}):
-        (title, free), used = _allowance(provider), shared_hours(state, provider, wall_ms())
-        if free and used >= LOW_SHARE * free:
-            yield (
-                f"the free nodes at {title} have used about {used:.0f} of this month's {free} hours; "
-                f"{title} suspends them when none are left"
-            )
 
 
 def _workers(state: LedgerState, node_id: NodeId) -> list[str]:
     return [each.app for each, manifest in permitted_replicas(state, node_id) if manifest.kind is AppKind.WORKER]
-
-
-def _allowance(provider: str) -> tuple[str, int]:
-    from scheduler.providers.catalog import PROVIDERS
-
-    known = PROVIDERS.get(provider)
-    return (known.title, known.free_hours) if known else (provider, 0)

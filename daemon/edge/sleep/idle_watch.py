@@ -48,6 +48,10 @@ class IdleWatch:
     def may_sleep(self) -> bool:
         return self._idleness.may_sleep
 
+    @property
+    def is_idle(self) -> bool:
+        return self._idleness.activity.is_idle
+
     async def run(self) -> None:
         """Sample until cancelled. A node that does not sleep stops sampling while it has a link."""
         wait = self._changes.reader()

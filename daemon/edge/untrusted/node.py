@@ -30,6 +30,7 @@ from daemon.config.mesh_limits import for_handshakes, for_links
 from daemon.documents.status import Addresses
 from daemon.edge.gateway.settings import gateway_notices
 from daemon.edge.hosted.hosting import Hosting, start_notice
+from daemon.edge.quota.meter import TrafficMeter
 from daemon.edge.sleep.idle_watch import IdleWatch
 from daemon.edge.sleep.idleness import Usage
 from daemon.edge.untrusted.local_api import UntrustedApi
@@ -50,6 +51,7 @@ from mesh.link.hello import Hello
 from mesh.loop.allocator import HeapTrimmer, memory_in_use
 from mesh.loop.sleep import beat
 from mesh.names import NodeId
+from mesh.peers.handshake import HOSTED_IDLE_S
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, RpcServer
 from mesh.security.trust import TrustStore
@@ -111,7 +113,7 @@ class UntrustedNode:
             self._hello,
             rng=self._rng,
             on_last_word=self._take_last_word,
-            config=for_links(config.limits),
+            config=replace(for_links(config.limits), idle_s=HOSTED_IDLE_S if config.hosted else 0.0),
             handshakes=for_handshakes(config.limits),
             dial_private=not config.hosted,
         )
@@ -122,6 +124,8 @@ class UntrustedNode:
         self._gateway: UntrustedGateway | None = None
         hosting = self._hosting
         self._idle = IdleWatch(self._peers, server, self._usage, lambda: hosting.is_replaced) if hosting else None
+        idle = self._idle
+        self._meter = TrafficMeter(server, self._sent_bytes, lambda: idle.is_idle) if idle else None
         self._leaving = ShutdownReason.FOR_GOOD
         self._let_in(known)
 
@@ -167,6 +171,8 @@ class UntrustedNode:
             if self._idle is not None:
                 tasks.start("sleep", self._idle.run)
             await self._stop.wait()
+            if self._meter is not None:
+                self._meter.flush()
             await self._apps.leave(self._leaving if self._failure is None else ShutdownReason.FENCED)
             if gateway is not None:
                 await gateway.drain()
@@ -191,6 +197,9 @@ class UntrustedNode:
 
     def _may_sleep(self) -> bool:
         return self._idle is not None and self._idle.may_sleep
+
+    def _sent_bytes(self) -> int:
+        return self._peers.sent_bytes() + (self._gateway.sent_bytes() if self._gateway else 0)
 
     def _usage(self) -> Usage:
         visits, has_visitor = self._gateway.visits() if self._gateway else (0, False)

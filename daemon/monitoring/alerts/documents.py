@@ -37,6 +37,8 @@ _WARNINGS = {
     (findings.MISSING_COPIES, "lost-files"): r"objects unreadable at the last check",
     (findings.MISSING_COPIES, "shards"): r"SQL shards with too few reachable copies",
     (findings.MISSING_COPIES, "unreachable-shards"): r"SQL shards with no reachable copy",
+    ("hours-low", None): r"the free nodes at .* have used about ",
+    ("traffic-low", None): r"{} (has|and its provider's other nodes have) sent ",
     ("volume-down", None): r"the volumes of {} are on ",
     ("volume-problem", None): r"the volumes of {} on \S+ have a problem",
     ("volume-full", None): r"the volume {} holds ",

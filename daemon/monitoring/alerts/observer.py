@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.ledger.records import Member
+from daemon.base.clock import wall_ms
 from daemon.cluster.member_status import observed
 from daemon.monitoring.alerts import rules
 from daemon.monitoring.alerts.error_rates import ErrorRates
-from daemon.monitoring.alerts.findings import DISK_FULL, HIGH_5XX, MISSING_COPIES, Observation
+from daemon.monitoring.alerts.findings import DISK_FULL, HIGH_5XX, MISSING_COPIES, WARNING, Finding, Observation
 from daemon.monitoring.replicas import replica_document
 from mesh.errors import FreecloudError
 
@@ -63,6 +64,11 @@ class Observer:
             from daemon.monitoring.alerts.volume_rules import check_volumes
 
             check_volumes(seen, current_view(core))
+        if state.hosted:
+            from daemon.edge.quota.usage import shortages
+
+            for each in shortages(state, wall_ms()):
+                seen.add(Finding(each.code, each.subject, WARNING, each.summary, each.hint))
         if state.postgres.server is not None:
             from daemon.monitoring.alerts.postgres_rules import check_postgres
 

@@ -30,11 +30,14 @@ async def see(access: Access, bearings: EffectiveSettings, *, only_reads: bool, 
         NoQuorumError: A read barrier was needed, and no node confirmed its leadership in time.
     """
     level, parameters = bearings.read_level, bearings.parameters
-    age_s = 0.0 if level in NEWEST or not only_reads else await access.age(deadline=deadline)
-    is_too_old = level == "bounded" and age_s * 1000 > parameters.duration_ms("freecloud.read_age_max")
+    is_bounded = level == "bounded"
+    age_s = 0.0 if level in NEWEST or not only_reads else await access.age(deadline=deadline, is_proven=is_bounded)
+    is_too_old = is_bounded and age_s * 1000 > parameters.duration_ms("freecloud.read_age_max")
     if level in NEWEST or not only_reads or is_too_old:
         await access.read_barrier(deadline=deadline)
         return None
+    if is_bounded and age_s > FRESH_S:  # the notice is about the last contact, which the upper bound may predate
+        age_s = await access.age(deadline=deadline)
     since = f"for {age_s:.0f} seconds" if age_s < inf else "since it started"
     text = f"results may be stale: this node has had no contact with a leader {since}"
     return Notice("NOTICE", "01000", text) if age_s > FRESH_S else None

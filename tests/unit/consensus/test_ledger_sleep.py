@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 from datetime import UTC, datetime
-from types import SimpleNamespace
 
 from consensus.ledger.ledger_entries import ForPart, MarkSeen, RaiseFeatureLevel, RemoveMember
 from consensus.ledger.ledger_sleep import (
@@ -21,8 +20,9 @@ from consensus.ledger.ledger_sleep import (
     for_sleep,
 )
 from consensus.ledger.ledger_state import LedgerState
-from daemon.edge.sleep import documents
-from daemon.edge.sleep.documents import shared_hours, sleep_warnings
+from daemon.edge.quota import documents
+from daemon.edge.quota.documents import quota_warnings
+from daemon.edge.quota.usage import shared_hours
 from tests.sim.sleeping_node import ADMIT_BOX, BOX
 from tests.unit.consensus.test_ledger_state import Script, code, member
 
@@ -88,13 +88,12 @@ def test_a_snapshot_keeps_the_records_and_the_hours_of_a_removed_node() -> None:
 
 def test_status_warns_once_most_of_the_free_hours_are_used(monkeypatch) -> None:
     script, warnings = with_box(), []
-    service = SimpleNamespace(status=lambda node_id: "awake", is_relaying=lambda node_id: False)
     monkeypatch.setattr(documents, "wall_ms", lambda: script.time_ms)
     for until in ("2028-03-25T23:30", "2028-03-26T00:00"):
         script.time_ms = max(script.time_ms, at("2028-03-01T00:00"))
         while script.time_ms < at(until):
             script.say(for_sleep(MarkAwake(NODE)))
             script.time_ms += 15 * MINUTE_MS
-        warnings.append(list(sleep_warnings(script.state, service)))
+        warnings.append(quota_warnings(script.state))
     assert warnings[0] == []
     assert ["about 600 of this month's 750 hours" in warning for warning in warnings[1]] == [True]

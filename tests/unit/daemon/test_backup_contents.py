@@ -77,7 +77,7 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
 PARTS_SAVED = {"runs", "domains", "vault", "sites", "packages", "volumes", "postgres"}
 PARTS_LEFT_OUT = {
     "ports": DERIVED,  # from the manifests of the restored releases
-    **dict.fromkeys(("layout", "groups", "hosted", "services", "sleep", "standalone"), NODES),
+    **dict.fromkeys(("layout", "groups", "hosted", "services", "sleep", "standalone", "traffic"), NODES),
     **dict.fromkeys(("alerts", "autoscale", "moves"), HISTORY),  # the rules of autoscaling are in the manifest
 }
 

@@ -98,6 +98,7 @@ class Network:
         self.addresses = {name: f"{name}:1" for name in names} | (addresses or {})
         self.transports: dict[frozenset[str], Transport] = {}
         self.link_delay_s = DELAY_S
+        self.metered: set[frozenset[str]] = set()  # the pairs whose link a hosted node relays
         self.paths: Counter[tuple[str, str, str]] = Counter()  # packets by sender, receiver and address
         self.now = 0.0
         self.profile = profile
@@ -128,6 +129,7 @@ class Network:
             id_of(name), self.profile, address=self.addresses[name], boot_counter=boot,
             boot_nonce=b"%03d" % next(self._starts), sign=sign_as(name), verify=verify, rng=rng, now=self.now,
             transport_of=lambda node_id: self.transports.get(frozenset((name, self._name_of[node_id]))),
+            is_metered=lambda node_id: frozenset((name, self._name_of[node_id])) in self.metered,
         )  # fmt: skip
         node = Node(name, swim, rng, boot)
         if before is not None:

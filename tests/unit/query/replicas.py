@@ -121,7 +121,7 @@ class Replica:
             raise NoQuorumError("no leader could prove in time that it leads")
         self.catch_up(newest)
 
-    async def age(self, *, deadline: float) -> float:
+    async def age(self, *, deadline: float, is_proven: bool = False) -> float:
         return self.age_s
 
     async def propose(self, entry: bytes, *, deadline: float, takes_long: bool = False) -> str:

@@ -37,7 +37,7 @@ class Counter:
     async def read_barrier(self, *, deadline: float) -> None:
         raise AssertionError("nobody reads here")
 
-    async def age(self, *, deadline: float) -> float:
+    async def age(self, *, deadline: float, is_proven: bool = False) -> float:
         raise AssertionError("nobody reads here")
 
     def propose_soon(

@@ -111,7 +111,7 @@ class LocalLedger:
     def remove(self, app: str) -> None:
         self.say(RemoveApp(app))
 
-    def age(self) -> float:
+    def proven_age(self) -> float:
         return 0.0 if self.has_quorum else 1e9
 
     async def read_barrier(self, *, deadline: float) -> int:

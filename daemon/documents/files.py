@@ -199,9 +199,7 @@ class PartTimeCopies(TypedDict):
     """The extra copies of files on a part-time node, according to its last report."""
 
     node: str  # The node's name
-    missing_chunks: (
-        int | None
-    )  # Chunks that it lacks; null if files have changed since it had all, or it never reported
+    missing_chunks: int | None  # Chunks that it lacks; null if unknown, as after changes that it has not reported on
     is_full: bool  # Whether its disk has no room for them
     synced_at: str | None  # The time up to which it had every file; null if it never had
 

@@ -18,6 +18,7 @@ from consensus.layout.table import PARTITIONS
 from tests.e2e import mounts
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.rivals import HASTY
+from tests.e2e.s3 import create_key, s3_client
 
 MIB = 1 << 20
 
@@ -213,8 +214,10 @@ def test_a_node_without_a_quorum_serves_public_and_shared_files(tmp_path: Path) 
         objects.put(server, "logo")
         ok(server, "storage", "public", "photos")
         link = ok(server, "storage", "share", "logo", "--bucket", "photos").strip()
+        signed = s3_client(server, create_key(server, "photos"))
         with suspended(other):
             wait_until("the other node is down", lambda: mesh.alive(server) == 1)
             for url in (f"http://{server.addresses['s3']}/photos/logo", link):
                 with urllib.request.urlopen(url, timeout=60) as response:  # noqa: S310
                     assert response.read() == objects.contents["logo"]
+            assert signed.get_object(Bucket="photos", Key="logo")["Body"].read() == objects.contents["logo"]

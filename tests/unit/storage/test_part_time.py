@@ -24,13 +24,16 @@ from mesh.job import Jobs
 from mesh.names import NodeId
 from storage.chunks.chunks import CHUNK_BYTES
 from storage.index.index_entries import MakeBucket
+from storage.index.index_rules import S3_INDEX_LEVEL
 from storage.index.indexes import Indexes
 from storage.maintenance import mirror as mirror_module
 from storage.maintenance.audit import ReplicaAudit
 from storage.maintenance.mirror import Mirror
 from storage.objects.incoming import Upload, streamed
+from storage.objects.multipart import Multipart, UploadName
 from storage.objects.service import Files
 from storage.objects.uploads import ASK_PART_TIME_S, PART_TIME_S, Uploads
+from storage.objects.versions import Versions
 from storage.replication.placement import ChunkPlacement
 from storage.replication.read_order import read_order
 from storage.replication.redundancy import Redundancy
@@ -236,6 +239,27 @@ async def test_one_scan_is_followed_by_the_changes_alone(tmp_path: Path, monkeyp
         pair.mirror._ledger.read_barrier = idle = pair.mirror._ledger.propose = AsyncMock()
         await pair.mirror.round()
         idle.assert_not_awaited()
+
+
+@pytest.mark.usefixtures("eager")
+async def test_parts_old_versions_and_new_encryptions_are_followed(tmp_path: Path) -> None:
+    async with pair_in(tmp_path) as pair:
+        await pair.report()
+        pair.ledger.state.mesh.feature_level = S3_INDEX_LEVEL
+        await Versions(pair.files).keep("books", on=True, deadline=inf)
+        for _ in range(2):
+            await pair.put("versioned")
+        keys: Any = pair.files._keys
+        keys.renew(keys.remove_a_node())
+        with pair.files.index("books") as index:
+            _, old = index.versions(pair.files.bucket("books"), limit=2)
+        assert await pair.files.reseal("books", old.past, old.number, change_s=30)
+        multipart = Multipart(pair.files)
+        name = UploadName("books", "film", await multipart.start("books", "film", Upload("video/mp4"), deadline=inf))
+        await multipart.put_part(*await multipart.find(name), 1, streamed(bytes(20_000)), Upload(""), change_s=30)
+        assert (await pair.report()).missing == 0
+        assert sorted(pair.laptop.shelf.names()) == sorted(pair.server.shelf.names())
+        assert pair.laptop.shelf.statistics().chunks == 4
 
 
 @pytest.mark.usefixtures("eager")

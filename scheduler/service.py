@@ -28,7 +28,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, MissingError, RefusedError, UnavailableError, UpgradeNeeded, UsageError
 from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
-from scheduler.bundles.retention import needed_bundles
+from scheduler.bundles.retention import COPIES, needed_bundles, source_shortage
 from scheduler.bundles.transfer import BundleExchange
 from scheduler.manifest.app_secrets import with_pending_secrets
 from scheduler.manifest.manifest import (
@@ -53,7 +53,6 @@ if TYPE_CHECKING:
     from scheduler.bundles.mirror import SourceMirror
     from scheduler.manifest.drafts import Draft
 
-COPIES = 2
 FIVE = 5
 COPIES_OF_FIVE = 3
 """Of five members the ledger outlives two, and the three that go on have to be able to start every app."""
@@ -540,17 +539,9 @@ class Scheduler:
         return lonely
 
     def _source_debt(self, holders: Sequence[NodeId]) -> str:
-        """Warn of a source that too few always-on nodes have. If there is only one, a part-time node is the second."""
-        members = self._ledger.state.active_members()
-        always_on = {node for node, member in members.items() if member.is_always_on}
-        has_part_time = any(member.is_part_time for member in members.values())
-        count = len(always_on.intersection(holders))
-        if count >= (min(COPIES, len(always_on)) if has_part_time else COPIES):
-            return ""
-        if has_part_time and not count:
-            return "no running always-on node has the source; it will be copied as soon as a node that has it is up"
-        kind = "always-on node" if has_part_time else "node"
-        return f"the source is stored on only one {kind}; it will be copied as soon as another node is available"
+        shortage = source_shortage(self._ledger.state.active_members(), holders)
+        cure = "it will be copied as soon as another node is available"
+        return f"the source is stored on {shortage}; {cure}" if shortage else ""
 
 
 def holders_first(

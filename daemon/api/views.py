@@ -28,6 +28,7 @@ from daemon.edge.sleep.documents import sleep_document
 from daemon.monitoring.replicas import replica_document
 from mesh.errors import FreecloudError, MissingError, rebuild
 from mesh.transports.address import is_url, public_url_of
+from scheduler.bundles.retention import source_shortage
 from scheduler.manifest.manifest import DETECTED, AppKind, decode_manifest
 from scheduler.untrusted_output import printable_error
 
@@ -115,7 +116,7 @@ def app_summary(services: Services, name: str) -> AppSummary:
     if app is None:
         raise MissingError(f"app {name!r} not found", hint="see `freecloud apps list`")
     holders = bundle_holders(services, state.releases[name, app.current].bundle)
-    debts = [] if len(holders) >= 2 else [f"the source of release {app.current} is stored on only one node"]
+    debts = _source_debts(services, app.current, holders)
     if text := services.scheduler.crowded(name):
         debts.append(text)
     if state.ports.releases:
@@ -209,6 +210,12 @@ def _placed(services: Services, name: str) -> list[Replica]:
         replica_document(services, services.runner, services.sleep, each)
         for each in sorted(assignments, key=lambda each: each.index)
     ]
+
+
+def _source_debts(services: Services, release: int, holders: list[str]) -> list[str]:
+    members = services.ledger.state.active_members()
+    shortage = source_shortage(members, [node for node, member in members.items() if member.name in holders])
+    return [f"the source of release {release} is stored on {shortage}"] if shortage else []
 
 
 def bundle_holders(services: Services, bundle: str) -> list[str]:

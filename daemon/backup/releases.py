@@ -19,9 +19,10 @@ from daemon.files.s3.management import ensure_bucket
 from daemon.web.validation import check, schema
 from mesh.errors import UpgradeNeeded
 from mesh.names import NodeId
+from scheduler.bundles.retention import COPIES
 from scheduler.manifest.app_secrets import PENDING_LEVEL, is_batch
 from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest, fit_to_level, require_settings_level
-from scheduler.service import COPIES, PUSH_S
+from scheduler.service import PUSH_S
 
 DATABASE_S = 60.0
 

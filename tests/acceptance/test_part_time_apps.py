@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from daemon.config.home import Home
-from tests.acceptance.test_part_time import mesh, ok, suspended, wait_caught_up
+from tests.acceptance.test_part_time import mesh, ok, suspended
+from tests.acceptance.test_part_time_files import wait_mirrored
 from tests.e2e import notes_app
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.volume_commands import run_volumes
@@ -78,7 +79,8 @@ def test_nothing_waits_for_the_laptop_and_it_runs_the_apps_after_a_recovery(mesh
         assert not [text for text in server.status()["warnings"] if "source" in text or "n2" in text]
         assert sources_on(laptop) < sources_on(server)
     wait_until("the laptop has every source", lambda: sources_on(laptop) == sources_on(server) == 3)
-    wait_caught_up(server)
+    wait_mirrored(server)
+    mesh.wait_applied()
 
     assert "freecloud volumes recover notes" in recover(laptop, server)
     wait_until("the app runs on the laptop", lambda: page(laptop) == "2 n2", limit_s=120)

@@ -8,7 +8,8 @@ import pytest
 
 from bench.meshes import scratch
 from daemon.config.home import Home
-from tests.acceptance.test_part_time import ok, suspended, wait_caught_up
+from tests.acceptance.test_part_time import ok, suspended
+from tests.acceptance.test_part_time_files import wait_mirrored
 from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.managed_postgres import PATH, connect, postgres_cluster, wait_for_copies
 from tests.e2e.postgres_clients import Writers, postmaster_of
@@ -43,6 +44,10 @@ def is_archived(server, segment):
     return any(Home(server.home).postgres.glob(f"*/work/data/pg_wal/archive_status/{segment}.done"))
 
 
+def chunks_on(node):
+    return {path for path in (node.home / "chunks").glob("*/**/*") if path.is_file()}
+
+
 def rows_on(node):
     with suppress(psycopg.OperationalError), connect(node, connect_timeout=5) as session:
         return [row for (row,) in session.execute("SELECT id FROM notes ORDER BY id")]
@@ -60,11 +65,23 @@ def test_after_a_recovery_on_the_laptop_the_server_continues_from_its_archive():
             session.execute("CREATE TABLE notes AS SELECT 1 AS id")
             (segment,) = session.execute("SELECT pg_walfile_name(pg_current_wal_lsn())").fetchone()
         wait_until("the commit is archived", lambda: is_archived(server, segment), limit_s=120, poll_s=1)
-        wait_caught_up(server)
-        with suspended(laptop):
-            with connect(server) as session:
-                session.execute("INSERT INTO notes VALUES (2)")
-            server.destroy()
+        wait_mirrored(server)
+        mesh.wait_applied()
+        copied = chunks_on(laptop)
+        with connect(server) as session:
+            session.execute("INSERT INTO notes VALUES (2)")
+            (segment,) = session.execute("SELECT pg_walfile_name(pg_current_wal_lsn())").fetchone()
+            session.execute("CREATE TABLE filler AS SELECT md5(n::text) FROM generate_series(1, 150000) AS n")
+        wait_until("the full segment is archived", lambda: is_archived(server, segment))
+        wait_mirrored(server)
+        mesh.wait_applied()
+        server.destroy()
+        laptop.destroy()
+        late = chunks_on(laptop) - copied
+        assert late
+        for chunk in late:  # as if the lid had closed after the index entry arrived, and before its chunks did
+            chunk.unlink()
+        assert laptop.up().status == 0
 
         wait_until("no quorum", lambda: not laptop.status()["quorum"]["has_quorum"])
         done = ok(laptop, "recover", "--yes", laptop.status()["mesh"]["id"])

@@ -8,7 +8,6 @@ that message, so a client's TLS ends here, and the link encrypts the rest of the
 from __future__ import annotations
 
 import os
-import socket
 import struct
 from collections import Counter
 from contextlib import suppress
@@ -17,8 +16,9 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from daemon.config.home import SQL_PORT, Home, NameListFile
-from mesh.errors import FailedError, FreecloudError, UnavailableError, UsageError
+from daemon.config.home import SQL_PORT, Home
+from daemon.local.loopback_port import LoopbackPort
+from mesh.errors import FreecloudError, UnavailableError, UsageError
 from mesh.http.streams import BROKEN, ByteStream, SocketByteStream, join_streams
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
@@ -32,9 +32,6 @@ PORT_FILE = "sql-port"
 
 SESSIONS_MAX = 64
 """Sessions of one hosted node on one trusted node."""
-
-CONNECTIONS_MAX = 4 * SESSIONS_MAX
-"""Local connections. Further ones wait in the kernel's queue."""
 
 STARTUP_BYTES_MAX = 2048
 """The most that a tunnel's header can hold."""
@@ -64,42 +61,26 @@ class _Client:
 
 
 class UntrustedTunnel:
-    """Listens on the loopback port in local apps' DATABASE_URL, and tunnels each connection to a trusted node.
-
-    App replicas outlive the daemon, so a restarted daemon binds the same port.
-    """
+    """Listens on the loopback port in local apps' DATABASE_URL, and tunnels each connection to a trusted node."""
 
     def __init__(self, peers: Peers, home: Home) -> None:
         self._peers = peers
-        kept = NameListFile(home.root / PORT_FILE)
-        self._listener = _listen([int(word) for word in kept.read() if word.isascii() and word.isdigit()])
-        self.port: int = self._listener.getsockname()[1]
-        kept.write([str(self.port)])
+        self._listener = LoopbackPort(home.root / PORT_FILE, SQL_PORT, "the database")
+        self.port = self._listener.port
         self._sessions: Counter[NodeId] = Counter()
         self._failed_at: dict[NodeId, float] = {}
         self._certificates: ServerCertificates | None = None
 
     async def run(self) -> None:
         """Accept connections until cancelled."""
-        room = trio.Semaphore(CONNECTIONS_MAX)
-        listener = trio.SocketListener(trio.socket.from_stdlib_socket(self._listener))
-        async with listener, trio.open_nursery() as nursery:
-            while True:
-                await room.acquire()
-                try:
-                    stream = await listener.accept()
-                except OSError:  # out of file descriptors
-                    room.release()
-                    await trio.sleep(0.1)
-                else:
-                    nursery.start_soon(self._serve, _Client(SocketByteStream.over(stream)), room)
+        await self._listener.run(self._serve)
 
-    async def _serve(self, client: _Client, room: trio.Semaphore) -> None:
+    async def _serve(self, stream: ByteStream) -> None:
+        client = _Client(stream)
         try:
             with suppress(*BROKEN):  # the client has gone
                 await self._connect(client)
         finally:
-            room.release()
             await client.stream.aclose()
 
     async def _connect(self, client: _Client) -> None:
@@ -211,14 +192,3 @@ async def _read(client: ByteStream, size: int) -> bytes:
             raise trio.BrokenResourceError("the client closed the connection")
         received += piece
     return received
-
-
-def _listen(earlier: list[int]) -> socket.socket:
-    """Bind the earlier port if it is free, else the usual SQL port, else any."""
-    error: Exception | None = None
-    for port in (*earlier, SQL_PORT, 0):
-        try:
-            return socket.create_server(("127.0.0.1", port), backlog=CONNECTIONS_MAX)
-        except (OSError, OverflowError) as failure:
-            error = failure
-    raise FailedError("cannot listen on a loopback port for the database", why=str(error))

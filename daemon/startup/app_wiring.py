@@ -477,6 +477,7 @@ class AppServices:
         self._remotes = RemoteService(core, storage.files, mesh.groups, server, storage.copies, self._exchange)
         self._versions = Versions(storage.files)
         self._s3 = S3Service(core, self._cdn, storage.chunks, self._exports, storage.files, self._versions)
+        self._s3.register(server)
         self._backups = BackupScheduler(core, self._jobs, server)
         sources = AlertSources(
             census=storage.census,

@@ -149,8 +149,8 @@ def _with_bucket(top: Section, manifest: Manifest) -> Manifest:
         raise mistake(node, f"invalid bucket name {node.text!r}", why=BUCKET_NAME_RULE)
     if manifest.runtime == STATIC:
         raise mistake(node, "a static site runs no code that could use a bucket", hint="remove `bucket`")
-    if manifest.untrusted or manifest.hosted:
-        hint = "remove `untrusted`, or give a hosted app a key from `freecloud storage keys create` as secrets"
+    if manifest.untrusted:
+        hint = "remove `untrusted: true`, or use `untrusted: hosted` if your hosting provider may read the bucket"
         what = "an app that can run on untrusted nodes cannot use `bucket`"
         raise mistake(node, what, why="those nodes have no S3 port", hint=hint)
     if taken := [name for name in BUCKET_VARIABLES if name in dict(manifest.env) or name in manifest.secrets]:

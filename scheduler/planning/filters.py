@@ -15,6 +15,7 @@ from gossip.members import MemberState
 from gossip.record import NodeRecord
 from mesh.dataclass import dataclass
 from scheduler.manifest.manifest import (
+    DIRECT_LEVEL,
     PACKAGES_LEVEL,
     STOP_LEVEL,
     UNTRUSTED_APPS_LEVEL,
@@ -152,6 +153,8 @@ def untrusted_limits(room: NodeAllocation, wish: PlacementRequest) -> str | None
         return "runs a version that does not support `stop`"
     if room.member.feature_level < PACKAGES_LEVEL and (wish.manifest.packages or wish.manifest.uses_uv):
         return "runs a version that does not support `packages`, `versions` or uv"
+    if room.member.feature_level < DIRECT_LEVEL and wish.manifest.hosted and wish.manifest.bucket:
+        return "runs a version that does not support `bucket`"
     if room.replicas >= UNTRUSTED_REPLICAS_MAX:
         return f"already runs {UNTRUSTED_REPLICAS_MAX} replicas, the limit for an untrusted node"
     return None

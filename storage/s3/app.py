@@ -69,7 +69,8 @@ class S3App:
         await response.send(send, head_only=head is not None and head.method == "HEAD")
 
     async def _answer(self, head: RequestHead, scope: Scope, receive: Receive) -> Response:
-        context, published = self._context, self._context.public
+        context = self._context
+        published = context.public if context.serves_unsigned else None
         if published is not None and public.takes(published, head):
             return await public.answer(context, published, head)
         if forms.is_form(head):

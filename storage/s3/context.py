@@ -27,3 +27,4 @@ class S3Context:
     report: Callable[[FreecloudError], None]  # counts a failure of the file store; its text may hold object keys
     public: PublicBuckets | None = None  # None: every request must be signed
     proxy_url: str = ""  # the origin of a reverse proxy in front of the port
+    serves_unsigned: bool = True  # False: even public buckets need a key

@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 
 import psycopg
 import pytest
+from botocore.exceptions import ClientError
 
 from bench.processes import pss_mib
 from daemon.sql.untrusted_tunnel import GSS_REQUEST, SESSIONS_MAX, SSL_REQUEST
@@ -25,6 +26,7 @@ from query.pgwire.requests import startup
 from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.hosted import PORT, Service, variables_in
 from tests.e2e.internet import Internet, Machine, Node, internet, missing
+from tests.e2e.s3 import s3_client
 from tests.tools.postgres_mirror import mirror_environment
 
 pytestmark = pytest.mark.skipif(bool(missing()), reason=missing())
@@ -111,8 +113,8 @@ class World:
         wait_until("the laptop has dialled", lambda: state_of(self.laptop, "box") == "alive")
         self.idle_mb = pss_mib(self.box.pid or 0) * 1.048576
         self.idle_ports = self.box.listens()
-        deploy(self.net, self.laptop, "mine", ON_HOSTED)
-        deploy(self.net, self.laptop, "other")
+        deploy(self.net, self.laptop, "mine", ON_HOSTED + "bucket: mine\n")
+        deploy(self.net, self.laptop, "other", "bucket: other\n")
         self.url = environment_of(self.service, "mine")["DATABASE_URL"]
 
     def connect(self, **changes: Any) -> psycopg.Connection[Any]:
@@ -120,6 +122,13 @@ class World:
 
     def connect_raw(self) -> socket.socket:
         return self.service.machine.connect("127.0.0.1", urlsplit(self.url).port or 0)
+
+
+def bucket_client(world: World, given: dict[str, str], endpoint: str = "") -> Any:
+    """Return a boto3 client with an app's variables. It does not retry."""
+    key = {"access_key_id": given["AWS_ACCESS_KEY_ID"], "secret_access_key": given["AWS_SECRET_ACCESS_KEY"]}
+    endpoint = endpoint or given["AWS_ENDPOINT_URL"]
+    return s3_client(world.laptop, key, endpoint=endpoint, retries={"total_max_attempts": 1})
 
 
 @pytest.fixture(scope="module")
@@ -202,6 +211,17 @@ def test_an_app_gets_the_parts_of_its_database_url(world: World) -> None:
     names = {"host": "HOST", "port": "PORT", "dbname": "NAME", "user": "USER", "password": "PASSWORD"}
     parts = {key: given[f"FREECLOUD_DB_{name}"] for key, name in names.items()}
     assert parts == psycopg.conninfo.conninfo_to_dict(given["DATABASE_URL"])
+
+
+def test_the_s3_port_admits_only_the_keys_of_the_nodes_own_apps(world: World) -> None:
+    mine, other = (environment_of(world.service, app) for app in ("mine", "other"))
+    client, inside = bucket_client(world, mine), world.service.machine.namespace.call
+    inside(lambda: client.put_object(Bucket="mine", Key="a.txt", Body=b"hello"))
+    assert inside(lambda: client.get_object(Bucket="mine", Key="a.txt")["Body"].read()) == b"hello"
+    at_home, tunnelled = bucket_client(world, other), bucket_client(world, other, mine["AWS_ENDPOINT_URL"])
+    assert world.laptop.machine.namespace.call(lambda: at_home.list_objects_v2(Bucket="other"))["KeyCount"] == 0
+    with pytest.raises(ClientError, match="InvalidAccessKeyId"):
+        inside(lambda: tunnelled.list_objects_v2(Bucket="other"))
 
 
 @pytest.mark.parametrize("method", ["cancel", "cancel_safe"])  # only the second uses TLS

@@ -24,10 +24,12 @@ from daemon.edge.untrusted.orders import FETCH_BUNDLE, OFFER_ORDERS, Orders
 from daemon.edge.untrusted.own_report import OwnReport
 from daemon.edge.untrusted.reports import AWAIT_REPORT, Presence
 from daemon.local.confinement import Confinement, find_confinement
+from daemon.local.loopback_port import LoopbackPort
 from daemon.local.ready import say
 from daemon.sql.replica_secrets import replica_variables
 from daemon.sql.untrusted_tunnel import UntrustedTunnel
 from gossip.record import ReplicaHealth, ReplicaReport
+from mesh.http.streams import ByteStream
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from mesh.rpc.server import RpcServer
@@ -40,6 +42,7 @@ from scheduler.bundles.transfer import BundleFetcher
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.routes import Target
 from scheduler.ingress.tunnel_handler import register_landing
+from scheduler.manifest.manifest import BUCKET_KEY
 from scheduler.planning.model import is_first_start
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
@@ -89,12 +92,14 @@ class LocalApps:
         self._note = note
         self._sql = UntrustedTunnel(peers, home) if config.hosted else None
         sql_port = self._sql.port if self._sql else 0
+        self._s3 = LoopbackPort(home.root / "s3-port", 0, "buckets") if config.hosted else None
         self._runner_config = RunnerConfig(
             self._me,
             name,
             config.zone,
             sql_port,
             for_replicas(config.limits),
+            s3_port=self._s3.port if self._s3 else 0,
             drain_s=config.limits.http_answer_s,
             build_name_key=identity.derive_key("build names"),
         )
@@ -194,6 +199,8 @@ class LocalApps:
         async with trio.open_nursery() as nursery:
             if self._sql is not None:
                 nursery.start_soon(self._sql.run)
+            if self._s3 is not None:
+                nursery.start_soon(self._s3.run, self._serve_s3)
             await nursery.start(runner.run)
             self._register(runner, confinement.probed.rung)
             task_status.started()
@@ -277,7 +284,18 @@ class LocalApps:
             await wait(trio.current_time() + KEPT_S_MIN if set(self._bundles.list()) - needed else inf)
 
     async def _open_secrets(self, names: tuple[str, ...]) -> Mapping[str, str]:
-        return replica_variables(await self._held.secrets(names), f"127.0.0.1:{self._runner_config.database}")
+        values = replica_variables(await self._held.secrets(names), f"127.0.0.1:{self._runner_config.database}")
+        for name in names:
+            if name.startswith(BUCKET_KEY):
+                from daemon.secrets.bucket_variables import key_variables
+
+                values |= key_variables(values.pop(name), f"http://127.0.0.1:{self._runner_config.s3_port}")
+        return values
+
+    async def _serve_s3(self, client: ByteStream) -> None:
+        from daemon.edge.untrusted.bucket_tunnel import serve_connection
+
+        await serve_connection(self._peers, client)
 
     def _local_port(self, replica_id: str, assignment_index: int) -> int | None:
         return self._runner.local_port(replica_id, assignment_index) if self._runner else None

@@ -56,13 +56,15 @@ def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
     """
     plans, private, bound = [], [], {}
     for assignment, manifest in permitted_replicas(state, node_id):
-        plan = plan_in(state, assignment)
+        plan, is_older = plan_in(state, assignment), state.members[node_id].feature_level < DIRECT_LEVEL
+        if is_older and manifest.bucket:  # assigned before the node was downgraded
+            continue
         if not (manifest.hosted and node_id in state.hosted):
             plan = replace(plan, secrets=())
         elif database := bound_database(state, plan.secrets):  # sent as an engine, which older nodes also understand
             plan = replace(plan, secrets=(*plan.secrets, ENGINE + database))
             bound[ENGINE + database] = database.encode()
-        if state.members[node_id].feature_level < DIRECT_LEVEL:  # it would take that secret for a role's password
+        if is_older:  # it would take that secret for a role's password
             plan = replace(plan, secrets=tuple(name for name in plan.secrets if not name.startswith(DIRECT)))
         plans.append(plan)
         if not manifest.public:

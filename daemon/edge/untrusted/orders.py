@@ -21,6 +21,9 @@ ORDERS_BYTES_MAX = 16 * 1024 * 1024
 PIECE_BYTES = 64 * 1024
 FAILED_APPS_LEVEL = 22
 
+S3_TUNNEL = "s3.app"
+"""The kind of tunnel through which ordered replicas with `bucket` reach a trusted node."""
+
 ORDERS = Codec(Limits(total_bytes_max=ORDERS_BYTES_MAX, items_max=100_000))
 DELIVERY = Codec(Limits(total_bytes_max=PIECE_BYTES + 1024, text_bytes_max=64, bytes_max=PIECE_BYTES, items_max=8))
 

@@ -11,6 +11,7 @@ import base64
 import json
 import re
 import secrets
+from collections.abc import Callable
 from dataclasses import asdict, field
 
 import trio
@@ -29,8 +30,6 @@ from storage.s3.request import AccessKey
 
 USER_KEY = "s3:key:"
 KEY_ID = re.compile(r"FC[A-Z2-7]{18}")
-REGION = "us-east-1"
-"""The port accepts any region. This one is the default of most clients."""
 
 ATTEMPTS = 5
 CATCH_UP_S = 5.0
@@ -135,6 +134,11 @@ class KeyLookup:
             return key
         self._scan()
         return self._known(access_key_id)
+
+    def find_admitted(self, admits: Callable[[str], bool], access_key_id: str) -> AccessKey | None:
+        """Find a key, unless `admits` rejects the name of its record."""
+        key = self.find(access_key_id)
+        return key if key is not None and admits(self._by_id[access_key_id][0].name) else None
 
     def _known(self, access_key_id: str) -> AccessKey | None:
         found = self._by_id.get(access_key_id)

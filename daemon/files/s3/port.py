@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import random
 import time
+from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 
 from daemon.cluster.core import NodeCore
@@ -13,7 +15,7 @@ from daemon.files.cdn.service import Cdn
 from daemon.files.s3.keys import KeyLookup, KeyStore
 from daemon.monitoring.export.service import Exports
 from daemon.web.failures import NAMES_FILES
-from mesh.http.asgi import Receive, Scope, Send
+from mesh.http.asgi import Application, Receive, Scope, Send
 from mesh.tracing.sampling import Sampler
 from storage.chunks.lazy_store import LazyChunkStore
 from storage.objects.service import Files
@@ -35,27 +37,34 @@ class S3Port:
         self._exports = exports
         self._files = files
         self._sampler = Sampler(random.Random())
-        keys = KeyLookup(core.ledger, KeyStore(core.ledger, core.keys))
-        self._app = S3App(
-            S3Context(
-                files=files,
-                versions=versions,
-                find_key=keys.find,
-                refresh_keys=keys.catch_up,
-                now_s=time.time,
-                deadline=partial(change_deadline, core),
-                check_room=self._check_room,
-                report=core.refusals.add_error,
-                public=cdn.directory(),
-                proxy_url=core.config.api.s3_url,
-            )
+        keys = self._keys = KeyLookup(core.ledger, KeyStore(core.ledger, core.keys))
+        self._context = S3Context(
+            files=files,
+            versions=versions,
+            find_key=keys.find,
+            refresh_keys=keys.catch_up,
+            now_s=time.time,
+            deadline=partial(change_deadline, core),
+            check_room=self._check_room,
+            report=core.refusals.add_error,
+            public=cdn.directory(),
+            proxy_url=core.config.api.s3_url,
         )
+        self._app = S3App(self._context)
+
+    def restricted(self, admits: Callable[[str], bool]) -> Application:
+        """Return an application that serves only requests signed with a key whose record `admits` accepts."""
+        context = replace(self._context, find_key=partial(self._keys.find_admitted, admits), serves_unsigned=False)
+        return partial(self._serve, S3App(context))
 
     async def _check_room(self, size_bytes: int) -> None:
         self._core.headroom.check_addition()
         await check_room(self._core, self._chunks, self._files, size_bytes)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        await self._serve(self._app, scope, receive, send)
+
+    async def _serve(self, app: S3App, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
             await send({"type": "websocket.close", "code": 1008})
             return
@@ -64,9 +73,9 @@ class S3Port:
             if exports.wants("traces"):
                 from daemon.files.s3.tracing import serve_traced
 
-                await serve_traced(self._app, self._sampler, exports.add_spans, scope, receive, send)
+                await serve_traced(app, self._sampler, exports.add_spans, scope, receive, send)
             else:
-                await self._app(scope, receive, send)
+                await app(scope, receive, send)
         except Exception as error:
             error.add_note(NAMES_FILES)
             raise

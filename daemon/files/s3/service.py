@@ -14,7 +14,10 @@ from daemon.config.config import Config, is_loopback
 from daemon.config.listeners import trio_listener
 from daemon.config.serving_limits import for_api
 from daemon.documents.status import Addresses
-from mesh.http.asgi import Application, Receive, Scope, Send, serve_asgi
+from daemon.edge.untrusted.orders import S3_TUNNEL
+from mesh.errors import UnavailableError
+from mesh.http.asgi import Receive, Scope, Send, serve_asgi
+from mesh.names import Role
 from scheduler.manifest.manifest import BUCKET_KEY
 
 if TYPE_CHECKING:
@@ -22,8 +25,12 @@ if TYPE_CHECKING:
 
     from daemon.cluster.core import NodeCore
     from daemon.files.cdn.service import Cdn
+    from daemon.files.s3.port import S3Port
+    from daemon.files.s3.tunnel_server import S3TunnelServer
     from daemon.monitoring.export.service import Exports
     from mesh.http.server import HttpServer
+    from mesh.rpc.server import Caller, RpcServer
+    from mesh.rpc.tunnel import Tunnel
     from storage.chunks.lazy_store import LazyChunkStore
     from storage.objects.service import Files
     from storage.objects.versions import Versions
@@ -41,7 +48,12 @@ class S3Service:
         self._exports = exports
         self._files = files
         self._versions = versions
-        self._port: Application | None = None
+        self._port: S3Port | None = None
+        self._tunnels: S3TunnelServer | None = None
+
+    def register(self, server: RpcServer) -> None:
+        """Accept the S3 connections of apps on hosted nodes."""
+        server.register_tunnel(S3_TUNNEL, Role.MEMBER, self._serve_tunnel)
 
     async def run(
         self, bound: socket.socket, task_status: trio.TaskStatus[HttpServer] = trio.TASK_STATUS_IGNORED
@@ -57,6 +69,18 @@ class S3Service:
             task_status.started(server)
 
     async def _respond(self, scope: Scope, receive: Receive, send: Send) -> None:
+        await (self._port or await self._load_port())(scope, receive, send)
+
+    async def _serve_tunnel(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
+        if caller.node_id not in self._core.ledger.state.hosted:
+            raise UnavailableError("this node does not know the caller as a hosted node")
+        port = await self._load_port()
+        from daemon.files.s3.tunnel_server import S3TunnelServer
+
+        self._tunnels = self._tunnels or S3TunnelServer(self._core, port)
+        await self._tunnels.serve(caller.node_id, tunnel)
+
+    async def _load_port(self) -> S3Port:
         if self._port is None:
             await trio.to_thread.run_sync(importlib.import_module, "daemon.files.s3.port")
             from daemon.files.s3.port import S3Port
@@ -64,7 +88,7 @@ class S3Service:
             self._port = self._port or S3Port(
                 self._core, self._cdn, self._chunks, self._exports, self._files, self._versions
             )
-        await self._port(scope, receive, send)
+        return self._port
 
 
 def with_buckets(open_secrets: OpenSecrets, config: Config, addresses: Addresses) -> OpenSecrets:

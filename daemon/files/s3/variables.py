@@ -5,7 +5,7 @@ from __future__ import annotations
 from daemon.config.api_urls import s3_origin
 from daemon.config.config import Config, is_loopback
 from daemon.documents.status import Addresses
-from daemon.files.s3.keys import REGION, decode_key
+from daemon.secrets.bucket_variables import key_variables
 from daemon.sql.sql_access import here
 
 PUBLIC_URL = "FREECLOUD_S3_URL"
@@ -14,18 +14,7 @@ PUBLIC_URL = "FREECLOUD_S3_URL"
 
 def bucket_variables(record: str, config: Config, addresses: Addresses) -> dict[str, str]:
     """Return the variables for an app's decrypted key. The app uses plain HTTP, so it needs no certificate."""
-    key, endpoint = decode_key(record), f"http://{here(addresses['s3'])}"
-    assert key.buckets, "an app's key names its bucket"
-    variables = {
-        "AWS_ACCESS_KEY_ID": key.access_key_id,
-        "AWS_SECRET_ACCESS_KEY": key.secret,
-        "AWS_ENDPOINT_URL": endpoint,
-        "AWS_ENDPOINT_URL_S3": endpoint,
-        "AWS_REGION": REGION,
-        "AWS_DEFAULT_REGION": REGION,
-        "AWS_STORAGE_BUCKET_NAME": key.buckets[0],
-        "BUCKET_NAME": key.buckets[0],
-    }
+    variables = key_variables(record, f"http://{here(addresses['s3'])}")
     if config.api.s3_url or not is_loopback(addresses["s3"]):
         variables[PUBLIC_URL] = s3_origin(config, addresses)
     return variables

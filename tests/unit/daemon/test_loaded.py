@@ -65,4 +65,5 @@ def test_a_hosted_node_loads_no_raft_no_gossip_no_planner_no_starlette_and_no_ae
     }
     assert of_trusted <= loaded_by(AT_START)
     edge = "daemon.edge.hosted.startup, daemon.edge.untrusted.node, daemon.edge.gateway.untrusted"
+    of_trusted |= {"daemon.edge.untrusted.bucket_tunnel", "query.attached.address"}  # only for some apps
     assert not of_trusted & loaded_by(f"daemon.__main__, daemon.startup.supervisor, {edge}")

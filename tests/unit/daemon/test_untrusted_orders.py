@@ -21,6 +21,7 @@ from mesh.rpc.server import Caller, RpcServer
 from scheduler.bundles.transfer import FetchBundle
 from scheduler.manifest.manifest import (
     AUTOSCALE_LEVEL,
+    DIRECT_LEVEL,
     PACKAGES_LEVEL,
     STOP_LEVEL,
     AppKind,
@@ -193,3 +194,13 @@ def test_a_node_that_can_read_it_learns_that_an_app_has_only_failed(level):
     encoded = ORDERS.encode_oldest(orders_for(state, HOSTED, decrypt))
     node.accept(OrdersVersion(1, 1), ORDERS.decode(encoded, Orders))
     assert node.retry_facts(node.plans["open-1"]).has_only_failed == (msgpack.unpackb(encoded)[1] > 2) == (level == 22)
+
+
+@pytest.mark.parametrize(("level", "sent"), [(DIRECT_LEVEL - 1, set()), (DIRECT_LEVEL, {"s3:app:shop:files"})])
+def test_a_buckets_key_goes_only_to_a_hosted_node_with_an_s3_port(level: int, sent: set[str]):
+    state = three_members()
+    set_secrets(state, "s3:app:shop:files")
+    assign(state, replace(SHOP, secrets=("s3:app:shop:files",)), HOSTED)
+    state._facts.members[HOSTED] = replace(state.members[HOSTED], feature_level=level)
+    orders = orders_for(state, HOSTED, decrypt)
+    assert (len(orders.replicas), dict(orders.secrets).keys()) == (len(sent), sent)

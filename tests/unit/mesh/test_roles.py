@@ -24,7 +24,7 @@ FOR_UNTRUSTED = {"gossip.stream-probe", "untrusted.fetch-orders", "untrusted.fet
 FOR_UNTRUSTED |= {"untrusted.fetch-package-lock"}
 """An untrusted member may only probe a node, fetch its own orders, sources and locks, and report demand for apps."""
 
-TUNNELS_FOR_UNTRUSTED = {"ingress-public", "mesh.join", "mesh.landing", "sql.app"}
+TUNNELS_FOR_UNTRUSTED = {"ingress-public", "mesh.join", "mesh.landing", "s3.app", "sql.app"}
 """All that it may open: to a public app, for a joining node, for a relayed link, and to its own apps' database."""
 
 OF_UNTRUSTED = {

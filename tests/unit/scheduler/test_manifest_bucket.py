@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mesh.errors import ManifestError, UpgradeNeeded
-from scheduler.manifest.manifest import S3_LEVEL, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import DIRECT_LEVEL, S3_LEVEL, decode_manifest, encode_manifest, fit_to_level
 from scheduler.manifest.manifest_reader import parse
 
 APP = "name: shop\ncommand: run\n"
@@ -27,7 +27,6 @@ def test_a_release_keeps_its_bucket_beside_its_database(name: str) -> None:
         (APP + "bucket: other:files", "invalid bucket name"),
         (APP + "bucket: ab", "3 to 63"),
         (APP + "bucket: abc\nuntrusted: true", "those nodes have no S3 port"),
-        (APP + "bucket: abc\nuntrusted: hosted", "those nodes have no S3 port"),
         (APP + "bucket: abc\nenv: {AWS_REGION: x}\nsecrets: [BUCKET_NAME]", "`bucket` sets AWS_REGION, BUCKET_NAME"),
         ("name: site\nruntime: static\nbucket: abc", "a static site"),
     ],
@@ -44,3 +43,5 @@ def test_a_mesh_with_an_older_node_refuses_it() -> None:
     assert fit_to_level(manifest, S3_LEVEL) == manifest
     with pytest.raises(UpgradeNeeded, match="`bucket` needs a newer version"):
         fit_to_level(manifest, S3_LEVEL - 1)
+    with pytest.raises(UpgradeNeeded, match="`bucket` needs a newer version"):
+        fit_to_level(parse(APP + "bucket: abc\nuntrusted: hosted"), DIRECT_LEVEL - 1)

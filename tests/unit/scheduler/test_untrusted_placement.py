@@ -126,3 +126,8 @@ def test_a_deploy_pinned_to_a_node_that_it_does_not_allow_fails_at_once_and_says
     cluster.deploy(replace(PINNED, hosted=False))
     cluster.act()
     assert "n3 is a hosted node, and the manifest sets neither" in cluster.facts.apps["web"].reason
+
+
+def test_an_app_with_a_bucket_avoids_a_hosted_node_without_the_s3_port(cluster):
+    cluster.deploy(replace(PINNED, secrets=("s3:app:web:files",)))
+    assert "runs a version that does not support `bucket`" in reasons(cluster)

@@ -270,6 +270,10 @@ def why_app(options: argparse.Namespace) -> int:
         return 0
     for text in answer["lines"]:
         output.sentence(text)
+    if survival := answer.get("survival"):
+        output.sentence(survival["summary"].partition(": ")[0] + ":" * bool(survival["obstacles"]))
+        for each in survival["obstacles"]:
+            output.sentence(f"{each['text']}; {each['cure']}", mark="  -")
     print_scores(answer.get("scores", []))
     return 0
 

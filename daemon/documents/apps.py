@@ -10,6 +10,8 @@ from daemon.documents.volumes import Volume
 AppState = Literal["rolling", "stable", "failed"]
 Health = Literal["assigned", "starting", "healthy", "unhealthy", "backing-off", "stopping", "failed", "unreachable"]
 Outcome = Literal["healthy", "rolled-back", "failed", "unknown", "stopped"]
+Verdict = Literal["yes", "partly", "for-a-while", "no"]
+Effect = Literal["stops", "stops-later", "limits"]
 RunState = Literal["pending", "running", "succeeded", "failed", "skipped"]
 
 
@@ -272,6 +274,24 @@ class PublishedApp(TypedDict):
     sites: list[Site]  # Sorted by provider
 
 
+class Obstacle(TypedDict):
+    """A reason why an app does not fully work while all trusted nodes are off."""
+
+    code: str  # Stable name, such as `not-standalone`
+    effect: Effect  # The app stops at once, stops after a wipe or a pause, or loses one function
+    text: str  # What stands in the way
+    cure: str  # How to remove it
+
+
+class Survival(TypedDict):
+    """Whether an app keeps working while all trusted nodes are off."""
+
+    verdict: Verdict  # Follows from the worst obstacle
+    summary: str  # The verdict and the worst obstacle, in one line
+    node: str | None  # The hosted node on which the app fares best; null if it has no replica on one
+    obstacles: list[Obstacle]  # The worst first
+
+
 class AppReasons(TypedDict):
     """An explanation of where an app's replicas run, or why they cannot be placed."""
 
@@ -279,6 +299,7 @@ class AppReasons(TypedDict):
     scores: NotRequired[list[ReplicaScore]]  # Of the ready replicas, as this node sees them; absent on older nodes
     autoscale: NotRequired[AutoscaleSettings]  # Absent if the app does not autoscale
     autoscaler: NotRequired[Autoscaler]  # Absent if the app does not autoscale
+    survival: NotRequired[Survival]  # Only if the mesh has a hosted node or the app has `untrusted: hosted`
 
 
 class CheckedManifest(TypedDict):
@@ -328,6 +349,7 @@ class DeployLine(TypedDict):
     service: NotRequired[str]  # NAME:PORT of a private service once it is healthy; absent for other apps
     changes: NotRequired[list[SettingChange]]  # Settings that change; only in the line that announces the release
     published: NotRequired[list[PublishedPort]]  # The app's published ports once it is healthy; absent if it has none
+    survival: NotRequired[Survival]  # Once it is healthy, if the mesh has a hosted node or the app allows one
 
 
 class Scaled(TypedDict):

@@ -7,13 +7,11 @@ restarts the apps that it concerns.
 
 from __future__ import annotations
 
-import socket
 from contextlib import suppress
-
-import trio
 
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
 from consensus.ledger.ledger_state import LedgerState
+from daemon.base.resolving import resolve
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.level_check import require_level
@@ -24,8 +22,6 @@ from query.attached.instances import BACKEND, HOLDER, Instance
 from scheduler.manifest.manifest import DIRECT, DIRECT_LEVEL, Manifest, decode_manifest
 from scheduler.service import Scheduler
 from scheduler.shared_databases import MANAGED_NOT_DIRECT, NOT_DIRECT, check_direct
-
-RESOLVE_S = 5.0
 
 
 def is_allowed(state: LedgerState, name: str) -> bool:
@@ -79,7 +75,7 @@ async def risks(instance: Instance) -> list[str]:
         f"the hosting provider can read the URL of {instance.name} with its password, and so can any token that can "
         "deploy; it opens all that this user may reach on that server, also from outside the mesh"
     ]
-    hosts = [instance.host] if is_local_host(instance.host) else await _resolve(instance.host)
+    hosts = {instance.host} if is_local_host(instance.host) else await resolve(instance.host)
     if hosts and all(map(is_local_host, hosts)):
         found.append(f"{instance.host} is a loopback or private address, which a provider's container cannot reach")
     elif hosts and all(":" in host for host in hosts):
@@ -88,13 +84,6 @@ async def risks(instance: Instance) -> list[str]:
             "at Supabase, use the URL of the session pooler"
         )
     return found
-
-
-async def _resolve(host: str) -> list[str]:
-    """Return a host's addresses, or none if the lookup fails: the login check is what reports that."""
-    with trio.move_on_after(RESOLVE_S), suppress(socket.gaierror):
-        return [str(each[4][0]) for each in await trio.socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)]
-    return []
 
 
 def direct_apps(state: LedgerState, name: str) -> list[str]:

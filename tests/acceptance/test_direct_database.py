@@ -68,6 +68,10 @@ class World:
         status, _, body = self.service.machine.fetch(f"http://127.0.0.1:{PORT}/apps/shop{path}")
         return json.loads(body) if status == 200 else {}
 
+    def obstacles(self) -> list[str]:
+        reasons = json.loads(ok(self.laptop, "apps", "why", "shop", "--json"))
+        return [each["code"] for each in reasons["survival"]["obstacles"]]
+
     def wait_for(self, name: str, value: str) -> None:
         """Wait until the only replica has a variable."""
 
@@ -103,6 +107,9 @@ def test_a_hosted_app_reaches_its_database_with_no_trusted_node(sandbox: str) ->
         assert done.status == 0, done.err
         assert world.database.ask("TABLE hosts") == [("127.0.0.1",)], "the release command uses the node's SQL port"
         assert world.box.status()["node"]["sandbox"] == sandbox
+        assert "with all trusted nodes off, shop runs only for a while: box is not standalone" in done.err
+        assert "run `freecloud nodes standalone box" in ok(world.laptop, "apps", "why", "shop")
+        assert world.obstacles() == ["not-standalone"]
         world.laptop.destroy()
         assert world.visit()["results"] == ["stored", "stored"]
         assert world.database.ask("SELECT count(*) FROM visits") == [(2,)]
@@ -124,7 +131,9 @@ def test_an_admin_allows_changes_and_withdraws_the_url() -> None:
         done = world.deploy()
         assert done.status == 0, done.err
         assert world.visit()["PGPASSWORD"] == PASSWORD
-        ok(laptop, "apps", "set", "shop", "env.MODE=other")
+        ok(laptop, "apps", "set", "shop", "domains=shop.example")
+        assert world.obstacles() == ["not-standalone", "domains"]
+        ok(laptop, "apps", "unset", "shop", "domains")
         assert world.visit()["PGPASSWORD"] == PASSWORD
 
         world.database.ask("ALTER ROLE tenant PASSWORD 'second'")
@@ -135,6 +144,7 @@ def test_an_admin_allows_changes_and_withdraws_the_url() -> None:
         done = laptop.run("db", "attach", "neon", "--no-direct")
         assert (done.status, "change it on the server" in done.err) == (0, True), done.err
         world.wait_for("PGHOST", "127.0.0.1")
+        assert world.obstacles() == ["database-not-allowed", "not-standalone"]
         through_tunnel = world.visit()
         assert through_tunnel["results"] == ["stored", "stored"]
         assert "second" not in json.dumps(through_tunnel)

@@ -7,6 +7,7 @@ from daemon.api.apps.app_resources import reopen_database
 from daemon.api.apps.deploys import check_draft, volume_notices
 from daemon.api.apps.domains import check_domains
 from daemon.api.apps.restarts import follow_restart
+from daemon.api.apps.rollouts import survival_if_relevant
 from daemon.api.apps.run_views import run_documents
 from daemon.api.apps.secrets import app_secrets_of
 from daemon.api.body import json_of
@@ -89,11 +90,14 @@ async def why_app(call: Call) -> AppReasons:
     lines = [*told.lines, *(f"last log line of {replica_id}: {text}" for replica_id, text in words.items())]
     lines += spread_lines(call.services, told.app)
     scores = replica_scores(call.services, told.app)
-    if manifest.autoscale is None:
-        return {"lines": lines, "scores": scores}
-    from daemon.apps.autoscaling.explanation import explain
+    reasons: AppReasons = {"lines": lines}
+    if manifest.autoscale is not None:
+        from daemon.apps.autoscaling.explanation import explain
 
-    return await explain(call.services, told.app, manifest, lines) | {"scores": scores}
+        reasons = await explain(call.services, told.app, manifest, lines)
+    if survival := await survival_if_relevant(call.services, manifest):
+        reasons["survival"] = survival
+    return reasons | {"scores": scores}
 
 
 async def check_manifest(call: Call) -> CheckedManifest:

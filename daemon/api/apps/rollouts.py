@@ -21,16 +21,17 @@ from daemon.cluster.member_status import observed
 from daemon.documents.apps import (
     DeployLine,
     Outcome,
+    Survival,
 )
 from daemon.edge.gateway.urls import exposure_warnings
 from daemon.monitoring.replicas import replica_document, report_of
 from daemon.web.answers import Emit
-from mesh.errors import ConflictError, FreecloudError, MissingError
+from mesh.errors import ConflictError, FreecloudError, MissingError, UnavailableError
 from mesh.http.remote_urls import urls_from_elsewhere
 from mesh.names import NodeId
 from scheduler.agent.diagnosis import OUT_OF_MEMORY, advise_on_database
 from scheduler.agent.start_record import problem_of
-from scheduler.manifest.manifest import decode_manifest
+from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.planning.model import is_preparing
 from scheduler.planning.rollout import CANNOT_START
 from scheduler.runtimes.logs import first_note
@@ -234,6 +235,11 @@ class _Rollout:
                 line["service"] = told["service"]
             if "published" in told:
                 line["published"] = told["published"]
+            try:
+                if survival := await survival_if_relevant(services, self._manifest):
+                    line["survival"] = survival
+            except UnavailableError as error:  # the release is healthy all the same
+                line["warnings"].append(f"cannot tell whether it works with all trusted nodes off: {error}")
             return line
         await self._relay.drain()
         log = await self._failure_log()
@@ -252,6 +258,15 @@ class _Rollout:
             else "there is no earlier release to roll back to"
         )
         return deploy_line(app.name, release, f"{why}; {kept}", "failed", log=log, debts=warnings)
+
+
+async def survival_if_relevant(services: Services, manifest: Manifest) -> Survival | None:
+    """Return whether an app survives with all trusted nodes off, unless hosted nodes are of no concern to it."""
+    if not (manifest.hosted or services.ledger.state.hosted):
+        return None
+    from daemon.api.apps.survival import survival_document
+
+    return await survival_document(services, manifest.name)
 
 
 async def _promote_secrets(services: Services, name: str) -> list[str]:

@@ -74,10 +74,10 @@ def relayed_by_trusted(net: Internet, stack: ExitStack) -> Meter:
     return Meter("relayed by a trusted node", basis, net, lambda: pair.link().get("transport") == "relay")
 
 
-def with_hosted(net: Internet, stack: ExitStack, *flags: str) -> tuple[Node, Service]:
+def with_hosted(net: Internet, stack: ExitStack, *flags: str, idle_s: int = 300) -> tuple[Node, Service]:
     first = net.node(net.machine("symmetric"), "n1")
     first.home.mkdir(mode=0o711)
-    (first.home / "freecloud.toml").write_text("[limits]\nsleep_idle_s = 10\n")
+    (first.home / "freecloud.toml").write_text(f"[limits]\nsleep_idle_s = {idle_s}\n")
     check(first.up())
     service = stack.enter_context(closing(Service.add(net, first, "box", *flags)))
     service.start()
@@ -93,7 +93,7 @@ def hosted_awake(net: Internet, stack: ExitStack) -> Meter:
 
 
 def hosted_asleep(net: Internet, stack: ExitStack) -> Meter:
-    first, _ = with_hosted(net, stack, "--sleeps")
+    first, _ = with_hosted(net, stack, "--sleeps", idle_s=10)
     basis = "sent by it while its container still runs"
     return Meter("hosted node, asleep", basis, net, lambda: bool(first.client.get("/v1/nodes/box")["asleep"]))
 
@@ -102,7 +102,6 @@ def relayed_by_hosted(net: Internet, stack: ExitStack, *, has_part_time: bool = 
     """Three trusted nodes that meet only through a hosted node. The last may be part-time."""
     first, _ = with_hosted(net, stack, "--sleeps")
     nodes = [first, *(net.node(net.machine("symmetric"), name) for name in ("n2", "n3"))]
-    check(first.run("nodes", "wake", "box"))
     for node in nodes[1:]:
         check(node.join(first.run("invite").out.strip(), *["--part-time"] * (has_part_time and node is nodes[-1])))
     (net.folder / "file").write_bytes(os.urandom(100_000))

@@ -35,7 +35,7 @@ def _allowance(traffic: NodeTraffic) -> str:
     if (allowed := traffic["allowance_bytes"]) is None:
         return "no limit"
     text = f"{format_decimal_size(allowed)} a month, {100 * traffic['shared_bytes'] // allowed}% used"
-    return text + "; it relays no repair or rebalancing of files" * traffic["repair_paused"]
+    return text + "; it relays no repair or rebalancing" * traffic["repair_paused"]
 
 
 def allowance_note(name: str, provider: str) -> str:

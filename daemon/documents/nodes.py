@@ -61,7 +61,7 @@ class NodeTraffic(TypedDict):
     allowance_from: Literal["provider", "user"]  # The provider's free plan, or `nodes set --traffic-allowance`
     counted_at: str | None  # Time of the last count (ISO 8601, UTC); null if there is none
     partial: bool  # Whether what its apps send themselves is left out, because it shares its host's interfaces
-    repair_paused: bool  # Whether it relays no repair or rebalancing of files, because 90% of the allowance is used
+    repair_paused: bool  # Whether it relays no repair or rebalancing, because 90% of the allowance is used
 
 
 class Node(TypedDict):

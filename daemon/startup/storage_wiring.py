@@ -260,9 +260,9 @@ class StorageServices:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(mirror.run)
             nursery.start_soon(follow_groups)
-            here = set(self._here())
+            here = self._present()
             while self._is_part_time():
-                before, here = here, set(self._here())
+                before, here = here, self._present()
                 if here - before:
                     mirror.retry()
                 await self._pulse.wait_after(self._pulse.count)

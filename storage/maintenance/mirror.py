@@ -288,7 +288,7 @@ class Mirror:
         if self._is_full:
             return False
         try:
-            sealed = await self._copies.fetch(name, deadline=trio.current_time() + FETCH_S)
+            sealed = await self._copies.fetch_for_repair(name, deadline=trio.current_time() + FETCH_S)
             await self._copies.keep_here(name, sealed)
         except DiskError:
             raise

@@ -30,7 +30,8 @@ def upload(node: Node, path: Path) -> None:
 
 def test_a_suspended_leader_is_replaced_although_its_heartbeats_were_replayed() -> None:
     with homes_around_a_hosted_node() as (_, _, homes):
-        leader = wait_until("one leads", lambda: next((one for one in homes if one.status()["role"] == "leader"), None))
+        name = wait_until("one leads", lambda: homes[0].status()["quorum"]["leader"])
+        leader = next(home for home in homes if home.name == name)
         other = next(home for home in homes if home is not leader)
         wait_until("the link is quiet", lambda: other.client.get(f"/v1/nodes/{leader.name}")["heard_s"] > 8, 120)
         assert other.status()["quorum"]["leader"] == leader.name

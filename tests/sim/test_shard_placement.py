@@ -96,3 +96,16 @@ def test_shards_keep_a_valid_copy_and_converge(seed: int) -> None:
     world.elect()
     world.settle()
     assert world.map.version == version, "a new leader has moved shards"
+
+
+def test_no_shard_is_copied_through_a_rationed_relay_until_that_ends() -> None:
+    world = World(0, nodes=3)
+    world.write(range(PARTITIONS))
+    world.settle()
+    joined = world.add().candidate.id
+    world.change(joined, is_rationed=True)
+    world.settle()
+    assert not world.holders[joined].copies.keys() & set(range(PARTITIONS))
+    world.change(joined, is_rationed=False)
+    world.settle()
+    assert world.shares()[joined] > PARTITIONS // 2

@@ -108,6 +108,6 @@ def shortages(state: LedgerState, now_ms: int) -> Iterator[Shortage]:
             who = f"{name} has" if len(sharers(state, node_id)) == 1 else f"{name} and its provider's other nodes have"
             summary = f"{who} sent {format_decimal_size(used)} of this month's {format_decimal_size(allowed)}"
             if is_repair_paused(state, node_id, now_ms):
-                summary += ", so it relays no repair or rebalancing of files until next month"
+                summary += ", so it relays no repair or rebalancing until next month"
             hint = f"if its plan includes more, run `freecloud nodes set {name} --traffic-allowance SIZE`"
             yield Shortage(TRAFFIC_LOW, name, summary, hint)

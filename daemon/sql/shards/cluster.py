@@ -14,6 +14,7 @@ from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.leader_duties import GossipStatus
 from consensus.ledger.records import PART_TIME_LEVEL, Member, MemberStatus
 from daemon.base.clock import wall_ms
+from daemon.edge.quota.rationing import is_rationed
 from daemon.sql.shards.calls import ShardCalls
 from mesh.errors import FreecloudError, RefusedError
 from mesh.names import NodeId
@@ -94,6 +95,7 @@ class Cluster:
                 is_restarting=seen is not None and seen.sight is GossipStatus.AWAY,
                 boot=member.boot.nonce,
                 is_part_time=member.is_part_time and has_extra_copies,
+                is_rationed=is_rationed(self._core.ledger, self._core.peers, node),
             )
         return nodes
 

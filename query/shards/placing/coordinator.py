@@ -74,7 +74,8 @@ class Coordinator:
         self._update(now, facts)
         members = self._members(now, facts)
         present = [one.id for one in facts.candidates.values() if one.absent_s is None]
-        states = [(facts.candidates[one].boot, self._is_well(one)) for one in present]
+        nodes = [facts.candidates[one] for one in present]
+        states = [(one.boot, one.is_rationed, self._is_well(one.id)) for one in nodes]
         situation = facts.map.version, members, sorted(facts.candidates), facts.part_time(), present, states
         failing = [one for one in present if not self._is_well(one)]
         round_at = self._polled_at + (MOVING_S if situation != self._polled else self._interval_s(facts))

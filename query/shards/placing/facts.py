@@ -33,6 +33,7 @@ class Candidate:
     is_restarting: bool = False  # it announced its absence
     boot: bytes = b""  # changes with each start of the node
     is_part_time: bool = False  # it keeps extra copies, and is not eligible
+    is_rationed: bool = False  # its link's relay is near a traffic allowance
 
     @property
     def is_node(self) -> bool:

@@ -136,5 +136,9 @@ class _Planner:
         missing = (self._targets[shard] & self._conditions.takers) - before[shard][0] - before[shard][1]
         if not missing or (self._places[shard].floor and not self._valid(shard, holders)):
             return frozenset()
+        rationed = {one.id for one in self._facts.candidates.values() if one.is_rationed}
+        if rationed and self._places[shard].floor and len(self._valid(shard, holders)) >= 2:
+            # A shard with one copy does not wait, because its writes would fill the buffer and then be refused.
+            missing = frozenset() if holders & rationed else missing - rationed
         ready = sorted(one for one in missing if self._lacks(one, shard))
         return frozenset(ready[: PLACE_MAX - len(holders)])

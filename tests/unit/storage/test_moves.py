@@ -64,6 +64,26 @@ async def test_a_mesh_grows_and_shrinks_and_every_piece_is_where_it_belongs(tmp_
         assert not any(made[4].holds(name) for name in CHUNKS)
 
 
+async def test_rationed_nodes_move_and_delete_nothing_but_serve_reads(tmp_path: Path) -> None:
+    async with keepers(tmp_path, 4, holding=3) as (made, mesh):
+        await keep_all(made[0])
+        await last_copies_arrived(made[0])
+        for keeper in made:
+            keeper.copies.is_rationed = lambda node_id, me=keeper.id: node_id != me
+        made[1].shelf.delete(lost := next(iter(CHUNKS)))
+        before = [set(keeper.shelf.names()) for keeper in made]
+        mesh.give_to([keeper.id for keeper in made], draining=[made[0].id])
+        assert not await made[3].moves.take_over(mesh.layout.awaited(made[3].id))
+        for keeper in made:
+            await keeper.upkeep.repair()
+        assert [set(keeper.shelf.names()) for keeper in made] == before
+        assert await made[3].copies.fetch(lost, deadline=soon()) == CHUNKS[lost]
+        for keeper in made:
+            keeper.copies.is_rationed = lambda node_id: False
+        await settle(made, mesh)
+        assert not misplaced(made, mesh)
+
+
 async def test_what_is_written_while_a_partition_moves_is_there_however_the_move_ends(tmp_path: Path) -> None:
     async with keepers(tmp_path, 4, holding=3) as (made, mesh):
         nodes = [keeper.id for keeper in made]

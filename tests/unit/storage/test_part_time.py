@@ -291,6 +291,17 @@ async def test_a_full_disk_and_a_lost_chunk_are_reported_and_tried_again(tmp_pat
         assert pair.laptop.holds(kept)
 
 
+async def test_catching_up_waits_while_the_relay_is_rationed(tmp_path: Path) -> None:
+    async with pair_in(tmp_path) as pair:
+        pair.laptop.copies.is_rationed = lambda node_id: True
+        (name,) = await pair.put("novel")
+        assert ((await pair.report()).missing, pair.laptop.holds(name)) == (1, False)
+        pair.laptop.copies.is_rationed = lambda node_id: False
+        pair.mirror.retry()
+        await pair.mirror.round()
+        assert pair.laptop.holds(name)
+
+
 async def test_repair_returns_only_what_the_index_needs_and_keeps_the_copies(tmp_path: Path) -> None:
     async with pair_in(tmp_path) as pair:
         (needed,), (collected,) = await pair.put("needed"), await pair.put("collected")

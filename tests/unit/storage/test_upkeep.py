@@ -123,6 +123,7 @@ class Others:
 
     def __init__(self) -> None:
         self.given: list[NodeId] = []
+        self.is_rationed = lambda node_id: False
 
     async def ask(self, node_id: NodeId, names: Sequence[bytes], *, deadline: float) -> ChunksHeld:
         return ChunksHeld(tuple([node_id in self.given for _ in names]), agrees=True)

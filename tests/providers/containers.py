@@ -39,6 +39,7 @@ class Containers:
         self.folder.mkdir(mode=0o711)
         self.authority = net.authority if net else Authority(self.folder)
         self.environment: dict[str, str] = {}
+        self.prefix: tuple[str, ...] = ()  # runs each daemon, for example under a quota
         self.fixed_url = ""  # without `run_nodes`: every service's URL, for a test in which a real node dials it
         self.all: list[Container] = []
         self.numbers = count(1)
@@ -109,13 +110,17 @@ class Container:
         """Abandon the deployment that is starting."""
         self._cancelled.set()
 
-    def sleep(self) -> None:
-        """Stop the node and discard its disk. The next connection starts it again."""
+    def sleep(self, *, keeps_path: bool = True) -> None:
+        """Stop the node and discard its disk. The next connection starts it again.
+
+        Args:
+            keeps_path: False gives the next start another state directory, which no saved build fits.
+        """
         with self._lock:
             old, self.running = self.running, None
             if old:
                 old.stop()
-                self._wiped = old.node.home
+                self._wiped = old.node.home if keeps_path else None
 
     def close(self) -> None:
         if self._closed.is_set() or not self._owner.run_nodes:
@@ -178,7 +183,8 @@ class Container:
         environment |= owner.environment | ({} if machine else {"PORT": str(address[1])})
         prefix = machine.prefix if machine else ()
         streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-        process = subprocess.Popen([*prefix, *command, "up"], env=environment, start_new_session=True, **streams)
+        words = [*prefix, *owner.prefix, *command, "up"]
+        process = subprocess.Popen(words, env=environment, start_new_session=True, **streams)
         threading.Thread(target=self._read_log, args=(process,), daemon=True).start()
         start = Start(Daemon(self.name, home, prefix=prefix, command=command), process, address)
         self.starts += 1

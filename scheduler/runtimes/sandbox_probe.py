@@ -18,6 +18,7 @@ import socket
 import stat
 import sys
 import tempfile
+from array import array
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -40,6 +41,7 @@ from scheduler.runtimes.sandbox import SHM, Interpreter, Sandbox, SandboxLevel, 
 PROBE_S_MAX = 15.0
 
 CAP_SYS_PTRACE = 19
+SO_ATTACH_FILTER = 26
 
 LADDER = (SandboxLevel.BUBBLEWRAP, SandboxLevel.UID, SandboxLevel.LANDLOCK)
 
@@ -49,6 +51,7 @@ NEEDS_IDS = "running each app as its own user requires spare user ids, and this 
 NEEDS_CAPABILITIES = "running each app as its own user requires capabilities that this daemon lacks: "
 NEEDS_CHOWN = "cannot give a directory to an app's user: "
 NEEDS_CGROUPS = "limiting the processes of an app that runs as root requires cgroups, which this daemon cannot create"
+NEEDS_FILTER = "this daemon may neither filter TCP sockets nor copy those of apps"
 NEEDS_LANDLOCK = f"the kernel does not offer Landlock ABI {confine.LANDLOCK_ABI_MIN}"
 
 SCRIPT = """
@@ -141,12 +144,16 @@ async def probe_rung(
     missing = _missing(rung, groups)
     if missing is not None:
         return None, missing
+    if rung is SandboxLevel.BUBBLEWRAP and (refusal := await _namespace_error()):
+        return None, refusal
     why = "no Python interpreter for apps was found"
     scoped = confine.landlock_abi() >= confine.LANDLOCK_ABI_MIN
     mounts = (True, False) if rung is not SandboxLevel.BUBBLEWRAP and await _can_mount() else (False,)
-    network_error = ""
+    networks, network_error = _networks(rung, scoped), ""
+    if rung is SandboxLevel.UID and not can_filter_tcp() and not may_copy_descriptors(of_other_user=True):
+        networks, network_error = networks[-1:], NEEDS_FILTER  # as in a container with the default capabilities
     users = await trio.to_thread.run_sync(_user_table, folder, seed)
-    for network, own_mounts, interpreter in itertools.product(_networks(rung, scoped), mounts, interpreters()):
+    for network, own_mounts, interpreter in itertools.product(networks, mounts, interpreters()):
         sandbox = await trio.to_thread.run_sync(_sandbox, rung, seed, interpreter, users)
         brokered, own, supervised = network
         sandbox = replace(
@@ -158,8 +165,6 @@ async def probe_rung(
             copies = may_copy_descriptors(of_other_user=sandbox.has_own_users)
             return replace(sandbox, copies_sockets=copies), "" if brokered else network_error
         why = why_not
-        if not own and why.startswith("bwrap:") and "namespace" in why:
-            break  # every other attempt needs the same namespaces, and each takes a second under a small CPU quota
         network_error = why_not if brokered else network_error
         for place, mode in closed:
             place.chmod(mode)
@@ -182,6 +187,41 @@ def may_copy_descriptors(*, of_other_user: bool) -> bool:
     if copy >= 0:
         os.close(copy)
     return copy >= 0
+
+
+def can_filter_tcp() -> bool:
+    """Return whether this process may attach a filter to a TCP socket, which newer kernels restrict."""
+    accept_all = array("I", [0x06, 0xFFFFFFFF])
+    try:
+        with socket.socket() as sock:
+            sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, array("Q", [1, accept_all.buffer_info()[0]]).tobytes())
+    except OSError:
+        return False
+    return True
+
+
+async def _namespace_error() -> str:
+    """Return bubblewrap's error if it cannot create the namespaces that every attempt needs.
+
+    An attempt starts Python several times, which takes seconds under a small CPU quota.
+    """
+    user = ["--unshare-user"] if _why_no_own_users() else []
+    command = [
+        shutil.which("bwrap") or "bwrap",
+        *user,
+        "--unshare-ipc",
+        "--unshare-pid",
+        "--unshare-uts",
+        "--ro-bind",
+        "/",
+        "/",
+        "/bin/true",
+    ]
+    with trio.move_on_after(PROBE_S_MAX):
+        done = await trio.run_process(command, capture_stderr=True, check=False, env={})
+        last = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        return last if done.returncode and last.startswith("bwrap:") and "namespace" in last else ""
+    return ""
 
 
 async def _can_mount() -> bool:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import socket
-from array import array
 from pathlib import Path
 
 from mesh.dataclass import dataclass
@@ -22,6 +20,7 @@ from scheduler.runtimes.sandbox_probe import (
     NEEDS_ROOT,
     NO_BUBBLEWRAP,
     SandboxProbeResult,
+    can_filter_tcp,
     may_copy_descriptors,
 )
 
@@ -41,8 +40,6 @@ USER_NAMESPACE_SWITCHES = (
     ("user.max_user_namespaces", "15000"),
 )
 """Settings that turn user namespaces off when they are 0, each with a value that turns them on."""
-
-SO_ATTACH_FILTER = 26
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,7 +233,7 @@ def inspect_machine(state_directory: Path) -> Machine:
         apparmor_restricts=_setting("kernel.apparmor_restrict_unprivileged_userns") == "1",
         switches_off=tuple(name for name, _ in USER_NAMESPACE_SWITCHES if _setting(name) == "0"),
         landlock_abi=confine.landlock_abi(),
-        can_filter_tcp=_can_filter_tcp(),
+        can_filter_tcp=can_filter_tcp(),
         can_copy_descriptors=may_copy_descriptors(of_other_user=os.getuid() == 0),
         closed_folder=str(closed_ancestor(state_directory) or ""),
     )
@@ -244,13 +241,3 @@ def inspect_machine(state_directory: Path) -> Machine:
 
 def _setting(name: str) -> str:
     return read_file(f"/proc/sys/{name.replace('.', '/')}").decode().strip()
-
-
-def _can_filter_tcp() -> bool:
-    accept_all = array("I", [0x06, 0xFFFFFFFF])
-    try:
-        with socket.socket() as sock:
-            sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, array("Q", [1, accept_all.buffer_info()[0]]).tobytes())
-    except OSError:
-        return False
-    return True

@@ -14,6 +14,7 @@ from scheduler.agent.diagnosis import Cause, children_out_of_memory, explain_sta
 from scheduler.agent.health import Failure, HealthProbe
 from scheduler.agent.health_gate import HealthGate
 from scheduler.agent.start_record import CRASHES_MAX, STUCK_S, IdleTimer, StartRecord
+from scheduler.runtimes.capacity import node_quota
 from scheduler.runtimes.logs import wall_s
 from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.runtimes.runtime import Run
@@ -33,6 +34,14 @@ HINT_AFTER_IDLE_S, HINT_AFTER_S = 3.0, 45.0
 ACCEPT_S_MAX = 15.0
 """Gunicorn and other pre-fork servers open their port before they load the app, so a connection succeeds even if the
 app is about to crash. For this long, a new replica without a health path must also accept the connection."""
+
+FULL_SPEED_CPUS = 0.5
+"""On a node with a smaller CPU quota, an app's start and its health checks get proportionally more time."""
+
+
+def slowdown(cpus: float | None) -> float:
+    """Return the factor for an app's time limits on a node with this CPU quota: 5 for a tenth of a CPU."""
+    return max(1.0, FULL_SPEED_CPUS / cpus) if cpus else 1.0
 
 
 class RunMonitor:
@@ -64,7 +73,8 @@ class RunMonitor:
         self._report = report
         self._was_paused = was_paused
         self._began = trio.current_time()
-        self._accept_until = self._began + (ACCEPT_S_MAX if plan.fails_fast and not is_proven else 0.0)
+        self._slowdown = slowdown(node_quota().cpus)
+        self._accept_until = self._began + (ACCEPT_S_MAX * self._slowdown if plan.fails_fast and not is_proven else 0.0)
         self._host = plan.domains[0] if plan.domains else f"{plan.app}.localhost"
         self._idle = IdleTimer()
         self._health, self._reason = ReplicaHealth.STARTING, ""
@@ -95,8 +105,8 @@ class RunMonitor:
 
     async def _probe(self) -> str:
         check = self._plan.health
-        gate = HealthGate(check, self._began, start_s_max=self._plan.start_s_max)
-        probe = HealthProbe(self._port, check.path, self._host, check.timeout_s)
+        gate = HealthGate(check, self._began, start_s_max=self._plan.start_s_max * self._slowdown)
+        probe = HealthProbe(self._port, check.path, self._host, check.timeout_s * self._slowdown)
         sleep, is_closed = Sleep(patient=True), True
         while True:
             is_calm = gate.health is ReplicaHealth.HEALTHY and check.interval_s >= BEAT_S
@@ -130,7 +140,7 @@ class RunMonitor:
         if failure.refused:
             cause = await trio.to_thread.run_sync(evidence.diagnose_no_connection, shim_pid, self._owner, self._port)
         cpu_s = await trio.to_thread.run_sync(evidence.cpu_seconds, shim_pid) if cause else 0.0
-        idle_s = self._idle.observe(trio.current_time(), cause.text if cause else "", cpu_s)
+        idle_s = self._idle.observe(trio.current_time(), cause.text if cause else "", cpu_s * self._slowdown)
         if cause is None:
             return failure.text
         if cause.certain and idle_s >= STUCK_S:

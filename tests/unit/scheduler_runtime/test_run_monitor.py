@@ -11,6 +11,7 @@ from gossip.record import ReplicaHealth
 from scheduler.agent import run_monitor
 from scheduler.agent.health import Failure, HealthProbe
 from scheduler.agent.run_monitor import RunMonitor
+from scheduler.runtimes.capacity import Quota
 from scheduler.runtimes.messages import HealthCheck
 
 
@@ -38,3 +39,21 @@ async def test_only_a_closed_port_is_tried_between_checks(monkeypatch, is_refuse
         await monitor.check_health()
     assert opens_at <= monitor.healthy_since <= opens_at + delay_s
     assert len(checks) <= checks_max
+
+
+@pytest.mark.autojump
+@pytest.mark.parametrize(("cpus", "factor"), [(None, 1), (2.0, 1), (0.5, 1), (0.1, 5)])
+async def test_a_small_cpu_quota_extends_the_time_limits(monkeypatch, cpus, factor) -> None:
+    trio.lowlevel.current_clock().autojump_threshold = 0
+
+    async def never_connects(*_) -> None:
+        await trio.sleep_forever()
+
+    monkeypatch.setattr("scheduler.agent.health._connect", never_connects)
+    monkeypatch.setattr(run_monitor, "INSPECT_AFTER_S", 1000)
+    monkeypatch.setattr(run_monitor, "node_quota", lambda: Quota(cpus))
+    health = HealthCheck(path="/", interval_s=1.0, timeout_s=1.0, healthy_after=1, unhealthy_after=3)
+    plan = SimpleNamespace(app="web", domains=(), fails_fast=False, worker=False, health=health, start_s_max=60)
+    run = SimpleNamespace(facts=SimpleNamespace(shim_pid=0))
+    monitor = RunMonitor(plan, run, port=1, owner=None, starts=None, is_proven=False, report=lambda *_: None)
+    assert await monitor.check_health() == f"not healthy within {60 * factor} s: no response within {factor} s"

@@ -1,3 +1,5 @@
+# ruff: noqa: PTH101, PTH102, PTH115, PTH123, PTH211, S103
+# A copy uses strings as paths, because `pathlib` takes too much CPU for each file.
 """Makes the daemon the owner of an app build's output files, and copies them for each replica.
 
 No function follows a symbolic link, and every one blocks.
@@ -62,19 +64,19 @@ def copy_tree(source: Path, target: Path, owner: int | None, *, without: Path | 
         without: A directory of `source` to leave out.
     """
     target.mkdir(mode=0o700)
-    waiting, skipped = [(str(source), target)], str(without)
+    waiting, skipped = [(str(source), str(target))], str(without)
     while waiting:
         folder, into = waiting.pop()
         with os.scandir(folder) as listing:
             for entry in listing:
                 if entry.path == skipped:
                     continue
-                copy = into / entry.name
+                copy = f"{into}/{entry.name}"
                 if entry.is_symlink():
-                    copy.symlink_to(Path(entry.path).readlink())
+                    os.symlink(os.readlink(entry.path), copy)
                 elif entry.is_dir():
-                    copy.mkdir()
-                    copy.chmod(0o755)
+                    os.mkdir(copy)
+                    os.chmod(copy, 0o755)
                     waiting.append((entry.path, copy))
                 else:
                     _copy_file(entry.path, copy)
@@ -92,13 +94,13 @@ def copy_entry(source: Path, target: Path, owner: int | None) -> None:
         copy_tree(source, target, owner)
         target.chmod(0o755)
     else:
-        _copy_file(str(source), target)
+        _copy_file(str(source), str(target))
     if owner is not None:
         os.chown(target, owner, owner, follow_symlinks=False)
 
 
-def _copy_file(source: str, target: Path) -> None:
-    with open(source, "rb", buffering=0) as reader, target.open("xb") as writer:  # noqa: PTH123
+def _copy_file(source: str, target: str) -> None:
+    with open(source, "rb", buffering=0) as reader, open(target, "xb") as writer:
         status = os.fstat(reader.fileno())
         try:
             while os.copy_file_range(reader.fileno(), writer.fileno(), CHUNK_BYTES):

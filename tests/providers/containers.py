@@ -120,6 +120,7 @@ class Container:
             old, self.running = self.running, None
             if old:
                 old.stop()
+                remove_tree(old.node.home)
                 self._wiped = old.node.home if keeps_path else None
 
     def close(self) -> None:
@@ -174,7 +175,6 @@ class Container:
         if self._closed.is_set() or not self.can_start:
             return None
         owner, home, self._wiped = self._owner, self._wiped or self._folder("disk") / "node", None
-        remove_tree(home)
         command = self.build()
         machine: Machine | None = owner.net.neighbour(self._machine) if owner.net and self._machine else None
         address = (machine.address, self._port) if machine else (LOOPBACK, _free_port())

@@ -235,7 +235,7 @@ async def recover(call: Call) -> Recovered:
         return {"epoch": epoch_number(mesh.epoch), "leader": _name(services, leader), "text": text}
     best = await services.ledger.recover(wanted["epoch"], deadline=deadline)
     await services.group_recovery.see_through(lost, deadline=deadline)
-    nodes = [survivor.node_id for survivor in survivors]
+    nodes = {survivor.node_id for survivor in survivors}
     if shards := await services.shards.finish_recovery(nodes, deadline=deadline_in(SHARDS_S)):
         loss = f". COMMITTED DATA WAS LOST: {_joined(lacking, shards)}"
     opened = services.ledger.state.mesh
@@ -245,13 +245,12 @@ async def recover(call: Call) -> Recovered:
     if services.ledger.state.postgres.server is not None:
         from daemon.api.cluster.postgres_hooks import after_recovery
 
-        nodes = {each.node_id for each in survivors}
         if outcome := await after_recovery(services, nodes, best, were_part_time=needs_promotion):
             text += f". {outcome}"
     if services.ledger.state.volumes.apps:
         from daemon.api.apps.volumes_hooks import recovery_advice
 
-        text += recovery_advice(services, {each.node_id for each in survivors})
+        text += recovery_advice(services, nodes)
     return {"epoch": epoch, "leader": _name(services, best), "text": text}
 
 

@@ -58,10 +58,7 @@ def pack_context(root: Path = PACKAGE_ROOT) -> bytes:
 
 def _files_of_clone(root: Path) -> dict[str, Path]:
     """Return the tracked files, with their uncommitted changes. A link counts only if it leads to another of them."""
-    names = _own(git_output(root, "ls-files", "-z", "--", *PACKAGES).split("\0"))
-    if not names:
-        raise _cannot_pack(f"git cannot list the files of {root}")
-    root = root.resolve()
+    names, root = _listed(root, "--cached"), root.resolve()
     tracked = {name: root / name for name in (*names, *BUILD_FILES)}
     targets = {path for path in tracked.values() if not path.is_symlink()}
     files = {name: path for name, path in tracked.items() if path.is_file() and path.resolve() in targets}
@@ -78,8 +75,15 @@ def _files_of_install(root: Path) -> dict[str, Path]:
     if not names >= {f"{COPIES}/{name}.in" for name in BUILD_FILES}:
         raise _cannot_pack("it is neither a Git clone nor a complete installation of its wheel")
     if clone := local_clone(root):
-        names -= set(git_output(clone, "ls-files", "-z", "--others", "--", *PACKAGES).split("\0"))
+        names -= _listed(clone, "--others", "--cached") - _listed(clone, "--cached")
     return {name: root / name for name in names} | {name: root / COPIES / f"{name}.in" for name in BUILD_FILES}
+
+
+def _listed(clone: Path, *kinds: str) -> set[str]:
+    """Return a clone's files of these kinds. They include the tracked ones, so an empty list means that Git failed."""
+    if names := _own(git_output(clone, "ls-files", "-z", *kinds, "--", *PACKAGES).split("\0")):
+        return names
+    raise _cannot_pack(f"git cannot list the files of {clone}")
 
 
 def _own(names: Iterable[str]) -> set[str]:

@@ -85,6 +85,9 @@ def test_a_copy_whose_files_are_unknown_or_unusable_is_refused(clone: Path, inst
             pack_context(root)
         return caught.value.why
 
+    (clone / ".git/objects").rename(clone / "objects")
+    assert "git cannot list" in refusal(clone) and "git cannot list" in refusal(installed)
+    (clone / "objects").rename(clone / ".git/objects")
     write(installed, [f"{COPIES}/Dockerfile.in"], "../../../Dockerfile")
     assert "symbolic links were lost" in refusal(installed)
     (installed / COPIES / "Dockerfile.in").unlink()
@@ -93,8 +96,6 @@ def test_a_copy_whose_files_are_unknown_or_unusable_is_refused(clone: Path, inst
     assert "more than" in refusal(clone)
     (clone / "LICENSE").unlink()
     assert "has no file LICENSE" in refusal(clone)
-    shutil.rmtree(clone / ".git/objects")
-    assert "git cannot list" in refusal(clone)
     shutil.rmtree(clone / ".git")
     assert "neither a Git clone" in refusal(clone)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import ssl
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -12,6 +13,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import httpx
 import pytest
 
 from daemon.edge.hosted import MEMBERS, STANDALONE
@@ -36,6 +38,8 @@ from tests.e2e.standalone import (
     write_app,
 )
 from tests.e2e.supabase import SupabaseDouble
+from tests.providers.double import cloud
+from tests.providers.render import PORT, RenderDouble
 
 SECRET = "a secret that only the app may see"
 FIRST, SECOND = "the text of the first release", "the text of the second release"
@@ -243,7 +247,9 @@ def test_the_cap_counts_and_removing_the_node_deletes_its_objects() -> None:
         assert f"cannot save the build of guestbook: remote {REMOTE} has reached its cap" in world.deploy(FIRST)
         assert sum(map(len, service.objects.values())) < 2_000_000
         run(laptop, "storage", "remote", "cap", REMOTE, "10MB")
-        wait_for_bucket(laptop, "box")
+        size = wait_for_bucket(laptop, "box")["size_bytes"]
+        run(laptop, "apps", "stop", "guestbook")
+        assert 0 < wait_for_bucket(laptop, "box", state="current", saved_apps=[])["size_bytes"] < size, "a build stays"
         run(laptop, "nodes", "remove", "box")
         wait_until("the objects are deleted", lambda: not service.objects and not world.warnings())
 
@@ -333,3 +339,33 @@ def test_the_command_sets_the_variable_at_the_provider_and_refresh_keeps_it() ->
         assert at_render.variables[STANDALONE] == "off"
         wait_until("the objects are deleted", lambda: not service.objects)
         world.wait_alive("render")
+
+
+@pytest.mark.soak
+@pytest.mark.skipif(not shutil.which("nginx"), reason="nginx is not installed")
+def test_a_deploy_reaches_a_sleeping_node_and_a_visitor_wakes_it_without_the_laptop() -> None:
+    with S3Double() as service, new_mesh() as mesh, cloud(mesh.folder) as made:
+        made.add(RenderDouble)
+        (home := mesh.folder / "n1").mkdir(mode=0o711)
+        (home / "freecloud.toml").write_text("[limits]\nsleep_idle_s = 2\n")
+        mesh.environment = made.environment()
+        (laptop,), box = mesh.start(1), made.containers.add("box")
+        added = run(laptop, "nodes", "add", "--provider=manual", "--url", box.url, "--name=box", "--sleeps")
+        add_remote(laptop, service)
+        box.deploy(variables_in(added.out + make_standalone(laptop, "box", service).out) | {"PORT": str(PORT)}, PORT)
+        wait_for_bucket(laptop, "box")
+
+        def let_it_stop() -> None:
+            wait_until("it sleeps", lambda: laptop.client.get("/v1/nodes/box")["sleep"]["paused"], 90)
+            box.sleep_after_s = 2.0
+            wait_until("the provider has stopped the container", lambda: box.running is None)
+            box.sleep_after_s = None
+
+        for text in (FIRST, SECOND):
+            let_it_stop()
+            assert "the bucket of standalone" not in run(laptop, "deploy", write_app(mesh.folder, "web", text)).err
+        let_it_stop()
+        assert bucket_of(laptop, "box")["saved_apps"] == ["web"]
+        laptop.kill_daemon()
+        trust = ssl.create_default_context(cafile=mesh.environment["SSL_CERT_FILE"])
+        assert httpx.get(f"{box.url}/apps/web/", verify=trust, trust_env=False, timeout=150).json()["text"] == SECOND

@@ -133,7 +133,10 @@ class BuildCollector:
             return [f"the node lists more than {BUILDS_MAX} builds, or one with an invalid name"]
         settled = set(replicas.values()) - {app for index, app in replicas.items() if index not in answer.ready}
         for name, saved in list(objects.items()):
-            if (saved.app in settled and name not in used) or saved.parts[:NAME_BYTES] in answer.refused:
+            if saved.parts[:NAME_BYTES] in answer.refused:
+                del objects[name]
+                self.built.clear()  # apps may share it, and a replica that is still building lists nothing
+            elif saved.app in settled and name not in used:
                 del objects[name]
             elif saved.app and name in used:
                 objects[name] = replace(saved, app=used[name])

@@ -19,7 +19,7 @@ from daemon.cluster.core import NodeCore
 from daemon.edge.standalone.build_collector import BuildCollector, describe
 from daemon.edge.standalone.folder import Bucket, FolderWriter, empty_folder
 from daemon.edge.standalone.index import PART_BYTES, Index, cut, seal_index
-from daemon.edge.standalone.wanted import Wanted, wanted_for
+from daemon.edge.standalone.wanted import Wanted, may_return, wanted_for
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.backoff import Backoff
 from mesh.errors import FreecloudError
@@ -111,9 +111,9 @@ class Publisher:
     def _next(self, wanted: Wanted) -> Contents:
         """Return the record for an index of these orders and of the objects that are uploaded now."""
         builds, apps = self._builds, set(wanted.replicas.values())
-        objects = self._writer.objects
+        objects, state = self._writer.objects, self._core.ledger.state
         for name, saved in list(objects.items()):
-            if saved.app not in apps and name not in wanted.sources:
+            if not (name in wanted.sources or saved.app in apps or may_return(state, self._node_id, saved.app)):
                 del objects[name]
         builds.built &= wanted.replicas.keys()
         listed, built = tuple(objects[name] for name in sorted(objects)), tuple(sorted(builds.built))

@@ -14,6 +14,8 @@ from daemon.edge.untrusted.order_contents import orders_for
 from daemon.edge.untrusted.orders import ORDERS
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
+from scheduler.manifest.manifest import decode_manifest
+from scheduler.planning.trust import may_run
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,3 +38,12 @@ def wanted_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
     digest = blake3(encoded + "\n".join(lock.key for lock in locks).encode()).digest()
     sources = frozenset(plan.bundle for plan in orders.replicas)
     return Wanted(digest, encoded, locks, sources, {plan.assignment_index: plan.app for plan in orders.replicas})
+
+
+def may_return(state: LedgerState, node_id: NodeId, app: str) -> bool:
+    """Return whether an app exists and allows a node, so that its build is worth keeping while it has no replica there.
+
+    That happens when the app is stopped or scaled to zero, and when the mesh loses sight of the node for a while.
+    """
+    release = state.releases.get((app, state.apps[app].current)) if app in state.apps else None
+    return release is not None and may_run(decode_manifest(release.manifest), state.members[node_id], True)

@@ -12,12 +12,15 @@ from typing import Any
 import pytest
 import trio
 
+from consensus.ledger.ledger_standalone import Contents, SavedObject
 from daemon.edge.hosted.startup import read_variables
 from daemon.edge.standalone import index as layout
+from daemon.edge.standalone.build_collector import BuildCollector
 from daemon.edge.standalone.build_server import AWAKE_S_MAX, BuildServer
 from daemon.edge.standalone.folder import FolderWriter
 from daemon.edge.standalone.index import INDEX_NAME, INDEXES, Index, SignedIndex, name_of, open_index, seal_index
 from daemon.edge.standalone.location import Location, decode_location, encode_location
+from daemon.edge.standalone.messages import BUILDS_MAX, BuildList
 from daemon.edge.untrusted.held_orders import HeldOrders
 from daemon.edge.untrusted.orders import Orders, OrdersVersion
 from daemon.files.remotes import read_access
@@ -183,6 +186,28 @@ async def test_failed_uploads_do_not_pile_up_or_exceed_the_cap() -> None:
     with pytest.raises(ExhaustedError, match="has reached its cap"):
         await writer.upload("build", "web", parts(9))
     assert (len(bucket.objects), writer.objects) == (3, {})
+
+
+async def test_a_build_stays_while_its_replica_starts_and_counts_as_unsaved_once_it_is_refused() -> None:
+    build = SavedObject("build", "web", 10, b"p" * 32)
+    writer = FolderWriter(MemoryBucket(), "far", FOLDER, [build], lambda: 1000)
+    core: Any = None
+    collector = BuildCollector(
+        core,
+        NodeId("box"),
+        FOLDER,
+        writer,
+        contents=lambda: Contents(objects=(build,), built=(7,)),
+        replicas=lambda: {7: "web"},
+        doubt=lambda: None,
+    )
+    starting = BuildList(FOLDER, builds=(), ready=())
+    assert await collector._save(starting) == []
+    assert (writer.objects, collector.built) == ({"build": build}, {7})
+    await collector._save(replace(starting, refused=(build.parts,)))
+    assert (writer.objects, collector.built) == ({}, set())
+    too_many = tuple((f"build{number}", "web") for number in range(BUILDS_MAX + 1))
+    assert "more than" in (await collector._save(replace(starting, builds=too_many)))[0]
 
 
 @pytest.mark.parametrize("serve", [S3Double, SupabaseDouble])

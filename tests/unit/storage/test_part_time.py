@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, replace
 from math import inf
 from pathlib import Path
@@ -25,6 +25,7 @@ from mesh.names import NodeId
 from storage.chunks.chunks import CHUNK_BYTES
 from storage.index.index_entries import MakeBucket
 from storage.index.index_rules import S3_INDEX_LEVEL
+from storage.index.index_tables import open_index
 from storage.index.indexes import Indexes
 from storage.maintenance import mirror as mirror_module
 from storage.maintenance.audit import ReplicaAudit
@@ -260,6 +261,20 @@ async def test_parts_old_versions_and_new_encryptions_are_followed(tmp_path: Pat
         assert (await pair.report()).missing == 0
         assert sorted(pair.laptop.shelf.names()) == sorted(pair.server.shelf.names())
         assert pair.laptop.shelf.statistics().chunks == 4
+
+
+@pytest.mark.usefixtures("eager")
+async def test_an_index_that_arrives_as_a_file_is_scanned(tmp_path: Path) -> None:
+    async with pair_in(tmp_path) as pair:
+        (name,) = await pair.put("novel")
+        source, behind = pair.ledger.index, open_index(tmp_path / "behind", bytes(32))
+        pair.ledger.index = behind
+        assert await pair.report() == Mirrored(0, 1000, 0, False)
+        behind.restore(source.snapshot(source.applied))
+        with closing(source.give()()) as copy, closing(behind.receive()) as received:
+            received.write(copy.read(0, copy.size_bytes))
+            behind.prepare(received)()
+        assert (await pair.report(), pair.laptop.holds(name)) == (Mirrored(2, 1000, 0, False), True)
 
 
 @pytest.mark.usefixtures("eager")

@@ -53,7 +53,7 @@ def services_of(
         ledger=SimpleNamespace(state=state),
         views=SimpleNamespace(view=lambda: seen),
         identity=SimpleNamespace(node_id=members[0].node_id),
-        peers=SimpleNamespace(silent_s=lambda node_id: 0.0),
+        peers=SimpleNamespace(silent_s=lambda node_id: 0.0, heard_s=lambda node_id: 0.0),
         files=SimpleNamespace(buckets=lambda: [SimpleNamespace(objects=objects, old_versions=old_versions)]),
         groups=SimpleNamespace(hosted={}, wait_news=trio.sleep_until),
         census=SimpleNamespace(spare=AsyncMock(return_value=RemovalCheck())),

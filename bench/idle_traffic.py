@@ -2,7 +2,8 @@
 
 Each kind gets its own mesh of real daemons in network namespaces. A router between them counts whole IP packets, so the
 figures include TCP, acknowledgements, WebSocket and every layer of TLS, but not Ethernet. A hosted node is behind nginx
-with TLS, and its figure is what it sends to all nodes together. The other figures are both directions of one pair.
+with TLS, and its figure is what it sends to all nodes together. So is a trusted relay's. The other figures are both
+directions of one pair: the leader and a follower, but two followers for WebRTC.
 Meshes with a relay have a bucket, a table and an app. All are measured together for `--count` seconds, and scaled to
 30 days. Then the part-time node is suspended, and its mesh is measured again.
 """
@@ -63,7 +64,7 @@ def count(net: Internet, sender: Machine, peer: Machine | None = None) -> None:
 def of_pair(name: str, net: Internet, pair: Pair, transport: str) -> Meter:
     moment(f"a link by {transport}", lambda: pair.link().get("transport") == transport)
     count(net, pair.near.machine, pair.far.machine)
-    return Meter(name, "both directions, two voters", net, lambda: pair.link().get("transport") == transport)
+    return Meter(name, "both directions", net, lambda: pair.link().get("transport") == transport)
 
 
 def relayed_by_trusted(net: Internet, stack: ExitStack) -> Meter:

@@ -62,7 +62,7 @@ async def test_a_node_whose_copy_of_the_ledger_does_not_name_it_yet_can_be_stopp
             quorum=lambda: SimpleNamespace(has_leader=False, voters=(first.node_id,)),
         ),
         views=SimpleNamespace(view=lambda: {first.node_id: view}),
-        peers=SimpleNamespace(silent_s=lambda node_id: 0.0),
+        peers=SimpleNamespace(heard_s=lambda node_id: 0.0),
         groups=None,
         stop=lambda: stopped.append(True),
     )
@@ -96,7 +96,7 @@ async def test_who_leaves_before_the_node_has_stopped_leaves_it_as_it_was(
         identity=SimpleNamespace(node_id=me),
         ledger=ledger,
         views=SimpleNamespace(view=lambda: {member(2).node_id: view}),
-        peers=SimpleNamespace(silent_s=lambda node_id: 0.0),
+        peers=SimpleNamespace(heard_s=lambda node_id: 0.0),
         pulse=ChangeSignal(),
         started_at=trio.current_time(),
         groups=SimpleNamespace(until_others_lead=never_done),

@@ -12,7 +12,7 @@ from tests.acceptance.test_part_time import ok, suspended
 from tests.acceptance.test_part_time_files import wait_mirrored
 from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.managed_postgres import PATH, connect, postgres_cluster, wait_for_copies
-from tests.e2e.postgres_clients import Writers, postmaster_of
+from tests.e2e.postgres_clients import Writers, frozen, postmaster_of
 from tests.tools.postgres_mirror import mirror_environment
 
 pytestmark = [pytest.mark.soak, pytest.mark.default_timing, pytest.mark.deadline(900)]
@@ -97,3 +97,28 @@ def test_after_a_recovery_on_the_laptop_the_server_continues_from_its_archive():
         assert [each["node"] for each in laptop.client.get(PATH)["kept_copies"]] == ["n1"]
         ok(laptop, "nodes", "set", "n2", "--part-time")
         assert wait_for_copies(mesh, 1) == [server] and rows_on(server) == [1, 3]
+
+
+def test_a_primary_that_was_only_suspended_during_the_recovery_stops_when_it_is_back_in_contact():
+    with scratch() as folder, postgres_cluster(folder, 1) as mesh:
+        server, laptop = mesh.nodes[0], mesh.add("--part-time")
+        mesh.settle()
+        with connect(server) as session:
+            session.execute("CREATE TABLE notes AS SELECT 1 AS id")
+            (segment,) = session.execute("SELECT pg_walfile_name(pg_current_wal_lsn())").fetchone()
+            session.execute("CREATE TABLE filler AS SELECT md5(n::text) FROM generate_series(1, 150000) AS n")
+            wait_until("the full segment is archived", lambda: is_archived(server, segment))
+            wait_mirrored(server)
+            mesh.wait_applied()
+            (old_primary,) = postmaster_of(server)
+            with suspended(server), frozen(server):
+                wait_until("no quorum", lambda: not laptop.status()["quorum"]["has_quorum"])
+                assert "being rebuilt" in ok(laptop, "recover", "--yes", laptop.status()["mesh"]["id"]).out
+                assert wait_until("it is back", lambda: rows_on(laptop), limit_s=180) == [1]
+            wait_until("the old primary stops", lambda: old_primary not in postmaster_of(server))
+            with pytest.raises(psycopg.OperationalError):
+                session.execute("INSERT INTO notes VALUES (2)")
+        wait_until("the old node answers", lambda: rows_on(server), limit_s=180)
+        with connect(server) as session:
+            session.execute("INSERT INTO notes VALUES (3)")
+        assert rows_on(laptop) == [1, 3]

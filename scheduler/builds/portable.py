@@ -19,7 +19,6 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -136,8 +135,11 @@ class PortableBuilds:
 
     async def restore_part(self, app: str, log: Path, path: Path) -> bool:
         """Restore a shared directory unless it exists; return whether it is ready now."""
+
+        async def publish(tree: Path) -> None:
+            await trio.to_thread.run_sync(self._publish_part, path, tree)
+
         if not await trio.to_thread.run_sync(self._is_ready, path):
-            publish = partial(trio.to_thread.run_sync, self._publish_part, path)
             await self._restore(app, str(path), self._title(path), log, publish)
         return await trio.to_thread.run_sync(self._is_ready, path)
 

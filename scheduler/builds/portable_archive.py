@@ -121,7 +121,7 @@ def unpack(name: str, root: str, archive: str) -> None:
     disk = os.statvfs(root)
     budget = _Budget(min(BYTES_MAX, max(0, disk.f_bavail * disk.f_frsize - SPARE_BYTES)))
     with open(archive, "rb") as file, zstandard.ZstdDecompressor().stream_reader(file, BLOCK_BYTES) as raw:
-        stream = io.BufferedReader(raw, BLOCK_BYTES)  # type: ignore[type-var]
+        stream = io.BufferedReader(raw, BLOCK_BYTES)
         if stream.read(len(header(name))) != header(name):
             raise ArchiveError("it belongs to another build")
         _Unpacker(stream, os.open(root, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW), budget).run()

@@ -20,6 +20,7 @@ from tests.e2e.container_limits import Limits
 from tests.e2e.internet import Internet, Machine, Node
 from tests.e2e.offline_packages import wheelhouse
 from tests.e2e.outside_database import OutsideDatabase, outside_database
+from tests.e2e.uplink import in_the_machines_network
 from tests.postgres import programs
 from tests.providers.containers import Container
 from tests.providers.double import cloud
@@ -137,7 +138,8 @@ def free_hosting(folder: Path) -> Iterator[FreeHosting]:
     Args:
         folder: Empty, and open for other users to pass through.
     """
-    wheels = wheelhouse(folder / "wheels", EXAMPLE / "requirements.txt")
+    with in_the_machines_network():
+        wheels = wheelhouse(folder / "wheels", EXAMPLE / "requirements.txt")
     with (
         container_limits.container_limits(FREE_MEMORY_BYTES) as limits,
         internet.internet(folder) as net,

@@ -494,6 +494,8 @@ def test_a_daemon_starts_on_it_and_has_everything(
         check_providers(node)
     if has_shards(fixture):
         check_shards(node)
+        (instance,) = node.client.get("/v1/db/instances")["instances"]
+        assert instance["allow_direct"] == (homes.level_of(fixture) >= homes.DIRECT_LEVEL)
     if has_sql_objects(fixture):
         sql_homes.check_sql_objects(node)
     if has_telemetry(fixture):

@@ -120,6 +120,7 @@ STATEMENTS = (
 
 SHARDS_LEVEL = 17
 INSTANCE = "engine"
+DIRECT_LEVEL = 26
 SHARDED = (
     "CREATE TABLE users (name text PRIMARY KEY, land text NOT NULL)"
     """ WITH (shard_by = directory, shard_key = land, shard_map = '{"de": "eu", "fr": "eu"}')""",
@@ -274,6 +275,8 @@ def fill(node: Daemon, kind: str, level: int, folder: Path, others: Sequence[Dae
         do("db", "query", statement)
     if level >= SHARDS_LEVEL and kind == "level":
         use_shards(node, folder, [node, *others])
+        if level >= DIRECT_LEVEL:
+            do("db", "attach", INSTANCE, "--allow-direct")
     if level >= SQL_OBJECTS_LEVEL and kind == "level":
         use_sql_objects(node)
     if kind in ("buckets", "rekey"):

@@ -11,6 +11,7 @@ from psycopg.conninfo import conninfo_to_dict
 
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.postgres_records import Database
+from consensus.ledger.records import Release
 from daemon.backup.secret_kinds import Treatment, treatment_of
 from daemon.edge.untrusted.order_contents import orders_for
 from daemon.sql.direct_access import direct_apps, risks
@@ -18,6 +19,7 @@ from daemon.sql.direct_variables import direct_variables, is_local_host
 from daemon.sql.replica_secrets import replica_variables
 from mesh.errors import ManifestError, RefusedError, UpgradeNeeded
 from query.attached.address import PEM, parse_url
+from scheduler.manifest.drafts import draft_change, draft_deploy
 from scheduler.manifest.flat_yaml import flatten, unflatten
 from scheduler.manifest.manifest import DIRECT_LEVEL, decode_manifest, encode_manifest, fit_to_level
 from scheduler.manifest.manifest_reader import parse
@@ -161,3 +163,10 @@ async def test_a_public_host_gets_a_warning_only_without_ipv4() -> None:
 def test_a_backup_does_not_copy_the_permission_with_its_old_id() -> None:
     assert treatment_of("database:direct:neon") is Treatment.CONVERTED
     assert treatment_of("database:direct") is Treatment.BEFORE_APPS  # the password of an app named `direct`
+
+
+def test_a_stored_setting_outlasts_the_next_detection() -> None:
+    detected = f"# detected in project abc\n{APP}database: true\n"
+    first = Release("shop", 1, "", 0, encode_manifest(parse(detected)), detected, 0, ())
+    changed = draft_change(first, {"database": "{engine: neon, direct: true}", "untrusted": "hosted"}, [])
+    assert draft_deploy(detected, replace(first, manifest=encode_manifest(changed.manifest))).manifest.is_direct

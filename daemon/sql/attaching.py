@@ -93,7 +93,8 @@ async def set_direct(
         raise _not_found(name)
     instance, was_allowed = found[1], direct_access.is_allowed(core.ledger.state, name)
     allows = was_allowed if allows is None else allows
-    warnings, restarted = [], []
+    warnings: list[str] = []
+    restarted: list[str] = []
     with trio.CancelScope(shield=True):  # the restart must follow the change; every step has a deadline
         if allows and not was_allowed:
             await direct_access.allow(core, instances, instance)

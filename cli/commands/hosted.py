@@ -25,9 +25,6 @@ if TYPE_CHECKING:
 
 STDOUT = 1
 
-STANDALONE_EXAMPLE = """freecloud nodes standalone box --remote s3 \\
-    --access-key-id READ-ONLY-ID"""
-
 PROVIDER_FLAGS = (
     *("token", "workspace", "no_rotate", "image", "repo", "ref", "region", "plan"),
     *("timeout", "no_wait", "keeper"),
@@ -88,7 +85,7 @@ def add_verbs(place: Any) -> None:
 
 def _add_standalone_verb(place: Any) -> None:
     summary = "let a hosted node start its apps from a bucket, with no trusted node online"
-    parser = verb(place, "standalone", summary, _standalone, STANDALONE_EXAMPLE)
+    parser = verb(place, "standalone", summary, _standalone, "freecloud nodes standalone box --remote s3")
     about(parser, "name", "node", help="node name or ID")
     parser.add_argument("--remote", help="the S3 or Supabase remote that holds the node's apps")
     parser.add_argument("--public-url", metavar="URL", help="where anyone can read the remote's bucket")

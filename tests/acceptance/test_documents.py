@@ -68,6 +68,7 @@ COMMANDS = (
     "nodes drain n2 --off",
     "nodes add --provider manual --url https://127.0.0.1:9 --name box",
     "nodes refresh box",
+    "nodes standalone box",
     "nodes remove box",
     "vault init",
     f"auth login --provider render --token {TOKEN}",

@@ -14,6 +14,7 @@ from tests.e2e.free_hosting import FREE_CPUS, SLOW_S, free_hosting, missing
 pytestmark = [pytest.mark.soak, pytest.mark.skipif(bool(missing()), reason=missing())]
 
 
+@pytest.mark.deadline(SLOW_S)
 def test_a_wiped_container_serves_django_without_the_laptop_and_takes_its_next_release() -> None:
     with scratch() as folder, free_hosting(folder) as world:
         world.deploy("first")

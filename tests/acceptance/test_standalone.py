@@ -154,7 +154,7 @@ def test_a_wiped_node_serves_its_app_without_a_trusted_node_and_without_building
 def test_a_new_release_replaces_the_old_one_and_a_link_wins_over_an_older_bucket() -> None:
     with S3Double() as service, world_with(service) as world:
         laptop, box = world.laptop, world.box
-        world.deploy(FIRST)
+        assert "with all trusted nodes off, guestbook keeps running on box" in world.deploy(FIRST)
         old = dict(service.objects)
         world.deploy(SECOND)
         wait_until("the old objects are deleted", lambda: old.keys() & service.objects.keys() == {index_key(service)})

@@ -146,7 +146,7 @@ function membershipFacts(node: Node, onRequest: OnRequest): [string, ReactNode][
   );
   return [
     ["ID", mono(node.id)],
-    ["Role", ROLES[node.role]],
+    ["Role", roleName(node) === "part-time" ? "Part-time; keeps extra copies and may be off" : ROLES[node.role]],
     ["Zone", node.zone || null],
     ["Provider", node.provider || null],
     ["Last heard", lastHeard(node) + (node.direct || node.asleep ? "" : "; only other nodes reach it")],

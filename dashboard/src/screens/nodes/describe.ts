@@ -22,10 +22,12 @@ export function stateName(node: Node): string {
 }
 
 export function stateTone(node: Node): Tone {
+  if (node.part_time && !isResponding(node)) return "neutral";
   return node.asleep ? "accent" : STATE_TONES[node.state];
 }
 
 export function roleName(node: Node): string {
+  if (node.part_time && node.role === "observer") return "part-time";
   return node.role === "guest" ? "untrusted" : node.role;
 }
 

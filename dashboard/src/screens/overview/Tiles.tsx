@@ -21,7 +21,10 @@ const TONES: Record<Tone, string> = {
 export function Tiles({ status, apps }: { status: Status; apps: AppSummary[] }) {
   const files = useQuery("files", (signal) => call(api.GET("/v1/files", { signal })), { refreshMs: STORAGE_EVERY_MS });
   const { reload } = files;
-  const absent = status.sees.filter(({ state }) => state === "down" || state === "left").map(({ name }) => name);
+  const partTime = status.sees.filter((node) => node.part_time).map(({ state }) => state);
+  const absent = status.sees
+    .filter(({ state, part_time }) => !part_time && (state === "down" || state === "left"))
+    .map(({ name }) => name);
   useEffect(() => reload(), [reload, status.nodes.total, status.nodes.alive]);
   const storage: Summary | undefined = files.error
     ? { value: "Unknown", detail: files.error.message, tone: "warning" }
@@ -39,7 +42,7 @@ export function Tiles({ status, apps }: { status: Status; apps: AppSummary[] }) 
         title="Nodes"
         icon={Server}
         href="/nodes"
-        summary={nodesSummary(status.nodes, status.sees.filter((node) => node.asleep).length)}
+        summary={nodesSummary(status.nodes, status.sees.filter((node) => node.asleep).length, partTime)}
       />
       <Tile title="Apps" icon={Boxes} href="/apps" summary={appsSummary(apps)} />
       <Tile title="Storage" icon={HardDrive} href="/files" summary={storage} />

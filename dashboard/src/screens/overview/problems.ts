@@ -21,7 +21,7 @@ export function findProblems(status: Status, nodes: Node[], apps: AppSummary[]):
   const problems = status.warnings
     .filter((text) => !SHOWN_ELSEWHERE.test(text) && !status.alerted_warnings?.includes(text))
     .map((text) => describe(text, nodes, apps));
-  for (const node of nodes.filter((each) => each.state === "suspect")) {
+  for (const node of nodes.filter((each) => each.state === "suspect" && !each.part_time)) {
     problems.push({ text: `${node.name} is not responding`, isSevere: false, link: nodeLink(node.name) });
   }
   return problems.sort((a, b) => Number(b.isSevere) - Number(a.isSevere));
@@ -42,7 +42,7 @@ function describe(warning: string, nodes: Node[], apps: AppSummary[]): Problem {
   if (warning.startsWith("remote ")) {
     return { text: warning, isSevere: false, link: { href: "/files", label: "View remotes" } };
   }
-  if (warning.startsWith("only two nodes: ")) {
+  if (/^only (two|one always-on) /.test(warning)) {
     return { text: warning, isSevere: false, link: { href: "/nodes", label: "View nodes" } };
   }
   return { text: warning, isSevere: /^no quorum|unreadable|is unavailable|disk is full/.test(warning) };

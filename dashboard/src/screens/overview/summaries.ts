@@ -1,6 +1,6 @@
 /** The text and color of the overview's tiles. */
 
-import type { AppSummary, FilesStatus, NodeCounts, Quorum } from "@/api/schema";
+import type { AppSummary, FilesStatus, Node, NodeCounts, Quorum } from "@/api/schema";
 import type { Tone } from "@/components/ui/badge";
 import { formatBytes, formatDuration, plural } from "@/lib/format";
 import { listNames } from "@/screens/nodes/describe";
@@ -26,13 +26,16 @@ export function quorumSummary({ has_quorum, leader, voters, reached, needed }: Q
   };
 }
 
-/** The API counts the nodes that are asleep as away. They need no attention. */
-export function nodesSummary(reported: NodeCounts, asleep = 0): Summary {
+/** The API counts the nodes that are asleep as away. They need no attention, like absent part-time nodes. */
+export function nodesSummary(reported: NodeCounts, asleep = 0, partTime: Node["state"][] = []): Summary {
   const counts = { ...reported, away: reported.away - asleep };
+  const absent = partTime.filter((state) => state !== "alive" && state !== "draining" && state !== "removed");
+  for (const state of absent) counts[state] -= 1;
   const states = (["down", "suspect", "draining", "away", "left", "unknown"] as const).filter(
     (state) => counts[state] > 0,
   );
   const details = states.map((state) => `${counts[state]} ${state}`);
+  if (absent.length > 0) details.push(`${absent.length} part-time away`);
   return {
     value: `${counts.alive + counts.draining} of ${counts.total} up`,
     detail: [...details, ...(asleep > 0 ? [`${asleep} asleep`] : [])].join(" · ") || "All responding",

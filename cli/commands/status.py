@@ -91,10 +91,12 @@ def _copy(copy: PartTimeCopy) -> str:
         "SQL shard": copy["stale_shards"],
     }
     lacks = ", ".join(output.count(number, noun) for noun, number in counts.items() if number)
+    if copy["missing_chunks"] is None:
+        lacks += f"{', ' * bool(lacks)}some files"
     details = f" (lacks {lacks})" if lacks else ""
     details += ", and its disk is full" if copy["is_full"] else ""
     if copy["is_connected"]:
-        state = "catching up" if lacks or copy["missing_chunks"] is None else "up to date"
+        state = "catching up" if lacks else "up to date"
     else:
         state = "away" if copy["behind_s"] is None else f"away and {output.age(copy['behind_s'])} behind"
     return f"{copy['name']} is {state}{details}"

@@ -133,7 +133,7 @@ class PartTimeCopy(TypedDict):
     is_connected: bool  # Whether it is running and in contact with the mesh
     behind_s: float | None  # Seconds since it last received changes; 0 while it is connected, null if unknown
     entries_behind: int | None  # Raft log entries, such as SQL commits, that it lacks; null if unknown
-    missing_chunks: int | None  # Chunks of files that it had yet to fetch at its last report; null if unknown
+    missing_chunks: int | None  # Chunks of files that it lacks; null if files have changed since its last report
     stale_shards: int  # SQL shards of which it has no current copy
     is_full: bool  # Whether it has no room for more files
 

@@ -68,7 +68,9 @@ def _tolerance(services: Services, members: Mapping[NodeId, Member], living: set
 
 
 def _copy(services: Services, member: Member, is_living: bool) -> PartTimeCopy:
-    ledger = services.ledger
+    from daemon.files.part_time import file_lag
+
+    ledger, files = services.ledger, file_lag(services, member.node_id)
     if member.node_id == services.identity.node_id:
         is_connected = ledger.leader is not None
         away_s, entries = ledger.age(), 0 if is_connected else None
@@ -80,9 +82,9 @@ def _copy(services: Services, member: Member, is_living: bool) -> PartTimeCopy:
         "is_connected": is_connected,
         "behind_s": 0.0 if is_connected else None if away_s == inf else round(away_s, 1),
         "entries_behind": entries,
-        "missing_chunks": None,
+        "missing_chunks": files.missing_chunks,
         "stale_shards": services.shards.part_time_lag(member.node_id),
-        "is_full": False,
+        "is_full": files.is_full,
     }
 
 

@@ -22,7 +22,7 @@ from daemon.base.clock import deadline_in
 from daemon.documents.recovery import Recovered, RecoveryPlan
 from daemon.documents.recovery import Survivor as SurvivorDocument
 from daemon.web.validation import schema
-from mesh.errors import RefusedError
+from mesh.errors import RefusedError, UnavailableError
 from mesh.names import NodeId
 
 RECOVER = schema(("mesh_id", "epoch"), mesh_id="string", epoch="integer", groups="integer[]")
@@ -97,6 +97,12 @@ async def _look_around(services: Services) -> tuple[tuple[Survivor, ...], dict[i
     async with trio.open_nursery() as nursery:
         nursery.start_soon(ask)
         lost = await services.group_recovery.lost(deadline=deadline_in(LOOK_S))
+    if _are_part_time(services, tuple(survivors)) and any(each.leader is not None for each in survivors):
+        raise UnavailableError(  # a node without a vote takes longer to give up on its leader
+            "cannot tell yet whether the mesh has lost its quorum",
+            why="no always-on node responds, but the leader was heard a moment ago",
+            hint="try again when `freecloud status` shows no quorum",
+        )
     return tuple(survivors), lost
 
 

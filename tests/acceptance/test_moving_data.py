@@ -53,6 +53,8 @@ def test_sharded_tables_move_to_an_attached_database_and_back(mesh: Cluster, tmp
     assert "restored 92 rows in 3 tables" in move(first, "small", "back", tmp_path / "back", "--csv")
     for text in ("SELECT * FROM spent ORDER BY name", "SELECT nextval('tickets')"):
         assert len({ask(second, text, "--csv", "--database", name) for name in ("freecloud", "small", "back")}) == 1
+    refused = first.run("db", "backup", "--local", "--database", "small", str(tmp_path / "local.sql"))
+    assert refused.status == 2 and "--local cannot save small" in refused.err
 
 
 def test_a_sharded_table_larger_than_the_buffer_is_restored(mesh: Cluster, tmp_path: Path) -> None:

@@ -95,7 +95,7 @@ def test_psql_and_the_commands_reach_the_engine_through_every_node(mesh: Cluster
     assert ["public", "notes", "base table"] in second.run("db", "tables", "--database", "pg", "--json").json["rows"]
     row = {"name": "pg", "role": "database", "state": "attached", "host": "localhost", "port": engine.port}
     row |= {"database": "shop", "size_bytes": None}
-    assert second.run("db", "instances", "--json").json == {"instances": [row | {"apps": []}]}
+    assert second.run("db", "instances", "--json").json == {"instances": [row | {"apps": [], "allow_direct": False}]}
     with connect(second, "freecloud", row_factory=psycopg.rows.dict_row) as own:
         assert own.execute("SELECT * FROM db_instances").fetchall() == [row]
 

@@ -176,9 +176,21 @@ function machineFacts(node: Node): [string, ReactNode][] {
     ...addresses.filter(([, value]) => value),
     ["Hardware", hardware.filter(Boolean).join(", ") || null],
     ["Free disk", node.disk_free_bytes === null ? null : formatBytes(node.disk_free_bytes)],
+    ...hostedFacts(node),
     ["Sandbox", node.sandbox],
     ["Version", node.version],
   ];
+}
+
+function hostedFacts({ traffic, standalone }: Node): [string, ReactNode][] {
+  const facts: [string, ReactNode][] = [];
+  if (traffic) {
+    const allowance = traffic.allowance_bytes ? ` of ${formatBytes(traffic.allowance_bytes)}` : "";
+    const forecast = traffic.forecast_bytes ? `; ${formatBytes(traffic.forecast_bytes)} by its end` : "";
+    facts.push(["Traffic", `${formatBytes(traffic.shared_bytes)}${allowance} this month${forecast}`]);
+  }
+  if (standalone) facts.push(["Starts from", `Remote ${standalone.remote}; ${standalone.reason || standalone.state}`]);
+  return facts;
 }
 
 function NoCharts({ name }: { name: string }) {

@@ -64,7 +64,7 @@ function Form({ draft, onChange, onSubmit, onClose, hosts }: FormProps & { hosts
           <Input placeholder="Optional" {...bind(draft, "region", onChange)} />
         </Field>
       </div>
-      <SourceFields draft={draft} onChange={onChange} />
+      <SourceFields provider={provider.name} draft={draft} onChange={onChange} />
       {provider.sleeps && <KeeperField provider={provider} draft={draft} onChange={onChange} />}
       <Command text={taskCommand(request)} />
       <DialogFooter>
@@ -86,10 +86,12 @@ function bind(draft: HostedDraft, key: "name" | "region" | "repo" | "ref" | "ima
   return { value: draft[key], maxLength: 500, onChange: change };
 }
 
-function SourceFields({ draft, onChange }: FieldsProps) {
-  const remembered = useServices().data?.sources.map(describeSource).join(", or ");
+function SourceFields({ draft, onChange, provider }: FieldsProps & { provider: string }) {
+  const services = useServices().data;
+  const remembered = services?.sources.map(describeSource).join(", or ");
+  const found = remembered ? `The last one used: ${remembered}` : "The public repository that this node was installed from.";
   const hints = {
-    "": remembered ? `The last one used: ${remembered}` : "The public repository that this node was installed from.",
+    "": provider === "railway" && services?.uploads ? "An upload of this node's copy of freecloud." : found,
     repo: "The provider builds its Dockerfile. Fly.io cannot, and needs an image.",
     image: "A public image that was built from freecloud's Dockerfile.",
   };

@@ -89,7 +89,9 @@ function bind(draft: HostedDraft, key: "name" | "region" | "repo" | "ref" | "ima
 function SourceFields({ draft, onChange, provider }: FieldsProps & { provider: string }) {
   const services = useServices().data;
   const remembered = services?.sources.map(describeSource).join(", or ");
-  const found = remembered ? `The last one used: ${remembered}` : "The public repository that this node was installed from.";
+  const found = remembered
+    ? `The last one used: ${remembered}`
+    : "The public repository that this node was installed from.";
   const hints = {
     "": provider === "railway" && services?.uploads ? "An upload of this node's copy of freecloud." : found,
     repo: "The provider builds its Dockerfile. Fly.io cannot, and needs an image.",

@@ -17,11 +17,11 @@ from consensus.ledger.records import PART_TIME_LEVEL
 from daemon.base.changes import ChangeSignal
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.membership import LIED
+from daemon.cluster.rationing import is_rationed
 from daemon.cluster.views import with_names
 from daemon.cluster.voters_clock import VotersClock
 from daemon.config.home import Home, NameListFile
 from daemon.config.limits import NodeLimits
-from daemon.edge.quota.rationing import is_rationed
 from daemon.secrets.bucket_keys import SealedBucketKeys
 from daemon.secrets.sealed_secrets import SealedSecrets
 from gossip.members import MemberState

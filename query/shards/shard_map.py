@@ -55,7 +55,7 @@ class ExtraCopy:
     problem: str = ""
 
 
-@SHARD_MAP.message("shards.map", version=2, upgrades={1: lambda fields: [*fields, []]})
+@SHARD_MAP.message("shards.map", version=2, upgrades={1: lambda fields: [*fields, [], 0]})
 @dataclass(frozen=True, slots=True)
 class ShardMap:
     """The placement and replication progress of all shards, as of one Raft log index."""
@@ -66,6 +66,7 @@ class ShardMap:
     places: tuple[Place, ...] = (Place(),) * PARTITIONS
     named: tuple[NamedShard, ...] = ()
     extras: tuple[ExtraCopy, ...] = ()
+    reverted_at: int = 0  # the last entry that replaced the holders of shards by an older copy
 
     def place(self, shard: int) -> Place:
         if shard < PARTITIONS:

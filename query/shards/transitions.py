@@ -214,7 +214,7 @@ def _adopted(current: ShardMap, entry: Adopt, index: int) -> ShardMap:
     after = _with_places(current, changed, index)
     if len(after.holders) > HOLDERS_MAX:
         raise _invalid(f"There would be more than {HOLDERS_MAX} holders.")
-    return after
+    return replace(after, reverted_at=index) if entry.is_older else after
 
 
 def _noted(current: ShardMap, reports: _Reports) -> tuple[Holder, ...]:

@@ -15,6 +15,7 @@ from typing import Any
 import psycopg
 import pytest
 
+from daemon.config.home import Home
 from query.shards.snapshot import BUFFER_BYTES_MAX
 from tests.e2e.at_work import AtWork
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
@@ -221,6 +222,7 @@ def test_recovery_from_an_older_copy_names_its_shards(mesh: Cluster, tmp_path: P
     assert server.up().status == 0
     wait_placed(laptop, [server, laptop])
     wait_until("the server has the same rows", lambda: contents(server) == expected)
+    assert list(Home(server.home).shards.glob("ahead-*.db")), "its newer rows are kept"
 
 
 @pytest.mark.soak

@@ -176,7 +176,7 @@ def module(package, name):  # in whichever folder that version has it
     (path,) = root.glob(f"{package}/**/{name}.py")
     return importlib.import_module(".".join(path.relative_to(root).with_suffix("").parts))
 RealDisk, LogStore = module("consensus", "disk").RealDisk, module("consensus", "log_store").LogStore
-connect, load_identity = module("consensus", "sealed_sqlite").connect, module("mesh", "identity").load_identity
+connect, load_identity = module("consensus", "*ed_sqlite").connect, module("mesh", "identity").load_identity
 open_index = module("storage", "index_tables").open_index
 home = Path(sys.argv[1])
 me = load_identity(home / "identity")

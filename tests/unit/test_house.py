@@ -82,7 +82,7 @@ MACHINES = (
     "daemon/monitoring/alerts/rules.py",
     "daemon/edge/sleep/idleness.py",
     "daemon/edge/sleep/waker.py",
-    "daemon/edge/quota/usage.py",
+    "daemon/cluster/allowances.py",
     "scheduler/agent/diagnosis.py",
     "scheduler/agent/start_record.py",
     "daemon/dashboard/live_gauges.py",

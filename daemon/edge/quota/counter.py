@@ -54,7 +54,7 @@ class TrafficCounter:
         state = self._ledger.state
         if not (state.hosted and self._ledger.is_leader and state.mesh and state.mesh.feature_level >= TRAFFIC_LEVEL):
             return set()
-        from daemon.edge.quota.usage import allowance_bytes
+        from daemon.cluster.allowances import allowance_bytes
 
         self._paces = {key: self._paces.get(key) or TokenBucket(COUNTS_BURST, COUNT_EVERY_S) for key in state.hosted}
         wanted = set()

@@ -13,18 +13,18 @@ def traffic_document(state: LedgerState, node_id: NodeId) -> NodeTraffic | None:
     """Describe a node's traffic in this month, or return None if it is not hosted."""
     if node_id not in state.hosted:
         return None
-    from daemon.edge.quota import usage
+    from daemon.cluster import allowances
 
     record, now_ms = state.traffic.records.get(node_id, NEVER_COUNTED), wall_ms()
     return {
         "sent_bytes": record.sent_in_month(now_ms),
-        "shared_bytes": usage.used_bytes(state, node_id, now_ms),
-        "forecast_bytes": usage.forecast_bytes(state, node_id, now_ms),
-        "allowance_bytes": usage.allowance_bytes(state, node_id) or None,
+        "shared_bytes": allowances.used_bytes(state, node_id, now_ms),
+        "forecast_bytes": allowances.forecast_bytes(state, node_id, now_ms),
+        "allowance_bytes": allowances.allowance_bytes(state, node_id) or None,
         "allowance_from": "provider" if record.allowance_bytes is None else "user",
         "counted_at": when(record.counted_ms) if record.counted_ms else None,
         "partial": not record.is_whole,
-        "repair_paused": usage.is_repair_paused(state, node_id, now_ms),
+        "repair_paused": allowances.is_repair_paused(state, node_id, now_ms),
     }
 
 
@@ -32,6 +32,6 @@ def quota_warnings(state: LedgerState) -> list[str]:
     """Return a warning for each allowance of hours or traffic that runs low."""
     if not state.hosted:
         return []
-    from daemon.edge.quota.usage import shortages
+    from daemon.cluster.allowances import shortages
 
     return [f"{each.summary}; {each.hint}" for each in shortages(state, wall_ms())]

@@ -21,7 +21,7 @@ def sleep_document(state: LedgerState, service: SleepService, node_id: NodeId) -
     status, hosted = service.status(node_id), state.hosted.get(node_id)
     if status is None or hosted is None:
         return None
-    from daemon.edge.quota.usage import HOUR_MS, forecast_hours, shared_hours
+    from daemon.cluster.allowances import HOUR_MS, forecast_hours, shared_hours
     from scheduler.providers.catalog import PROVIDERS
 
     provider = PROVIDERS.get(hosted.provider)

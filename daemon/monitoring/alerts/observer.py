@@ -65,7 +65,7 @@ class Observer:
 
             check_volumes(seen, current_view(core))
         if state.hosted:
-            from daemon.edge.quota.usage import shortages
+            from daemon.cluster.allowances import shortages
 
             for each in shortages(state, wall_ms()):
                 seen.add(Finding(each.code, each.subject, WARNING, each.summary, each.hint))

@@ -14,7 +14,7 @@ from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.leader_duties import GossipStatus
 from consensus.ledger.records import PART_TIME_LEVEL, Member, MemberStatus
 from daemon.base.clock import wall_ms
-from daemon.edge.quota.rationing import is_rationed
+from daemon.cluster.rationing import is_rationed
 from daemon.sql.shards.calls import ShardCalls
 from mesh.errors import FreecloudError, RefusedError
 from mesh.names import NodeId

@@ -89,6 +89,9 @@ class Backend(Protocol):
     def set_aside(self, state: CopyState) -> None:
         """Keep the copy under another name, and go on without one."""
 
+    def keep_copy(self, state: CopyState) -> bool:
+        """Duplicate the copy under the name that `set_aside` uses. Return False if that is not possible."""
+
     def close(self) -> None: ...
 
 

@@ -58,7 +58,8 @@ class Round:
         if (view.epoch, view.index) < (state.epoch, state.seen):
             return False
         is_recovered = state.changes > 0 and state.epoch != view.epoch
-        if is_recovered and state.ceiling > view.survived(state.epoch):
+        is_ahead = is_recovered and state.ceiling > view.survived(state.epoch)
+        if is_ahead or (self._was_replaced(is_recovered) and not self._backend.keep_copy(state)):
             logger.warning("the shards of holder %s have changes that recovery lost; they are set aside", self.holder)
             self._backend.set_aside(state)
             self._saved = self.state = state = CopyState()
@@ -76,6 +77,12 @@ class Round:
         self.update(epoch=view.epoch, version=view.map.version)
         self.save()
         return True
+
+    def _was_replaced(self, is_recovered: bool) -> bool:
+        """Check whether the mesh has continued from an older copy of shards that this holder is about to delete."""
+        state = self.state
+        known = self.view.survived(state.epoch) if is_recovered else state.version
+        return self.view.map.reverted_at > known and not self.wanted.issuperset(state.complete)
 
     def _release(self, as_of: int, is_recovered: bool) -> None:
         """Give up the shards that the map has taken away, and those whose missing changes have left the buffer.

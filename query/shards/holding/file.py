@@ -187,6 +187,18 @@ class ShardFile:
             if self._path is not None:
                 self._move(self._path, f"ahead-{state.epoch}.db")
 
+    def keep_copy(self, state: CopyState) -> bool:
+        with self._write_lock, self._failures(self._path):
+            if self._writer is None or self._free_bytes() < self.used_bytes():
+                return False
+            _remove(kept := self._folder / f"ahead-{state.epoch}.db")  # an interrupted attempt
+            encrypted_sqlite.copy_into(self._writer, str(kept), self._key)
+            kept.chmod(0o600)
+            encrypted_sqlite.sync(str(kept))
+            RealDisk(self._folder).sync_folder()
+            logger.warning("the mesh continues from an older copy of some shards; the newer rows are kept in %s", kept)
+            return True
+
     def close(self) -> None:
         with self._write_lock:
             self._is_closed = True

@@ -218,6 +218,9 @@ class InstanceCopy:
     def set_aside(self, state: CopyState) -> None:
         self._rename(f"ahead_{state.epoch}", self._fence(state, COPY.encode_oldest(state)))
 
+    def keep_copy(self, state: CopyState) -> bool:
+        return False  # a duplicate could exceed the server's quota
+
     def erase(self) -> None:
         """Drop the schema, and a damaged predecessor."""
         self._run([(f"DROP SCHEMA IF EXISTS {self._schema}, {self._schema}_damaged CASCADE", ())], WRITE_S)

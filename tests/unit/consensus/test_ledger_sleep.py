@@ -20,9 +20,9 @@ from consensus.ledger.ledger_sleep import (
     for_sleep,
 )
 from consensus.ledger.ledger_state import LedgerState
+from daemon.cluster.allowances import shared_hours
 from daemon.edge.quota import documents
 from daemon.edge.quota.documents import quota_warnings
-from daemon.edge.quota.usage import shared_hours
 from tests.sim.sleeping_node import ADMIT_BOX, BOX
 from tests.unit.consensus.test_ledger_state import Script, code, member
 

@@ -22,7 +22,8 @@ from consensus.ledger.ledger_traffic import (
     for_traffic,
 )
 from daemon.api.cluster.allowances import parse_allowance
-from daemon.edge.quota import documents, usage
+from daemon.cluster import allowances
+from daemon.edge.quota import documents
 from daemon.edge.quota.meter import FRESH_BYTES, HOLD_S, AwaitTraffic, SentTraffic, TrafficMeter
 from mesh.errors import UsageError
 from mesh.rpc.server import RpcServer
@@ -46,7 +47,7 @@ def test_totals_add_up_across_repeats_wipes_and_overlapping_containers_and_resta
     copy = LedgerState()
     copy.restore(script.state.snapshot())
     assert (copy.traffic.records, copy.digest()) == (script.state.traffic.records, script.state.digest())
-    assert usage.used_bytes(script.state, NODE, at("2028-03-01")) == 0
+    assert allowances.used_bytes(script.state, NODE, at("2028-03-01")) == 0
     assert count(script, "2028-03-01T00:05", 47, b"b") == 7
 
 
@@ -75,10 +76,10 @@ def test_warning_then_pause_which_a_new_month_or_allowance_ends(monkeypatch: pyt
     ]
     count(script, "2028-04-13", 4.5 * GB)
     assert "relays no repair" in documents.quota_warnings(state)[0]
-    assert [usage.is_repair_paused(state, NODE, at(day)) for day in ("2028-04-30", "2028-05-01")] == [True, False]
+    assert [allowances.is_repair_paused(state, NODE, at(day)) for day in ("2028-04-30", "2028-05-01")] == [True, False]
     for allowance, is_paused in ((10 * GB, False), (0, False), (None, True)):
         script.say(for_traffic(SetAllowance(NODE, allowance)))
-        assert usage.is_repair_paused(state, NODE, script.time_ms) is is_paused
+        assert allowances.is_repair_paused(state, NODE, script.time_ms) is is_paused
 
 
 def test_a_providers_allowance_covers_its_other_nodes_even_removed_ones() -> None:
@@ -88,14 +89,14 @@ def test_a_providers_allowance_covers_its_other_nodes_even_removed_ones() -> Non
     count(script, "2028-04-10", 3 * GB, node=other.node_id)
     script.say(RemoveMember(other.node_id, ""))
     count(script, "2028-04-11", 2 * GB)
-    assert usage.used_bytes(script.state, NODE, script.time_ms) == 5 * GB
+    assert allowances.used_bytes(script.state, NODE, script.time_ms) == 5 * GB
     script.say(for_traffic(SetAllowance(NODE, 4 * GB)))
-    assert usage.used_bytes(script.state, NODE, script.time_ms) == 2 * GB
+    assert allowances.used_bytes(script.state, NODE, script.time_ms) == 2 * GB
 
 
 def test_the_forecast_of_hours_never_exceeds_the_rest_of_the_month() -> None:
     now_ms = at("2028-04-01T01:00")
-    assert usage.forecast(1.25 * usage.HOUR_MS, 0, now_ms, per_ms_max=1) == 720.25 * usage.HOUR_MS
+    assert allowances.forecast(1.25 * allowances.HOUR_MS, 0, now_ms, per_ms_max=1) == 720.25 * usage.HOUR_MS
 
 
 @pytest.mark.parametrize("text", ["", "0", "-1GB", "5 apples", "2000TB"])

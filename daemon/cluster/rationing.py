@@ -12,6 +12,6 @@ def is_rationed(ledger: Ledger, peers: Peers, node_id: NodeId) -> bool:
     """Return whether the link to a peer passes a hosted node that must relay no repair or rebalancing now."""
     if not ledger.state.hosted or (relay := peers.relay_of(node_id)) is None:
         return False
-    from daemon.edge.quota.usage import is_repair_paused
+    from daemon.cluster.allowances import is_repair_paused
 
     return is_repair_paused(ledger.state, relay, wall_ms())

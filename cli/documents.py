@@ -274,6 +274,8 @@ PRINTED: dict[str, Any] = {
     "nodes remove": hosted.NodeDeleted,
     "nodes drain": nodes.NodeDraining,
     "nodes drain --wait": nodes.NodeLeaving,
+    "nodes set": nodes.NodeRole,
+    "nodes set --traffic-allowance": nodes.Node,
     "nodes label": nodes.NodeLabels,
     "nodes reach": nodes.NodeReached,
     "nodes wake": nodes.Node,

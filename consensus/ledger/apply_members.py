@@ -28,7 +28,7 @@ from consensus.ledger.ledger_entries import (
     VoidInvite,
 )
 from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused, usage
-from consensus.ledger.records import PART_TIME_LEVEL, Invite, KeyShare, Member, MemberStatus, Memory, Out
+from consensus.ledger.records import PART_TIME_LEVEL, Invite, KeyShare, Member, MemberStatus, Memory, MeshRecord, Out
 from mesh.names import NodeId, node_id_of
 from mesh.security.validation import NAME_CHARS_MAX
 
@@ -172,7 +172,7 @@ def remove_member(facts: Facts, entry: RemoveMember, context: Context) -> Result
         return conflict(f"{member.name} was not removed", "another node was, at the same moment")
     if not remaining:
         return refused("member.last", f"{member.name} is the last trusted member", hint="use `freecloud down` instead")
-    if refusal := last_always_on_refusal(facts.members.values(), facts.founded.feature_level, member):
+    if refusal := last_always_on_refusal(facts.members.values(), facts.mesh, member):
         return refusal
     facts.members[entry.node_id] = replace(member, status=MemberStatus.REMOVED)
     facts.outs.pop(entry.node_id, None)
@@ -189,9 +189,9 @@ def remove_member(facts: Facts, entry: RemoveMember, context: Context) -> Result
     return done(member.name)
 
 
-def last_always_on_refusal(members: Iterable[Member], level: int, member: Member) -> Result | None:
+def last_always_on_refusal(members: Iterable[Member], mesh: MeshRecord | None, member: Member) -> Result | None:
     """Return a refusal if only part-time nodes could vote once this member is removed or becomes part-time."""
-    if level < PART_TIME_LEVEL or not member.is_always_on:
+    if mesh is None or mesh.feature_level < PART_TIME_LEVEL or not member.is_always_on:
         return None
     others = [other for other in members if other.status is not MemberStatus.REMOVED and other != member]
     if any(other.is_always_on and (other.seen_alive or not member.seen_alive) for other in others):
@@ -207,8 +207,7 @@ def change_member(facts: Facts, entry: ChangeMember, context: Context) -> Result
         return missing(f"no member {entry.node_id}")
     if (entry.may_invite or entry.may_vote) and not member.trusted:
         return refused("member.untrusted", f"{member.name} is not trusted")
-    level = facts.founded.feature_level
-    if entry.may_vote is False and (refusal := last_always_on_refusal(facts.members.values(), level, member)):
+    if entry.may_vote is False and (refusal := last_always_on_refusal(facts.members.values(), facts.mesh, member)):
         return refusal
     changes: dict[str, object] = {
         name: value

@@ -66,9 +66,11 @@ COMMANDS = (
     "nodes reach n2 127.0.0.1:1",
     "nodes drain n2 --wait",
     "nodes drain n2 --off",
+    "nodes set n2 --always-on",
     "nodes add --provider manual --url https://127.0.0.1:9 --name box",
     "nodes refresh box",
     "nodes standalone box",
+    "nodes set box --traffic-allowance 10GB",
     "nodes remove box",
     "vault init",
     f"auth login --provider render --token {TOKEN}",
@@ -395,11 +397,14 @@ def _members(ask: Asker, second: Daemon) -> None:
     ask("POST", "/v1/nodes", {"provider": "manual", "url": "https://127.0.0.1:9", "name": "box"})
     ask("GET", "/v1/nodes/box/variables")
     assert ask("GET", "/v1/nodes/box/why")["unused"]
+    assert ask("POST", "/v1/nodes/box/traffic-allowance", {"allowance": "10GB"})["traffic"]["allowance_bytes"]
     ask("DELETE", "/v1/nodes/box")
     ask("POST", "/v1/nodes/n2/drain", {"on": True})
     wait_until("every answer says so", lambda: _states_of_the_other(ask) == {"draining"})
     assert ask("GET", "/v1/nodes/n2/leaving")["empty"]
     ask("POST", "/v1/nodes/n2/drain", {"on": False})
+    ask("POST", "/v1/nodes/n2/role", {"part_time": False})
+    ask("GET", "/v1/nodes/n2/role")
     ask("POST", "/v1/invites", {"uses": 1, "life_ms": 60_000})
 
 

@@ -27,7 +27,13 @@ from tests.tools.declared import methods, tunnels
 from tests.unit.mesh.nodes import soon
 from tests.unit.mesh.ways_in import WAYS, is_meant, ways_in
 
-ON_HOSTED_NODES = ("hosted.started-with", "sleep.await-activity", "standalone.list-builds", "standalone.fetch-build")
+ON_HOSTED_NODES = (
+    "hosted.started-with",
+    "sleep.await-activity",
+    "standalone.list-builds",
+    "standalone.fetch-build",
+    "quota.await-traffic",
+)
 
 NO_MESSAGE = b"\xc1"
 """Whoever is told so has got past the check of its role, and has changed nothing."""

@@ -238,8 +238,8 @@ class _Rollout:
             try:
                 if survival := await survival_if_relevant(services, self._manifest):
                     line["survival"] = survival
-            except UnavailableError as error:  # the release is healthy all the same
-                line["warnings"].append(f"cannot tell whether it works with all trusted nodes off: {error}")
+            except UnavailableError as cause:  # the release is healthy all the same
+                line["warnings"].append(f"cannot tell whether it works with all trusted nodes off: {cause}")
             return line
         await self._relay.drain()
         log = await self._failure_log()

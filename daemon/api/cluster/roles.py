@@ -64,7 +64,7 @@ def _trusted_member(services: Services, name: str) -> Member:
 def check_not_last(services: Services, member: Member) -> None:
     """Raise RefusedError for the last always-on node. The cluster state checks this again when it applies a change."""
     state = services.ledger.state
-    refusal = last_always_on_refusal(state.members.values(), state.mesh.feature_level if state.mesh else 0, member)
+    refusal = last_always_on_refusal(state.members.values(), state.mesh, member)
     if isinstance(refusal, Refused):
         raise RefusedError(refusal.what, hint=refusal.hint, code=refusal.code)
 

@@ -96,7 +96,7 @@ def test_a_providers_allowance_covers_its_other_nodes_even_removed_ones() -> Non
 
 def test_the_forecast_of_hours_never_exceeds_the_rest_of_the_month() -> None:
     now_ms = at("2028-04-01T01:00")
-    assert allowances.forecast(1.25 * allowances.HOUR_MS, 0, now_ms, per_ms_max=1) == 720.25 * usage.HOUR_MS
+    assert allowances.forecast(1.25 * allowances.HOUR_MS, 0, now_ms, per_ms_max=1) == 720.25 * allowances.HOUR_MS
 
 
 @pytest.mark.parametrize("text", ["", "0", "-1GB", "5 apples", "2000TB"])

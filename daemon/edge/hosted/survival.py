@@ -69,6 +69,7 @@ def _obstacle(code: str, effect: Effect, text: str, cure: str) -> Obstacle:
 
 def _placement(facts: Facts) -> Iterator[Obstacle]:
     manifest, name = facts.manifest, facts.manifest.name
+    is_pinned, pin = ("hosted", "true") in manifest.constraints, 'set `constraints: {hosted: "true"}`'
     if not facts.is_running:
         cure = f"start, scale or deploy it; see `freecloud apps show {name}`"
         yield _obstacle("not-running", "stops", "it is not running", cure)
@@ -78,9 +79,10 @@ def _placement(facts: Facts) -> Iterator[Obstacle]:
         cure = 'set `untrusted: hosted` and `constraints: {hosted: "true"}`'
         yield _obstacle("not-hosted", "stops", "it runs only on trusted nodes", cure)
     elif facts.has_hosted_node and facts.is_running and not facts.hosts:
-        is_pinned = ("hosted", "true") in manifest.constraints
-        cure = "make room on a hosted node, or bring one back" if is_pinned else 'set `constraints: {hosted: "true"}`'
+        cure = "make room on a hosted node, or bring one back" if is_pinned else pin
         yield _obstacle("no-replica", "stops", "it has no replica on a hosted node", cure)
+    elif facts.hosts and not is_pinned:
+        yield _obstacle("not-pinned", "stops-later", "a deploy or a lost link can move it to a trusted node", pin)
     if manifest.kind is AppKind.WEB and not manifest.public:
         yield _obstacle("not-public", "stops", "hosted nodes do not serve it", "set `public: true`")
     for code, is_used, key, cure in (

@@ -11,7 +11,8 @@ from daemon.edge.hosted.survival import Facts, Host, survival_of
 from scheduler.manifest.manifest import DIRECT_LEVEL
 from scheduler.manifest.manifest_reader import parse
 
-APP = "name: shop\ncommand: run\n"
+PIN = 'constraints: {hosted: "true"}\n'
+APP = "name: shop\ncommand: run\n" + PIN
 HOSTED = APP + "untrusted: hosted\npublic: true\n"
 DIRECT = HOSTED + "install: requirements.txt\ndatabase: {engine: neon, direct: true}\n"
 BOX = Host("box", DIRECT_LEVEL, is_standalone=True)
@@ -48,8 +49,9 @@ def test_an_app_without_obstacles_survives(given: Facts) -> None:
         (facts(hosts=(), has_hosted_node=False), "no", "no-hosted-node", "nodes add"),
         (facts(hosts=(), is_running=False), "no", "not-running", "apps show shop"),
         (facts(APP + "public: true", hosts=()), "no", "not-hosted", "untrusted: hosted"),
-        (facts(hosts=()), "no", "no-replica", "constraints"),
-        (facts(DIRECT + 'constraints: {hosted: "true"}', hosts=()), "no", "no-replica", "make room"),
+        (facts(DIRECT.replace(PIN, ""), hosts=()), "no", "no-replica", "constraints"),
+        (facts(DIRECT.replace(PIN, "")), "for-a-while", "not-pinned", "constraints"),
+        (facts(hosts=()), "no", "no-replica", "make room"),
         (facts(APP + "untrusted: hosted"), "no", "not-public", "public: true"),
         (facts(HOSTED + "database: true"), "no", "database-in-mesh", "--allow-direct"),
         (facts(HOSTED + "database: other"), "no", "database-in-mesh", "--allow-direct"),

@@ -255,7 +255,7 @@ def _table(previous: Layout | None, members: Sequence[Holder], rows: Sequence[Ro
         holders = _living(now, place.holders) or row  # if all holders are gone, there is nothing to move
         heirs = () if row == holders else row
         before = (len(place.holders), _living(now, place.heirs), len(place.heirs))
-        is_same = before == (len(holders), heirs, len(heirs))
+        is_same = before == (len(holders), heirs, len(heirs)) and _living(now, place.holders) == holders
         places.append(Place(holders, heirs, place.since if is_same else version))
     if all(place.since < version for place in places):
         return previous

@@ -241,3 +241,9 @@ def test_what_nobody_has_room_for_stays_with_those_who_are_away() -> None:
     members = [node(number, zone="") for number in range(9)]
     layout = next_layout(None, members, COPIES)
     assert next_layout(layout, [replace(each, takes=False) for each in members[:2]], COPIES) is layout
+
+
+def test_a_new_node_replaces_the_only_holder() -> None:
+    """A part-time node holds nothing, so this is the change after its server is lost and removed."""
+    server, laptop = (Holder(NodeId(name), 1000, "", True) for name in ("server", "laptop"))
+    assert next_layout(next_layout(None, [server], 3), [laptop], 3).nodes == ("laptop",)

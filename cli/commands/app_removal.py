@@ -80,6 +80,8 @@ def _changes(effects: RemovalEffects) -> Iterator[tuple[str, str, str]]:
     if database := effects.get("postgres_database"):
         kept = f"the PostgreSQL database {database} stays until `freecloud db postgres drop {database}`"
         yield "revoke", "revoked", f"its database password; {kept}"
+    elif server := effects.get("direct_database"):
+        yield "keep", "kept", f"its tables in {server}; that server's password, which the app had, stays valid"
     elif role := effects["database_role"]:
         yield "revoke", "revoked", f"its database password; the tables in schema {role} stay"
     for bucket in effects["buckets"]:

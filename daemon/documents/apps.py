@@ -398,6 +398,7 @@ class RemovalEffects(TypedDict):
     cron_jobs: list[str]  # Names of the cron jobs that end
     database_role: str | None  # Role whose password is revoked; its schema of the same name stays
     postgres_database: NotRequired[str]  # Its database on the managed server, which stays; absent if it has none
+    direct_database: NotRequired[str]  # Attached server whose own password it had, which stays valid; absent if none
     buckets: list[str]  # Buckets for which the app's access key is revoked; their files stay
     volumes: NotRequired[list[str]]  # Names of its volumes, which stay with their snapshots; absent on an older node
 

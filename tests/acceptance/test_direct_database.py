@@ -157,7 +157,7 @@ def test_an_admin_allows_changes_and_withdraws_the_url() -> None:
         assert "it holds shards" in world.deploy("cold").err
 
         ok(laptop, "db", "attach", "neon", "--allow-direct")
-        ok(laptop, "apps", "remove", "shop", "--yes")
+        assert "which the app had, stays valid" in ok(laptop, "apps", "remove", "shop", "--yes")
         assert "change it on the server" in laptop.run("db", "detach", "neon").err
         world.attach(world.database.url(password="second"))
         assert "direct" not in ok(laptop, "db", "instances")

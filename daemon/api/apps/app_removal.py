@@ -11,7 +11,7 @@ from daemon.secrets.app_secrets import AppSecrets
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.sql.replica_secrets import role_of
 from mesh.errors import DamagedError, MissingError
-from scheduler.manifest.manifest import DATABASE, bucket_secret
+from scheduler.manifest.manifest import DATABASE, bucket_secret, decode_manifest
 from scheduler.shared_databases import check_removable, databases_in_use
 
 
@@ -39,6 +39,9 @@ def describe_removal(services: Services, name: str) -> AppRemoved:
         effects["postgres_database"] = database.name
     elif effects["database_role"] and (named := databases_in_use(state, name) & state.postgres.databases.keys()):
         effects["postgres_database"] = min(named)
+    manifests = (decode_manifest(each.manifest) for each in state.releases.values() if each.app == name)
+    if direct := [manifest.engine for manifest in manifests if manifest.is_direct]:
+        effects["direct_database"] = direct[-1]
     preview: AppRemoved = {"name": name, "done": False, "effects": effects}
     if sites := site_documents(state, name):
         preview["sites"] = sites

@@ -10,7 +10,7 @@ from cli import output
 from cli.commands.node_traffic import set_allowance
 from cli.options import about, client_of, verb
 from daemon.client import segment
-from mesh.errors import DeadlineError, FreecloudError, Kind, NoQuorumError, UpgradeNeeded, UsageError
+from mesh.errors import DeadlineError, FreecloudError, Kind, NoQuorumError, UpgradeNeeded
 
 if TYPE_CHECKING:
     from daemon.documents.nodes import NodeRole
@@ -25,7 +25,7 @@ def add_set_verb(place: Any) -> None:
     summary = "set a node's role or traffic allowance"
     parser = verb(place, "set", summary, set_node, "freecloud nodes set laptop --part-time")
     about(parser, "name", "node", help="node name or ID")
-    role = parser.add_mutually_exclusive_group()
+    role = parser.add_mutually_exclusive_group(required=True)
     role.add_argument("--part-time", action="store_true", help="it sleeps or is often off, so nothing may wait for it")
     role.add_argument("--always-on", action="store_true", help="rely on it for votes and copies")
     role.add_argument("--traffic-allowance", metavar="SIZE", help="a hosted node's monthly limit, `none` or `default`")
@@ -35,8 +35,6 @@ def add_set_verb(place: Any) -> None:
 def set_node(options: argparse.Namespace) -> int:
     if options.traffic_allowance is not None:
         return set_allowance(options)
-    if not (options.part_time or options.always_on):
-        raise UsageError("no setting was given", hint="add --part-time, --always-on or --traffic-allowance")
     role = _change_role(options)
     if role["pending"] and not options.no_wait:
         role = _wait(options, role)

@@ -52,7 +52,8 @@ def _named(node: Daemon) -> Any:
 
 def test_shards_are_listed_and_pinned(mesh: Cluster) -> None:
     (node,) = mesh.start(1)
-    assert node.client.get("/v1/db/shards") == {"holders": [], "shards": [], "buffer": None, "warnings": []}
+    nothing = {"holders": [], "shards": [], "buffer": None, "warnings": [], "extra_copies": []}
+    assert node.client.get("/v1/db/shards") == nothing
     _db(node, "query", TABLES)
     wait_placed(node, [node])
 

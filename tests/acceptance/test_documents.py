@@ -213,15 +213,20 @@ ALIASES = {
 
 NEVER_MET = {
     "BackupFailure",
+    "ExtraCopies",
     "Job",
     "LockedPackage",
     "LostObject",
+    "Obstacle",
     "PackageLock",
+    "PartTimeCopies",
+    "PartTimeCopy",
     "PublishedPort",
+    "Survival",
     "Upgrade",
     "UsedService",
 }
-"""Documents that an idle, healthy mesh of one version, whose apps use no packages, ports or services, never returns."""
+"""Documents that an idle, healthy mesh of always-on nodes of one version, with plain apps, never returns."""
 
 OF_VOLUMES = {name for name, kind in vars(volumes).items() if is_typeddict(kind)}
 """Volumes need restic, so the tests that use tests/e2e/volume_commands.py check these documents and commands."""

@@ -324,7 +324,8 @@ def test_completion_in_bash_offers_commands_verbs_flags_and_names(node: Daemon, 
         (("de",), {"deploy", "demo"} & {name for name in COMMANDS if name.startswith("de")}),
         (
             ("nodes", ""),
-            {"list", "show", "why", "remove", "drain", "label", "reach", "links", "wake", "add", "refresh", "--help"},
+            {"list", "show", "why", "remove", "drain", "label", "reach", "links", "wake", "add", "refresh", "--help"}
+            | {"set", "standalone"},
         ),
         (("apps", "scale", "--rep"), {"--replicas"}),
         (("apps", "scale", ""), {"whereami", "--replicas", "--json", "--home", "--node", "--help"}),

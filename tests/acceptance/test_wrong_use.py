@@ -40,6 +40,7 @@ READS_ARCHIVES = {("backup", "verify"), ("backup", "list"), ("backup", "extract"
 """These need no daemon either."""
 
 ALSO_NEEDED = {
+    "freecloud nodes set": ["--always-on"],
     "freecloud nodes add": ["--provider", "render"],
     "freecloud db attach": ["--database"],
     "freecloud db shards forget": ["--yes"],

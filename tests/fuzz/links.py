@@ -29,6 +29,9 @@ CONFIG = MuxConfig(
 )
 """So small that a few frames meet each bound."""
 
+METERED = replace(CONFIG, may_repeat=True, idle_s=30.0)
+"""For a link whose first frame is a REPEAT."""
+
 DIALLED, RETIRED, DEAF, SLOW = 1, 2, 4, 8
 LONG = bytes(PAYLOAD_BYTES_MAX + 1)
 ENDLESS = (Frame(FrameKind.NOTICE, MORE, 0, LONG[1:]),) * 70
@@ -44,7 +47,8 @@ def frames(raw: bytes) -> None:
             arrived += decoder.feed(piece)
     if not arrived:
         return
-    mux, sent, now = Mux(CONFIG, dialled=bool(how & DIALLED), now=0.0), b"", 0.0
+    config = METERED if arrived[0].kind == FrameKind.REPEAT else CONFIG
+    mux, sent, now = Mux(config, dialled=bool(how & DIALLED), now=0.0), b"", 0.0
     ended = {ours := mux.open_stream(Priority.CONTROL, b"ours")}
     mux.send(ours, bytes(30), end=True)
     if how & RETIRED:
@@ -59,11 +63,20 @@ def frames(raw: bytes) -> None:
                 _act_on(mux, event, ended)
             for _ in range(how >> 4 if how & SLOW else 0):
                 mux.tick(now := now + (3.0 if how & DEAF else 0.5))
+                _repeat_heartbeats(mux, now, frame.payload)
             assert mux.time.doubtful_at() >= mux.time.last_heard + ANSWERING_S
     assert mux.statistics().streams <= CONFIG.streams_max + 1
     peer = FrameDecoder()
     list(peer.feed(sent + mux.take_frames(1 << 20)))
     assert not peer.remainder()
+
+
+def _repeat_heartbeats(mux: Mux, now: float, message: bytes) -> None:
+    """Offer a message now and then, so that it is also withdrawn, and replay the peer's."""
+    if now % 2 == 0 and mux.repeat(now, 1, b"\1" + message, 0.1) and mux.repeats is not None:
+        mux.time.sending(now)
+    mux.tick_repeats(now)
+    assert mux.time.silent_s(now) <= now - mux.time.last_heard
 
 
 def _act_on(mux: Mux, event: MuxEvent, ended: set[int]) -> None:
@@ -105,7 +118,12 @@ def _notice(payload: bytes, flags: int = 0) -> bytes:
     return encode_frame(FrameKind.NOTICE, payload, flags=flags | Priority.CONTROL)
 
 
+def _repeat(message: bytes, every_ms: int = 100) -> bytes:
+    return encode_frame(FrameKind.REPEAT, bytes(4) + every_ms.to_bytes(2, "big") + message)
+
+
 FRAMES = (
+    *(_repeat(b"beat"), _repeat(b""), _repeat(b"beat", 1)),
     *(_open(stream) for stream in (1, 2, 3, 5, 7)),
     *(_data(payload) for payload in (b"echo" * 4, b"spare" * 3, b"unread" * 2, b"reset", b"finish", b"long")),
     *(_data(b"echo", stream, flags) for stream in (1, 2, 3) for flags in (MORE, END)),
@@ -120,6 +138,7 @@ LINKS = (
     *(bytes((how,)) + _open(1) + _data(b"echo") for how in (0, DIALLED, RETIRED, DEAF, SLOW + 0x50, SLOW + 0xF0)),
     bytes((DEAF + SLOW + 0x10,)) + _notice(b"notice") * 3,
     b"\0" + _notice(b"endless"),
+    *(bytes((how + SLOW + 0xF0,)) + _repeat(b"beat") * 2 + _repeat(b"") for how in (0, RETIRED, DEAF)),
 )
 
 

@@ -47,7 +47,8 @@ def difference(
 
 
 def _crowded(state: LedgerState, manifest: Manifest, assigned: list[Assignment], able: Collection[NodeId]) -> str:
-    """Whether two share a zone (or a node) while another stands empty."""
+    """Whether two share a zone (or a node) while another stands empty. Apps are not spread to part-time nodes."""
+    able = [node for node in able if not state.members[node].is_part_time]
     if manifest.spread is Spread.ZONE:
         used = {state.members[one.node].zone for one in assigned}
         there = {state.members[node].zone for node in able}

@@ -96,6 +96,7 @@ async def api(folder: Path) -> AsyncIterator[Client]:
         started_at=0.0,
     )
     ledger.state.layout = SimpleNamespace(offers={})
+    ledger.state.active_members = dict
     client = Client(Api(cast(Services, cast(Any, services))), text, services)
     await files.make_bucket("photos", deadline=1)
     assert (await client.ask("PUT", "/v1/buckets/photos/a", b"0123456789", Cache_Control="max-age=60"))[0] == 200
@@ -215,7 +216,9 @@ async def test_what_compresses_leaves_more_room_than_its_size_tells() -> None:
     async def has_room(announced_bytes: int, held_bytes: int) -> bool:
         services = SimpleNamespace(
             ledger=SimpleNamespace(
-                state=SimpleNamespace(layout=SimpleNamespace(offers=dict.fromkeys("abc", Offer(3 << 20, True))))
+                state=SimpleNamespace(
+                    active_members=dict, layout=SimpleNamespace(offers=dict.fromkeys("abc", Offer(3 << 20, True)))
+                )
             ),
             identity=SimpleNamespace(node_id="a"),
             chunks=SimpleNamespace(statistics=lambda: ChunkStatistics(1, 1 << 40, 0)),

@@ -14,7 +14,7 @@ from daemon.base.changes import ChangeSignal
 @pytest.mark.autojump
 @pytest.mark.parametrize(("heard_after_s", "counted_after_s"), [(0.5, 0.5), (3600, audit.FIRST_CONTACT_S)])
 async def test_copies_are_counted_once_the_other_nodes_are_heard(monkeypatch, heard_after_s, counted_after_s):
-    peer = SimpleNamespace(node_id="peer", trusted=True, state="unknown")
+    peer = SimpleNamespace(node_id="peer", is_always_on=True, state="unknown")
     counted_at = []
 
     async def take(*_):

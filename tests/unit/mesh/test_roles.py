@@ -28,6 +28,7 @@ TUNNELS_FOR_UNTRUSTED = {"ingress-public", "mesh.join", "mesh.landing", "s3.app"
 """All that it may open: to a public app, for a joining node, for a relayed link, and to its own apps' database."""
 
 OF_UNTRUSTED = {
+    "quota.await-traffic",
     "gossip.stream-probe",
     *("guest.introduce", "guest.keep", "guest.fetch", "guest.ask", "guest.list", "guest.drop", "guest.prove"),
     *("app.exec", "app.logs", "hosted.started-with", "untrusted.await-report", "untrusted.offer-orders"),

@@ -76,7 +76,8 @@ class World:
         """Wait until the only replica has a variable."""
 
         def is_replaced() -> bool:
-            is_alone = len(self.laptop.client.get("/v1/apps/shop")["placed"]) == 1
+            placed = self.laptop.client.get("/v1/apps/shop")["placed"]
+            is_alone = len(placed) == self.box.status()["apps"]["replicas"] == 1  # the node follows a moment later
             return is_alone and self.visit("/").get(name) == value
 
         wait_until(f"the replica has a new {name}", is_replaced)

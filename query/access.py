@@ -63,7 +63,7 @@ class Access(Protocol):
         """
 
     async def age(self, *, deadline: float, is_proven: bool = False) -> float:
-        """How many seconds ago this node's tables were last known to be a live leader's; inf: it cannot tell.
+        """Return the seconds since this node's tables last matched a live leader's, or inf if that is unknown.
 
         With `is_proven`, the result is an upper bound; see `Ledger.proven_age`.
         """

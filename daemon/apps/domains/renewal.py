@@ -45,7 +45,7 @@ KEEP_LEVEL = 26
 KEEP_MS = 7 * 24 * HOUR_MS
 KEPT_MAX = 50
 SPARE_SECRETS = 100
-"""Certificates without a name give way so that the mesh has room for this many more secrets."""
+"""Certificates without a name are deleted so that the mesh has room for this many more secrets."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,13 +2,15 @@
 
 Three daemons are compared with PostgreSQL 15 and one synchronous standby, on the same disk, both with fsync. pgbench
 runs single-row reads, single-row inserts and TPC-B, with prepared statements and 1, 16 and 64 clients. The workloads
-are repeated through psycopg, a typical driver, with an added aggregate over 100,000 rows. Read latency is measured on
-the leader and on a follower. All clients use Unix sockets.
+are repeated through psycopg, a typical driver, with an added aggregate over 100,000 rows. Clients use Unix sockets, at
+the leader and at a follower, and both places have the same target ratios.
 
-TPC-B's tables have 64 branches here, so that 64 clients do not all wait for one row, and 100,000 accounts in all.
+TPC-B's tables have 64 branches here, so that 64 clients do not all wait for one row, and 100,000 accounts in all. The
+part `1m-accounts` repeats pgbench's loads with ten times the accounts, with 1 and 16 clients, and gives peak memory.
 
 The parts `200k-rows` and `2m-rows` measure one COPY, a GROUP BY and a join over that many rows, and peak memory. The
-part `tls` compares reads and logins over loopback TCP with and without TLS, as an app makes them.
+part `triggers` measures what an `updated_at` trigger adds to UPDATEs, on 10,000 and 100,000 rows. The part `tls`
+compares reads and logins over loopback TCP with and without TLS, as an app makes them.
 
 `bench.sql_postgres` measures the managed PostgreSQL server.
 """
@@ -20,9 +22,9 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import product
 from pathlib import Path
@@ -33,9 +35,11 @@ from bench.harness import Claim, Figure, Peer, Run, alternate, main
 from bench.machine import ROOT
 from bench.meshes import leader_of, mesh, scratch
 from bench.postgres import PostgresPair, missing_postgres
-from bench.samples import NotMeasuredError, median
+from bench.samples import MEDIAN_SAMPLES_MIN, NotMeasuredError, median
 from bench.sql_bulk import SIZES, measure_size
 from bench.sql_clients import ACCOUNTS, ACTS, BRANCHES
+from bench.sql_places import PLACES, report_peaks, urls_of
+from bench.sql_triggers import TRIGGER_SIZES, measure_triggers
 from tests.e2e.cluster import Cluster
 
 PEER = "PostgreSQL"
@@ -43,6 +47,7 @@ NO_TLS = "without TLS"
 CLIENTS = (1, 16, 64)
 
 SECONDS = 3
+MANY_ACCOUNTS = 10 * ACCOUNTS
 
 TABLES = f"""
 CREATE TABLE pgbench_branches (bid int NOT NULL PRIMARY KEY, bbalance int, filler char(88));
@@ -53,6 +58,10 @@ CREATE TABLE written (id bigserial PRIMARY KEY, client int, value text);
 INSERT INTO pgbench_branches SELECT n, 0, '' FROM generate_series(1, {BRANCHES}) AS n;
 INSERT INTO pgbench_tellers SELECT n, (n - 1) / 10 + 1, 0, '' FROM generate_series(1, {10 * BRANCHES}) AS n;
 INSERT INTO pgbench_accounts SELECT n, (n - 1) % {BRANCHES} + 1, 0, '' FROM generate_series(1, {ACCOUNTS}) AS n;
+"""
+
+MORE_ACCOUNTS = f"""
+INSERT INTO pgbench_accounts SELECT n + %s, (n - 1) %% {BRANCHES} + 1, 0, '' FROM generate_series(1, {ACCOUNTS}) AS n
 """
 
 SELECT = f"""
@@ -102,53 +111,70 @@ LEADER_P50_S, ELSEWHERE_P50_S = 0.001, 0.002
 def measure(run: Run) -> None:
     if missing := missing_postgres():
         raise NotMeasuredError(missing)
-    if set(run.parts) - SIZES.keys():
+    if set(run.parts) & set(SMALL_PARTS):
         _measure_small_statements(run)
+    if "1m-accounts" in run.parts:
+        _measure_many_accounts(run)
+    for rows in TRIGGER_SIZES if "triggers" in run.parts else ():
+        measure_triggers(run, rows if run.count >= CLAIM.full else rows // 10)
     for part, rows in SIZES.items():
         if part in run.parts:
             measure_size(run, rows if run.count >= CLAIM.full else rows // 10)
 
 
-def _measure_small_statements(run: Run) -> None:
-    with ExitStack() as stack:
-        folder = stack.enter_context(scratch())
-        ours = stack.enter_context(mesh(folder, 3))
-        here, there = partial(_url, ours, leads=True), partial(_url, ours, leads=False)
-        theirs = stack.enter_context(PostgresPair(folder / "pg")).conninfo
-        for conninfo in (here(), theirs):
+@contextmanager
+def _databases(accounts: int) -> Iterator[tuple[Path, Cluster, str]]:
+    """Start a mesh and PostgreSQL with pgbench's tables. Yield a scratch folder, the mesh and PostgreSQL's address."""
+    with scratch() as folder, mesh(folder, 3) as ours, PostgresPair(folder / "pg") as theirs:
+        for conninfo in (urls_of(ours)[0], theirs.conninfo):
             with psycopg.connect(conninfo, autocommit=True) as connection:
                 connection.execute(TABLES)
-        for load in LOADS:
+                for present in range(ACCOUNTS, accounts, ACCOUNTS):
+                    connection.execute(MORE_ACCOUNTS, (present,))
+        yield folder, ours, theirs.conninfo
+
+
+def _measure_small_statements(run: Run) -> None:
+    with _databases(ACCOUNTS) as (folder, ours, theirs):
+        for load, clients in product(LOADS, CLIENTS):
             if load.name in run.parts:
-                _measure_load(run, folder, load, here, theirs)
+                _measure_load(run, folder, load, clients, [*urls_of(ours), theirs])
         if "psycopg" in run.parts:
-            _measure_psycopg(run, here, theirs)
+            _measure_psycopg(run, ours, theirs)
         if "latency" in run.parts:
-            _measure_latency(run, here(), there(), theirs)
+            _measure_latency(run, ours, theirs)
         if "tls" in run.parts:
             _measure_tls(run, folder, leader_of(ours).run("db", "url", "--tcp").out.strip())
+        report_peaks(run, f"{ACCOUNTS:,} accounts", ours)
 
 
-def _url(ours: Cluster, *, leads: bool) -> str:
-    """Asked for each figure: a leader whose loop is late beside all these clients hands over."""
-    leader = leader_of(ours)
-    return next(node for node in ours.nodes if (node is leader) == leads).run("db", "url").out.strip()
+def _measure_many_accounts(run: Run) -> None:
+    size, shorter = f"{MANY_ACCOUNTS:,} accounts", replace(run, count=MEDIAN_SAMPLES_MIN)
+    with _databases(MANY_ACCOUNTS) as (folder, ours, theirs):
+        for load, clients in product(LOADS, CLIENTS[:2]):
+            script = load.script.replace(f"random(1, {ACCOUNTS})", f"random(1, {MANY_ACCOUNTS})")
+            larger = replace(load, name=f"{load.name}, {size}", script=script)
+            _measure_load(shorter, folder, larger, clients, [*urls_of(ours), theirs])
+        report_peaks(run, size, ours)
 
 
-def _measure_load(run: Run, folder: Path, load: Load, here: Callable[[], str], theirs: str) -> None:
-    for clients, share in zip(CLIENTS, load.shares, strict=True):
-        run.note(f"{load.name}, {_count(clients)}")
-        sides = [pgbench(folder, load, clients, conninfo) for conninfo in (here(), theirs)]
-        _tell(run, f"{load.name}, {_count(clients)}", share, *alternate(run.count, sides))
+def _measure_load(run: Run, folder: Path, load: Load, clients: int, conninfos: Sequence[str]) -> None:
+    name = f"{load.name}, {_count(clients)}"
+    run.note(name)
+    sides = [pgbench(folder, load, clients, conninfo) for conninfo in conninfos]
+    _report_rates(run, name, load.shares[CLIENTS.index(clients)], alternate(run.count, sides))
 
 
-def _tell(run: Run, name: str, share: float | None, ours: Sequence[float], theirs: Sequence[float]) -> None:
-    if share is None:
-        run.figure(Figure(name, ours[0], "a second", "one run", peer=Peer(PEER, theirs[0])))
-        return
-    mine, peers = median(ours), median(theirs)
-    basis = f"median of {len(ours)}"
-    run.figure(Figure(name, mine, "a second", basis, share * peers, Peer(PEER, peers), at_least=True))
+def _report_rates(run: Run, name: str, share: float | None, samples: Sequence[Sequence[float]]) -> None:
+    """Report the samples of each of `PLACES` beside PostgreSQL's, which come last."""
+    *ours, theirs = samples
+    for place, rates in zip(PLACES, ours, strict=True):
+        what = f"{name}, {place}"
+        if share is None:
+            run.figure(Figure(what, rates[0], "a second", "one run", peer=Peer(PEER, theirs[0])))
+            continue
+        peers, basis = median(theirs), f"median of {len(rates)}"
+        run.figure(Figure(what, median(rates), "a second", basis, share * peers, Peer(PEER, peers), at_least=True))
 
 
 def _count(clients: int) -> str:
@@ -173,18 +199,18 @@ def pgbench(
     return take
 
 
-def _measure_psycopg(run: Run, here: Callable[[], str], theirs: str) -> None:
+def _measure_psycopg(run: Run, ours: Cluster, theirs: str) -> None:
     """What has no target is measured once."""
     for load, clients in product(ACTS, CLIENTS):
         name, share = f"{load} through psycopg, {_count(clients)}", PSYCOPG_SHARES.get((load, clients))
         run.note(name)
-        sides = [_psycopg(load, conninfo, clients) for conninfo in (here(), theirs)]
-        ours, postgres = ([one["rate"] for one in side] for side in alternate(run.count if share else 1, sides))
-        _tell(run, name, share, ours, postgres)
+        sides = [_psycopg(load, conninfo, clients) for conninfo in (*urls_of(ours), theirs)]
+        samples = alternate(run.count if share else 1, sides)
+        _report_rates(run, name, share, [[one["rate"] for one in side] for side in samples])
 
 
-def _measure_latency(run: Run, here: str, there: str, theirs: str) -> None:
-    sides = [_psycopg("reads", conninfo, 1) for conninfo in (here, there, theirs)]
+def _measure_latency(run: Run, ours: Cluster, theirs: str) -> None:
+    sides = [_psycopg("reads", conninfo, 1) for conninfo in (*urls_of(ours), theirs)]
     leads, follows, postgres = ([one["p50_s"] for one in side] for side in alternate(run.count, sides))
     run.medians("p50 of a read where the leader is", leads, target=LEADER_P50_S, peer=(PEER, postgres))
     run.medians("p50 of a read elsewhere", follows, target=ELSEWHERE_P50_S, peer=(PEER, postgres))
@@ -221,7 +247,10 @@ def _psycopg(load: str, conninfo: str, clients: int) -> Callable[[], dict[str, f
     return take
 
 
-PARTS = (*(load.name for load in LOADS), "psycopg", "latency", "tls", *SIZES)
+SMALL_PARTS = (*(load.name for load in LOADS), "psycopg", "latency", "tls")
+"""The parts that share one mesh."""
+
+PARTS = (*SMALL_PARTS, "1m-accounts", "triggers", *SIZES)
 CLAIM = Claim("sql", __doc__ or "", measure, smoke=3, full=5, parts=PARTS)
 
 if __name__ == "__main__":

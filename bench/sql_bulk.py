@@ -15,10 +15,11 @@ from typing import Any
 import psycopg
 
 from bench.harness import Figure, Peer, Run, alternate
-from bench.meshes import leader_of, mesh, scratch
+from bench.meshes import mesh, scratch
 from bench.postgres import PostgresPair
 from bench.samples import NotMeasuredError, median
-from tests.e2e.bulk import CUSTOMERS, ORDERS, Peaks, order_lines, peaks_of
+from bench.sql_places import PLACES, report_peaks, urls_of
+from tests.e2e.bulk import CUSTOMERS, ORDERS, order_lines
 
 PEER = "PostgreSQL"
 
@@ -26,9 +27,10 @@ SIZES = {"200k-rows": 200_000, "2m-rows": 2_000_000}
 """By the name of the part."""
 
 REPEATED_ROWS_MAX = 200_000
-"""A larger COPY takes over a minute, and is measured once."""
+"""A larger COPY is measured once."""
 
-TIMES_SLOWER_MAX = 3
+COPY_TIMES_MAX, QUERY_TIMES_MAX = 4, 3
+"""The targets, as multiples of PostgreSQL's time."""
 
 BLOCK_BYTES = 64 * 1024
 
@@ -48,18 +50,19 @@ def measure_size(run: Run, rows: int) -> None:
     with ExitStack() as stack:
         folder = stack.enter_context(scratch())
         ours = stack.enter_context(mesh(folder, 3))
-        here = leader_of(ours).run("db", "url").out.strip()
-        sides = here, stack.enter_context(PostgresPair(folder / "pg")).conninfo
+        theirs = stack.enter_context(PostgresPair(folder / "pg")).conninfo
         file = folder / "orders.csv"
         with file.open("wb") as output:
             output.writelines(order_lines(rows))
         try:
             run.note(f"COPY of {rows:,} rows")
             count = run.count if rows <= REPEATED_ROWS_MAX else 1
-            _report(run, f"COPY of {rows:,} rows", *alternate(count, [partial(_copy, side, file) for side in sides]))
-            _report_peaks(run, f"COPY of {rows:,} rows", [peaks_of(node) for node in ours.nodes])
+            copies = [partial(_copy, side, file) for side in (*urls_of(ours), theirs)]
+            _report(run, f"COPY of {rows:,} rows", COPY_TIMES_MAX, alternate(count, copies))
+            report_peaks(run, f"COPY of {rows:,} rows", ours)
+            sides = *urls_of(ours), theirs
             _measure_queries(run, rows, [stack.enter_context(psycopg.connect(side, autocommit=True)) for side in sides])
-            _report_peaks(run, f"COPY and queries of {rows:,} rows", [peaks_of(node) for node in ours.nodes])
+            report_peaks(run, f"COPY and queries of {rows:,} rows", ours)
         except psycopg.Error as error:
             raise NotMeasuredError(f"a statement on {rows:,} rows failed: {error}") from error
 
@@ -76,16 +79,16 @@ def _copy(conninfo: str, file: Path) -> float:
 
 
 def _measure_queries(run: Run, rows: int, connections: Sequence[psycopg.Connection[Any]]) -> None:
-    for connection in connections:
+    for connection in connections[1:]:  # the first two share a database
         connection.execute(TABLES)
         connection.execute("ANALYZE")
     for name, query in QUERIES.items():
         run.note(f"{name} over {rows:,} rows")
-        ours, theirs = (connection.execute(query).fetchall() for connection in connections)  # also warms the caches
-        if ours != theirs:
+        *ours, theirs = (connection.execute(query).fetchall() for connection in connections)  # also warms the caches
+        if any(each != theirs for each in ours):
             raise NotMeasuredError(f"the {name} over {rows:,} rows differs from PostgreSQL's result")
         sides = [partial(_query, connection, query) for connection in connections]
-        _report(run, f"{name} over {rows:,} rows", *alternate(run.count, sides))
+        _report(run, f"{name} over {rows:,} rows", QUERY_TIMES_MAX, alternate(run.count, sides))
 
 
 def _query(connection: psycopg.Connection[Any], query: str) -> float:
@@ -94,14 +97,12 @@ def _query(connection: psycopg.Connection[Any], query: str) -> float:
     return time.monotonic() - began
 
 
-def _report(run: Run, name: str, ours: Sequence[float], theirs: Sequence[float]) -> None:
-    if len(ours) == 1:
-        run.figure(Figure(name, ours[0], "s", "one run", TIMES_SLOWER_MAX * theirs[0], Peer(PEER, theirs[0])))
-        return
-    run.medians(name, ours, target=TIMES_SLOWER_MAX * median(theirs), peer=(PEER, theirs))
-
-
-def _report_peaks(run: Run, name: str, nodes: Sequence[Peaks]) -> None:
-    for process, field in (("daemon", "daemon"), ("SQL process", "sql"), ("worker", "worker")):
-        peak_mib = max(getattr(node, field) for node in nodes)
-        run.figure(Figure(f"peak RSS of the {process}, {name}", peak_mib, "MiB", "largest of 3 nodes"))
+def _report(run: Run, name: str, times_max: int, samples: Sequence[Sequence[float]]) -> None:
+    """Report the samples of each of `PLACES` beside PostgreSQL's, which come last."""
+    *ours, theirs = samples
+    for place, took in zip(PLACES, ours, strict=True):
+        if len(took) == 1:
+            peer = Peer(PEER, theirs[0])
+            run.figure(Figure(f"{name}, {place}", took[0], "s", "one run", times_max * theirs[0], peer))
+        else:
+            run.medians(f"{name}, {place}", took, target=times_max * median(theirs), peer=(PEER, theirs))

@@ -180,6 +180,8 @@ class Expressions(Equalities):
         )
 
     def _field(self, found: tree.Field, scope: Scope) -> Bound:
+        if found.name == "*":
+            raise SqlError("0A000", 'row expansion via "*" is not supported here', position=found.operand.at + 1)
         operand = self.as_record(found.operand, scope) or self.bind_for_fields(found.operand, scope)
         known = fields_of(operand) or self._fields(found.operand, scope)
         if operand.type != RECORD:
@@ -296,9 +298,20 @@ class Expressions(Equalities):
 
     def _items(self, written: tree.Expression, scope: Scope) -> Sequence[Bound]:
         """What stands in ROW(…): of `v.*` all columns, each by itself."""
+        if isinstance(written, tree.Field) and written.name == "*":
+            return self.expanded(written, scope).items
         value = self.bind_for_fields(written, scope)
         is_whole = isinstance(written, tree.Name) and written.parts[-1] == "*"
         return value.items if is_whole and isinstance(value, RowOf) else (value,)
+
+    def expanded(self, found: tree.Field, scope: Scope) -> RowOf:
+        """Bind `(value).*` or `$1.*` where it stands for a list of fields."""
+        row = self.as_record(found.operand, scope) or self.bind_for_fields(found.operand, scope)
+        if isinstance(row, RowOf):
+            return row
+        if known := fields_of(row) or self._fields(found.operand, scope):
+            return taken_apart(row, known)
+        raise unsupported("expanding this expression with .*", position=found.operand.at + 1)
 
     def bind_for_fields(self, found: tree.Expression, scope: Scope) -> Bound:
         """Bind a value whose fields are wanted. `variable.*` has fields even if the variable is NULL."""

@@ -16,7 +16,7 @@ from query.bind.folding import refuse_failing
 from query.bind.grouping import Grouping
 from query.bind.locking import with_locks
 from query.bind.name_hints import missing_relation
-from query.bind.records import fields_of, taken_apart
+from query.bind.records import fields_of
 from query.bind.recursion import explained, in_order, no_aggregates, speaks_of
 from query.bind.result_names import name_of
 from query.bind.scope import Clause, Scope, VisibleColumn, VisibleCte
@@ -35,7 +35,6 @@ from query.bound.bound import (
     Derived,
     Logic,
     Output,
-    RowOf,
     Sorting,
 )
 from query.bound.bound_parts import common_uses, within
@@ -308,12 +307,7 @@ class Binder(Sources, Grouping):
                     outputs.append(replace(column.output, name=column.name))
                 continue
             if isinstance(each.expression, tree.Field) and each.expression.name == "*":
-                operand = each.expression.operand
-                row = self.as_record(operand, scope) or self.bind_for_fields(operand, scope)
-                if not isinstance(row, RowOf) and (known := fields_of(row) or self._fields(operand, scope)):
-                    row = taken_apart(row, known)
-                if not isinstance(row, RowOf):
-                    raise unsupported("expanding this expression with .*", position=each.at + 1)
+                row = self.expanded(each.expression, scope)
                 targets += row.items
                 outputs += [Output(*field) for field in fields_of(row)]
                 continue

@@ -225,17 +225,17 @@ class Expressions(Calls):
             return Operation(token.text, None, operand, token.at)
         if least <= NOT and self.take("not"):
             return Logic("not", (self._stronger(NOT),), token.at)
-        is_bracketed = self.is_mark("(")
-        return self._with_suffixes(self._primary(), is_bracketed=is_bracketed)
+        takes_field = self.is_mark("(") or token.kind is Kind.PARAMETER
+        return self._with_suffixes(self._primary(), takes_field=takes_field)
 
-    def _with_suffixes(self, found: Expression, *, is_bracketed: bool) -> Expression:
+    def _with_suffixes(self, found: Expression, *, takes_field: bool) -> Expression:
         while self.next.kind is Kind.MARK:
             at = self.next.at
             if self.take_mark("::"):
                 found = Cast(found, self.type_name(), at)
             elif self.take_mark("["):
-                found, is_bracketed = self._subscript(found, at), True
-            elif self.is_mark(".") and is_bracketed:
+                found, takes_field = self._subscript(found, at), True
+            elif self.is_mark(".") and takes_field:
                 self.advance()
                 found = Field(found, "*" if self.take_mark("*") else self.label(), at)
             else:
@@ -338,7 +338,7 @@ class Expressions(Calls):
         first = self.deeper(self._bracketed)
         if isinstance(first, SubQuery) and not first.exists and self.continues_query():
             return SubQuery(self.query_behind(first.query), False, first.at)
-        return self._continued(self._with_suffixes(first, is_bracketed=True), OR)
+        return self._continued(self._with_suffixes(first, takes_field=True), OR)
 
     def _named(self, token: Token) -> Expression:
         """A column, a function, or a type before a string: `date '2020-01-01'`."""

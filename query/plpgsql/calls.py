@@ -53,8 +53,8 @@ class TriggerCall:
     old: Row | None
 
 
-def validate(function: Function, context: Context, *, check_body: bool = True) -> None:
-    """Check the syntax of a function's body and the types of its variables.
+def validate(function: Function, context: Context, *, check_body: bool = True) -> tree.Program | None:
+    """Check the syntax of a function's body and the types of its variables. Return its parse tree, if it has one.
 
     Args:
         check_body: The setting `check_function_bodies`. Without it, only unsupported statements are refused.
@@ -67,9 +67,10 @@ def validate(function: Function, context: Context, *, check_body: bool = True) -
     except SqlError as error:
         if check_body or error.sqlstate == "0A000":
             raise
-        return
+        return None
     if check_body:
         _check_types(program, context)
+    return program
 
 
 def _check_types(program: tree.Program, context: Context) -> None:

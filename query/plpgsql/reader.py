@@ -156,14 +156,14 @@ class BodyReader(TypeNames):
             statement = parse(prefix + text)
         except SqlError as error:
             if error.sqlstate == "0A000":  # it is refused when it is reached, which may be never
-                return Sql(text, self.namespace, at, context)
+                return Sql(text, self.namespace, at, is_expression, context)
             if error.position:
                 error.position = max(1, error.position + at - len(prefix))
             raise
         simple = _simple_expression(statement) if is_expression else None
         if simple is None or not any(isinstance(each, sql.Name | sql.Parameter | sql.Call) for each in nodes(simple)):
-            return Sql(text, self.namespace, at, context)
-        return Sql(text, self.namespace, at, name=simple.parts if isinstance(simple, sql.Name) else ())
+            return Sql(text, self.namespace, at, is_expression, context)
+        return Sql(text, self.namespace, at, is_expression, name=simple.parts if isinstance(simple, sql.Name) else ())
 
     def statement_with_into(self) -> tuple[Sql, Into | None]:
         """Read an SQL statement up to its semicolon, and take its INTO clause out."""

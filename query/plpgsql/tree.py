@@ -70,6 +70,7 @@ class Sql:
     text: str
     names: Namespace
     at: int
+    is_expression: bool
     context: str = ""  # the CONTEXT line of its errors; PostgreSQL has none for a simple expression
     name: tuple[str, ...] = ()  # if the expression is only a name
 

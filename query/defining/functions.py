@@ -9,13 +9,14 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from query.backend import Notice
 from query.catalog.definitions import CATALOG, Function, FunctionParameter
 from query.defining.columns import column_named
 from query.defining.draft import Draft
 from query.defining.expressions import bind, binder, is_untyped, stored
 from query.defining.signatures import require_type
 from query.defining.uses import definer_of
-from query.errors import SqlError, unsupported
+from query.errors import POSTGRES_HINT, SqlError, Unsupported, unsupported
 from query.parse import tree
 from query.parse.routine_tree import CreateFunction, FunctionOption, FunctionSetting, ParameterClause
 from query.parse.written import quoted
@@ -29,6 +30,9 @@ LANGUAGES = ("sql", "plpgsql")
 TRIGGER = 2279
 
 PARAMETERS_MAX = 100
+
+WARNINGS_MAX = 20
+"""The most unsupported features that are reported for one function."""
 
 DEFAULT_ROWS = 1000.0
 
@@ -67,15 +71,26 @@ def create_function(draft: Draft, statement: CreateFunction) -> str:
 
 
 def _check_body(draft: Draft, function: Function) -> None:
-    is_checked = draft.context.parameters.shown("check_function_bodies") == "on"
+    """Validate the body, and warn of what it cannot run. Dumps turn `check_function_bodies` off, and are warned too."""
+    from query.defining import unsupported_calls
+    from query.plpgsql import validate
+    from query.routines.sql_functions import validate_sql_function
+
+    context, is_checked = binder(draft).context, draft.context.parameters.shown("check_function_bodies") == "on"
     if function.language == "plpgsql":
-        from query.plpgsql import validate
-
-        validate(function, binder(draft).context, check_body=is_checked)
-    elif is_checked:
-        from query.routines.sql_functions import validate_sql_function
-
-        validate_sql_function(function, binder(draft).context)
+        program = validate(function, context, check_body=is_checked)
+        missing = [] if program is None else list(unsupported_calls.in_program(program, context))
+    else:
+        missing = list(unsupported_calls.in_script(function.body, context))
+        try:
+            if is_checked:
+                validate_sql_function(function, context)
+        except Unsupported:
+            if not missing:
+                raise
+    for what in list(dict.fromkeys(missing))[:WARNINGS_MAX]:
+        text = f"function {draft.shown(function)} can fail when it is called, because {what}"
+        draft.context.notices.append(Notice("WARNING", "01000", text, hint=POSTGRES_HINT))
 
 
 def with_options(draft: Draft, function: Function, options: Iterable[FunctionOption | FunctionSetting]) -> Function:

@@ -85,6 +85,11 @@ def find(name: str) -> Implementation | None:
     return library.known[name]
 
 
+def is_implemented(name: str) -> bool:
+    """Return whether `find` has this function, without importing it."""
+    return name in _index()
+
+
 def needs_session(name: str) -> bool:
     """Return whether a function may read the catalog or the state of its session, beyond settings and times."""
     is_of_extension = name == "pgcrypto_crypt" or (name.startswith("trgm_") and name.endswith(("_op", "_limit")))

@@ -53,6 +53,14 @@ class Call:
     expanded: int  # so many of the last ones stand for a VARIADIC parameter
     fields: list[str]
 
+    @property
+    def kind(self) -> str:
+        return self.fields[2]
+
+    @property
+    def function(self) -> str:
+        return self.fields[6]
+
 
 HINTS = {
     Refusal.AMBIGUOUS: "Could not choose a best candidate function. You might need to add explicit type casts.",
@@ -93,6 +101,11 @@ def find_function(
         told[place] = f"{given} => {told[place]}"
     problem = "is not unique" if found is Refusal.AMBIGUOUS else "does not exist"
     raise SqlError(found.value, f"function {name}({', '.join(told)}) {problem}", hint=HINTS[found])
+
+
+def overloads(name: str, count: int, names: tuple[str, ...], *, variadic: bool) -> list[Call]:
+    """List PostgreSQL's own functions of this name that take so many arguments, with these names."""
+    return list(filter(None, (_as_called(fields, count, names, variadic) for fields in table("functions").lines(name))))
 
 
 def builtin_signatures(

@@ -85,6 +85,11 @@ _modules = {type_: module for module, members in FAMILIES.items() for type_ in m
 _RECORDS = (types.RECORD, types.ARRAY_OF[types.RECORD])
 
 
+def has_codec(type_: int) -> bool:
+    """Return whether this database has a built-in type."""
+    return type_ in _modules
+
+
 def codec_of(type_: int, session: Settings = DEFAULT_SETTINGS) -> Codec:
     """The codec of a type by its number; 0A000 for one that this database does not have.
 

@@ -272,9 +272,7 @@ class Mirror:
 
         rows = tuple(
             tuple(text(value, place) for place, value in enumerate(row[: len(codecs)]))
-            for row in ErrorOrderEmulation(bound, statement, catalog, lambda _: context).rows(
-                self._connection, catalog, ()
-            )
+            for row in ErrorOrderEmulation(bound, statement, lambda _: context).rows(self._connection, catalog, ())
         )
         outputs = bound.outputs
         return Answer("", "", tuple(one.type for one in outputs), tuple(one.name for one in outputs), rows)

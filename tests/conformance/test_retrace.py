@@ -53,8 +53,6 @@ def naming(*values: str) -> str:
 def queries() -> Iterator[str]:
     for join, on, where in product(JOINS, ON, WHERE):
         yield f"select {naming('a.id', 'b.id')} from one a {join} two b on {on} where {where}"
-    beside_items = naming("id", "k <> any (array[1, 2])")
-    yield f"select id from one where id in (select k + 100 from two) and {beside_items} is not null"
     for keys, distinct in product(KEYS, ("", "distinct ")):
         yield f"select sum({distinct}{naming('id')}) from one group by {keys}"
         if "(" not in keys:

@@ -11,7 +11,6 @@ import psycopg
 import pytest
 import trio
 
-from query.execution.reading import error_order
 from query.execution.uncommitted.overlay import IN_VAIN_MAX
 from query.retrace import values
 from query.retrace.emulation import ROWS_MAX
@@ -33,11 +32,10 @@ RULED_OUT = "select a.id from a join b on a.z = b.a where a.v::int > 0 and b.a +
 """The other way round."""
 
 QUERIES = f"""
-{PASSED_OVER}
 {RULED_OUT}
-{PASSED_OVER} and b.id > $1; 0
-{PASSED_OVER} and b.id = any ($1); {{1}}
-{PASSED_OVER} and ($1::int is null or b.id = $1); 1
+{RULED_OUT} and b.id > $1; 0
+{RULED_OUT} and b.id = any ($1); {{1}}
+{RULED_OUT} and ($1::int is null or b.id = $1); 1
 {PASSED_OVER} or $1; true
 {PASSED_OVER} + $1; null
 select id from a where v::int > 0 and id = any ($1); {{1,2}}
@@ -75,7 +73,7 @@ async def answers(conninfo: str, *lines: str) -> list[Answer]:
 
 async def test_a_query_ends_as_in_postgresql_which_plans_with_its_parameters(postgres: Postgres) -> None:
     async with served() as ours:
-        own = "begin", "insert into b values (4, 95)", RULED_OUT, "rollback"
+        own = "begin", "insert into b values (99, 0)", RULED_OUT, "rollback"
         lines = *QUERIES, *own
         right = await answers(postgres.conninfo(), "set search_path = pg_temp", *TABLES, *lines)
         both = zip(lines, await answers(ours, *lines), right[-len(lines) :], strict=True)
@@ -87,7 +85,7 @@ async def test_the_view_of_an_earlier_transaction_is_not_dropped_amid_it() -> No
         for before in range(4):
             written = "begin", "update a set z = z", "select sum(z) from a", "rollback"
             plain = ["select sum(z) from a"] * (IN_VAIN_MAX - before)
-            assert (await answers(ours, *written, *plain, PASSED_OVER))[-1].sqlstate == "22P02"
+            assert (await answers(ours, *written, *plain, RULED_OUT))[-1].sqlstate == ""
 
 
 @pytest.mark.parametrize("change", ["update a set v = 'x'", "drop table a"])
@@ -115,7 +113,7 @@ async def test_what_others_commit_is_seen_afterwards() -> None:
 )
 async def test_with_many_rows_or_long_values_the_outcome_is_sqlites(change: str) -> None:
     async with served() as ours:
-        assert [each.sqlstate for each in await answers(ours, PASSED_OVER, change, PASSED_OVER)] == ["22P02", "", ""]
+        assert [each.sqlstate for each in await answers(ours, RULED_OUT, change, RULED_OUT)] == ["", "", "22P02"]
 
 
 async def test_and_after_too_many_steps(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -124,7 +122,11 @@ async def test_and_after_too_many_steps(monkeypatch: pytest.MonkeyPatch) -> None
         assert [each.sqlstate for each in await answers(ours, PASSED_OVER, RULED_OUT)] == ["", "22P02"]
 
 
-async def test_a_row_that_is_found_by_its_key_is_not_doubted(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_query_that_succeeds_does_so_at_any_table_size() -> None:
+    queries = PASSED_OVER, f"{PASSED_OVER} and b.id > $1; 0", "select id from a where v::int > 0 and id < 4"
     async with served() as ours:
-        monkeypatch.delattr(error_order, "retrace")
-        assert (await answers(ours, "select id from a where v::int > 0 and id = $1; 1"))[0].rows == (("1",),)
+        for size in (6, ROWS_MAX, ROWS_MAX + 1):
+            grow = f"insert into a select n, n, -n, n from generate_series(1, {size}) n on conflict do nothing"
+            grown, *found = await answers(ours, grow, *queries)
+            assert not grown.error
+            assert [sorted(each.rows) for each in found] == [[("1",), ("2",), ("3",)]] * len(queries)

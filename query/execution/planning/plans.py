@@ -343,7 +343,7 @@ def _make_plan(
         if shards is not None:
             return replace(plan, shards=shards), bound
         if may_fail and not written.system:
-            return replace(plan, retracing=ErrorOrderEmulation(bound, written, catalog, place.context)), bound
+            return replace(plan, retracing=ErrorOrderEmulation(bound, written, place.context)), bound
         return plan, bound
     returned = result_columns(bound.outputs) if bound.outputs else None
     return Plan(statement, known, returned, None, written, privileges, steps, groups=groups, shards=shards), bound

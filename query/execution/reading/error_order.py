@@ -1,11 +1,11 @@
-"""Error-order emulation: make a query on small tables fail with the error that PostgreSQL would hit first."""
+"""Error-order emulation: give a query that fails on small tables the outcome that it has in PostgreSQL."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import cached_property, partial
-from itertools import chain, islice
+from itertools import islice
 
 import apsw
 
@@ -18,25 +18,21 @@ from query.errors import SqlError
 from query.execution.connection import Connection, Row
 from query.execution.reading.portals import FIRST_ROWS
 from query.execution.reading.sqlite_errors import REFUSALS
-from query.retrace.emulation import OF_A_VALUE, ROWS_MAX, doubts_of, lenient, retrace, tables_of, with_values
+from query.retrace.emulation import OF_A_VALUE, ROWS_MAX, lenient, retrace, tables_of, with_values
 from query.retrace.values import Values
 from query.types import Value
 
 
 class ErrorOrderEmulation:
-    """Runs one query so that, on small tables, it raises the same error as in PostgreSQL.
+    """Runs one query and, only if it fails on small tables, evaluates it again in PostgreSQL's order.
 
     Args:
         written: The query's SQLite translation.
         context: Creates a context like the one in which the query was bound.
     """
 
-    def __init__(
-        self, query: BoundQuery, written: EmittedQuery, catalog: Catalog, context: Callable[[Catalog], Context]
-    ) -> None:
+    def __init__(self, query: BoundQuery, written: EmittedQuery, context: Callable[[Catalog], Context]) -> None:
         self._query, self._written, self._context = query, written, context
-        doubts = doubts_of(query, catalog)
-        self._doubts = [write_query(Emitter(catalog), each) for each in doubts] if doubts and self._tables else []
 
     @cached_property
     def _tables(self) -> set[int]:
@@ -44,8 +40,6 @@ class ErrorOrderEmulation:
 
     def rows(self, connection: Connection, catalog: Catalog, inputs: Sequence[Value]) -> Iterator[Row]:
         """Yield the query's rows, holding back the first few so that it can be rerun after an early error."""
-        # Check now, not after the last row: a cursor may fetch that when the tables have changed.
-        passed_over = self._passed_over(connection, catalog, inputs) if self._doubts else None
         first: list[Row] = []
         try:
             # A traceback may keep this frame, and an open cursor in it would keep the session at an old state.
@@ -56,27 +50,11 @@ class ErrorOrderEmulation:
         except SqlError as error:
             is_unseen = len(first) < FIRST_ROWS
             try:
-                if passed_over is not None and error.sqlstate.startswith(OF_A_VALUE):
-                    raise passed_over from None
                 again = self._instead_of(error, connection, catalog, inputs, may_begin=is_unseen)
             except SqlError:
                 yield from first if is_unseen else ()
                 raise
             yield from again
-        if passed_over is not None:
-            raise passed_over
-
-    def _passed_over(self, connection: Connection, catalog: Catalog, inputs: Sequence[Value]) -> SqlError | None:
-        """Return the error that PostgreSQL would raise for a row that SQLite may never evaluate, or None."""
-        try:
-            with _unless_refused(), self._standing_still(connection) as are_small:
-                if are_small and self._is_doubtful(connection, inputs):
-                    self._retrace(connection, catalog, inputs)
-        except SqlError as error:
-            if not error.sqlstate.startswith(OF_A_VALUE):
-                raise
-            return error.again()
-        return None
 
     def _instead_of(
         self, error: SqlError, connection: Connection, catalog: Catalog, inputs: Sequence[Value], *, may_begin: bool
@@ -105,14 +83,6 @@ class ErrorOrderEmulation:
         are_large = " OR ".join(f"EXISTS (SELECT 1 FROM t{oid} LIMIT 1 OFFSET {ROWS_MAX})" for oid in self._tables)
         with closing(connection.execute(f"SELECT {are_large}")) as looking:
             yield not next(looking)[0]
-
-    def _is_doubtful(self, connection: Connection, inputs: Sequence[Value]) -> bool:
-        try:
-            for _ in chain.from_iterable(_run(connection, each, inputs) for each in self._doubts):
-                pass
-        except SqlError:
-            return True
-        return False
 
 
 @contextmanager

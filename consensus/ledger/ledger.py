@@ -31,7 +31,7 @@ from consensus.log.log_store import LogStore
 from consensus.log.snapshot_store import SnapshotStore
 from consensus.proposals.outcomes import Committed, Quorum, committed, unanswered_read
 from consensus.proposals.proposals import Proposals
-from consensus.proposals.read_indexes import ReadIndexes
+from consensus.proposals.read_indexes import DIRECT_LEVEL, ReadIndexes
 from consensus.raft.messages import Configuration
 from consensus.raft.outputs import Busy, NotAllowed, NotLeader, RaftStatus, Refusal
 from consensus.replica.epochs import LEDGER_GROUP, recovered_or_founded
@@ -241,6 +241,20 @@ class Ledger:
                     return self.state.applied
                 await self._pause(deadline)
         raise unanswered_read(self.quorum(), self.state.members, is_full=self._group.is_full)
+
+    def try_read_barrier(self, tell: Callable[[bool], None]) -> None:
+        """Try a read barrier in one round trip and without a task. If `tell` gets False, use `read_barrier`."""
+        began = trio.current_time()
+
+        def finish(index: int | None) -> None:
+            if is_current := index is not None and self.state.is_whole:
+                self._confirmed_at = max(self._confirmed_at, began)
+            tell(is_current)
+
+        if self.state.mesh is not None and self.state.mesh.feature_level >= DIRECT_LEVEL:
+            self.read_indexes.read_directly(finish)
+        else:
+            tell(False)
 
     async def wait_index(self, index: int, *, deadline: float) -> None:
         """Wait until this node has applied the entry at `index`.

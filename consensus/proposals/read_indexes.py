@@ -31,6 +31,9 @@ ASK_S = 2.0
 PROMISING = 8
 """The first feature level at which read leases are safe, because all voters withhold their votes during a lease."""
 
+DIRECT_LEVEL = 28
+"""The first feature level at which all nodes answer the probes of direct reads."""
+
 RENEWED_S = 0.06
 """A read lease is renewed in the background when this much of it is left. Renewal takes a few milliseconds."""
 
@@ -86,7 +89,7 @@ class ReadIndexes:
         self._sources = sources
         self._wake = wake
         self._tokens = itertools.count(1)
-        self._reads: dict[int, OneShotFuture[int | None]] = {}
+        self._reads: dict[int, Callable[[int | None], None]] = {}
         self._under_way: OneShotFuture[int | None] | None = None  # the ReadIndex request in progress
         self._next: OneShotFuture[int | None] | None = None
         self._out_of_reach: NodeId | None = None  # the leader that most recently failed to reply
@@ -110,6 +113,14 @@ class ReadIndexes:
                 continue  # try the next node
             return answer.index
         return None
+
+    def read_directly(self, tell: Callable[[int | None], None]) -> None:
+        """Try a read in one round trip. `tell` gets its index once that is applied, or None if `ask` is needed."""
+        token = next(self._tokens)
+        self._reads[token] = tell
+        with self._peers.batch:  # sends the probes without waiting for the event loop
+            self._group.read_directly(trio.current_time(), token)
+            self._wake()
 
     def _whom_to_ask(self) -> Sequence[NodeId]:
         """Return the nodes to ask for a read index, in order: the leader first, unless it is unreachable."""
@@ -151,8 +162,8 @@ class ReadIndexes:
     def take_output(self, output: GroupOutput) -> None:
         """Deliver the read results in the group's output to the waiting callers."""
         for read in output.reads:
-            if read.token in self._reads:
-                self._reads[read.token].give(read.index if isinstance(read, ReadReady) else None)
+            if (tell := self._reads.pop(read.token, None)) is not None:
+                tell(read.index if isinstance(read, ReadReady) else None)
 
     async def _ask_raft(self) -> int | None:
         """Get a read index from the local Raft replica, batching concurrent callers.
@@ -179,13 +190,14 @@ class ReadIndexes:
 
     async def _ask_raft_now(self) -> int | None:
         token = next(self._tokens)
-        waiting = self._reads[token] = OneShotFuture[int | None]()
+        waiting = OneShotFuture[int | None]()
+        self._reads[token] = waiting.give
         try:
             self._group.read(trio.current_time(), token)
             self._wake()
             return await waiting.wait()
         finally:
-            del self._reads[token]
+            self._reads.pop(token, None)
 
     async def _serve(self, caller: Caller, request: ReadIndexRequest) -> ReadIndexAnswer:
         index = None

@@ -75,6 +75,13 @@ class Fences:
             return False
         return not self._core.members.was_promoted_after(mark.node_id, self._known_at)
 
+    def trusted_boot(self, node_id: NodeId) -> bytes | None:
+        """Return the nonce of a node's registered boot, unless the node has been heard with another one since."""
+        known = self._known.get(node_id)
+        if known is None or self._newest.get(node_id, known).boot_nonce != known.boot_nonce:
+            return None
+        return known.boot_nonce
+
     def _answer_other_epoch(self, envelope: Envelope) -> None:
         """Handle a message from another epoch, which means that one side missed a recovery from quorum loss.
 

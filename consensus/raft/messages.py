@@ -265,6 +265,35 @@ class ReadReply:
     index: int  # -1: refused
 
 
+@RAFT.message("raft.read-probe")
+@dataclass(frozen=True, slots=True)
+class ReadProbe:
+    """Asks a voter for its term, and the leader for its commit index too; see `consensus.replica.group_reads`."""
+
+    number: int  # the sender's round
+    applied: int
+
+
+@RAFT.message("raft.term-reply")
+@dataclass(frozen=True, slots=True)
+class TermReply:
+    """The reply to a `ReadProbe` from a replica that has no read index to give. The term is in the envelope."""
+
+    number: int
+
+
+@RAFT.message("raft.index-reply")
+@dataclass(frozen=True, slots=True)
+class IndexReply:
+    """The leader's reply to a `ReadProbe`. The index is valid once `quorum` of `boots` have replied in its term."""
+
+    number: int
+    index: int
+    quorum: int
+    boots: tuple[bytes, ...]  # the boot nonces of the voters that are known not to be wiped, restored or cloned
+    entries: tuple[LogEntry, ...]  # committed entries that an observer lacks
+
+
 # --- snapshots ------------------------------------------------------------------------------------------------
 
 
@@ -301,12 +330,18 @@ Body = (
     | HeartbeatReply
     | ReadRequest
     | ReadReply
+    | ReadProbe
+    | TermReply
+    | IndexReply
     | SnapshotChunk
     | SnapshotReply
 )
 
 FROM_LEADER = (Append, Heartbeat, SnapshotChunk, TimeoutNow)
 """The message types that only the leader of the envelope's term can send."""
+
+DIRECT_READS = frozenset((ReadProbe, TermReply, IndexReply))
+"""The message types that `Group` handles outside Raft, because observers use them too."""
 
 REPLIES = (PreVoteReply, VoteReply, Appended, AppendRefused, HeartbeatReply, SnapshotReply, TermOver)
 """The message types that are ignored unless the sender is in the receiver's configuration."""

@@ -98,6 +98,7 @@ class Progress:
         self.probe_sent = False
         self.commit_sent = 0
         self.awaited = 0  # a client of the follower waits for this index to be applied
+        self.read_index = 0  # the last one that the follower was given
         self.transfer: SnapshotTransfer | None = None
 
     def probe(self) -> None:

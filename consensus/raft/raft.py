@@ -174,6 +174,27 @@ class Raft:
         self._at(now)
         self._reads.ask(token)
 
+    def offer_index(self, now: float, reader: NodeId) -> tuple[int, tuple[bytes, ...]] | None:
+        """Let a node read at the commit index, if it confirms this term itself. A follower is sent that index at once.
+
+        Returns:
+            How many voters must confirm the term, and the boot nonces of those that count. None unless this replica is
+            a ready leader with a plain configuration and enough such voters.
+        """
+        core, leadership = self._core, self._roles.leadership
+        if leadership is None or not leadership.ready or core.members.current.is_joint:
+            return None
+        self._at(now)
+        core.read_at[reader] = core.log.commit
+        voters = core.members.current.all_voters()
+        needed, boots = len(voters) // 2 + 1, tuple(filter(None, map(self._roles.fences.trusted_boot, voters)))
+        return (needed, boots) if len(boots) >= needed else None
+
+    def committed_after(self, index: int) -> tuple[LogEntry, ...]:
+        """Return the committed entries after `index`, or none if some of them are compacted."""
+        log = self._core.log
+        return log.entries(index + 1, log.commit) if index + 1 >= log.first_index else ()
+
     def step_down(self, now: float, why: str) -> None:
         """Give up leadership, for example on overload or a full disk, and ask an up-to-date voter to campaign."""
         self._at(now)
@@ -412,6 +433,11 @@ class Raft:
     @property
     def leader(self) -> NodeId | None:
         return self._core.leader
+
+    @property
+    def is_confirming(self) -> bool:
+        """Whether a ReadIndex round is in progress, so that a new read would have to wait for the next one."""
+        return self._reads.is_proving
 
     @property
     def newest_until(self) -> float:

@@ -85,7 +85,7 @@ class Replication:
         while self._core.read_at:
             node_id, index = self._core.read_at.popitem()
             if (reader := self.peers.get(node_id)) is not None:
-                reader.awaited = max(reader.awaited, index)
+                reader.awaited, reader.read_index = max(reader.awaited, index), index
         for peer in self.peers.values():
             self._feed(peer, read_round, is_telling=is_telling)
             is_waiting = is_waiting or peer.transfer is not None
@@ -111,7 +111,11 @@ class Replication:
         if peer.commit_sent >= self._core.log.commit:
             return
         untold = self._untold(peer)
-        if untold > 0 and (is_telling or peer.commit_sent < peer.awaited):
+        if max(peer.commit_sent, peer.match) < peer.read_index < peer.next_index:
+            # A heartbeat can only commit what the follower has acknowledged, and that may take another round trip.
+            self._ask_where(peer)
+            peer.commit_sent = peer.read_index
+        elif untold > 0 and (is_telling or peer.commit_sent < peer.awaited):
             self._send_heartbeat(peer, read_round, asks=False)
         elif untold > 0:
             self._tell_later()

@@ -12,10 +12,11 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Mapping, Sequence
 from math import inf
+from typing import TYPE_CHECKING
 
 from consensus.log.log_mirror import LogMirror
 from consensus.log.log_records import GroupWrite, Recovered
-from consensus.raft.messages import Configuration, Envelope, ReplicaMark, SnapshotMeta
+from consensus.raft.messages import DIRECT_READS, Configuration, Envelope, IndexReply, ReplicaMark, SnapshotMeta
 from consensus.raft.outputs import (
     Beat,
     BecameFollower,
@@ -44,6 +45,10 @@ from consensus.replica.group_replica import Replica
 from consensus.replica.pull import Piece, PieceRequest, PullAnswer, PullRequest
 from mesh.machine import ASLEEP
 from mesh.names import MeshId, NodeId
+
+if TYPE_CHECKING:
+    from consensus.raft.raft import Raft
+    from consensus.replica.group_reads import DirectReads
 
 
 class Group:
@@ -93,6 +98,7 @@ class Group:
         self._rng = rng
         self._replica: Replica | None = None
         self._observer = Observer(self._core, rng)
+        self._direct: DirectReads | None = None  # loaded on first use
         self._left_behind_at = -1  # the applied index when the replica learned that it was left behind; else -1
         self._lost_since = ASLEEP  # when the replica, hearing no leader, started polling its peers
         self._newest_epoch = 0  # the newest epoch seen in any message
@@ -107,7 +113,8 @@ class Group:
 
     def _other_deadline(self) -> float:
         core = self._core
-        return min(self._observer.puller.next_deadline(), core.log.note_at, core.outgoing.drop_at, core.retry_at)
+        due = min(self._observer.puller.next_deadline(), core.log.note_at, core.outgoing.drop_at, core.retry_at)
+        return due if self._direct is None else min(due, self._direct.next_deadline())
 
     def beat(self, now: float) -> Beat | None:
         """Return the idle heartbeat to send, if nothing else is due; see `Raft.beat`."""
@@ -131,6 +138,8 @@ class Group:
         self._observer.puller.tick(now)
         core.log.tick(now)
         core.outgoing.tick(now)
+        if self._direct is not None:
+            self._direct.tick(self._raft)
 
     def _lost_at(self) -> float:
         return ASLEEP if self._replica is None or self._observer.puller.is_running else self._replica.lost_at()
@@ -157,6 +166,25 @@ class Group:
             self._core.reads.append(ReadRefused(token, "this node is an observer"))
         else:
             self._replica.read(token)
+
+    def read_directly(self, now: float, token: int) -> None:
+        """Request a linearizable read in one round trip; see `consensus.replica.group_reads`. Answered like `read`."""
+        self._core.now = now
+        if self._replica is not None and self._core.is_leader and not self._replica.raft.is_confirming:
+            self._replica.read(token)  # takes no longer, and renews the lease
+        else:
+            self._direct_reads().ask(token)
+
+    def _direct_reads(self) -> DirectReads:
+        if self._direct is None:
+            from consensus.replica.group_reads import DirectReads
+
+            self._direct = DirectReads(self._core)
+        return self._direct
+
+    @property
+    def _raft(self) -> Raft | None:
+        return None if self._replica is None else self._replica.raft
 
     def change_membership(self, now: float, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> int | Refusal:
         """Start a membership change to the given voters and learners; see `Raft.change_membership`."""
@@ -220,6 +248,12 @@ class Group:
     def receive(self, now: float, envelope: Envelope) -> bool:
         """Process a Raft message, and return whether there may be new output (see `Raft.receive`)."""
         self._core.now = now
+        if type(envelope.body) in DIRECT_READS:
+            if envelope.epoch == self._core.log.epoch:
+                self._direct_reads().receive(self._raft, envelope)
+                if self._replica is None and isinstance(envelope.body, IndexReply):
+                    self._observer.take_carried(envelope.body.entries)
+            return True
         if self._replica is None:
             if not self._observer.is_called_by(envelope):
                 return True
@@ -417,6 +451,10 @@ class Group:
         core.save_if_due()
         if replica is None or core.leader is None:
             self._choose_mode()
+        if self._direct is not None:
+            if self._replica is None:
+                self._observer.copy_carried()
+            self._direct.advance(self._raft)
         return core.drain(pull=self._observer.puller.take(), can_apply=replica is not None and replica.raft.can_apply)
 
     def _drain(self, replica: Replica) -> None:

@@ -6,12 +6,24 @@ import random
 from math import inf
 
 from consensus.log.log_records import GroupWrite
-from consensus.raft.messages import FROM_LEADER, Envelope, Heartbeat, PreVoteRequest, SnapshotMeta, VoteRequest
-from consensus.replica.epochs import LEDGER_GROUP, epoch_number, new_epoch, opening_term, recovering_write
+from consensus.raft.messages import (
+    FROM_LEADER,
+    Envelope,
+    Heartbeat,
+    LogEntry,
+    PreVoteRequest,
+    SnapshotMeta,
+    VoteRequest,
+    size_of,
+)
+from consensus.replica.epochs import LEDGER_GROUP, epoch_number, epoch_of, new_epoch, opening_term, recovering_write
 from consensus.replica.group_core import GroupCore
 from consensus.replica.group_effects import Fenced
 from consensus.replica.pull import GAP, NEVER_MS, Piece, PullAnswer, PulledSnapshot, Puller
 from mesh.machine import ASLEEP
+
+UNWRITTEN_BYTES_MAX = 512 * 1024
+"""Limit of the entries that came with read indexes and wait for the log."""
 
 
 class Observer:
@@ -28,6 +40,7 @@ class Observer:
         self._core = core
         self._rng = rng
         self._committed = 0  # the highest pulled index that peers report as committed
+        self._carried: tuple[LogEntry, ...] = ()  # consecutive committed entries that came with read indexes
         self.puller = Puller(core.mesh_id, core.group, epoch=lambda: core.log.epoch, position=core.position, rng=rng)
 
     def answered(self, number: int, answer: PullAnswer | Piece, *, observing: bool) -> bool:
@@ -68,6 +81,29 @@ class Observer:
         if self._committed > core.machine.applied:
             core.apply(log.entries(core.machine.applied + 1, min(self._committed, log.last)))
         self.puller.go_on(core.now)
+
+    def take_carried(self, entries: tuple[LogEntry, ...]) -> None:
+        """Keep committed entries that the leader sent with a read index, until `copy_carried` can write them."""
+        if not entries:
+            return
+        kept = self._carried
+        follows = kept and (kept[-1].index + 1, kept[-1].term) == (entries[0].index, entries[0].term)
+        self._carried = kept + entries if follows and size_of(kept) < UNWRITTEN_BYTES_MAX else entries
+
+    def copy_carried(self) -> None:
+        """Append those entries if they continue the log within one term, which proves that the histories match.
+
+        Anything else, such as a conflicting tail or a new epoch, is left to the next pull.
+        """
+        core, log = self._core, self._core.log.mirror
+        if not self._carried or not core.log.is_quiet or self._carried[0].index > log.last + 1:
+            return
+        entries, self._carried = tuple(entry for entry in self._carried if entry.index > log.last), ()
+        if not entries or self.puller.is_fetching or not core.machine.is_complete or core.machine.applied != log.last:
+            return
+        if log.term_at(log.last) == entries[-1].term and epoch_of(entries[-1].term) == core.log.epoch:
+            self._committed = entries[-1].index
+            core.log.queue(GroupWrite(core.group, entries=entries))
 
     def is_called_by(self, envelope: Envelope) -> bool:
         """Return whether a leader's or candidate's message should make this node run Raft instead of pulling entries.

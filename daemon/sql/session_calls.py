@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 import trio
 
@@ -12,7 +13,7 @@ from consensus.proposals.outcomes import Committed
 from mesh.errors import DeadlineError, FreecloudError
 from mesh.loop.clock import reader
 from query.channel.endpoint import NodeChannel
-from query.channel.messages import Age, Answer, Call, Failure, Propose, failure_of
+from query.channel.messages import Age, Answer, Call, Failure, Propose, ReadBarrier, failure_of
 from query.store.proposing import propose_soon
 
 CALL_S_MAX = 3600.0
@@ -56,6 +57,9 @@ class SessionCalls:
         """Carry it out. An entry needs no task as long as this node's copy keeps up: there are thousands a second."""
         self.under_way += 1
         deadline = self._now() + min(call.seconds, CALL_S_MAX)
+        if isinstance(call, ReadBarrier):
+            self._ledger.try_read_barrier(partial(self._end_barrier, call, deadline))
+            return
         if not isinstance(call, Propose):
             self._nursery.start_soon(self._ask, call, deadline)
             return
@@ -71,6 +75,14 @@ class SessionCalls:
                 self._nursery.start_soon(self._answer_later, Answer(call.number, told.detail), told.index, deadline)
 
         propose_soon(self._ledger, call.entry, deadline=deadline, level=call.level, tell=tell)
+
+    def _end_barrier(self, call: ReadBarrier, deadline: float, is_confirmed: bool) -> None:
+        if self._has_ended:
+            return
+        if is_confirmed:
+            self._answer(Answer(call.number))
+        else:
+            self._nursery.start_soon(self._ask, call, deadline)
 
     async def _answer_later(self, answer: Answer, index: int, deadline: float) -> None:
         """When new read transactions see the entry of this index."""

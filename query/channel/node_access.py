@@ -43,8 +43,14 @@ SPARE_S = 1.0
 RENEWED_S = 0.06
 """With so much left of a lease the next one is asked for, and nobody waits: it is there within some milliseconds."""
 
-BARRIERS_MAX = 2
-"""Of read barriers under way. Whoever comes then waits for the next one, with all others: it proves the same to all."""
+BARRIERS_MAX = 64
+"""The most read barriers in progress. Further reads share the one that begins when one of these ends."""
+
+BARRIER_GAP_S = 0.001
+"""The time between the starts of two read barriers, for each one in progress. Reads within a gap share a barrier.
+
+Under load, the gap is therefore about 4 ms at a 20 ms round trip, and 12 ms at 150 ms.
+"""
 
 
 GATHERED_S = 0.01
@@ -143,6 +149,8 @@ class NodeAccess:
         self._waiting: dict[int, Sequence[_Asking]] = {}  # by the call's number
         self._barriers: set[int] = set()  # which of them are read barriers
         self._next_barrier: list[_Waiting] = []
+        self._barrier_began_at = -inf
+        self._barrier_at = inf  # when the next one begins; inf: no read waits for it, or too many are in progress
         self._ready: deque[_Asking] = deque()  # whose entries go together, when those before them are through
         self._together = 0  # the last call with such entries, while it is under way; 0: none is
         self._gathered_at = 0.0  # when the next ones go, whether it is through or not
@@ -159,8 +167,10 @@ class NodeAccess:
     async def run(self) -> None:
         """See to it that nobody waits for too long; for as long as the access is used."""
         while True:
-            await self._sleep.until(min(self._looks_at, self._gathered_at if self._ready else inf))
+            await self._sleep.until(self._due())
             now = self._now()
+            if now >= self._barrier_at:
+                self._begin_barrier()
             if self._ready and now >= self._gathered_at:
                 if len(self._ready) < self._hoped_for:
                     self._hurries, self._hurries_next = self._hurries_next, min(2 * self._hurries_next, HURRIES_MAX)
@@ -171,6 +181,9 @@ class NodeAccess:
                     if now >= waiting.deadline + SPARE_S:
                         waiting.tell(None)
                 self._looks_at = now + LOOK_EVERY_S if asking else inf
+
+    def _due(self) -> float:
+        return min(self._looks_at, self._barrier_at, self._gathered_at if self._ready else inf)
 
     def is_newest(self) -> bool:
         """See `Access`. Leases are renewed for as long as somebody asks for them."""
@@ -183,8 +196,7 @@ class NodeAccess:
         """See `Access`."""
         waiting = _Waiting(trio.lowlevel.current_task(), deadline)
         self._next_barrier.append(waiting)
-        if len(self._barriers) < BARRIERS_MAX:
-            self._begin_barrier()
+        self._schedule_barrier()
         told = await waiting.wait()
         if told is None:
             raise DeadlineError("this node did not answer in time")
@@ -233,7 +245,7 @@ class NodeAccess:
         self._ready.append(asking)
         if self._together:
             if len(self._ready) == 1:
-                self._sleep.move(self._gathered_at)
+                self._sleep.move(self._due())
         elif len(self._ready) >= self._awaited:
             if self._awaited > 1:
                 self._hurries_next = max(self._hurries_next // 2, 1)
@@ -261,7 +273,7 @@ class NodeAccess:
             self._propose_ready()
         else:
             self._gathered_at = now + AWAITED_S
-            self._sleep.move(self._gathered_at)
+            self._sleep.move(self._due())
 
     async def relay(self, call: Call) -> Answer | Failure:
         """What the daemon answers to somebody else's call. It sees to it that there is an answer in time."""
@@ -287,7 +299,7 @@ class NodeAccess:
         if told.number in self._barriers:
             self._barriers.remove(told.number)
             if self._next_barrier:
-                self._begin_barrier()
+                self._schedule_barrier()
 
     def _tell_each(self, proposed: Sequence[_Asking], told: Answer | Failure) -> None:
         """What became of entries that went together.
@@ -330,7 +342,18 @@ class NodeAccess:
         self._call(Propose(number, deadline - self._now(), entry, level, is_blind), asking)
         return number
 
+    def _schedule_barrier(self) -> None:
+        """Begin a barrier for the waiting reads, now or after a gap. One in progress may be too old for them."""
+        if len(self._barriers) >= BARRIERS_MAX:
+            return
+        self._barrier_at = self._barrier_began_at + len(self._barriers) * BARRIER_GAP_S
+        if self._now() >= self._barrier_at:
+            self._begin_barrier()
+        else:
+            self._sleep.shorten(self._barrier_at)
+
     def _begin_barrier(self) -> None:
+        self._barrier_began_at, self._barrier_at = self._now(), inf
         asking, self._next_barrier = self._next_barrier, []
         number = self._next_number()
         self._barriers.add(number)
@@ -346,7 +369,7 @@ class NodeAccess:
         self._line.say(call)
         if self._looks_at == inf:
             self._looks_at = self._now() + LOOK_EVERY_S
-            self._sleep.move(self._looks_at)
+            self._sleep.move(self._due())
 
 
 def _unknown() -> OutcomeUnknown:

@@ -170,6 +170,7 @@ class Options:
     is_of_tables: bool = False  # see `TABLES_FROM`
     slots: tuple[int, ...] = ()  # of the groups that buckets lie in, by turns; 0: the ledger, where old ones stay
     patient_nodes: tuple[str, ...] = ()  # the nodes with `timing = patient`
+    direct_reads: bool = False  # reads of the ledger try one round trip first, as those of SQL do
 
     def text(self) -> str:
         """One line a field, for the head of a printed trace."""

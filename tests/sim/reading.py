@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
+from consensus.replica.epochs import LEDGER_GROUP
 from consensus.replica.group_effects import Mode
 from mesh.names import NodeId
 from tests.sim.client import Answer
@@ -57,6 +58,8 @@ class Reading:
         if seat.is_newest() and self._chance.random() < LEASED_SHARE:
             self._world.later(self._host, 0.0, lambda: seat.read(lambda ready: None))  # for those who follow
             answered(seat.state.applied)
+        elif self._world.options.direct_reads and seat.number == LEDGER_GROUP:
+            seat.read(lambda ready: answered(seat.state.applied) if ready else self._ask(answered), is_direct=True)
         else:
             self._ask(answered)
 

@@ -238,11 +238,11 @@ class Seated(ABC):
         self._world.reached(self._host, Step.SENT, taken)
         return [refused.get(token) for token in tokens]
 
-    def read(self, done: Callable[[bool], None]) -> None:
+    def read(self, done: Callable[[bool], None], *, is_direct: bool = False) -> None:
         """A linearizable read; `done(True)` once the state is new enough."""
         self._tokens += 1
         self._reads[self._tokens] = done
-        self.group.read(self.now(), self._tokens)
+        (self.group.read_directly if is_direct else self.group.read)(self.now(), self._tokens)
         self.perform()
 
     # --- recovery -----------------------------------------------------------------------------------

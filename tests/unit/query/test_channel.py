@@ -168,7 +168,11 @@ def test_a_failure_says_as_much_as_its_error() -> None:
     assert failure == Failure(7, "no-quorum", Kind.UNAVAILABLE, "no quorum", "two are down", "wait")
 
 
-async def test_who_reads_at_the_same_time_shares_a_barrier_that_begins_after_he_has_asked() -> None:
+@pytest.mark.autojump
+@pytest.mark.parametrize(
+    ("bursts", "overlapping", "total"), [(1, 2, 2), (3, 6, 6), (40, BARRIERS_MAX, BARRIERS_MAX + 1)]
+)
+async def test_concurrent_reads_share_a_later_barrier_without_waiting_for_earlier_ones(bursts, overlapping, total):
     asked: list[Call] = []
     turn = trio.Event()
 
@@ -182,12 +186,13 @@ async def test_who_reads_at_the_same_time_shares_a_barrier_that_begins_after_he_
 
     async with calling(answer) as access:
         async with trio.open_nursery() as nursery:
-            for _ in range(50):
-                nursery.start_soon(read, access)
-            await trio.testing.wait_all_tasks_blocked()
-            assert len(asked) == BARRIERS_MAX
+            for _ in range(bursts):  # the first read of each begins a barrier, and the others share the next
+                for _ in range(10):
+                    nursery.start_soon(read, access)
+                await trio.sleep(0.2)
+            assert len(asked) == overlapping
             turn.set()
-        assert len(asked) == BARRIERS_MAX + 1
+        assert len(asked) == total
 
 
 class Applying:

@@ -21,6 +21,7 @@ from query.errors import told_of
 
 if TYPE_CHECKING:
     from query.access import Access
+    from query.shards.holding.file import ShardFile
     from query.shards.holding.service import HolderService
 
 T = TypeVar("T")
@@ -34,6 +35,7 @@ class ChannelHolders:
 
     def __init__(self, local: str, channel: HolderChannel) -> None:
         self.local = local
+        self.local_file: ShardFile | None = None
         self.channel = channel
 
     def ask(self, holder: str, request: object, timeout_s: float) -> Future[object]:
@@ -142,6 +144,7 @@ class HolderRoutes(ChannelHolders):
 
                 begin = self._begin
                 self._service = HolderService(self._access, Path(begin.shards), begin.shards_key, begin.node)
+                self.local_file = self._service.file
             return self._service
 
 

@@ -6,10 +6,13 @@ Rows and values are msgpack lists, with each value as SQLite stores it (`query.s
 from __future__ import annotations
 
 from concurrent.futures import Future
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from mesh.dataclass import dataclass
 from mesh.versioned import Codec, Limits
+
+if TYPE_CHECKING:
+    from query.shards.holding.file import ShardFile
 
 PAGE_BYTES = 256 * 1024
 """A page ends with the row that takes it past this size."""
@@ -156,6 +159,10 @@ class Holders(Protocol):
     @property
     def local(self) -> str:
         """The id of this node."""
+
+    @property
+    def local_file(self) -> ShardFile | None:
+        """This node's shards, if this process has opened them."""
 
     def ask(self, holder: str, request: object, timeout_s: float) -> Future[object]:
         """Send a `HOLDER` message without blocking. Any thread may call this and wait, even the event loop's.

@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import groupby
 from operator import itemgetter
+from typing import TYPE_CHECKING
 
 import apsw
 import trio
@@ -39,11 +40,16 @@ from query.execution.writing.executor import Changed
 from query.execution.writing.row_evaluator import Outcome
 from query.prepared import Row
 from query.shards.writing.involvement import involved_tables
-from query.store.entries import CATALOG, SQL, Commit, RelyingCommit
+from query.store.entries import CATALOG, NO_TENURE, SQL, Commit, Reliance, RelyingCommit, ShardedCommit
 from query.types import Value
+
+if TYPE_CHECKING:
+    from query.shards.reading.scanning import Batch
 
 SMALL_BYTES = 64 * 1024
 """The largest encoded size of the rows that the fast path commits."""
+
+NO_LOCKS = Reliance(NO_TENURE, 0, (), ())
 
 
 class FastPathTransaction(Transaction):
@@ -104,13 +110,16 @@ class FastPathTransaction(Transaction):
             The row count, a blocked lock request, or None if the general path is needed.
         """
         tools, read = self.tools, change.read
+        seen: Batch = []
+        if change.sharded is not None:
+            self.registration.begin(tools.short_reads.store_index)
         try:
-            found = tools.short_reads.rows(read, inputs, own, moment if read.written.functions else None)
+            found = tools.short_reads.rows(read, inputs, own, moment if read.written.functions else None, seen)
             is_known = found is not None and (is_last or tools.short_reads.knows_catalog(read))
             rows = change.rows(found, tools.overlay.new_row) if found is not None and is_known else None
         except (SqlError, NoValueLeft):
             rows = None
-        if rows is None:
+        if rows is None or (change.sharded is not None and not self._admit_sharded(change, rows, seen)):
             self._again(tools.overlay.version)
             return None
         if rows:
@@ -132,6 +141,22 @@ class FastPathTransaction(Transaction):
         for sequence, _, _ in self.taken:
             tools.sequences.look_ahead(sequence, self.stored)
         return len(rows)
+
+    def _admit_sharded(self, change: SmallChange, rows: Sequence[ChangedRow], seen: Batch) -> bool:
+        """Check a write against the node's own shards, and keep its images. Return False if that is not enough."""
+        assert change.sharded is not None, "the write involves shards"
+        try:
+            referenced = change.sharded.check(self.tools.short_reads.lookups(), rows)
+        except (SqlError, apsw.Error):  # the general path will meet the same error
+            return False
+        if referenced is None:
+            return False
+        if seen:
+            numbers = {row.number for row in rows}
+            self.images.keep(change.table.oid, [row for row in seen if row[0] in numbers])
+        for table, parents in referenced:
+            self.images.keep(table, parents, are_referenced=True)
+        return True
 
     def _are_free(self, changes: Sequence[Changed], keys: Keys) -> bool:
         """Try to lock the changed rows and key values without waiting, and return whether that succeeded."""
@@ -159,7 +184,7 @@ class FastPathTransaction(Transaction):
         overlay = self.tools.overlay
         if self._objects or self.has_snapshot or self.holder.has_lapsed or not overlay.has_few_rows:
             return None
-        if self.registration.since is not None or self.holder.session:  # see `query.session.services.advisory.fence`
+        if self.holder.session:  # see `query.session.services.advisory.fence`
             return None
         if self.timing.referring and not self._takes_parents():
             return None
@@ -175,7 +200,15 @@ class FastPathTransaction(Transaction):
             return None
         reads = tables_read(self._reads if is_newest else {**self._reads, CATALOG: self.stored.version})
         on = reliance(self, changes)
-        entry = SQL.encode(Commit((), tables, reads) if on is None else RelyingCommit((), tables, reads, reliance=on))
+        if (since := self.registration.since) is not None:  # `change_few` has kept all images
+            images = tuple(self._images.for_commit(self.stored, self.catalog, changes, ())) if self._images else ()
+            if sum([len(each.rows) for each in images]) > SMALL_BYTES:
+                return None
+            entry = SQL.encode(ShardedCommit((), tables, reads, b"", (), (), on or NO_LOCKS, since, images))
+        else:
+            entry = SQL.encode(
+                Commit((), tables, reads) if on is None else RelyingCommit((), tables, reads, reliance=on)
+            )
         deadline = trio.current_time() + COMMIT_S
         is_proposed = self.tools.access.propose_soon(entry, deadline=deadline, tell=tell, is_blind=not is_newest)
         return True if is_proposed else None

@@ -19,6 +19,9 @@ FEW_ROWS = 4
 
 TEXTS_KEPT = 1000
 
+Types = tuple[tuple[int, str], ...]
+"""The number and the stored type of each column."""
+
 Changed = tuple[Table, Sequence[ChangedRow]]
 """A table, and the latest version of each row that the transaction has changed in it."""
 
@@ -46,11 +49,10 @@ def with_own(text: str, inputs: int, changes: Sequence[Changed]) -> tuple[str, l
 
 
 @lru_cache(TEXTS_KEPT)
-def _defined(oid: int, columns: tuple[tuple[int, str], ...], first: int, changed: int, there: int) -> str:
+def _defined(oid: int, columns: Types, first: int, changed: int, there: int) -> str:
     """Return a CTE that merges a stored table with changed rows given as parameters.
 
     Args:
-        columns: The column numbers and types.
         first: The first parameter's number. The ids of all changed rows come first, then each undeleted row.
         changed: The number of changed rows.
         there: The number of those that are not deleted.
@@ -58,13 +60,18 @@ def _defined(oid: int, columns: tuple[tuple[int, str], ...], first: int, changed
     names = ", ".join(["_id", "_stamp", *(f"c{number}" for number, _ in columns)])
     numbers = ", ".join(f"?{first + place}" for place in range(changed))
     parts = [f"SELECT {names} FROM store.t{oid} WHERE _id NOT IN ({numbers})"]  # contains no client text
-    at = first + changed
-    for _ in range(there):
-        # Cast to the column's type: without a matching affinity SQLite uses no index.
-        types = ["INTEGER", "INTEGER", *(type_ for _, type_ in columns)]
+    parts += parameter_rows(columns, first + changed, there)
+    return f"t{oid}({names}) AS NOT MATERIALIZED ({' UNION ALL '.join(parts)})"
+
+
+def parameter_rows(columns: Types, first: int, count: int) -> list[str]:
+    """Return a SELECT for each of `count` rows, whose `_id`, `_stamp` and columns are parameters from `first` on."""
+    # Cast to the column's type: without a matching affinity SQLite uses no index.
+    types = ["INTEGER", "INTEGER", *(type_ for _, type_ in columns)]
+    parts = []
+    for at in range(first, first + count * len(types), len(types)):
         values = [
             f"?{place}" if type_ == "ANY" else f"CAST(?{place} AS {type_})" for place, type_ in enumerate(types, at)
         ]
         parts.append(f"SELECT {', '.join(values)}")
-        at += len(values)
-    return f"t{oid}({names}) AS NOT MATERIALIZED ({' UNION ALL '.join(parts)})"
+    return parts

@@ -27,11 +27,15 @@ from query.emit.queries import EmittedQuery
 from query.execution.connection import Connection
 from query.execution.fast_path.inlined_rows import Changed, with_own
 from query.prepared import Row
+from query.shards.snapshot import store_index
 from query.shards.writing.rechecks import stamp_query
 from query.types import Value
 
 if TYPE_CHECKING:
     from query.execution.planning.plans import PlanEnvironment
+    from query.shards.keyed.lookups import Fetched, KeyLookups
+    from query.shards.keyed.scans import KeyedScan
+    from query.shards.reading.scanning import Batch
 
 ENDS_WITHIN_S = 0.001
 """The CPU time limit of a fast-path query, which blocks other sessions. A typical one needs a hundredth of this."""
@@ -86,6 +90,7 @@ class ShortRead:
     stored: Catalog
     place: PlanEnvironment
     tables: frozenset[int]  # the tables that it reads
+    keyed: KeyedScan | None = None  # finds its rows, if its table is sharded
 
 
 class ShortReads:
@@ -103,6 +108,7 @@ class ShortReads:
         self._catalogs = catalogs
         self._connection: Connection | None = None
         self._sqlite: apsw.Connection | None = None  # that of `_connection`
+        self._lookups: KeyLookups | None = None
         self._aside: list[Connection] = []  # idle connections for threads
         self._known: OrderedDict[str, bool] = OrderedDict()  # whether a query qualifies, by its SQLite text
         self._looked_at = -1  # SQLite's data version when the catalog was last found current
@@ -134,6 +140,7 @@ class ShortReads:
         inputs: Sequence[Value],
         own: Sequence[Changed] = (),
         moment: Callable[[], StatementContext] | None = None,
+        seen: Batch | None = None,
     ) -> Sequence[Row] | None:
         """Run a short query on the event loop as a linearizable read. Return None to fall back to normal execution.
 
@@ -143,6 +150,7 @@ class ShortReads:
             inputs: The parameter values.
             own: The transaction's uncommitted changes to the query's tables.
             moment: Builds the statement context for functions that need it.
+            seen: Receives the committed rows of a sharded table that the query ran on.
 
         Raises:
             SqlError, NoValueLeft: From SQL functions.
@@ -151,7 +159,13 @@ class ShortReads:
         if sqlite is None or connection is None or (read.tables and not self._access.is_newest()):
             return None
         text, inputs = written.text, inputs[: written.inputs]
-        if own:
+        if read.keyed is not None:
+            if (committed := self._keyed_rows(read.keyed, inputs)) is None:
+                return None
+            if seen is not None:
+                seen += committed
+            text, inputs = read.keyed.over(committed, inputs, own)
+        elif own:
             told = with_own(text, written.inputs, own)
             if told is None or self._known.get(told[0]) is False:
                 return None
@@ -169,6 +183,27 @@ class ShortReads:
         # The catalog may have changed, and the read lease may have expired if this process was paused.
         is_known = sqlite.data_version("store") == self._looked_at or self._look_at(sqlite, read.stored)
         return found if is_known and (not read.tables or self._access.is_newest()) else None
+
+    def _keyed_rows(self, scan: KeyedScan, inputs: Sequence[Value], fetched: Fetched | None = None) -> Batch | None:
+        key = scan.key(inputs)
+        try:
+            return None if key is None else self.lookups().rows(scan.lookup, *key, fetched)
+        except apsw.Error:  # the time limit, or DDL that the general path will notice
+            return None
+
+    def lookups(self) -> KeyLookups:
+        """Return the reader of sharded tables by key, and restart the time limit for its queries."""
+        if self._lookups is None:
+            from query.shards.keyed.lookups import KeyLookups
+
+            self._lookups = KeyLookups(self._connected().sqlite, self._access.holders)
+        self._ends = NOT_SEEN
+        return self._lookups
+
+    def store_index(self) -> int:
+        """Return the log index of the latest committed state."""
+        self._ends = inf
+        return store_index(self._connected().sqlite)
 
     def knows_catalog(self, read: ShortRead) -> bool:
         """Return whether a query that just ran was planned with this node's current catalog.

@@ -7,6 +7,7 @@ this module checks and converts them.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from query.emit.changes import EmittedChange
 from query.emit.queries import EmittedQuery
@@ -15,6 +16,9 @@ from query.execution.uncommitted.changed_rows import ChangedRow
 from query.execution.writing.constraints import is_plain, parents_of, scope_of, unique_keys
 from query.execution.writing.executor import strength_of
 from query.prepared import Row
+
+if TYPE_CHECKING:
+    from query.shards.keyed.writes import ShardedWrite
 
 
 class SmallChange:
@@ -31,6 +35,7 @@ class SmallChange:
         "parents",
         "read",
         "scope",
+        "sharded",
         "strength",
         "table",
         "touched",
@@ -44,6 +49,8 @@ class SmallChange:
         self.is_plain = is_plain(written, table, read.stored)
         """Whether the checks at commit time suffice for all its unique and foreign keys."""
         self.scope = () if read.tables else scope_of(written, table, read.stored)
+        self.sharded: ShardedWrite | None = None
+        """Its further checks, if it involves sharded tables."""
         self.strength = strength_of(written, table, read.stored)
         self.parents = parents_of(written, table)
         self.freed_key = next(iter(unique_keys(table, read.stored)), 0) if written.kind == "delete" else 0

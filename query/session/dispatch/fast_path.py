@@ -30,7 +30,8 @@ from query.prepared import Row
 from query.session.config.read_levels import QUORUM, STRONG
 from query.session.state import SessionState, now_us
 from query.session.utility import transactions
-from query.shards.writing.involvement import is_involved
+from query.shards.writing.involvement import is_involved, sharded_tables
+from query.store.refusals import is_buffer_full
 from query.types import Value
 
 logger = logging.getLogger(__name__)
@@ -41,13 +42,22 @@ def note_short(state: SessionState, prepared: PreparedStatement, plan: Plan, sto
 
     The query must have run once, so that it has passed its privilege checks.
     """
-    is_simple = plan.is_simple_read and not is_involved(plan, stored)
-    is_short = is_simple and plan.read is not None and state.shared.short_reads.is_short(plan.read)
-    prepared.short = _short_read(state, plan.read, stored) if is_short and plan.read else None
+    known, written = prepared.short, plan.read
+    if written is None or not plan.is_simple_read or not state.shared.short_reads.is_short(written):
+        prepared.short = None
+    elif not (known and known.written is written and known.stored is stored and known.place is state.place(stored)):
+        prepared.short = _short_read(state, plan, written, stored)
 
 
-def _short_read(state: SessionState, written: EmittedQuery, stored: Catalog) -> ShortRead:
-    return ShortRead(written, stored, state.place(stored), tables_of(written.text))
+def _short_read(state: SessionState, plan: Plan, written: EmittedQuery, stored: Catalog) -> ShortRead | None:
+    """Describe a statement's query for the fast path. Return None if it reads a sharded table other than by key."""
+    tables, keyed = tables_of(written.text), None
+    if not tables.isdisjoint(sharded_tables(stored)):
+        from query.shards.keyed.scans import keyed_scan
+
+        if plan.shards is None or (keyed := keyed_scan(plan.shards.statements[-1], written, stored)) is None:
+            return None
+    return ShortRead(written, stored, state.place(stored), tables, keyed)
 
 
 def _small_change(state: SessionState, prepared: PreparedStatement, change: EmittedChange) -> SmallChange | None:
@@ -55,9 +65,14 @@ def _small_change(state: SessionState, prepared: PreparedStatement, change: Emit
     if prepared.small_for is not prepared.plan:
         catalog, place = prepared.catalog, prepared.place
         require_all(catalog, place.role, prepared.plan.privileges)
-        read = _short_read(state, as_query(change), catalog)
-        prepared.small = small_change(change, read, state.shared.short_reads)
-        prepared.small_for = prepared.plan
+        read = _short_read(state, prepared.plan, as_query(change), catalog)
+        small = read and small_change(change, read, state.shared.short_reads)
+        if small and is_involved(prepared.plan, catalog):
+            from query.shards.keyed.writes import sharded_write
+
+            small.sharded = sharded_write(change, catalog)
+            small = small if small.sharded else None
+        prepared.small, prepared.small_for = small, prepared.plan
     return prepared.small
 
 
@@ -89,9 +104,7 @@ def done_now(state: SessionState, prepared: PreparedStatement, parameters: Seque
     plan = prepared.plan
     if plan.change is None:
         return _ended_now(state, prepared, plan.statement, tell)
-    if plan.steps or plan.failure is not None or state.tools.temporary or is_involved(plan, prepared.catalog):
-        return None
-    if plan.calls_routines:
+    if plan.steps or plan.failure is not None or state.tools.temporary or plan.calls_routines:
         return None
     if state.standing is TransactionStatus.IDLE:
         return _alone_now(state, prepared, plan.change, tuple(parameters), tell)
@@ -112,6 +125,9 @@ def done_now(state: SessionState, prepared: PreparedStatement, parameters: Seque
         return None
     require_all(transaction.catalog, prepared.place.role, plan.privileges)
     state.tools.connection.begin(moment)
+    if is_involved(plan, transaction.catalog):
+        transaction.registration.begin()
+        state.connection.shards.wants_whole_rows = True
     outcome = transaction.change_now(plan.change, tuple(parameters))
     state.has_own |= outcome is not None
     return None if outcome is None else plan.tag(outcome.count)
@@ -228,6 +244,8 @@ def _ended_now(state: SessionState, prepared: PreparedStatement, statement: Stat
         return None
     if not isinstance(transaction, FastPathTransaction) or state.held is not None:
         return None
+    if transaction.registration.since is not None:
+        return None  # only the general path can wait for room in the buffer of sharded tables
     state.statement, state.statement_us = prepared.text, now_us()
     told = _committed_soon(state, transaction, "COMMIT", tell, is_alone=False)
     if told is not None:
@@ -287,9 +305,14 @@ def _agreed(
     except Exception:  # raising here would end all sessions
         logger.exception("could not finish a SQL transaction")
         is_committed, told = False, SqlError("XX000", "internal error", hint="See this node's log for details.")
-    if isinstance(told, FreecloudError) and not (is_alone and told.stable_code == "sql.40001"):
+    if isinstance(told, FreecloudError) and not (is_alone and _is_transient(told)):
         state.untold = transaction.timing.as_race(told) if isinstance(told, SqlError) else told
     tell(tag if is_committed else None)
+
+
+def _is_transient(error: FreecloudError) -> bool:
+    """Return whether the general path should run an autocommit statement again after this refusal."""
+    return error.stable_code == "sql.40001" or (isinstance(error, SqlError) and is_buffer_full(error))
 
 
 def _begun_now(

@@ -30,14 +30,17 @@ from query.shards.holding.backend import (
     page_limit,
     page_of,
 )
+from query.shards.holding.key_reader import Found, KeyReader, Search
 from query.shards.holding.state import COPY, CopyState, CopyUnusable, HeldTable, decode_state
 from query.shards.messages import Page, Scan, Scope
 from query.store import equal_values
+from query.types import Value
 
 logger = logging.getLogger(__name__)
 
 MIB = 1024 * 1024
 WRITER_CACHE_BYTES = 4 * MIB
+KEY_READER_CACHE_BYTES = 8 * MIB
 IDLE_READERS_MAX = 4
 FREE_PAGES_KEPT = 32
 VACUUM_PAGES = 4096
@@ -64,6 +67,7 @@ class ShardFile:
         self._path: Path | None = None
         self._writer: apsw.Connection | None = None
         self._idle: list[apsw.Connection] = []
+        self._key_readers: list[KeyReader] = []
         self._is_open = self._is_closed = False
 
     def state(self) -> CopyState:
@@ -110,6 +114,31 @@ class ShardFile:
                 return page_of((), 0, state)
             with closing(connection.execute(*file_sql.scan_query(connection, state, table, request))) as rows:
                 return page_of(rows, page_limit(request), state)
+
+    def find(self, search: Search, values: Sequence[Value]) -> Found | None:
+        """Look rows up by key without waiting for a writer. Return None if `scan` has to read them.
+
+        That includes every failure, which `scan` then meets too, reports and acts on.
+        """
+        reader = None
+        try:
+            with self._lock:
+                if (path := self._path) is None:
+                    return None
+                idle = self._key_readers
+                reader = idle.pop() if idle else KeyReader(self._connect(path, KEY_READER_CACHE_BYTES), _read_state)
+            found = reader.find(search, values)
+            with self._lock:
+                if idle is self._key_readers and len(idle) < IDLE_READERS_MAX:
+                    idle.append(reader)
+                    reader = None
+        except (apsw.Error, DamagedError, DiskError) as error:
+            logger.debug("cannot look up a key in the shard file: %s", error)
+            return None
+        finally:
+            if reader is not None:
+                reader.close()
+        return found
 
     @contextmanager
     def attached(self, connection: apsw.Connection, scope: Scope, width: int, check: Check) -> Iterator[str]:
@@ -316,8 +345,8 @@ class ShardFile:
                 writer.close()
                 raise
         with self._lock:
-            unused = [*self._idle, self._writer]
-            self._path, self._writer, self._idle = path, writer, []
+            unused: list[apsw.Connection | KeyReader | None] = [*self._idle, *self._key_readers, self._writer]
+            self._path, self._writer, self._idle, self._key_readers = path, writer, [], []
         for connection in filter(None, unused):
             connection.close()
 

@@ -15,6 +15,7 @@ from query.access import Access
 from query.attached.instances import HOLDER as HOLDER_ROLE
 from query.attached.instances import read_instances
 from query.errors import SqlUnavailable
+from query.shards.holding.file import ShardFile
 from query.shards.holding.service import HolderService
 from query.shards.messages import HOLDER, Poll, Report
 from query.shards.shard_map import INSTANCE_PREFIX, ShardMap, reported
@@ -52,6 +53,11 @@ class InProcessHolders:
         self._services: dict[str, HolderService] = {}
         for holder in self.ids:
             self.start(holder)
+
+    @property
+    def local_file(self) -> ShardFile | None:
+        service = self._services.get(self.local)
+        return None if service is None else service.file
 
     def folder_of(self, holder: str) -> Path:
         return self._folder / holder

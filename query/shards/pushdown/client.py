@@ -95,6 +95,8 @@ class FragmentHolders:
     External PostgreSQL servers cannot run them, so a request to one completes immediately with None.
     """
 
+    local_file = None
+
     def __init__(self, holders: Holders) -> None:
         self._holders = holders
         self._exchanges: list[Exchange] = []

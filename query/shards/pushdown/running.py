@@ -118,6 +118,8 @@ def marks_of(connection: Connection, table: int, shards: Sequence[int]) -> list[
 def _partial_results(
     plan: Pushdown, connection: Connection, arguments: Arguments, snapshot: TableSnapshot, shards: list[int]
 ) -> list[bytes]:
+    usual = connection.shards.router
+    usual.before_call()
     marks = marks_of(connection, snapshot.table, shards)
     is_momentary = any(getattr(each.does, "momentary", False) for each in plan.fragment.written.functions.values())
     session = _session_values(connection.moment if is_momentary else StatementContext())
@@ -127,7 +129,6 @@ def _partial_results(
         own = msgpack.packb([mark for mark in marks if mark[1] in wanted])
         return RunFragment(os.urandom(16), scope, plan.encoded, arguments.packed, own, session)
 
-    usual = connection.shards.router
     holders = FragmentHolders(usual.holders)
     with closing(holders), closing(holders):  # a job is interrupted only once, but that may skip one `close`
         router = _FragmentRouter(holders, usual.check, usual.newest)

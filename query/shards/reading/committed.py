@@ -8,7 +8,8 @@ that this session has cached in memory.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain
+from functools import partial
+from itertools import chain, islice
 from operator import itemgetter
 
 import apsw
@@ -16,9 +17,11 @@ import apsw
 from mesh.dataclass import dataclass
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import ShardedTable
+from query.context import interrupts
 from query.errors import SqlError
 from query.shards.keys import shards_of
 from query.shards.reading.copies import Copy, CopyTooLarge, is_worth_a_copy
+from query.shards.reading.local_copy import Indexes, read_locally, search_for
 from query.shards.reading.merging import merged, unmarked
 from query.shards.reading.pruning import EQUALITIES, Condition, comparisons_of, select_shards
 from query.shards.reading.routing import Router
@@ -81,15 +84,7 @@ class CommittedRows:
         self.follow(catalog)
 
     def follow(self, catalog: Catalog) -> None:
-        """Note the table's indexes, which the buffer and the holders both have."""
-        table = self.table
-        self.unique = [BY_ID, *(key.columns for key in table.keys)]
-        self.indexes = [key.columns for key in table.foreign_keys]
-        for index in catalog.btrees(table.oid):
-            numbers = tuple(part.column or -1 for part in index.parts)  # -1: an expression, which nothing matches
-            if not index.where:
-                (self.unique if index.unique else self.indexes).append(numbers)
-        self.indexes += self.unique
+        self.indexes = Indexes(self.table, catalog)
 
     def end_statement(self) -> None:
         self._copies, self._spent, self._is_too_large = [], {}, False
@@ -105,7 +100,9 @@ class CommittedRows:
             raise changed_meanwhile()
         version = self._sqlite.data_version("store")
         if self._snapshot is None or version != self._data_version:
-            self._floor, self._snapshot = None, read_table(self._sqlite, self.table.oid)
+            before, self._snapshot = self._snapshot, read_table(self._sqlite, self.table.oid)
+            if before is None or before.map is not self._snapshot.map:
+                self._floor = None
             self.row_estimate, self._data_version = rows, version
         return self._snapshot
 
@@ -159,12 +156,18 @@ class CommittedRows:
         shards: Sequence[int] | None = None,
     ) -> Iterable[Batch]:
         """Send the first requests to the holders, and return their rows merged with the buffer's."""
-        buffered = self._buffered(columns, conditions, with_shards=with_shards)
+        buffered: Iterable[Batch] = self._buffered(columns, conditions, with_shards=with_shards)
         if not snapshot.is_trimmed:
             return buffered
         shards = select_shards(self.table, conditions) if shards is None else shards
+        if (search := search_for(self.table, self.indexes, columns, conditions)) is not None:
+            interrupts.check()
+            local, shards = read_locally(self._source.router.holders, snapshot, shards, *search)
+            buffered = merged(buffered, [unmarked(self._sqlite, self.table.oid, local)])
+        if not shards:
+            return buffered
         equal = {each.column for each in conditions if each.operator in EQUALITIES}
-        may_skip = bool(conditions) and not any(index[0] in equal for index in self.indexes)
+        may_skip = bool(conditions) and not any(index[0] in equal for index in self.indexes.all)
         work_s = self.row_estimate * SKIPPED_ROW_S if may_skip else 0.0
         router, comparisons = self._source.router, comparisons_of(conditions)
         pages = Scanning(router, snapshot, shards, columns, comparisons, reads_all=reads_all, work_s=work_s)
@@ -175,7 +178,7 @@ class CommittedRows:
     ) -> Iterator[Batch]:
         """Fetch rows, and remember what saves the commit from asking for them again."""
         values = self._equal_values(conditions)
-        unique = next((each for each in self.unique if values.keys() >= set(each)), None)
+        unique = next((each for each in self.indexes.unique if values.keys() >= set(each)), None)
         if unique is not None and (self.table.shard_key in unique or self.table.shard_key not in values):
             yield self._projected(self.lookup(snapshot, unique, [tuple(values[number] for number in unique)]), columns)
             return
@@ -270,6 +273,14 @@ class CommittedRows:
                 self._remembered.add(columns, key, snapshot.index, rows)
         return sorted(found, key=ROW_ID)
 
+    def has_any(self, snapshot: TableSnapshot, columns: tuple[int, ...], keys: Iterable[Key]) -> bool:
+        """Return whether a row has one of these keys, which have no NULL."""
+        for chunk, scan in self._scans(snapshot, columns, self._keys(columns, keys), columns):
+            for batch in scan:
+                if not set(chunk).isdisjoint(self._keys(columns, (row[3:] for row in batch))):
+                    return True
+        return False
+
     def _where_last_seen(self, snapshot: TableSnapshot, ids: Sequence[Key]) -> Batch:
         """Look for rows only in the shards where they were seen, because other shards may be unavailable."""
         known = self._remembered.shards
@@ -282,23 +293,29 @@ class CommittedRows:
     def _fetched_keys(
         self, snapshot: TableSnapshot, columns: tuple[int, ...], keys: list[Key], shards: Sequence[int] | None = None
     ) -> Iterator[tuple[Key, Batch]]:
-        chunks = list(_chunks(keys, KEYS_PER_REQUEST if len(columns) == 1 else COMPOUND_KEYS_PER_REQUEST))
         places = [number + 2 if number else 0 for number in columns]
-        for start in range(0, len(chunks), PARALLEL_REQUESTS):
-            some = chunks[start : start + PARALLEL_REQUESTS]
-            conditions = (self._conditions(columns, chunk) for chunk in some)
-            scans = [
-                self._fetched(snapshot, self.all_columns, each, reads_all=True, with_shards=True, shards=shards)
-                for each in conditions
-            ]
-            for chunk, scan in zip(some, scans, strict=True):
-                found: dict[Key, list[StoredRow]] = {key: [] for key in chunk}
-                for batch in scan:
-                    of_rows = self._keys(columns, (tuple([row[place] for place in places]) for row in batch))
-                    for key, row in zip(of_rows, batch, strict=True):
-                        if key in found:
-                            found[key].append(row)
-                yield from found.items()
+        for chunk, scan in self._scans(snapshot, columns, keys, self.all_columns, shards):
+            found: dict[Key, list[StoredRow]] = {key: [] for key in chunk}
+            for batch in scan:
+                of_rows = self._keys(columns, (tuple([row[place] for place in places]) for row in batch))
+                for key, row in zip(of_rows, batch, strict=True):
+                    if key in found:
+                        found[key].append(row)
+            yield from found.items()
+
+    def _scans(
+        self,
+        snapshot: TableSnapshot,
+        columns: tuple[int, ...],
+        keys: Iterable[Key],
+        returned: tuple[int, ...],
+        shards: Sequence[int] | None = None,
+    ) -> Iterator[tuple[list[Key], Iterable[Batch]]]:
+        """Yield the keys in chunks, each with at least its rows. Several chunks are requested at a time."""
+        chunks = _chunks(keys, KEYS_PER_REQUEST if len(columns) == 1 else COMPOUND_KEYS_PER_REQUEST)
+        fetch = partial(self._fetched, snapshot, returned, reads_all=True, with_shards=True, shards=shards)
+        while some := list(islice(chunks, PARALLEL_REQUESTS)):
+            yield from [(chunk, fetch(self._conditions(columns, chunk))) for chunk in some]
 
     def _keys(self, columns: tuple[int, ...], keys: Iterable[Key]) -> Iterable[Key]:
         if not any(map(self._has_key_form, columns)):

@@ -141,7 +141,7 @@ def _usable(info: Any, columns: Sequence[Declared]) -> dict[int, Term]:
 def _useful(terms: dict[int, Term], committed: CommittedRows) -> dict[int, Term]:
     """Drop the lists that add little to an indexed lookup, because a join would pass them again for each row."""
     single = {term.column for term in terms.values() if term.operator in EQUALITIES and not term.is_list}
-    indexes = [index for index in committed.indexes if index[0] in single]
+    indexes = [index for index in committed.indexes.all if index[0] in single]
     wanted = {committed.table.shard_key}.union(*indexes) - single
     return {place: term for place, term in terms.items() if not (term.is_list and indexes) or term.column in wanted}
 
@@ -150,10 +150,10 @@ def _estimate(terms: Collection[Term], committed: CommittedRows) -> tuple[bool, 
     """Return whether an index serves an equality, the number of rows, and the cost."""
     total = max(committed.row_estimate, ROWS_MIN)
     equal = {term.column for term in terms if term.operator in EQUALITIES}
-    prefix = max(len(list(takewhile(equal.__contains__, index))) for index in committed.indexes)
+    prefix = max(len(list(takewhile(equal.__contains__, index))) for index in committed.indexes.all)
     values = LIST_VALUES if any(term.is_list for term in terms) else 1
     bounds = sum(term.operator not in EQUALITIES for term in terms)
-    if any(equal.issuperset(key) for key in committed.unique):
+    if any(equal.issuperset(key) for key in committed.indexes.unique):
         return True, values, LOOKUP_COST + values * ROW_COST
     if prefix:
         rows = min(total, values * max(2, ROWS_PER_KEY - 2 * (len(equal) + bounds - 1)))

@@ -76,11 +76,17 @@ class Router:
     Args:
         check: Called while waiting. It raises to end the wait.
         newest: Called when no holder of a shard has answered.
+        before_call: Called before a request is sent. It raises if the current thread must not wait.
     """
 
     def __init__(
-        self, holders: Holders, check: Callable[[], None] = lambda: None, newest: Newest | None = None
+        self,
+        holders: Holders,
+        check: Callable[[], None] = lambda: None,
+        newest: Newest | None = None,
+        before_call: Callable[[], None] = lambda: None,
     ) -> None:
+        self.before_call = before_call
         self.holders = holders
         self.newest: Newest = newest or (lambda snapshot: snapshot)
         self.check = check
@@ -150,6 +156,7 @@ class Call:
         without: Collection[str] = (),
         work_s: float = 0.0,
     ) -> None:
+        router.before_call()
         self.router, self.snapshot, self.request = router, snapshot, request
         self.hedge_s = (HEDGE_S if hedge_s is None else hedge_s) + work_s
         self.timeout_s = timeout_s + OVERLOAD * work_s

@@ -51,11 +51,11 @@ class ShardedReads:
 
     def __init__(self, sqlite: apsw.Connection, access: Access, overlay: Overlay, runner: Runner) -> None:
         self.access = access
-        self.router = Router(access.holders, interrupts.check, self._newest)
+        self.router = Router(access.holders, interrupts.check, self._newest, runner.require_thread)
         self.wants_whole_rows = False
         """The running statement writes or locks, so it needs images, and looks rows up in many SQLite statements."""
         self.cursors: WeakSet[object] = WeakSet()
-        self._sqlite, self._overlay, self._runner = sqlite, overlay, runner
+        self._sqlite, self._overlay = sqlite, overlay
         self._writes = UninterruptibleWrites(sqlite)
         sort_bytes = access.spill.limits.sort_bytes
         self._source = Source(sqlite, self.router, COPIES_PER_SORT * sort_bytes, sort_bytes // 2)
@@ -70,7 +70,6 @@ class ShardedReads:
 
     def declare(self, oids: Iterable[int]) -> None:
         """Make the virtual tables of these sharded tables ready for a statement."""
-        self._runner.require_thread()
         for oid in oids:
             committed = self.committed_rows(oid)
             shown = self._overlay.shown(oid)
@@ -85,7 +84,6 @@ class ShardedReads:
     @contextmanager
     def snapshot(self, oid: int) -> Iterator[TableSnapshot]:
         """Keep the connection at one state of the store, and give this table's part of it."""
-        self._runner.require_thread()
         with closing(self._sqlite.execute("SELECT 1 FROM store.changed UNION ALL SELECT 2")):
             yield self.committed_rows(oid).snapshot()
 
@@ -102,6 +100,11 @@ class ShardedReads:
             if max(columns) > len(committed.table.columns):  # the transaction has added it
                 return []
             return committed.lookup(snapshot, tuple(columns), keys)
+
+    def has_any(self, oid: int, columns: Sequence[int], keys: Iterable[Key]) -> bool:
+        """Return whether a committed row has one of these keys. Unlike `lookup`, it remembers nothing."""
+        with self.snapshot(oid) as snapshot:
+            return self.committed_rows(oid).has_any(snapshot, tuple(columns), keys)
 
     def has_columns(self, oid: int, columns: Iterable[int]) -> bool:
         """Return whether `lookup` can search a table by these columns."""
@@ -156,7 +159,6 @@ class ShardedReads:
         self, table: VirtualTable, snapshot: TableSnapshot, plan: ScanPlan, conditions: Sequence[Condition]
     ) -> Iterable[Batch]:
         """Return at least the rows that match: first the committed ones, then those of the transaction."""
-        self._runner.require_thread()
         oid = snapshot.table
         shown = self._overlay.shown(oid) if table.has_overlay else None
         committed = () if shown is not None and shown.emptied else self._stored_rows(snapshot, plan, conditions)

@@ -8,6 +8,7 @@ has a buffered change. For the same reason, a row that changed after the transac
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import ShardedTable
@@ -19,11 +20,14 @@ from query.shards.writing.registration import Registration
 from query.store.entries import RowImages
 from query.types import Value
 
+if TYPE_CHECKING:
+    from query.shards.reading.scanning import Batch
+
 
 class Images:
     """The original rows of sharded tables that one transaction sends with its commit, for conflict detection.
 
-    Every method may block on the servers that store shards, so it must run as a job of `query.execution.runner`.
+    A method that lacks a row requests it from a holder, so it must run as a job of `query.execution.runner`.
     """
 
     def __init__(self, connection: Connection, registration: Registration) -> None:
@@ -50,6 +54,14 @@ class Images:
             if isinstance(stored.find(table), ShardedTable):
                 self._fetch(stored, table, numbers)
                 self._referenced.setdefault(table, set()).update(numbers)
+
+    def keep(self, table: int, rows: Batch, *, are_referenced: bool = False) -> None:
+        """Keep the images of committed rows that the transaction has already read with all their columns."""
+        known, since = self._rows.setdefault(table, {}), self._registration.begin()
+        for row in rows:
+            known.setdefault(row[0], row if row[2] <= since else None)
+            if are_referenced:
+                self._referenced.setdefault(table, set()).add(row[0])
 
     def for_commit(
         self, stored: Catalog, own: Catalog, changes: Sequence[ChangedRows], shared: Iterable[tuple[int, int]]

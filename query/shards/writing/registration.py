@@ -23,10 +23,14 @@ class Registration:
         self.since: int | None = None
         """No snapshot of a sharded table that it reads is older than this log index. None: it is not registered."""
 
-    def begin(self) -> int:
-        """Register, unless that has happened, and return `since`. Call it before the snapshot is taken."""
+    def begin(self, read_index: Callable[[], int] | None = None) -> int:
+        """Register, unless that has happened, and return `since`. Call it before the snapshot is taken.
+
+        Args:
+            read_index: Reads the store's log index, if the statement does not use the session's connection.
+        """
         if self.since is None:
-            read_index = partial(store_index, self._tools.connection.sqlite)
+            read_index = read_index or partial(store_index, self._tools.connection.sqlite)
             self.since = self._tools.access.open_transactions.begin(self, read_index)
         return self.since
 

@@ -196,6 +196,7 @@ async def test_a_session_follows_what_another_one_defines(mesh: Mesh) -> None:
 )
 async def test_comparisons_on_the_key_choose_shards(mesh: Mesh, options: str, condition: str, shards: int) -> None:
     await mesh.fill(options)
+    mesh.store.holders.local = "node-without-shards"
     assert await mesh.say(f"SELECT v FROM t WHERE {condition}")
     assert len({shard for _, request in mesh.scans for shard in request.scope.shards}) == shards
 

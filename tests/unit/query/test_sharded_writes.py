@@ -291,6 +291,7 @@ async def test_a_write_by_the_shard_key_needs_only_its_own_holders(
     monkeypatch.setattr(routing, "HEDGE_S", 3600)  # or a slow answer adds a request to another holder
     mesh = Mesh(tmp_path, holders=6)
     session = await family(mesh, "parent")
+    mesh.store.holders.local = "node-without-shards"
     mesh.requests = 0
     await run(session, "BEGIN", "UPDATE p SET note = 'x' WHERE id = 1", "INSERT INTO c VALUES (9, 2)", "COMMIT")
     assert mesh.requests == 2

@@ -53,7 +53,10 @@ class Buffer(Protocol):
         """Reserve `count` consecutive row ids, and return the first."""
 
     def mark(self, rows: Runs) -> None:
-        """Record that these sharded rows were inserted, updated or deleted, so that their shards copy the change."""
+        """Record that these sharded rows were updated or deleted, so that their shards copy the change."""
+
+    def mark_inserted(self, first: int, last: int) -> Iterator[None]:
+        """Record that the rows with these ids from `take_ids` were inserted, yielding between steps."""
 
 
 class RowTables:
@@ -116,7 +119,7 @@ class RowTables:
                 for number, row in enumerate(rows, first):
                     row.append(number)
                 self.insert_numbered(table, changes.columns, rows)
-                buffer.mark([(first, last)])
+                yield from buffer.mark_inserted(first, last)
             references.note_coming(table, changes.columns, [(last - len(rows) + 1, last)])
             yield
 

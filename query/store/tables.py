@@ -173,8 +173,20 @@ class StoreTables:
             return self._senseless(error)
         if self._run_all([one for one, _ in several], context.index):
             return done("\n" * (len(several) - 1))
-        results = [self._run_one(one, its_payload, context) for one, its_payload in several]
+        results = self._run_each(several, context)
         return done("\n".join([result.detail if isinstance(result, Done) else REFUSED for result in results]))
+
+    def _run_each(self, entries: Sequence[tuple[object, bytes]], context: Context) -> list[Result]:
+        """Apply or refuse each entry of a batch."""
+        if self._sharded is None:
+            return [self._run_one(*each, context) for each in entries]
+        results: list[Result] = []
+        for run, combined in self._sharded.insert_runs(entries):
+            if combined is not None and isinstance(result := self._run_one(combined, b"", context), Done):
+                results += [result] * len(run)
+            else:
+                results += [self._run_one(*each, context) for each in run]
+        return results
 
     def _run_all(self, entries: Sequence[object], index: int) -> bool:
         """Try to apply a batch of row-only commits under one savepoint, and return whether all succeeded.

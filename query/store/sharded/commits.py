@@ -20,6 +20,7 @@ from query.store.physical import is_rewritten
 from query.store.references import ROWS_AT_ONCE, Runs, runs
 from query.store.refusals import BUFFER_FULL, NOT_SHARDED_COMMIT, TRANSACTION_TOO_LARGE, NotApplied, stale
 from query.store.rows import RowTables, cut
+from query.store.sharded.batches import Entry, insert_runs
 from query.store.sharded.marks import Marks, Sharding, select, sharding_of
 from query.store.sharded.trimming import create_shard_tables, name_shards, update_named
 
@@ -38,6 +39,18 @@ class ShardedTables:
         self.rows = rows
         self.last_changes = last_changes
         self._compiled: dict[int, Sharding] = {}
+        self._horizon = b"", 0  # with the encoded map that has it
+
+    def insert_runs(self, entries: Sequence[Entry]) -> Iterator[tuple[list[Entry], ShardedCommit | None]]:
+        return insert_runs(entries, self.catalog)
+
+    def horizon(self) -> int:
+        """Return the shard map's horizon. Comparing the map's bytes is much faster than hashing them for a cache."""
+        for (written,) in select(self.state, "SELECT map FROM shard_map"):
+            if written != self._horizon[0]:
+                self._horizon = written, snapshot.decode_map(written).horizon
+            return self._horizon[1]
+        return 0
 
     def sharding(self, table: ShardedTable) -> Sharding:
         known = self._compiled.get(table.oid)
@@ -74,12 +87,12 @@ class ShardedChanges:
         self._marks = Marks(tables.state, index)
         self._changes: Sequence[Change] = ()
         self._new: set[int] = set()
-        self._has_shards = snapshot.has_shards(self._state.connection)
+        self._has_shards = self._state.connection.table_exists("main", "shard_map")
         if self._is_sharded_commit and self._has_shards:
             self._check_horizon()
 
     def _check_horizon(self) -> None:
-        if self._since < snapshot.read_map(self._state.connection).horizon:
+        if self._since < self._tables.horizon():
             raise stale("The transaction began too long ago to be checked against sharded tables.")
 
     # --- before the rows --------------------------------------------------------------------------------------
@@ -192,6 +205,9 @@ class ShardedChanges:
     def mark(self, sharding: Sharding, rows: Runs) -> None:
         self._marks.mark(sharding, rows)
 
+    def mark_inserted(self, sharding: Sharding, first: int, last: int) -> Iterator[None]:
+        return self._marks.mark_new(sharding, (first, last))
+
     def _select(self, columns: str, table: int) -> list[tuple[int, ...]]:
         return select(self._state, f"SELECT {columns} FROM shard_tables WHERE oid = ?", (table,))
 
@@ -209,7 +225,9 @@ class ShardedChanges:
             create_shard_tables(self._state)
         elif not self._has_shards:
             return
-        self._check_constraints({read.table for read in commit.reads})
+        yield from self._marks.write_new()
+        if self._changes:
+            self._check_constraints({read.table for read in commit.reads})
         has_directories = False
         for old, new in self._changes:
             if isinstance(new, ShardedTable) and new.oid in self._new:
@@ -240,7 +258,10 @@ class ShardedChanges:
             "INSERT INTO shard_tables VALUES (?, ?, 1, 0, 0, 0, ?)",
             (table.oid, last + 1, self._index if is_conversion else 0),
         )
-        yield from self._marks.mark_new(self._tables.sharding(table), self._in_steps(table))
+        for run in self._in_steps(table):
+            yield from self._marks.mark_new(self._tables.sharding(table), run)
+            yield
+        yield from self._marks.write_new()
 
     def _mark_moved(self, table: ShardedTable) -> Iterator[None]:
         """Reassign rows that await copying to shards, after the table's explicit key-to-shard mapping changed.
@@ -291,6 +312,9 @@ class _Buffer:
 
     def mark(self, rows: Runs) -> None:
         self._changes.mark(self._sharding, rows)
+
+    def mark_inserted(self, first: int, last: int) -> Iterator[None]:
+        return self._changes.mark_inserted(self._sharding, first, last)
 
 
 def _check_redefinition(old: ShardedTable, new: object) -> None:

@@ -7,10 +7,12 @@ dead mark (a tombstone). A mark holds the Raft index of the row's last change in
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice
 from operator import itemgetter
 from typing import Any
 
+import apsw
+
+from consensus.fsm.encrypted_sqlite import failure
 from consensus.fsm.sqlite_state import SqliteState
 from mesh.dataclass import dataclass
 from query.catalog.definitions import Column, ShardedTable
@@ -60,7 +62,10 @@ def _sum(terms: Sequence[str]) -> str:
 
 def select(state: SqliteState, statement: str, bindings: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
     """Return all rows of a query, so that the caller may change the tables while it uses them."""
-    return list(state.rows(statement, bindings))
+    try:
+        return state.connection.execute(statement, bindings).fetchall()
+    except apsw.Error as error:
+        raise failure(error, state.path) from error
 
 
 class Marks:
@@ -73,6 +78,8 @@ class Marks:
         self._state = state
         self._index = index
         self._conversions: dict[int, int] = {}
+        self._new_table = 0
+        self._new: list[tuple[int, int, int]] = []  # as from `_measure`
         self._count = 0
         self._converted_bytes = 0
         self.grown_bytes = 0
@@ -85,12 +92,14 @@ class Marks:
         return self._state.row(text, (table, row, shard)) is not None
 
     def mark(self, sharding: Sharding, rows: Runs) -> None:
-        """Record inserted, updated or deleted rows as pending changes for their old and new shards.
+        """Record changed or deleted rows as pending changes for their old and new shards.
 
         Raises:
             NotApplied: A row is too large for a sharded table.
         """
         table, index = sharding.table, self._index
+        if self._new and table.oid == self._new_table and any(last >= self._new[0][1] for _, last in rows):
+            list(self.write_new())
         known = "SELECT id, shard, entry, live, bytes FROM shard_marks WHERE oid = ? AND id BETWEEN ? AND ?"
         written: dict[tuple[int, int], tuple[int, int]] = {}
         for run in rows:
@@ -107,20 +116,28 @@ class Marks:
         )
         self._account(table.oid, index, len(written), sum(size for _, size in written.values()))
 
-    def mark_new(self, sharding: Sharding, rows: Iterable[tuple[int, int]]) -> Iterator[None]:
-        """Record the rows of a newly sharded table as pending changes, one id range per step. Raises like `mark`."""
-        table, ranges = sharding.table.oid, iter(rows)
-        text = f"INSERT INTO shard_marks VALUES ({table}, ?2, ?1, {self._index}, 1, ?3)"
-        while batch := list(islice(ranges, SORTED_MARKS // ROWS_AT_ONCE)):
-            marks = []
-            for run in batch:
-                marks += self._measure(sharding, run)
-                yield
-            marks.sort(key=itemgetter(0))
-            for start in range(0, len(marks), ROWS_AT_ONCE):
-                self._state.run_each(text, marks[start : start + ROWS_AT_ONCE])
-                yield
-            self._account(table, self._index, len(marks), sum(map(itemgetter(2), marks)))
+    def mark_new(self, sharding: Sharding, run: tuple[int, int]) -> Iterator[None]:
+        """Record a range of rows that have no marks, and higher ids than all that do. Raises like `mark`.
+
+        The marks are gathered, so `write_new` must follow the last call.
+        """
+        table, marks = sharding.table.oid, self._measure(sharding, run)
+        if table != self._new_table:
+            yield from self.write_new()
+        self._new_table = table
+        self._new += marks
+        self._account(table, self._index, len(marks), sum(map(itemgetter(2), marks)))
+        if len(self._new) >= SORTED_MARKS:
+            yield from self.write_new()
+
+    def write_new(self) -> Iterator[None]:
+        """Store the gathered marks, yielding between steps."""
+        marks, self._new = sorted(self._new, key=itemgetter(0)), []
+        text = f"INSERT INTO shard_marks VALUES ({self._new_table}, ?2, ?1, ?4, 1, ?3)"
+        entry = (self._index,)
+        for start in range(0, len(marks), ROWS_AT_ONCE):
+            yield
+            self._state.run_each(text, [mark + entry for mark in marks[start : start + ROWS_AT_ONCE]])
 
     def _measure(self, sharding: Sharding, run: tuple[int, int]) -> list[tuple[int, int, int]]:
         """Return the shard, row id and bytes (with overhead) of each locally stored sharded row in an id range."""
@@ -147,6 +164,7 @@ class Marks:
     def remove_all(self, table: int) -> Iterator[None]:
         """Delete all records of a table's row changes that await copying to shards, yielding between steps."""
         text = "SELECT oid, id, shard, entry, bytes FROM shard_marks WHERE oid = ? ORDER BY id, shard LIMIT ?"
+        yield from self.write_new()
         while marks := select(self._state, text, (table, SORTED_MARKS)):
             yield from self.remove(marks)
 

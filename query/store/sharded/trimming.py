@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Generator, Iterable, Iterator
-from itertools import islice
+from itertools import chain, islice
 
 from consensus.fsm.sqlite_state import SqliteState
 from consensus.ledger.ledger_facts import Context
@@ -14,7 +14,7 @@ from query.shards.keys import named_shard
 from query.shards.shard_map import SHARD_MAP, ShardMap
 from query.shards.snapshot import CREATE_SHARD_TABLES, MORE_TO_TRIM, decode_map, has_shards, read_map
 from query.shards.transitions import MapEntry, next_map, with_named
-from query.store.references import ROWS_AT_ONCE
+from query.store.references import ROWS_AT_ONCE, runs
 from query.store.row_sizes import STEP_BYTES
 from query.store.sharded.marks import Marks, select
 
@@ -28,13 +28,11 @@ _MARKED_SHARDS = """WITH RECURSIVE found (shard) AS (SELECT min(shard) FROM shar
     SELECT (SELECT min(shard) FROM shard_marks WHERE shard > found.shard) FROM found WHERE shard IS NOT NULL)
     SELECT shard FROM found WHERE shard IS NOT NULL"""
 
-_PAGE = """SELECT entry, oid, id, shard FROM shard_marks INDEXED BY shard_marks_by_shard
+_PAGE = """SELECT entry, oid, id, shard, live, bytes FROM shard_marks INDEXED BY shard_marks_by_shard
     WHERE shard = ? AND (entry, oid, id) > (?, ?, ?) AND entry <= ? ORDER BY entry, oid, id LIMIT ?"""
 
-_MARK = "SELECT live, bytes FROM shard_marks WHERE oid = ? AND id = ? AND shard = ?"
-
-_Mark = tuple[int, int, int, int]
-"""Identifies a buffered change to a sharded row: (Raft index, table oid, row id, shard)."""
+_Mark = tuple[int, int, int, int, int, int]
+"""A buffered change to a sharded row: (Raft index, table oid, row id, shard, is live, bytes)."""
 
 
 def create_shard_tables(state: SqliteState) -> None:
@@ -110,7 +108,14 @@ def _trim(state: SqliteState, shard_map: ShardMap, index: int) -> Generator[None
     """
     places = shard_map.all_places()
     floors = [(shard, places[shard].floor) for (shard,) in select(state, _MARKED_SHARDS) if shard in places]
-    due = heapq.merge(*(_marks_up_to(state, shard, floor) for shard, floor in floors if floor))
+    streams = []
+    for count, (shard, floor) in enumerate(floors, 1):
+        of_shard = _marks_up_to(state, shard, floor)
+        if floor and (first := next(of_shard, None)) is not None:
+            streams.append(chain([first], of_shard))
+        if count % (ROWS_AT_ONCE // _PAGE_MARKS_MIN) == 0:
+            yield
+    due = heapq.merge(*streams)
     removed: list[tuple[int, int, int, int, int]] = []
     total = 0
     while len(removed) < TRIM_MARKS_MAX and total < TRIM_BYTES_MAX:
@@ -147,17 +152,16 @@ def _remove_rows(state: SqliteState, due: Iterable[_Mark]) -> list[tuple[int, in
 
     Return the records of the changes that were handled, which the caller deletes with `Marks.remove`.
     """
-    execute, taken, total = state.connection.cursor().execute, [], 0
-    buffered: dict[int, list[tuple[int]]] = {}
-    for entry, table, row, shard in due:
-        live, size = execute(_MARK, (table, row, shard)).get
+    taken, total = [], 0
+    buffered: dict[int, list[int]] = {}
+    for entry, table, row, shard, live, size in due:
         taken.append((table, row, shard, entry, size))
         if live:
-            buffered.setdefault(table, []).append((row,))
+            buffered.setdefault(table, []).append(row)
         total += size
         if total >= STEP_BYTES:
             break
     for table, rows in buffered.items():
-        state.run_each(f"DELETE FROM t{table} WHERE _id = ?", rows)
+        state.run_each(f"DELETE FROM t{table} WHERE _id BETWEEN ? AND ?", runs(rows))
         state.run("UPDATE shard_tables SET trimmed = 1 WHERE oid = ? AND NOT trimmed", (table,))
     return taken

@@ -50,6 +50,7 @@ from query.execution.writing.row_evaluator import Outcome, RowEvaluator
 from query.prepared import Row
 from query.shards.writing.images import Images
 from query.shards.writing.involvement import defines_involved, involved_tables, sharded_tables
+from query.shards.writing.new_keys import may_commit, needs_only_free_keys
 from query.shards.writing.registration import Registration
 from query.shards.writing.row_limit import check_row_sizes
 from query.store.entries import SetSequence
@@ -278,21 +279,27 @@ class Transaction:
             is_last: The transaction commits right after it.
         """
         table = self.catalog.table(written.table)
-        is_stored = not self._objects and not self.is_temporary(table.oid) and self.registration.since is None
+        is_stored = not self._objects and not self.is_temporary(table.oid)
+        if self.registration.since is not None:
+            is_stored &= written.kind == "insert" and needs_only_free_keys(table, self.catalog)
         locks_keys = self.tools.locks.have_keys or self.tools.locks.keeper is not None
         if is_last and is_stored and not locks_keys and is_plain(written, table, self.catalog):
-            changing = RowEvaluator(self.tools.connection, self.tools.overlay)
-            find = partial(changing.find, written, table, inputs, lambda row: None)
-            (found,) = await self._changed(
-                [written], lambda _: [changed(written, table, find(), self.catalog)], is_last=is_last
-            )
-            if not table.foreign_keys or await self._let_refer(parents_of(written, table)):
-                self._direct = found if found.outcome.rows else None
-                return found.outcome
+            for found in await self._changed([written], lambda _: self._find_direct(written, inputs), is_last=is_last):
+                if not table.foreign_keys or await self._let_refer(parents_of(written, table)):
+                    self._direct = found if found.outcome.rows else None
+                    return found.outcome
             self.give_back()
             self.tools.runner.replay.position = 0
         *_, found = await self._changed([written], lambda each: each.change(written, inputs), is_last=is_last)
         return found.outcome
+
+    def _find_direct(self, written: EmittedChange, inputs: Several[Value]) -> list[Changed]:
+        """Compute rows that go straight into the commit. Return nothing if a sharded row may have one of their keys."""
+        connection, table = self.tools.connection, self.catalog.table(written.table)
+        outcome = RowEvaluator(connection, self.tools.overlay).find(written, table, inputs, lambda row: None)
+        if not may_commit(connection, table, self.catalog, outcome.rows):
+            return []
+        return [changed(written, table, outcome, self.catalog)]
 
     async def carry_out(self, plan: Plan, inputs: Several[Value], *, is_last: bool) -> tuple[int, Several[Row]]:
         """Execute a data-modifying plan, including WITH parts and triggers. Return its row count and result rows."""

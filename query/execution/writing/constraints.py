@@ -32,6 +32,7 @@ from query.execution.uncommitted.overlay import Overlay
 from query.execution.writing.copied_keys import LOCKED_ROWS_MAX, are_free
 from query.execution.writing.deferred_constraints import DeferredConstraints
 from query.execution.writing.error_details import shown_key
+from query.shards.writing.new_keys import free_keys
 from query.shards.writing.prefetching import ID, prefetch
 from query.store.columns import case_folded, compared, named
 from query.triggers.firing_state import is_replica
@@ -190,6 +191,12 @@ class ConstraintChecker:
             if len(rows) >= WORTH_AN_INDEX:
                 self._overlay.index(table, oid, numbers)
             columns = [table.columns[number - 1] for number in numbers]
+            if isinstance(table, ShardedTable) and not (where or conflict or self._newest):
+                free = free_keys(self._connection, table, numbers, rows, are_all=self._overlay.count == len(rows))
+                if free is not None:
+                    for each in interrupts.checked(free):
+                        self._note(oid, case_folded(columns, each))
+                    continue
             partly = f" AND ({where})" if where else ""
             match = self.match(table, numbers) + partly
             text = f"SELECT _id FROM t{table.oid} WHERE {match} AND _id <> ?{len(columns) + 1}"

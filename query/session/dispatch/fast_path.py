@@ -66,7 +66,7 @@ def _small_change(state: SessionState, prepared: PreparedStatement, change: Emit
         catalog, place = prepared.catalog, prepared.place
         require_all(catalog, place.role, prepared.plan.privileges)
         read = _short_read(state, prepared.plan, as_query(change), catalog)
-        small = read and small_change(change, read, state.shared.short_reads)
+        small = small_change(change, read, state.shared.short_reads) if read else None
         if small and is_involved(prepared.plan, catalog):
             from query.shards.keyed.writes import sharded_write
 

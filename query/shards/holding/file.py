@@ -347,8 +347,9 @@ class ShardFile:
         with self._lock:
             unused: list[apsw.Connection | KeyReader | None] = [*self._idle, *self._key_readers, self._writer]
             self._path, self._writer, self._idle, self._key_readers = path, writer, [], []
-        for connection in filter(None, unused):
-            connection.close()
+        for connection in unused:
+            if connection is not None:
+                connection.close()
 
     def _discard(self, path: Path, error: Exception) -> None:
         logger.error("the shard file %s is damaged (%s); it is now damaged.db, and is copied again", path, error)

@@ -38,6 +38,8 @@ COMPOUND_KEYS_PER_REQUEST = 200
 KEY_BYTES_PER_REQUEST = 128 * 1024
 PARALLEL_REQUESTS = 4
 
+_SIZED = (str, bytes)
+
 SKIPPED_ROW_S = 1e-6
 """The time that a holder needs to test a row. Hedging a scan any sooner would only repeat its work on other holders."""
 
@@ -159,12 +161,14 @@ class CommittedRows:
         buffered: Iterable[Batch] = self._buffered(columns, conditions, with_shards=with_shards)
         if not snapshot.is_trimmed:
             return buffered
+        interrupts.check()
+        search = search_for(self.table, self.indexes, columns, conditions)
+        local, remote = read_locally(self._source.router.holders, snapshot, *search) if search else ([], None)
+        buffered = merged(buffered, [unmarked(self._sqlite, self.table.oid, local)])
+        if remote is not None and not remote:
+            return buffered
         shards = select_shards(self.table, conditions) if shards is None else shards
-        if (search := search_for(self.table, self.indexes, columns, conditions)) is not None:
-            interrupts.check()
-            local, shards = read_locally(self._source.router.holders, snapshot, shards, *search)
-            buffered = merged(buffered, [unmarked(self._sqlite, self.table.oid, local)])
-        if not shards:
+        if remote is not None and not (shards := sorted(remote.intersection(shards))):
             return buffered
         equal = {each.column for each in conditions if each.operator in EQUALITIES}
         may_skip = bool(conditions) and not any(index[0] in equal for index in self.indexes.all)
@@ -337,7 +341,9 @@ def _chunks(keys: Iterable[Key], count_max: int) -> Iterator[list[Key]]:
     size = 0
     for key in keys:
         chunk.append(key)
-        size += sum([len(value) for value in key if isinstance(value, str | bytes)])
+        for value in key:
+            if isinstance(value, _SIZED):
+                size += len(value)
         if len(chunk) == count_max or size > KEY_BYTES_PER_REQUEST:
             yield chunk
             chunk, size = [], 0

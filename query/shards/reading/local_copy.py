@@ -88,13 +88,16 @@ def search_for(
 
 
 def read_locally(
-    holders: Holders, snapshot: TableSnapshot, shards: Sequence[int], search: Search, used: Iterable[Condition]
-) -> tuple[Batch, Sequence[int]]:
-    """Return the rows of the node's own copies in `_id` order, marked ones included, and the shards left to request."""
+    holders: Holders, snapshot: TableSnapshot, search: Search, used: Iterable[Condition]
+) -> tuple[Batch, frozenset[int] | None]:
+    """Return the rows of the node's own copies in `_id` order, marked ones included, and the shards left to request.
+
+    None stands for all shards.
+    """
     file = holders.local_file
     found = file and file.find(search, [value for each in used for value in each.values])
     covered = found and coverage(snapshot.map, found[0], holders.local, snapshot.epoch, snapshot.index)
     if not found or not covered:
-        return [], shards
+        return [], None
     rows = [row for row in found[1] if row[1] in covered.local and row[0] >= snapshot.first_id]
-    return sorted(rows, key=ROW_ID), sorted(covered.remote.intersection(shards)) if covered.remote else ()
+    return sorted(rows, key=ROW_ID), covered.remote

@@ -5,6 +5,8 @@ Source: PostgreSQL 15, section 5.7; `acl.c` (aclitemout, acldefault).
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import PUBLIC, Grant, Role
 from query.catalog.privileges import ALL, FOR_ALL, Grantable, Rights, grants_on, meant_by, rights_of
@@ -30,7 +32,10 @@ def access_list_of_column(catalog: Catalog, found: Grantable, column: int) -> Va
 
 def all_grants(found: Grantable) -> list[Grant]:
     """What was granted, with what the owner has by himself."""
-    told = grants_on(found)
+    told = [
+        replace(each, privileges=ALL[type(found)]) if each.role == each.grantor == found.owner else each
+        for each in grants_on(found)
+    ]
     granted = {grant.role: grant for grant in told}
     usual = [(PUBLIC, FOR_ALL.get(type(found), "")), (found.owner, ALL[type(found)])]
     missing = [Grant(role, letters, "", found.owner) for role, letters in usual if letters and role not in granted]

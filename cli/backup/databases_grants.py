@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from itertools import groupby
 
 from cli.backup.databases_session import OWNER
+from cli.db import default_privileges
 from cli.db.dumped_objects import KEPT_FUNCTIONS, OWN_SCHEMAS, Ask, identifier, literal
 
 FUNCTION_NAME = """\
@@ -91,6 +92,7 @@ class Access:
                         grant = Grant(target, column, privilege, grantee, str(grantor), is_grantable == "t")
                         (self._direct if grantor == owner else self._delegated).append(grant)
         self.statements += [grant.sql for grant in self._direct]
+        self.statements += default_privileges.exact(ask) if with_objects else []
 
     def _add_object(self, kind: str, name: str, owner: str, *, is_default: bool) -> None:
         if kind in ("TABLE", "MATERIALIZED VIEW"):

@@ -15,6 +15,7 @@ from cli.backup.databases_grants import FUNCTION_NAME
 from cli.backup.databases_roles import Role, search_path
 from cli.backup.databases_session import OWNER, Session, explained, sqlstate
 from cli.backup.sections import Context, unknown_entry
+from cli.db import default_privileges
 from cli.db.dumped_objects import KEPT_FUNCTIONS, OWN_SCHEMAS, identifier, literal
 from cli.db.restoring import NOT_COMPUTABLE
 from cli.db.row_batches import Batches
@@ -66,6 +67,8 @@ class DatabaseLoad:
                 self._session = Session(self._context.home, self._name)
             if is_repeated:
                 self._session.commit([str(text) for (text,) in self._session.rows(CLEARING)])
+            # Existing default privileges would add grants to the restored objects.
+            _run_all(self._session, default_privileges.exact(self._session.rows, undo=True))
 
     def apply(self, entry: Entry) -> None:
         if (session := self._session) is None:

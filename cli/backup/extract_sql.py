@@ -13,9 +13,9 @@ from typing import BinaryIO
 
 from cli.backup.archive import Entry, Json
 from cli.backup.databases_session import BLOCK_BYTES
-from cli.backup.extract_table import ABSENT, INDEX, QUALIFIED, TableSelection, function_names, tolerating
+from cli.backup.extract_table import ABSENT, INDEX, QUALIFIED, TableSelection, function_names
 from cli.backup.sections import Counts, not_in_backup, unknown_entry
-from cli.db.dumped_objects import identifier
+from cli.db.dumped_objects import identifier, tolerating
 from cli.db.dumping import BEFORE_ROWS, END, NO_ROWS_MORE, SETTINGS
 from cli.db.other_engines import sharding_as_comment
 from cli.db.restoring import NAME

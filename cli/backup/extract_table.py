@@ -8,10 +8,10 @@ An archive records no dependencies, so they are found by name.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from cli.backup.sections import not_in_backup
-from cli.db.dumped_objects import literal
+from cli.db.dumped_objects import literal, tolerating
 from cli.db.restoring import NAME
 from mesh.errors import UsageError
 
@@ -102,18 +102,6 @@ class TableSelection:
 
 def function_names(definitions: list[str]) -> list[str]:
     return [found[2] for found in map(CREATED.match, definitions) if found and found[1] == "FUNCTION"]
-
-
-def tolerating(statement: str, errors: Mapping[str, str]) -> str:
-    """Wrap a statement so that these conditions do not fail the script. Each has the text of its warning, or ""."""
-    body = f"BEGIN\n{statement}\nEXCEPTION"
-    for conditions, warning in errors.items():
-        action = f"RAISE WARNING '%: %', {literal(warning)}, SQLERRM" if warning else "NULL"
-        body += f"\nWHEN {conditions} THEN {action};"
-    tag = "$do$"
-    while tag in body:
-        tag = f"{tag[:-1]}o$"
-    return f"DO {tag} {body}\nEND {tag};"
 
 
 def _find(tables: list[re.Match[str]], database: str, wanted: str) -> re.Match[str]:

@@ -7,7 +7,7 @@ When it dumps a real PostgreSQL server, it includes only the objects that freecl
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import groupby
 
@@ -150,6 +150,18 @@ def needs(ask: Ask) -> dict[str | None, list[str | None]]:
 
 def comment(about: str, text: str | None) -> list[str]:
     return [] if text is None else [f"COMMENT ON {about} IS {literal(text)};"]
+
+
+def tolerating(statement: str, errors: Mapping[str, str]) -> str:
+    """Wrap a statement so that these conditions do not fail the script. Each has the text of its warning, or ""."""
+    body = f"BEGIN\n{statement}\nEXCEPTION"
+    for conditions, warning in errors.items():
+        action = f"RAISE WARNING '%: %', {literal(warning)}, SQLERRM" if warning else "NULL"
+        body += f"\nWHEN {conditions} THEN {action};"
+    tag = "$do$"
+    while tag in body:
+        tag = f"{tag[:-1]}o$"
+    return f"DO {tag} {body}\nEND {tag};"
 
 
 def literal(text: str) -> str:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Container, Generator, Iterator
 from dataclasses import dataclass
 from graphlib import CycleError, TopologicalSorter
 
-from cli.db import dumped_objects
+from cli.db import default_privileges, dumped_objects
 from cli.db.dumped_objects import Ask, Definition, Row, comment
 from cli.db.dumped_objects import literal as literal
 from mesh.errors import FreecloudError
@@ -181,7 +181,8 @@ class Dump:
         owned_sequences = {each[0] for each in self._sequences if each[7]}
         others = [*self._enums, *self._functions.values()]
         owners = [] if self._only_schema else list(self._of_apps(owned_sequences, others))
-        yield from [*owners, BEFORE_ROWS] if self._functions or self._materialized else []
+        defaults = self._default_privileges()
+        yield from [*owners, BEFORE_ROWS] if self._functions or self._materialized or defaults else []
         for oid in self._tables:
             if oid in self._sharded:  # a later unique index on an expression would rewrite all rows in one transaction
                 yield from self._indexes(oid)
@@ -194,6 +195,7 @@ class Dump:
         yield from self._triggers()
         yield from self._refreshed()
         yield from self._comments()
+        yield from defaults
         yield from owners
 
     def definitions(self) -> Iterator[str]:
@@ -242,6 +244,11 @@ class Dump:
 
     def _extensions(self) -> Iterator[str]:
         return iter(dumped_objects.extensions(self._ask, self._only_schema))
+
+    def _default_privileges(self) -> list[str]:
+        if self._only_schema:
+            return default_privileges.of_app(self._ask, self._only_schema)[0]
+        return default_privileges.portable(self._ask)
 
     def _triggers(self) -> Iterator[str]:
         return dumped_objects.triggers(self._ask, self._names) if self._functions else iter(())

@@ -14,6 +14,7 @@ from typing import TypeVar
 from query.catalog.definitions import (
     Check,
     Database,
+    DefaultPrivileges,
     DisabledReferences,
     EnumType,
     Extension,
@@ -44,19 +45,19 @@ Named = dict[str, int]
 Member = EnumType | Function | Trigger | Extension
 """The objects of a database that are neither schemas nor relations."""
 
-M = TypeVar("M", bound=Member)
+M = TypeVar("M", bound=Member | DefaultPrivileges)
 
 Heading = tuple[type, int, str]
 """A kind of member, what contains it, and its name; "" stands for all names."""
 
 
-def _headings(found: Member) -> list[Heading]:
+def _headings(found: Member | DefaultPrivileges) -> list[Heading]:
     """List the headings under which a member is looked up."""
     match found:
         case Trigger():
             return [(type(found), found.table, ""), (type(found), 0, "")]
-        case Extension():
-            return [(Extension, found.database, "")]
+        case Extension() | DefaultPrivileges():
+            return [(type(found), found.database, "")]
         case EnumType():
             return [(EnumType, found.schema, ""), (EnumType, found.schema, found.name), (EnumType, found.array, "[]")]
     return [(Function, found.schema, ""), (Function, found.schema, found.name)]
@@ -142,7 +143,7 @@ class Catalog:
                 self._roles[found.name] = found.oid
             case Schema():
                 self._schemas.setdefault(found.database, {})[found.name] = found.oid
-            case EnumType() | Function() | Trigger() | Extension():
+            case EnumType() | Function() | Trigger() | Extension() | DefaultPrivileges():
                 for heading in _headings(found):
                     self._members[heading] = (*self._members.get(heading, ()), found.oid)
             case _:
@@ -159,7 +160,7 @@ class Catalog:
                 del self._roles[found.name]
             case Schema():
                 del self._schemas[found.database][found.name]
-            case EnumType() | Function() | Trigger() | Extension():
+            case EnumType() | Function() | Trigger() | Extension() | DefaultPrivileges():
                 for heading in _headings(found):
                     self._members[heading] = tuple(oid for oid in self._members[heading] if oid != found.oid)
             case _:
@@ -377,6 +378,9 @@ class Catalog:
         """By name."""
         found = (self.find(oid) for _, oid in sorted(self._relations.get(schema, {}).items()))
         return [relation for relation in found if isinstance(relation, Table | Index | View | Sequence)]
+
+    def default_privileges(self, database: int) -> list[DefaultPrivileges]:
+        return self._listed(DefaultPrivileges, database)
 
     def roles(self) -> list[Role]:
         """By name."""

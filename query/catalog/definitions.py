@@ -26,6 +26,9 @@ ROW_ARRAY = 0xC000_0000
 NEWER_KIND = re.compile(rb"\x93[\xa0-\xbf]catalog\.(?!database|instance|role|schema|table|sharded|index|view|sequence)")
 """Matches the start of an encoded record that nodes below feature level 20 cannot read."""
 
+DEFAULT_PRIVILEGES_KIND = "catalog.default-privileges"
+"""The kind of record that nodes below feature level 28 cannot read."""
+
 PUBLIC = 0
 """Among the grantees of a `Grant`: everybody."""
 
@@ -454,6 +457,39 @@ class Extension:
     comment: str = ""
 
 
-Object = Database | Role | Schema | Table | Index | View | Sequence | EnumType | Function | Trigger | Extension
+@CATALOG.message(DEFAULT_PRIVILEGES_KIND)
+@dataclass(frozen=True, slots=True)
+class DefaultPrivileges:
+    """The grants with which one role's new objects of one kind begin, as in `pg_default_acl`.
+
+    A record for the whole database replaces the built-in defaults, and one for a schema adds to that.
+    """
+
+    oid: int
+    database: int
+    schema: int  # 0: the whole database
+    owner: int  # the role that creates the objects
+    kind: str  # relation, sequence, function, type or schema
+    grants: tuple[Grant, ...]
+
+    @property
+    def name(self) -> str:
+        return f"default privileges on new {self.kind}s"
+
+
+Object = (
+    Database
+    | Role
+    | Schema
+    | Table
+    | Index
+    | View
+    | Sequence
+    | EnumType
+    | Function
+    | Trigger
+    | Extension
+    | DefaultPrivileges
+)
 Relation = Table | Index | View | Sequence
 """What has a name in a schema; no two have the same there."""

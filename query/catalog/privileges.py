@@ -85,6 +85,15 @@ ALL: dict[type, str] = {
 FOR_ALL: dict[type, str] = {Database: "Tc", EnumType: "U", Function: "X"}
 """What everybody may as long as nothing else was said to everybody."""
 
+DEFAULT_KINDS: dict[str, type] = {
+    "relation": Table,
+    "sequence": Sequence,
+    "function": Function,
+    "type": EnumType,
+    "schema": Schema,
+}
+"""The kinds of objects that have default privileges. Views count as tables."""
+
 KINDS: dict[type, str] = {
     DisabledReferences: "trigger",
     EnumType: "type",
@@ -285,6 +294,19 @@ def revoked(
     now = Grant(role, kept, _without(before.grantable, privileges), before.grantor)
     others = tuple(grant for grant in grants if grant is not before)
     return (*others, now) if kept or (role == PUBLIC and for_all) else others
+
+
+def first_grants(catalog: Catalog, database: int, kind: str, owner: int, schema: int) -> tuple[Grant, ...]:
+    """Return the grants that default privileges give a new object. Those of the owner are implied."""
+    every = catalog.default_privileges(database)
+    found = [each for each in every if (each.owner, each.kind) == (owner, kind) and each.schema in (0, schema)]
+    grants: tuple[Grant, ...] = ()
+    if found and (for_all := FOR_ALL.get(DEFAULT_KINDS[kind], "")):
+        grants = (Grant(PUBLIC, for_all if all(each.schema for each in found) else "", "", owner),)
+    for grant in (grant for each in found for grant in each.grants if grant.role != owner):
+        grants = granted(grants, grant.role, grant.privileges, owner, grantable=False)
+        grants = granted(grants, grant.role, grant.grantable, owner, grantable=True)
+    return tuple(sorted(grants, key=lambda each: each.role))
 
 
 def settled(found: Grantable) -> tuple[Grant, ...]:

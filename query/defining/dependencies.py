@@ -150,6 +150,8 @@ def _dependents(draft: Draft, thing: ObjectAddress, on_relations: Mapping[int, l
             yield from (
                 (ObjectAddress(each.oid), False) for each in draft.catalog.relations(found.oid) if not _is_part(each)
             )
+            defaults = draft.catalog.default_privileges(found.database)
+            yield from ((ObjectAddress(each.oid), True) for each in defaults if each.schema == found.oid)
             members = draft.catalog.members(found.database)
             yield from (
                 (ObjectAddress(m.oid), False) for m in members if not isinstance(m, Trigger) and m.schema == found.oid

@@ -9,12 +9,15 @@ from query.backend import Notice
 from query.bind.coercions import located
 from query.catalog.catalog import PG_CATALOG, PG_TEMP, Catalog, Member
 from query.catalog.definitions import (
+    PUBLIC,
     ROW_ARRAY,
     ROW_TYPE,
     Database,
+    DefaultPrivileges,
     EnumType,
     Extension,
     Function,
+    Grant,
     Index,
     Key,
     MaterializedView,
@@ -27,7 +30,16 @@ from query.catalog.definitions import (
     View,
 )
 from query.catalog.definitions import Sequence as SequenceOf
-from query.catalog.privileges import is_owner, kind_of, may, may_look_into, refuse_predefined, require, usable_path
+from query.catalog.privileges import (
+    first_grants,
+    is_owner,
+    kind_of,
+    may,
+    may_look_into,
+    refuse_predefined,
+    require,
+    usable_path,
+)
 from query.defining.plan_types import Change, Context, DdlPlan, Step
 from query.errors import SqlError, unsupported
 from query.parse.table_tree import RoleName
@@ -181,6 +193,10 @@ class Draft:
 
     def shown(self, found: Object) -> str:
         """Its name as errors have it: with its schema where that is needed."""
+        if isinstance(found, DefaultPrivileges):
+            owner, schema = self.catalog.find(found.owner), self.catalog.find(found.schema)
+            where = f" in schema {schema.name}" if schema else ""
+            return f"{found.name} belonging to role {owner.name if owner else found.owner}{where}"
         if isinstance(found, EnumType):
             return self.shown_type(found.oid)
         if isinstance(found, Database | Role | Schema | Trigger | Extension):
@@ -250,6 +266,13 @@ class Draft:
             raise SqlError("42501", f"must be owner of {kind_of(found)} {found.name}")
 
     # --- roles ------------------------------------------------------------------------------------------------
+
+    def first_grants(self, kind: str, schema: int = 0, owner: int = 0) -> tuple[Grant, ...]:
+        """Return the grants of a new object, which belongs to the current role unless `owner` is given."""
+        return first_grants(self.before, self.context.database, kind, owner or self.context.role.oid, schema)
+
+    def grantee(self, name: RoleName) -> int:
+        return PUBLIC if name.is_keyword and name.name == "public" else self.role(name).oid
 
     def role(self, name: RoleName) -> Role:
         """The role of this name, or of this place in the session."""

@@ -114,6 +114,8 @@ def _drop_database(draft: Draft, statement: Drop) -> None:
         raise SqlError("42809", f'cannot drop database "{name}" because it is an attached instance', hint=hint)
     if found.oid == draft.context.database:
         raise SqlError("55006", "cannot drop the currently open database")
+    for defaults in draft.catalog.default_privileges(found.oid):
+        draft.remove(defaults.oid)
     for member in draft.catalog.members(found.oid):
         draft.remove(member.oid)
     for schema in draft.catalog.schemas(found.oid):

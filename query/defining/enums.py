@@ -33,7 +33,8 @@ def create_enum(draft: Draft, statement: CreateEnum) -> str:
         seen.add(label)
     oid = ENUMS + draft.context.new_number() % (ENUM_ARRAYS - ENUMS)  # a trial plan has numbers from 2**31 on
     labels = new_labels(statement.labels, draft.context.new_number)
-    draft.put(EnumType(oid, schema.oid, name, draft.context.role.oid, ARRAY_OF[oid], labels))
+    grants = draft.first_grants("type", schema.oid)
+    draft.put(EnumType(oid, schema.oid, name, draft.context.role.oid, ARRAY_OF[oid], labels, grants))
     return "CREATE TYPE"
 
 

@@ -59,7 +59,7 @@ def create_function(draft: Draft, statement: CreateFunction) -> str:
     made = with_options(draft, replace(made, rows=DEFAULT_ROWS * made.returns_set), statement.options)
     _check_pseudo_types(made)
     if (old := draft.catalog.overload(schema.oid, made.name, made.signature)) is None:
-        made = replace(made, oid=draft.context.new_number())
+        made = replace(made, oid=draft.context.new_number(), grants=draft.first_grants("function", schema.oid))
     elif not statement.replace:
         raise SqlError("42723", f'function "{made.name}" already exists with same argument types')
     else:

@@ -39,6 +39,7 @@ from query.catalog.privileges import (
     settled,
     upheld,
 )
+from query.defining.default_privileges import drop_default_privileges
 from query.defining.dependencies import ObjectAddress, drop
 from query.defining.draft import Draft, kind_of
 from query.defining.roles import objects
@@ -46,7 +47,7 @@ from query.defining.signatures import find_function, require_type
 from query.errors import SqlError, unsupported
 from query.parse.definition_tree import Grant, Privilege, ReassignOwned
 from query.parse.routine_tree import MemberName
-from query.parse.table_tree import Names, RoleName
+from query.parse.table_tree import Names
 from query.parse.tree import TypeName
 
 GRANTABLE = (Database, Schema, Table, View, Sequence, EnumType, Function)
@@ -54,7 +55,7 @@ GRANTABLE = (Database, Schema, Table, View, Sequence, EnumType, Function)
 
 def grant(draft: Draft, statement: Grant) -> str:
     tag = "REVOKE" if statement.revoke else "GRANT"
-    roles = [PUBLIC if _is_public(role) else draft.role(role).oid for role in statement.roles]
+    roles = [draft.grantee(role) for role in statement.roles]
     if statement.grant_option and not statement.revoke and PUBLIC in roles:
         raise SqlError("0LP01", "grant options can only be granted to roles")
     for found in list(_objects(draft, statement)):
@@ -96,10 +97,6 @@ def _grantor(draft: Draft, found: Grantable, letter: str) -> int:
         return found.owner
     able = {each.role for each in found.grants if letter in each.grantable} & rights_of(draft.catalog, role).roles
     return role.oid if role.oid in able else min(able)
-
-
-def _is_public(role: RoleName) -> bool:
-    return role.is_keyword and role.name == "public"
 
 
 def _objects(draft: Draft, statement: Grant) -> Iterator[Grantable]:
@@ -254,6 +251,7 @@ def reassign_owned(draft: Draft, statement: ReassignOwned) -> str:
         if isinstance(found, GRANTABLE) and any(each.role in owners for each in found.grants):
             left: tuple[GrantOf, ...] = tuple(each for each in settled(found) if each.role not in owners)
             draft.put(replace(found, grants=upheld(left, found.owner)))
+    drop_default_privileges(draft, owners)
     mine = [
         ObjectAddress(found.oid)
         for found in objects(draft)

@@ -40,7 +40,7 @@ def create_materialized_view(draft: Draft, statement: CreateMaterializedView) ->
     for column in view.columns:
         check_storable(column.name, column.type)
     columns = tuple(Column(number, each.name, each.type, each.typmod) for number, each in enumerate(view.columns, 1))
-    made = MaterializedView(table.oid, table.schema, table.name, table.owner, columns)
+    made = MaterializedView(table.oid, table.schema, table.name, table.owner, columns, grants=table.grants)
     draft.put(replace(made, query=view.query, needs=view.needs, seen=view.seen, is_populated=written.with_data))
     if written.with_data:
         draft.steps.append(Populate(table.oid))

@@ -8,6 +8,7 @@ from query.catalog.catalog import Catalog
 from query.catalog.privileges import require
 from query.defining.altering import alter
 from query.defining.comments import comment
+from query.defining.default_privileges import alter_default_privileges
 from query.defining.draft import Draft
 from query.defining.dropping import drop_objects
 from query.defining.granting import grant, reassign_owned
@@ -26,6 +27,7 @@ from query.defining.views import create_view
 from query.errors import SqlError
 from query.parse.definition_tree import (
     Alter,
+    AlterDefaultPrivileges,
     AlterRole,
     AlterRoleSetting,
     AlterSequence,
@@ -116,6 +118,8 @@ def _carry_out_on_roles(draft: Draft, statement: Definition) -> str:
             return alter_role_setting(draft, statement)
         case Grant():
             return grant(draft, statement)
+        case AlterDefaultPrivileges():
+            return alter_default_privileges(draft, statement)
         case GrantRole():
             return grant_role(draft, statement)
         case ReassignOwned():

@@ -12,6 +12,7 @@ from query.catalog.catalog import PG_TEMP
 from query.catalog.definitions import (
     Column,
     Database,
+    DefaultPrivileges,
     Extension,
     Index,
     Instance,
@@ -164,7 +165,7 @@ def _check_free(draft: Draft, schema: Schema, name: str) -> None:
 
 def set_owner(draft: Draft, found: Object, name: RoleName) -> None:
     new = draft.role(name)
-    if isinstance(found, Role | Index | Trigger | Extension):
+    if isinstance(found, Role | Index | Trigger | Extension | DefaultPrivileges):
         raise SqlError("42809", f"cannot change owner of {kind_of(found)} {found.name}")
     if not is_member(draft.catalog, draft.context.role, new):
         raise SqlError("42501", f'must be member of role "{new.name}"')

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from query.catalog.definitions import Database, Index, Object, Role, Trigger
+from query.catalog.definitions import Database, DefaultPrivileges, Index, Object, Role, Trigger
 from query.catalog.privileges import is_member, owner_of
 from query.context.parameters import NOTHING_SET
 from query.defining.draft import Draft, kind_of
@@ -161,6 +161,7 @@ def objects(draft: Draft) -> Iterable[Object]:
     yield from draft.catalog.schemas(draft.context.database)
     yield from (found for found in draft.catalog.everything(draft.context.database) if not isinstance(found, Index))
     yield from (found for found in draft.catalog.members(draft.context.database) if not isinstance(found, Trigger))
+    yield from draft.catalog.default_privileges(draft.context.database)
     every = (found for _, found in draft.catalog.objects.values())
     yield from (found for found in every if isinstance(found, Database))
 
@@ -168,7 +169,7 @@ def objects(draft: Draft) -> Iterable[Object]:
 def _depending(draft: Draft, role: Role) -> list[str]:
     lines = []
     for found in sorted(objects(draft), key=lambda each: each.oid % ENUMS):
-        name = f"{kind_of(found)} {draft.shown(found)}"
+        name = draft.shown(found) if isinstance(found, DefaultPrivileges) else f"{kind_of(found)} {draft.shown(found)}"
         if owner_of(draft.catalog, found) == role.oid:
             lines.append(f"owner of {name}")
         elif any(grant.role == role.oid for grant in getattr(found, "grants", ())):

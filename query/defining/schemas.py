@@ -69,7 +69,8 @@ def create_schema(draft: Draft, statement: CreateSchema) -> str:
             raise SqlError("42P06", f'schema "{name}" already exists')
         draft.notice(f'schema "{name}" already exists, skipping', "42P06")
         return "CREATE SCHEMA"
-    draft.put(Schema(draft.context.new_number(), database.oid, name, owner.oid))
+    grants = draft.first_grants("schema", owner=owner.oid)
+    draft.put(Schema(draft.context.new_number(), database.oid, name, owner.oid, grants))
     return "CREATE SCHEMA"
 
 

@@ -46,7 +46,7 @@ def new_sequence(
         raise SqlError("42601", "syntax error", position=told["restart"].at + 1)
     type_ = _type(told, type_)
     blank = Sequence(draft.context.new_number(), schema.oid, name, owner or draft.context.role.oid, type_, 1, 1, 1, 1)
-    return _with_options(blank, told, is_new=True)
+    return _with_options(replace(blank, grants=draft.first_grants("sequence", schema.oid, owner)), told, is_new=True)
 
 
 def sequence_for(

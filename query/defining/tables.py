@@ -111,7 +111,8 @@ def new_table(draft: Draft, statement: CreateTable | CreateTableAs) -> Table | N
         if parameter not in PARAMETERS and not parameter.startswith(("autovacuum_", "toast_", "toast.")):
             raise SqlError("22023", f'unrecognized parameter "{parameter}"')
     draft.on_commit = statement.on_commit
-    table = Table(draft.context.new_number(), schema.oid, name, draft.context.role.oid, ())
+    grants = draft.first_grants("relation", schema.oid)
+    table = Table(draft.context.new_number(), schema.oid, name, draft.context.role.oid, (), grants=grants)
     draft.put(table)
     return table
 

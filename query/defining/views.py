@@ -40,7 +40,10 @@ def create_view(draft: Draft, statement: CreateView) -> str:
     schema = draft.schema_to_create_in(statement.name, statement.at, temporary=temporary)
     before = _before(draft, statement, schema)
     if before is None:
-        before = View(draft.context.new_number(), schema.oid, statement.name[-1], draft.context.role.oid, "", ())
+        grants = draft.first_grants("relation", schema.oid)
+        before = View(
+            draft.context.new_number(), schema.oid, statement.name[-1], draft.context.role.oid, "", (), grants
+        )
     _check_columns(before.columns, columns)
     if before.oid in _below(draft, needs):
         raise unsupported("a view that depends on itself", position=statement.at + 1)

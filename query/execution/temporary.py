@@ -10,7 +10,19 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from query.catalog.catalog import PG_TEMP, Catalog
-from query.catalog.definitions import Database, Function, Index, Object, Role, Schema, Sequence, Table, Trigger, View
+from query.catalog.definitions import (
+    Database,
+    DefaultPrivileges,
+    Function,
+    Index,
+    Object,
+    Role,
+    Schema,
+    Sequence,
+    Table,
+    Trigger,
+    View,
+)
 from query.errors import SqlError
 from query.execution.sequence.private_sequences import OwnSequences
 from query.execution.uncommitted.overlay import Overlay
@@ -47,7 +59,7 @@ class Temporary:
                 return oid in self._objects
             case Schema():
                 return found.name == PG_TEMP
-            case Database() | Role():
+            case Database() | Role() | DefaultPrivileges():
                 return False
         return catalog.schema_of(found).name == PG_TEMP
 

@@ -72,8 +72,8 @@ class Altering(Creating):
         at = self.next.at
         self.expect("alter")
         self.refuse_by_name("ALTER", at)
-        if self.is_word("default", "privileges"):
-            raise unsupported("ALTER DEFAULT PRIVILEGES", position=at + 1)
+        if self.take("default", "privileges"):
+            return self.default_privileges(at)
         if self.is_word("system") or self.is_word("large", "object"):
             raise unsupported(f"ALTER {self.next.text.upper()}", position=at + 1)
         kind = self._kind(*MEMBER_KINDS, "user", "group")

@@ -223,6 +223,14 @@ class Grant:
 
 
 @dataclass(frozen=True, slots=True)
+class AlterDefaultPrivileges:
+    roles: tuple[RoleName, ...]  # FOR ROLE
+    schemas: tuple[str, ...]  # IN SCHEMA
+    action: Grant  # without objects; its kind is relation, sequence, function, type or schema
+    at: int
+
+
+@dataclass(frozen=True, slots=True)
 class GrantRole:
     """GRANT or REVOKE of role membership."""
 
@@ -262,6 +270,7 @@ Definition = (
     | Comment
     | Grant
     | GrantRole
+    | AlterDefaultPrivileges
     | ReassignOwned
     | CreateMaterializedView
     | Refresh

@@ -1,4 +1,4 @@
-"""Parse CREATE ROLE, ALTER ROLE, GRANT and REVOKE.
+"""Parse CREATE ROLE, ALTER ROLE, GRANT, REVOKE and ALTER DEFAULT PRIVILEGES.
 
 Source: PostgreSQL 15, `gram.y` (CreateRoleStmt, AlterRoleStmt, GrantStmt, GrantRoleStmt, ReassignOwnedStmt).
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from query.errors import SqlError, unsupported
 from query.parse.definition_tree import (
+    AlterDefaultPrivileges,
     AlterRole,
     AlterRoleSetting,
     CreateRole,
@@ -29,6 +30,15 @@ ATTRIBUTES = ("superuser", "login", "createdb", "createrole", "inherit", "bypass
 WITH_MEMBERS = {("in", "role"): "in role", ("in", "group"): "in role", ("role",): "role", ("user",): "role"}
 
 IN_SCHEMA = ("tables", "sequences", "functions", "procedures", "routines")
+
+DEFAULT_KINDS = {
+    "tables": "relation",
+    "sequences": "sequence",
+    "functions": "function",
+    "routines": "function",
+    "types": "type",
+    "schemas": "schema",
+}
 
 NOT_GRANTED = (
     ("procedure", "domain", "language", "tablespace", "parameter"),
@@ -135,14 +145,44 @@ class Roles(Functions):
         else:
             kind, objects = self._objects(at)
         self.expect("from" if revoke else "to")
-        self.take("group")
-        roles = self.role_names()
+        roles = self.listed(self._grantee)
         if not revoke:
             grant_option = self.take("with", "grant", "option")
         if self.take("granted", "by") and self.role_name() != RoleName("current_user", True):
             raise unsupported("GRANTED BY other than CURRENT_USER", position=at + 1)
         cascade = revoke and self.one_of("cascade", "restrict") == "cascade"
         return Grant(privileges, kind, objects, roles, at, revoke, grant_option, cascade, tuple(arguments))
+
+    def default_privileges(self, at: int) -> AlterDefaultPrivileges:
+        """Parse what follows ALTER DEFAULT PRIVILEGES."""
+        roles: tuple[RoleName, ...] = ()
+        schemas: tuple[str, ...] = ()
+        while self.is_word("for") or self.is_word("in"):
+            option = self.advance()
+            if roles if option.text == "for" else schemas:
+                raise SqlError("42601", "conflicting or redundant options", position=option.at + 1)
+            if option.text == "for":
+                roles = self.role_names() if self.one_of("role", "user") else self.refuse()
+            else:
+                self.expect("schema")
+                schemas = self.listed(self.name)
+        revoke = (self.one_of("grant", "revoke") or self.refuse()) == "revoke"
+        grant_option = revoke and self.take("grant", "option", "for")
+        privileges = self._privileges()
+        self.expect("on")
+        kind = DEFAULT_KINDS[self.one_of(*DEFAULT_KINDS) or self.refuse()]
+        self.expect("from" if revoke else "to")
+        grantees = self.listed(self._grantee)
+        if revoke:
+            self.one_of("cascade", "restrict")
+        else:
+            grant_option = self.take("with", "grant", "option")
+        action = Grant(privileges, kind, (), grantees, at, revoke, grant_option)
+        return AlterDefaultPrivileges(roles, schemas, action, at)
+
+    def _grantee(self) -> RoleName:
+        self.take("group")
+        return self.role_name()
 
     def _privileges(self) -> tuple[Privilege, ...]:
         if self.take("all"):

@@ -17,6 +17,7 @@ from query.catalog.definitions import (
     CATALOG,
     PUBLIC,
     Database,
+    DefaultPrivileges,
     EnumType,
     Extension,
     ForeignKey,
@@ -239,6 +240,8 @@ def _names_of(made: Object) -> list[tuple[str, str]]:
             return [(f"triggers {made.table}", made.name)]
         case Extension():
             return [(f"extensions {made.database}", made.name)]
+        case DefaultPrivileges():
+            return [(f"default privileges {made.database} {made.schema} {made.owner}", made.kind)]
         case Table():
             return [(f"relations {made.schema}", name) for name in (made.name, *(key.name for key in made.keys))]
         case _:
@@ -257,6 +260,8 @@ def _needs_of(made: Object) -> list[int]:
             return [made.table, made.function] if made.function else [made.table]
         case Extension():
             return [made.owner, made.schema]
+        case DefaultPrivileges():
+            needed = {made.owner, made.schema or made.database}
         case EnumType():
             needed = {made.owner, made.schema}
         case MaterializedView() | Function():
@@ -287,6 +292,8 @@ def _taken(new: Object, name: str) -> tuple[str, str]:
             return "42710", f'type "{name}" already exists'
         case Function():
             return "42723", f'function "{name}" already exists with same argument types'
+        case DefaultPrivileges():
+            return "40001", f"could not serialize access due to concurrent update of {new.name}"
         case Trigger() | Extension():
             return "42710", f'{type(new).__name__.lower()} "{name}" already exists'
         case _:

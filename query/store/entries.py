@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from mesh.dataclass import dataclass
 from mesh.versioned import Codec, Limits
-from query.catalog.definitions import NEWER_KIND
+from query.catalog.definitions import DEFAULT_PRIVILEGES_KIND, NEWER_KIND
 
 PART = "sql"
 """The name of the SQL store's sub-state-machine in the cluster's Raft group."""
@@ -32,6 +32,9 @@ TENURES_LEVEL = 12
 
 ROUTINES_LEVEL = 20
 """The feature level that adds enums, functions, triggers, extensions, materialized views and catalog-only indexes."""
+
+DEFAULT_PRIVILEGES_LEVEL = 28
+"""The cluster feature level that adds ALTER DEFAULT PRIVILEGES."""
 
 SHARDS_LEVEL = 17
 """The cluster feature level that adds sharded tables and attached PostgreSQL servers."""
@@ -251,7 +254,7 @@ class SetSequence:
 def level_of(payload: bytes) -> int:
     """Return the feature level (protocol version) that nodes need to apply this encoded, unbatched SQL entry."""
     if NEWER_KIND.search(payload):
-        return ROUTINES_LEVEL
+        return DEFAULT_PRIVILEGES_LEVEL if DEFAULT_PRIVILEGES_KIND.encode() in payload else ROUTINES_LEVEL
     if payload.startswith(SQL.encode(Fragment(b"", 0, b"", is_last=True)).partition(b"\xc4")[0]):  # the header only
         return FRAGMENTS_LEVEL
     if payload.startswith(SQL.encode(SharingCommit((), ())).partition(b"\x90")[0]):

@@ -9,9 +9,18 @@ from consensus.ledger.ledger_entries import ForPart
 from consensus.proposals.outcomes import Committed, committed
 from consensus.proposals.proposer import Outcome
 from mesh.errors import FreecloudError, RefusedError
-from query.store.entries import BEHIND, FEATURE_LEVEL, FRAGMENTS_LEVEL, PART, ROUTINES_LEVEL, SHARDS_LEVEL
+from query.store.entries import (
+    BEHIND,
+    DEFAULT_PRIVILEGES_LEVEL,
+    FEATURE_LEVEL,
+    FRAGMENTS_LEVEL,
+    PART,
+    ROUTINES_LEVEL,
+    SHARDS_LEVEL,
+)
 
 _FEATURES = {
+    DEFAULT_PRIVILEGES_LEVEL: "default privileges",
     FRAGMENTS_LEVEL: "rows or schema changes larger than 1 MiB",
     ROUTINES_LEVEL: "enums, functions, triggers, extensions, materialized views and GIN, GiST or BRIN indexes",
     SHARDS_LEVEL: "sharded tables and attached databases",

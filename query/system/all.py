@@ -14,7 +14,7 @@ FAMILIES: dict[str, str] = {
     "query.system.types": "pg_type pg_proc pg_cast",
     "query.system.enum_types": "pg_enum",
     "query.system.triggers": "pg_trigger triggers triggered_update_columns",
-    "query.system.databases": "pg_namespace pg_database pg_description pg_init_privs",
+    "query.system.databases": "pg_namespace pg_database pg_description pg_init_privs pg_default_acl",
     "query.system.extensions": "pg_extension pg_available_extensions pg_available_extension_versions pg_opclass",
     "query.system.locks": "pg_locks",
     "query.system.time_zones": "pg_timezone_names pg_timezone_abbrevs",
@@ -37,7 +37,7 @@ FAMILIES: dict[str, str] = {
 
 EMPTY = frozenset(
     """
-    pg_default_acl pg_event_trigger
+    pg_event_trigger
     pg_foreign_data_wrapper pg_foreign_server pg_foreign_table pg_inherits pg_largeobject
     pg_largeobject_metadata pg_parameter_acl pg_partitioned_table pg_policies pg_policy
     pg_prepared_xacts pg_publication pg_publication_namespace pg_publication_rel pg_publication_tables

@@ -26,15 +26,18 @@ from query.catalog.definitions import (
     ViewColumn,
 )
 from query.resolution.system_tables import INFORMATION_SCHEMA
-from query.system.access_lists import access_list
+from query.system.access_lists import access_list, written
 from query.system.extensions import comment_rows
 from query.system.library import CatalogContext, Record, SystemTables, system_records
 from query.system.names import INFORMATION_SCHEMA_OID, PG_CATALOG_OID, schema_number
+from query.values.array_form import listed
 
 TABLES = SystemTables()
 
 MEMBER_TABLES: dict[type, int] = {EnumType: 1247, Function: 1255, Trigger: 2620, Extension: 3079}
 """The oids of `pg_type`, `pg_proc`, `pg_trigger` and `pg_extension`."""
+
+DEFAULT_ACL_TYPES = {"relation": "r", "sequence": "S", "function": "f", "type": "T", "schema": "n"}
 
 UTF8 = 6
 DEFAULT_TABLESPACE = 1663
@@ -95,6 +98,19 @@ def first_grants(seen: CatalogContext) -> Iterator[Record]:
     for schema in schema_with(seen, PG_CATALOG_OID):
         if granted := schema["nspacl"]:
             yield {"objoid": PG_CATALOG_OID, "classoid": PG_NAMESPACE, "privtype": "i", "initprivs": granted}
+
+
+@TABLES.table("pg_default_acl")
+def default_privileges(seen: CatalogContext) -> Iterator[Record]:
+    for found in seen.catalog.default_privileges(seen.database.oid):
+        schema = seen.catalog.find(found.schema)
+        yield {
+            "oid": found.oid,
+            "defaclrole": found.owner,
+            "defaclnamespace": schema_number(seen, schema.name) if schema else found.schema,
+            "defaclobjtype": DEFAULT_ACL_TYPES[found.kind],
+            "defaclacl": listed([written(seen.catalog, grant) for grant in found.grants]),
+        }
 
 
 def _comments(found: Object | None) -> Iterator[Record]:

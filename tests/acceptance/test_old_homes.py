@@ -504,6 +504,8 @@ def test_a_daemon_starts_on_it_and_has_everything(
         assert instance["allow_direct"] == (homes.level_of(fixture) >= homes.DIRECT_LEVEL)
     if has_sql_objects(fixture):
         sql_homes.check_sql_objects(node)
+        if level >= sql_homes.DEFAULT_PRIVILEGES_LEVEL:
+            sql_homes.check_default_privileges(node)
     if has_telemetry(fixture):
         check_telemetry(node)
     if has_backups(fixture):

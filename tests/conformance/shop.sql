@@ -34,3 +34,5 @@ grant reader to writer;
 grant select on shop to reader;
 grant insert, update on shop to writer with grant option;
 grant usage on schema other to public;
+alter default privileges for role writer in schema other grant select on tables to reader;
+alter default privileges for role writer revoke execute on functions from public;

@@ -70,3 +70,12 @@ def test_an_apps_function_does_not_change_the_settings_of_a_restore(
     with back_up(source, tmp_path / "backup.sql").open("rb") as file, closing(target()) as session:
         restore_from(file, session)
         assert list(session.rows("SHOW search_path")) == [('"$user", public',)]
+
+
+def test_a_restore_warns_of_a_function_that_cannot_run(
+    ours: tuple[Connect, Connect], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    source, target = ours
+    run(source, "CREATE FUNCTION wake() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NOTIFY tasks; RETURN NULL; END'")
+    restore(target, back_up(source, tmp_path / "backup.sql"))
+    assert capsys.readouterr().err.count("public.wake() can fail when it is called, because NOTIFY") == 1

@@ -129,7 +129,11 @@ GRANT INSERT ON people TO bo WITH GRANT OPTION; GRANT USAGE ON SEQUENCE people_i
 GRANT USAGE ON SCHEMA "a, ""b" TO staff; GRANT CONNECT ON DATABASE "my shop" TO bo;
 RESET ROLE; SET ROLE bo; GRANT INSERT (mail), INSERT ON people TO "o'dd ""one\" WITH GRANT OPTION;
 RESET ROLE; SET ROLE "o'dd ""one\"; GRANT INSERT ON people TO staff;
-RESET ROLE; REVOKE ALL ON DATABASE "my shop" FROM PUBLIC
+RESET ROLE; REVOKE ALL ON DATABASE "my shop" FROM PUBLIC;
+ALTER DEFAULT PRIVILEGES GRANT DELETE ON TABLES TO bo;
+ALTER DEFAULT PRIVILEGES REVOKE ALL ON TYPES FROM PUBLIC, freecloud;
+ALTER DEFAULT PRIVILEGES FOR ROLE ada IN SCHEMA "a, ""b" GRANT ALL ON FUNCTIONS TO "o'dd ""one\";
+ALTER DEFAULT PRIVILEGES FOR ROLE ada GRANT USAGE ON SEQUENCES TO ada, staff WITH GRANT OPTION
 """
 
 _ACL = "ARRAY(SELECT x::text FROM unnest({}) x ORDER BY 1)"
@@ -146,6 +150,8 @@ CATALOG = (
     f"SELECT proname, proowner::regrole, prosecdef, {_ACL.format('proacl')} FROM pg_proc "
     "WHERE prolang IN (SELECT oid FROM pg_language WHERE lanname ~ 'sql') AND oid >= 16384 ORDER BY 1",
     f"SELECT typname, typowner::regrole, {_ACL.format('typacl')} FROM pg_type WHERE typtype = 'e'",
+    f"SELECT defaclobjtype, defaclrole::regrole, defaclnamespace::regnamespace, {_ACL.format('defaclacl')} "
+    "FROM pg_default_acl ORDER BY 1",
     "SELECT extname, extowner::regrole FROM pg_extension WHERE extname <> 'plpgsql'",
     "SELECT conname, convalidated, pg_get_constraintdef(oid) FROM pg_constraint WHERE oid >= 16384 ORDER BY 1",
 )

@@ -51,7 +51,7 @@ from tests.tools.image_homes import CONTAINERS_LEVEL, use_images
 from tests.tools.package_homes import PACKAGES_LEVEL, use_packages, with_mirror
 from tests.tools.postgres_homes import POSTGRES_LEVEL, use_postgres
 from tests.tools.s3_homes import S3_LEVEL, use_s3
-from tests.tools.sql_homes import SQL_OBJECTS_LEVEL, use_sql_objects
+from tests.tools.sql_homes import DEFAULT_PRIVILEGES_LEVEL, SQL_OBJECTS_LEVEL, use_default_privileges, use_sql_objects
 from tests.tools.volume_homes import VOLUMES_LEVEL, use_volumes, with_restic, without_scratch
 
 HOMES = ROOT / "tests" / "acceptance" / "homes"
@@ -282,6 +282,8 @@ def fill(node: Daemon, kind: str, level: int, folder: Path, others: Sequence[Dae
             do("db", "attach", INSTANCE, "--allow-direct")
     if level >= SQL_OBJECTS_LEVEL and kind == "level":
         use_sql_objects(node)
+        if level >= DEFAULT_PRIVILEGES_LEVEL:
+            use_default_privileges(node)
     if kind in ("buckets", "rekey"):
         for bucket in BUCKETS:
             do("storage", "mb", bucket)

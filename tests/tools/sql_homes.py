@@ -9,6 +9,7 @@ from tests.e2e.cluster import Daemon
 from tests.e2e.teller import connect
 
 SQL_OBJECTS_LEVEL = 20
+DEFAULT_PRIVILEGES_LEVEL = 28
 
 STATEMENTS = (
     "CREATE EXTENSION citext",
@@ -87,3 +88,17 @@ def check_sql_objects(node: Daemon, *, is_refreshed: bool = False) -> None:
             session.execute(statement)
         for query, rows in CHANGED:
             assert session.execute(query).fetchall() == rows, query
+
+
+def use_default_privileges(node: Daemon) -> None:
+    with connect(node) as session:
+        session.execute("CREATE ROLE birder; CREATE ROLE visitor; CREATE SCHEMA hide AUTHORIZATION birder")
+        session.execute("ALTER DEFAULT PRIVILEGES FOR ROLE birder IN SCHEMA hide GRANT SELECT ON TABLES TO visitor")
+        session.execute("ALTER DEFAULT PRIVILEGES FOR ROLE birder REVOKE USAGE ON TYPES FROM PUBLIC")
+
+
+def check_default_privileges(node: Daemon) -> None:
+    with connect(node) as session:
+        session.execute("SET ROLE birder; CREATE TABLE hide.log (); CREATE TYPE hide.song AS ENUM ()")
+        query = "SELECT relacl::text, typacl::text FROM pg_class, pg_type WHERE relname = 'log' AND typname = 'song'"
+        assert session.execute(query).fetchall() == [("{birder=arwdDxt/birder,visitor=r/birder}", "{birder=U/birder}")]

@@ -21,6 +21,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
+from cli.db import default_privileges
 from cli.db.dumped_objects import OF_EXTENSIONS, OWN_SCHEMAS, identifier, literal
 from cli.db.dumping import SETTINGS, Contents, Dump
 from cli.db.other_engines import without_sharding
@@ -93,6 +94,8 @@ class _Move:
                 f"these settings of the role {self._schema} are not copied": ROLE_SETTINGS,
             }
             found = {text: _column(source, query.format(self._schema)) for text, query in sentences.items()}
+            omitted = [text.removesuffix(";") for text in default_privileges.of_app(source.rows, self._schema)[1]]
+            found["these default privileges name other roles, and are not copied"] = omitted
         return {"tables": tables, "warnings": [f"{text}: {_listed(names)}" for text, names in found.items() if names]}
 
     def copy(self, *, is_empty: bool) -> None:

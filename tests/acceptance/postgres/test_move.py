@@ -28,6 +28,7 @@ CREATE SEQUENCE tickets START 100;
 CREATE FUNCTION shout() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.body := NEW.body || '!'; RETURN NEW; END $$;
 CREATE TRIGGER shouted BEFORE INSERT ON "Notes" FOR EACH ROW EXECUTE FUNCTION shout();
 CREATE VIEW happy AS SELECT email FROM people WHERE mood = 'ok';
+ALTER DEFAULT PRIVILEGES IN SCHEMA app_old_shop GRANT SELECT ON TABLES TO PUBLIC, freecloud;
 COMMENT ON TABLE people IS 'it''s everyone'
 """
 ROWS = r"""
@@ -70,6 +71,7 @@ def test_an_app_moves_with_everything_in_its_schema_and_stays(node, deploy):
     assert "shares the database of old-shop" in run(node, "db", "move", "old-jobs", "--to", "postgres", status=4)
     asked = run(node, "db", "move", "old-shop", "--to", "postgres", status=2)
     assert all(text in asked for text in ("stop old-shop, old-jobs\n", "copy 3 tables", "public.rates", "--yes"))
+    assert 'GRANT SELECT ON TABLES TO "freecloud"' in asked
     done = node.run("db", "move", "old-shop", "--to", "postgres", "--yes", "--json")
     assert done.status == 0, done.err
     assert not misfits_printed("db move", done.out)
@@ -85,6 +87,7 @@ def test_an_app_moves_with_everything_in_its_schema_and_stays(node, deploy):
         assert new.execute('SELECT body FROM "Notes" ORDER BY id').fetchall() == [("tab\t, line\n\\. é!",), ("new!",)]
         rest = "SELECT nextval('tickets') > 100, n, obj_description('people'::regclass), to_regclass('by_body')::text"
         assert new.execute(f"{rest} FROM app_old_shop.totals").fetchone() == (True, 2, "it's everyone", "by_body")
+        assert new.execute("SELECT defaclacl::text FROM pg_default_acl").fetchall() == [("{=r/app_old_shop}",)]
         with pytest.raises(psycopg.errors.ForeignKeyViolation):
             new.execute('INSERT INTO "Notes" (person) VALUES (99)')
         assert owner.execute("SELECT count(*) FROM app_old_shop.people").fetchone() == (2,)

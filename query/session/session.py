@@ -303,8 +303,9 @@ class SqlSession:
     async def _read(self, prepared: PreparedStatement, parameters: Sequence[Value]) -> Execution:
         """Execute a simple autocommit query without creating a transaction."""
         state = self.state
-        if not (is_leased := state.is_leased()):
-            await self._see_enough(prepared)
+        is_leased = state.is_leased()
+        if (result := await self._catch_up(prepared, parameters, is_leased=is_leased)) is not None:
+            return result
         stored = state.known_catalog()
         for is_retry in range(TRIES_MAX):
             catalog = state.tools.temporary.over(stored)
@@ -328,6 +329,14 @@ class SqlSession:
                 return found
         raise StalePlan
 
+    async def _catch_up(
+        self, prepared: PreparedStatement, parameters: Sequence[Value], *, is_leased: bool
+    ) -> Execution | None:
+        """Wait until this node is current enough. Return the statement's result if the fast path can then run it."""
+        barrier = None if is_leased else partial(self._see_enough, prepared)
+        rows = await fast_path.rows_after(self.state, prepared, parameters, barrier)
+        return None if rows is None else carried_out(prepared.plan.tag(len(rows)), prepared.plan.columns, rows)
+
     async def _see_enough(self, prepared: PreparedStatement) -> None:
         """Wait until this node's replica is fresh enough for the statement and the session's read consistency level."""
         state, deadline = self.state, trio.current_time() + BARRIER_S
@@ -340,8 +349,9 @@ class SqlSession:
         self, prepared: PreparedStatement, parameters: Sequence[Value], transaction: Transaction, *, is_last: bool
     ) -> Execution:
         state = self.state
-        if not (is_leased := state.is_leased()):
-            await self._see_enough(prepared)
+        is_leased = state.is_leased()
+        if (result := await self._catch_up(prepared, parameters, is_leased=is_leased)) is not None:
+            return result
         if state.held is not None:
             await offload.mind_catalog(state)
         transaction.begin_statement(state.stored_catalog())

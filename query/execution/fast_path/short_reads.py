@@ -155,12 +155,27 @@ class ShortReads:
         Raises:
             SqlError, NoValueLeft: From SQL functions.
         """
+        if read.tables and not self._access.is_newest():
+            return None
+        found = self.local_rows(read, inputs, own, moment, seen)
+        return found if not read.tables or self._access.is_newest() else None  # the process may have been paused
+
+    def local_rows(
+        self,
+        read: ShortRead,
+        inputs: Sequence[Value],
+        own: Sequence[Changed] = (),
+        moment: Callable[[], StatementContext] | None = None,
+        seen: Batch | None = None,
+        fetched: Fetched | None = None,
+    ) -> Sequence[Row] | None:
+        """Run a query like `rows`, but without the read lease. `fetched` has its rows from another holder."""
         written, sqlite, connection = read.written, self._sqlite, self._connection
-        if sqlite is None or connection is None or (read.tables and not self._access.is_newest()):
+        if sqlite is None or connection is None:
             return None
         text, inputs = written.text, inputs[: written.inputs]
         if read.keyed is not None:
-            if (committed := self._keyed_rows(read.keyed, inputs)) is None:
+            if (committed := self._keyed_rows(read.keyed, inputs, fetched)) is None:
                 return None
             if seen is not None:
                 seen += committed
@@ -180,11 +195,10 @@ class ShortReads:
             return None
         if len(found) > ROWS_MAX:
             return None
-        # The catalog may have changed, and the read lease may have expired if this process was paused.
         is_known = sqlite.data_version("store") == self._looked_at or self._look_at(sqlite, read.stored)
-        return found if is_known and (not read.tables or self._access.is_newest()) else None
+        return found if is_known else None
 
-    def _keyed_rows(self, scan: KeyedScan, inputs: Sequence[Value], fetched: Fetched | None = None) -> Batch | None:
+    def _keyed_rows(self, scan: KeyedScan, inputs: Sequence[Value], fetched: Fetched | None) -> Batch | None:
         key = scan.key(inputs)
         try:
             return None if key is None else self.lookups().rows(scan.lookup, *key, fetched)

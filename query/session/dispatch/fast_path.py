@@ -6,7 +6,7 @@ If a statement has to wait for Raft or a row lock, its result is delivered throu
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from math import inf
 
@@ -94,6 +94,47 @@ def rows_now(state: SessionState, prepared: PreparedStatement, parameters: Seque
         return None
     state.statement, state.statement_us = prepared.text, now_us()
     return state.shared.short_reads.rows(short, parameters)
+
+
+async def rows_after(
+    state: SessionState,
+    prepared: PreparedStatement,
+    parameters: Sequence[Value],
+    barrier: Callable[[], Awaitable[None]] | None,
+) -> Sequence[Row] | None:
+    """Wait for a read barrier, and return the rows of a short query that needed only that or a key from another node.
+
+    Return None for any other statement.
+
+    Args:
+        barrier: None if the node has a read lease.
+    """
+    short, transaction, reads, request = prepared.short, state.transaction, state.shared.short_reads, None
+    is_shared = transaction is None or (transaction.isolation == READ_COMMITTED and not state.has_own)
+    if not is_shared or state.is_nested or state.tools.temporary or state.held is not None:
+        short = None
+    if short is not None and short.keyed is not None and _is_current(state, short):
+        from query.shards.keyed.remote import request_key
+
+        request = request_key(reads.lookups(), short.keyed, parameters)
+    if barrier is not None:
+        await barrier()
+    if request is not None:
+        await state.tools.runner.wait(request.wait)
+    if short is None or not short.tables or not (barrier or request) or not _is_current(state, short):
+        return None
+    state.tools.runner.refuse_cancelled()
+    try:
+        rows = reads.local_rows(short, parameters, fetched=request.fetched if request else None)
+    except SqlError:  # the general path will meet the same error
+        return None
+    if transaction is not None:
+        transaction.has_begun = True
+    return rows if barrier is not None or state.is_leased() else None
+
+
+def _is_current(state: SessionState, short: ShortRead) -> bool:
+    return short.stored is state.shared.catalogs.newest and state.place(short.stored) is short.place
 
 
 def done_now(state: SessionState, prepared: PreparedStatement, parameters: Sequence[Value], tell: Tell) -> str | None:

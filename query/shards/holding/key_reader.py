@@ -53,8 +53,9 @@ class KeyReader:
                 self._queries.clear()
             self._state, self._data_version = state, connection.data_version()
             query = self._queries[search] = _query(state, search)
-            found = self._select(query, values, search.rows_max) if query else None
-        return found
+            if query:
+                return self._select(query, values, search.rows_max)
+        return None
 
     def _select(self, query: str, values: Sequence[Value], rows_max: int) -> Found | None:
         rows: list[tuple[Any, ...]] = []

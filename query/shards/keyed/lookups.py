@@ -114,6 +114,10 @@ class KeyLookups:
                     rows.append(row)
         return sorted(rows, key=ROW_ID) if len(rows) > 1 else rows
 
+    def is_elsewhere(self, shard: int) -> bool:
+        """Return whether the node was no holder of a shard at the last lookup, or has not seen its holders yet."""
+        return self.holders.local not in self._map.ids(self._map.place(shard).holders)
+
     def _load_map(self, epoch: int, entry: int) -> bool:
         """Decode the shard map that an entry wrote. Return False if another one has replaced it meanwhile."""
         written = self.sqlite.execute("SELECT map FROM store.shard_map WHERE entry = ?", (entry,)).get

@@ -37,10 +37,11 @@ class KeyedScan:
         equal: The parameter or constant that each compared column must equal.
     """
 
-    __slots__ = ("_has_shard", "_places", "_sources", "_texts", "_types", "_written", "lookup")
+    __slots__ = ("_has_shard", "_places", "_sources", "_texts", "_types", "_written", "lookup", "skipped_requests")
 
     def __init__(self, written: EmittedQuery, lookup: KeyLookup, equal: dict[int, Input | Constant]) -> None:
         self.lookup, self._written = lookup, written
+        self.skipped_requests = 0  # see `query.shards.keyed.remote`
         table, columns = lookup.table, lookup.search.columns
         self._has_shard = table.shard_key in equal
         numbers = (*lookup.key, table.shard_key) if self._has_shard else lookup.key

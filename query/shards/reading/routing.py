@@ -254,7 +254,7 @@ class _Leg:
         if self._has_failed:
             self.lost = self._backup.lost
         elif self.answers is not None:
-            _avoid(self._holder)
+            avoid(self._holder)
 
     def _receive(self) -> None:
         try:
@@ -263,7 +263,7 @@ class _Leg:
             error = raised if isinstance(raised, SqlError) else sql_error(raised)
             if isinstance(error, SqlError) and not error.sqlstate.startswith(HOLDER_FAULTS):
                 raise error.again() from None
-            _avoid(self._holder)
+            avoid(self._holder)
             failure = Failure(error.what)
         else:
             if not isinstance(response, Unusable):
@@ -273,7 +273,8 @@ class _Leg:
         self._has_failed, self._call.failures[self._holder] = True, failure
 
 
-def _avoid(holder: str) -> None:
+def avoid(holder: str) -> None:
+    """Ask this holder last for a while."""
     _avoided[holder] = time.monotonic() + AVOID_S
 
 

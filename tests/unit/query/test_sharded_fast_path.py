@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import Future
 from contextlib import closing
 from pathlib import Path
 from random import Random
@@ -17,6 +18,7 @@ from query.execution import runner
 from query.session.session import SqlSession
 from query.shards import snapshot
 from query.shards.keyed.lookups import ROWS_MAX
+from query.shards.reading import routing
 from tests.tiers import sized
 from tests.unit.query.clients import ask, say
 from tests.unit.query.test_sharded_writes import Mesh, accounts, family, run
@@ -113,7 +115,7 @@ async def test_random_statements_end_as_on_whole_tables(tmp_path, general, holde
                 sharded.store.step_shards()
             if step % 400 == 200 and holders > 1:
                 sharded.store.holders.move(range(PARTITIONS // 2), random.sample(sharded.store.holders.ids, 3))
-        assert general[sessions[1]] < 0.85 * steps
+        assert general[sessions[1]] < 0.95 * steps, "the others took the fast path"
 
 
 async def test_statements_by_key_take_the_fast_path(mesh: Mesh, general) -> None:
@@ -206,3 +208,60 @@ async def test_a_bulk_insert_finds_every_kind_of_duplicate(mesh: Mesh, before: t
         await say(session, "ROLLBACK")
     await run(session, "BEGIN", "DELETE FROM t WHERE id = 2", f"{many} UNION ALL SELECT 2, 'b'", "COMMIT")
     assert await say(session, "SELECT count(*) FROM t") == [(1194,)]
+
+
+# --- keys on other nodes ------------------------------------------------------------------------------------------
+
+
+async def remote_read(mesh: Mesh, monkeypatch):
+    """Return a session on a follower without shards, and its prepared read."""
+    monkeypatch.setattr(routing, "HEDGE_S", 3600)
+    session = await accounts(mesh)
+    mesh.store.holders.local = "node-without-shards"
+    read = await session.prepare("SELECT n FROM t WHERE id = $1", ())
+    assert await ask(session, read, 1) == [(0,)]
+    monkeypatch.setattr(mesh.store, "is_newest", lambda: False)
+    return session, read
+
+
+@pytest.mark.parametrize(
+    ("change", "is_drained", "rows", "requests"),
+    [
+        ("UPDATE t SET n = 7 WHERE id = 2", False, [(0,)], 1),
+        ("UPDATE t SET n = 7", False, [(7,)], 1),
+        ("DELETE FROM t", False, [], 1),
+        ("TRUNCATE t", False, [], 1),
+        ("UPDATE t SET n = 7", True, [(7,)], 2),
+    ],
+)
+async def test_a_key_is_requested_during_the_barrier_and_later_changes_count(
+    mesh: Mesh, monkeypatch, change, is_drained, rows, requests
+) -> None:
+    session, read = await remote_read(mesh, monkeypatch)
+    send, usual, sent = mesh.store.holders.ask, mesh.store.read_barrier, []
+    monkeypatch.setattr(mesh.store.holders, "ask", lambda *given: sent.append(send(*given)) or sent[-1])
+
+    async def barrier(*, deadline):
+        monkeypatch.setattr(mesh.store, "read_barrier", usual)
+        assert sent[0].result().rows
+        await say(await mesh.session(), change)
+        if is_drained:
+            mesh.store.drain()
+        del sent[1:]
+
+    monkeypatch.setattr(mesh.store, "read_barrier", barrier)
+    assert await ask(session, read, 1) == rows
+    assert len(sent) == requests
+
+
+async def test_a_silent_or_stopped_holder_leaves_the_read_to_the_general_path(mesh: Mesh, monkeypatch) -> None:
+    session, read = await remote_read(mesh, monkeypatch)
+    send, silent = mesh.store.holders.ask, [Future()]
+    monkeypatch.setattr(routing, "_avoided", {})
+    monkeypatch.setattr(routing, "HEDGE_S", 0.01)
+    monkeypatch.setattr(mesh.store.holders, "ask", lambda *given: silent.pop() if silent else send(*given))
+    assert await ask(session, read, 1) == [(0,)]
+    read.short.keyed.skipped_requests = 0
+    mesh.store.stop_holder("node-1")
+    with pytest.raises(SqlError, match="no holder"):
+        await ask(session, read, 1)

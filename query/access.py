@@ -62,6 +62,16 @@ class Access(Protocol):
             NoQuorumError: Nobody could prove in time to lead.
         """
 
+    def read_soon(
+        self, read: Callable[[], None], *, deadline: float, tell: Callable[[FreecloudError | None], None]
+    ) -> None:
+        """Pass a read barrier without a task. Neither callback is called before this returns, and neither may raise.
+
+        Args:
+            read: Called after the barrier, unless that fails. While it runs, `is_newest` is true.
+            tell: Called last, with the error that `read_barrier` would raise, or None.
+        """
+
     async def age(self, *, deadline: float, is_proven: bool = False) -> float:
         """Return the seconds since this node's tables last matched a live leader's, or inf if that is unknown.
 

@@ -98,6 +98,17 @@ class Session(Protocol):
     def rows_now(self, prepared: Prepared, parameters: Sequence[Value]) -> Sequence[Row] | None:
         """All rows of a query by itself, if they are there within some microseconds; None: `execute` it."""
 
+    def rows_soon(
+        self, prepared: Prepared, parameters: Sequence[Value], tell: Callable[[Sequence[Row] | None, bool], None]
+    ) -> bool:
+        """Try `rows_now` again after a read barrier, if that may help. Return False to `execute` the query instead.
+
+        `tell` gets the result of `rows_now` later, and whether the barrier passed. If it failed, `execute` raises why.
+        """
+
+    def set_confirmed(self, is_confirmed: bool) -> None:
+        """Set whether a read barrier has passed since the client sent the next statement, which then needs none."""
+
     def done_now(self, prepared: Prepared, parameters: Sequence[Value], tell: Tell) -> str | None:
         """The tag of a statement without rows, if it could be carried out in a moment. None: `execute` it; either
         nothing has happened, or that raises what has. "": others have to agree, and `tell` is called then."""

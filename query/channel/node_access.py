@@ -118,7 +118,7 @@ class _PendingCallback:
         if tell is None:
             return  # it has waited for too long, and knows that
         if told is None:
-            tell(_unknown())
+            tell(_unknown() if self.entry else DeadlineError("this node did not answer in time"))
         else:
             tell(sql_error(told.error()) if isinstance(told, Failure) else told.detail)
 
@@ -148,7 +148,8 @@ class NodeAccess:
         self._lease = lease
         self._waiting: dict[int, Sequence[_Asking]] = {}  # by the call's number
         self._barriers: set[int] = set()  # which of them are read barriers
-        self._next_barrier: list[_Waiting] = []
+        self._next_barrier: list[_Asking] = []
+        self._is_confirmed = False  # whether a read runs whose barrier has just passed
         self._barrier_began_at = -inf
         self._barrier_at = inf  # when the next one begins; inf: no read waits for it, or too many are in progress
         self._ready: deque[_Asking] = deque()  # whose entries go together, when those before them are through
@@ -187,6 +188,8 @@ class NodeAccess:
 
     def is_newest(self) -> bool:
         """See `Access`. Leases are renewed for as long as somebody asks for them."""
+        if self._is_confirmed:
+            return True
         left_s = self._lease.left_s()
         if 0 < left_s < RENEWED_S and not self._barriers:
             self._begin_barrier()
@@ -201,6 +204,25 @@ class NodeAccess:
         if told is None:
             raise DeadlineError("this node did not answer in time")
         _check(told)
+
+    def read_soon(
+        self, read: Callable[[], None], *, deadline: float, tell: Callable[[FreecloudError | None], None]
+    ) -> None:
+        """See `Access`."""
+
+        def finish(told: str | FreecloudError) -> None:
+            if isinstance(told, FreecloudError):
+                tell(told)
+                return
+            self._is_confirmed = True
+            try:
+                read()
+            finally:
+                self._is_confirmed = False  # `tell` may begin the client's next statement
+            tell(None)
+
+        self._next_barrier.append(_PendingCallback(deadline, b"", finish, is_blind=False))
+        self._schedule_barrier()
 
     async def age(self, *, deadline: float, is_proven: bool = False) -> float:
         """See `Access`."""

@@ -126,6 +126,7 @@ class Conversation:
             await self._send()
         is_over = self._protocol.is_at_rest and self._session.standing is not TransactionStatus.FAILED
         is_over = is_over and self.portals.are_over
+        self._session.set_confirmed(False)  # an earlier barrier is too old for whatever arrives from now on
         try:
             piece = await self._line.receive(seconds, self._shortcut.answer if is_over else None)
         except ClientIdleTimeout:

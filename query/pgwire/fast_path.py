@@ -7,7 +7,8 @@ because the failed attempt has no effects.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sized
+import logging
+from collections.abc import Callable, Sequence, Sized
 from functools import cache, partial
 
 from query.backend import Session, TransactionStatus
@@ -18,8 +19,10 @@ from query.pgwire.framing import INT32
 from query.pgwire.row_codecs import CellReader, RowsWriter
 from query.pgwire.statements import Statement
 from query.pgwire.transport import Tell
-from query.prepared import Prepared
+from query.prepared import Prepared, Row
 from query.types import Value
+
+logger = logging.getLogger(__name__)
 
 PARSE, BIND = b"PB"
 NULL = b"\xff\xff\xff\xff"
@@ -100,10 +103,11 @@ class WireFastPath:
         self._known: dict[tuple[bytes, int], RequestPattern] = {}  # a transaction has settings of its own
         self._parsed: tuple[bytes, Statement] | None = None  # what has made the statement without a name
         self._asked: tuple[RequestPattern, list[Value]] | None = None  # what had no answer at once
+        self._confirmed: bytes | None = None  # the last packet whose read barrier passed; compared by identity
 
     def answer(self, piece: bytes, tell: Tell) -> bytes | None:
         """What to say to this, which came while nothing was under way; see `transport.Answer`, and `take`."""
-        before = b""
+        before, packet = b"", piece
         if piece[0] == PARSE:
             piece, before = self._behind_parse(piece), replies.PARSE_COMPLETE
         asked = self._read(piece)
@@ -122,7 +126,8 @@ class WireFastPath:
             elif (found := session.rows_now(prepared, parameters)) is not None:
                 tag, rows = f"SELECT {len(found)}", series.write(found)
             else:
-                return None
+                later = partial(self._tell_rows, packet, before, series.write, tell)
+                return b"" if session.rows_soon(prepared, parameters, later) else None
         except SqlError:
             return None
         return before + rows + self._end(tag)
@@ -130,6 +135,26 @@ class WireFastPath:
     def _tell(self, before: bytes, tell: Tell, tag: str | None) -> None:
         """Others have agreed, or not."""
         tell(None if tag is None else before + self._end(tag))
+
+    def _tell_rows(
+        self,
+        packet: bytes,
+        before: bytes,
+        write: RowsWriter,
+        tell: Tell,
+        found: Sequence[Row] | None,
+        is_confirmed: bool,
+    ) -> None:
+        """Answer a query after its read barrier, or leave it to the general path, which needs no second barrier."""
+        self._confirmed = packet if is_confirmed else None
+        try:
+            said = None if found is None else before + write(found) + self._end(f"SELECT {len(found)}")
+        except SqlError:
+            said = None
+        except Exception:  # raising here would end all connections; the general path reports it to this client
+            logger.exception("could not encode the rows of a SQL query")
+            said = None
+        tell(said)
 
     def _end(self, tag: str) -> bytes:
         """What comes last, when all else is known."""
@@ -141,6 +166,8 @@ class WireFastPath:
 
     def take(self, piece: bytes) -> tuple[RequestPattern, list[Value]] | None:
         """The statement that this asks for, and its parameters; None: read it message by message."""
+        self._session.set_confirmed(piece is self._confirmed)
+        self._confirmed = None
         asked, self._asked = self._asked or self._read(piece), None
         return asked
 

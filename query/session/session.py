@@ -30,7 +30,7 @@ from query.parse.statement import is_one, parse, split
 from query.prepared import Execution, Prepared, Row
 from query.session.config import set_commands
 from query.session.config.read_levels import NEWEST, see
-from query.session.dispatch import commands, fast_path, offload
+from query.session.dispatch import commands, confirmed_reads, fast_path, offload
 from query.session.dispatch.described_types import made_sure
 from query.session.dispatch.queries import open_reading, read_asking
 from query.session.dispatch.retries import TRIES_MAX, execute_within
@@ -53,6 +53,7 @@ class SqlSession:
 
     def __init__(self, state: SessionState) -> None:
         self.state = state
+        self._is_confirmed = False
         self._reported: Mapping[str, str] = {}
         self._end: Callable[[SqlError | None], None] | None = None
         state.connection.make_host = partial(commands.new_host, ref(self))
@@ -216,6 +217,15 @@ class SqlSession:
         assert isinstance(prepared, PreparedStatement), "this session has made it"
         return fast_path.rows_now(self.state, prepared, parameters)
 
+    def rows_soon(
+        self, prepared: Prepared, parameters: Sequence[Value], tell: Callable[[Sequence[Row] | None, bool], None]
+    ) -> bool:
+        assert isinstance(prepared, PreparedStatement), "this session has made it"
+        return confirmed_reads.rows_soon(self.state, prepared, parameters, tell)
+
+    def set_confirmed(self, is_confirmed: bool) -> None:
+        self._is_confirmed = is_confirmed
+
     def done_now(self, prepared: Prepared, parameters: Sequence[Value], tell: Tell) -> str | None:
         assert isinstance(prepared, PreparedStatement), "this session has made it"
         return fast_path.done_now(self.state, prepared, parameters, tell)
@@ -339,6 +349,9 @@ class SqlSession:
 
     async def _see_enough(self, prepared: PreparedStatement) -> None:
         """Wait until this node's replica is fresh enough for the statement and the session's read consistency level."""
+        if self._is_confirmed:
+            self._is_confirmed = False
+            return
         state, deadline = self.state, trio.current_time() + BARRIER_S
         only_reads = prepared.plan.only_reads
         notice = await see(state.shared.access, state.bearings, only_reads=only_reads, deadline=deadline)

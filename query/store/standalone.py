@@ -98,6 +98,13 @@ class StandaloneStore:
         """Return immediately, because every proposed entry has already been applied."""
         await trio.lowlevel.checkpoint()
 
+    def read_soon(
+        self, read: Callable[[], None], *, deadline: float, tell: Callable[[FreecloudError | None], None]
+    ) -> None:
+        token = trio.lowlevel.current_trio_token()
+        token.run_sync_soon(read)
+        token.run_sync_soon(tell, None)
+
     async def age(self, *, deadline: float, is_proven: bool = False) -> float:
         """Return a staleness of zero, because there are no other replicas."""
         return 0.0

@@ -121,6 +121,20 @@ class Replica:
             raise NoQuorumError("no leader could prove in time that it leads")
         self.catch_up(newest)
 
+    def read_soon(
+        self, read: Callable[[], None], *, deadline: float, tell: Callable[[FreecloudError | None], None]
+    ) -> None:
+        async def confirm() -> None:
+            try:
+                await self.read_barrier(deadline=deadline)
+            except FreecloudError as error:
+                tell(error)
+            else:
+                read()
+                tell(None)
+
+        trio.lowlevel.spawn_system_task(confirm)
+
     async def age(self, *, deadline: float, is_proven: bool = False) -> float:
         return self.age_s
 

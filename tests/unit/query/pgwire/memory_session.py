@@ -315,6 +315,14 @@ class MemorySession:
     def rows_now(self, prepared: Prepared, parameters: Sequence[Value]) -> Sequence[Row] | None:
         return None
 
+    def rows_soon(
+        self, prepared: Prepared, parameters: Sequence[Value], tell: Callable[[Sequence[Row] | None, bool], None]
+    ) -> bool:
+        return False
+
+    def set_confirmed(self, is_confirmed: bool) -> None:
+        assert not is_confirmed, "this session asks for no barrier"
+
     def done_now(self, prepared: Prepared, parameters: Sequence[Value], tell: Tell) -> str | None:
         return None
 

@@ -11,9 +11,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import starmap
+from math import ceil
 from random import Random
 
 from query import types
+from query.retrace.emulation import OF_A_VALUE
 from tests.conformance import shares
 from tests.conformance.generated_expressions import LITERALS, NAMES, Expressions, Forms
 from tests.conformance.mirrored import Answer, Asked, Mirror
@@ -47,6 +49,10 @@ QUERIES_A_SEED = 5000
 """Then there are other rows."""
 
 REFUSED_SHARE_MAX = 0.05
+
+SKIPPED = "no error, where PostgreSQL fails for a row that WHERE may skip"
+SKIPPED_SHARE_MAX = 0.0002
+"""SQLite's plan may never read that row. A larger share suggests that a function lacks one of its errors."""
 
 ONE_FOR_ALL = re.compile(r"\b(distinct|group by|union|intersect|except)\b")
 """In queries where one of several equal values stands for the others."""
@@ -328,6 +334,8 @@ def _ordered(text: str, answer: Answer) -> Sequence[int] | None:
 
 
 def _difference(mirror: Mirror, text: str, ours: Answer, right: Answer) -> str:
+    if not ours.sqlstate and right.sqlstate.startswith(OF_A_VALUE) and " where " in text:
+        return SKIPPED
     ordered = _ordered(text, right)
     if ONE_FOR_ALL.search(text) or ONE_IS_CHOSEN.search(text) or ours.difference(right) == "":
         ours, right = ours.in_one_form(), right.in_one_form()
@@ -350,9 +358,9 @@ def _by_equality(mirror: Mirror, answer: Answer) -> Answer:
 
 
 def is_wrong(cause: str) -> bool:
-    """All is that is neither equal, nor refused by name."""
+    """Return whether an answer differs, other than by a named refusal or by `SKIPPED`."""
     is_excused = cause.startswith("0A000") and not cause.startswith("0A000 this statement")
-    return bool(cause) and not is_excused
+    return cause not in ("", SKIPPED) and not is_excused
 
 
 def _with_seed(seed: int, count: int, mirror: Mirror) -> Iterator[Asked]:
@@ -377,8 +385,9 @@ def main() -> int:
     causes = found["generated"].causes
     refused = sum(count for cause, count in causes.items() if cause.startswith("0A000") and not is_wrong(cause))
     wrong = sum(count for cause, count in causes.items() if is_wrong(cause))
-    print(f"{found['generated'].right} equal, {refused} refused by name, {wrong} WRONG")
-    return int(wrong > 0 or refused > REFUSED_SHARE_MAX * told.count)
+    skipped = causes.get(SKIPPED, 0)
+    print(f"{found['generated'].right} equal, {refused} refused by name, {skipped} without an error, {wrong} WRONG")
+    return int(wrong > 0 or refused > REFUSED_SHARE_MAX * told.count or skipped > ceil(SKIPPED_SHARE_MAX * told.count))
 
 
 if __name__ == "__main__":

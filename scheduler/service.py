@@ -42,7 +42,7 @@ from scheduler.manifest.manifest import (
 )
 from scheduler.planning.cluster_view import look
 from scheduler.planning.dry_run import Forecast, forecast_deploy
-from scheduler.planning.model import ClusterView, Condition, condition_of
+from scheduler.planning.model import AskRoundTrips, ClusterView, Condition, DatabaseHosts, condition_of
 from scheduler.planning.one_offs import is_held, release_status
 from scheduler.planning.reconcile import reconcile
 from scheduler.planning.scaling import replicas_after, replicas_at_first, scale_notice
@@ -93,6 +93,7 @@ class Scheduler:
         ledger: The replicated cluster state, to which changes are proposed.
         sights: Returns the current gossip view of each member.
         store, exchange: Store source bundles locally, and copy them between nodes.
+        round_trips: Asks a node for its round trips.
         now_ms: The wall clock. A release's timestamp is only displayed, and never used for ordering.
     """
 
@@ -104,6 +105,7 @@ class Scheduler:
         sights: Callable[[], Mapping[NodeId, MemberView]],
         store: BundleStore,
         exchange: BundleExchange,
+        round_trips: AskRoundTrips,
         now_ms: Callable[[], int],
     ) -> None:
         self._me = me
@@ -111,6 +113,7 @@ class Scheduler:
         self._sights = sights
         self._store = store
         self._exchange = exchange
+        self._round_trips = round_trips
         self._now_ms = now_ms
         self._mirror: SourceMirror | None = None
 
@@ -356,10 +359,19 @@ class Scheduler:
         """What a deploy of this manifest would do if all goes well, and why; nothing is proposed."""
         manifest = with_pending_secrets(parse_manifest(manifest_text), self._ledger.state.secrets)
         self.check(manifest)
-        return forecast_deploy(look(trio.current_time(), self._ledger.state, self._sights()), manifest)
+        return forecast_deploy(await self.view_for(manifest), manifest)
 
-    def why(self, app: str) -> Explanation:
+    async def view_for(self, manifest: Manifest) -> ClusterView:
+        """Return the view in which the leader would place this release, with the distances from its database."""
+        view = look(trio.current_time(), self._ledger.state, self._sights(), leader=self._ledger.leader)
+        trips = {host: await self._round_trips(host) for host in view.live_hosts([manifest])}
+        return replace(view, databases=replace(view.databases, round_trips=trips))
+
+    def why(self, app: str, databases: DatabaseHosts | None = None) -> Explanation:
         """Where each replica is and why, how it is, and what stands in the way of what is missing.
+
+        Args:
+            databases: From `view_for`, so that the next placements are predicted as the leader will make them.
 
         Raises:
             MissingError: No such app.
@@ -374,7 +386,7 @@ class Scheduler:
             lines.append(f"the app is stopped; start it with `freecloud apps start {app}`")
         lines.append(f"replicas: {0 if view.is_stopped(app) else known.replicas} desired, {len(placed)} placed")
         lines += [_replica_line(view, assignment) for assignment in placed]
-        plan = reconcile(replace(view, wall_ms=self._now_ms()))
+        plan = reconcile(replace(view, wall_ms=self._now_ms(), databases=databases or view.databases))
         lines += [f"next: {reason.text}" for reason in plan.reasons if reason.app == app]
         lines += [f"warning: {debt}" for debt in self.debts(app)]
         troubled = [one.replica_id for one in placed if condition_of(view, one) in (Condition.BAD, Condition.FAILED)]

@@ -72,7 +72,7 @@ from mesh.http.messages import HttpRefused
 from mesh.job import Jobs
 from mesh.loop.allocator import memory_in_use
 from mesh.names import NodeId
-from mesh.peers.link_report import register_link_report
+from mesh.peers.link_report import register_link_report, round_trips_from
 from query.store.maintenance import StoreMaintenance
 from scheduler.agent.runner import Runner, RunnerConfig, folders_under
 from scheduler.app_exec import AppExec
@@ -270,6 +270,7 @@ class AppServices:
             sights=mesh.views.view,
             store=self._bundles,
             exchange=self._exchange,
+            round_trips=partial(round_trips_from, mesh.peers),
             now_ms=wall_ms,
         )
         self._leader = SchedulerLeader(
@@ -277,6 +278,7 @@ class AppServices:
             sights=mesh.views.view,
             wait=mesh.pulse.reader(),
             note=mesh.events.add,
+            round_trips=partial(round_trips_from, mesh.peers),
             rebalance_after_s=mesh.config.limits.rebalance_after_s,
         )
         self._remote_apps = RemoteApps(

@@ -10,7 +10,7 @@ from math import inf
 import trio
 
 from mesh.dataclass import dataclass
-from mesh.errors import UnreachableError
+from mesh.errors import FreecloudError, UnreachableError
 from mesh.names import NodeId, Role
 from mesh.peers.path_status import TEXT_BYTES_MAX, PeerPath
 from mesh.peers.peers import Peers
@@ -23,6 +23,9 @@ LINKS_LEVEL = 14
 
 LINKS_MAX = 1_000
 """The most links that one node reports."""
+
+ROUND_TRIPS_S = 0.5
+"""The time limit of a request for a node's round trips. It is short, because the placement of replicas waits."""
 
 CODEC = Codec(Limits(total_bytes_max=128 * 1024, text_bytes_max=64, items_max=LINKS_MAX))
 
@@ -104,6 +107,15 @@ def own_links(peers: Peers) -> LinkReport:
         rtt_s = peers.rtt_s(peer)
         links.append(OpenLink(peer, peers.is_relayed(peer), None if rtt_s == inf else round(rtt_s * 1e6)))
     return LinkReport(tuple(links))
+
+
+async def round_trips_from(peers: Peers, node_id: NodeId) -> dict[NodeId, float]:
+    """Return the round trips in seconds that a node has measured on its links, or none if it does not answer."""
+    try:
+        report = await peers.call(node_id, LIST_LINKS, ListLinks(), deadline=trio.current_time() + ROUND_TRIPS_S)
+    except FreecloudError:
+        return {}
+    return {link.peer: link.rtt_us / 1e6 for link in report.links if link.rtt_us is not None}
 
 
 def register_link_report(server: RpcServer, peers: Peers) -> None:

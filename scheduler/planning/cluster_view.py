@@ -7,11 +7,17 @@ from collections.abc import Mapping
 from consensus.ledger.ledger_state import LedgerState
 from gossip.view import MemberView
 from mesh.names import NodeId
-from scheduler.planning.model import LONG_SEEN, ClusterView, LeaderObservations, NodeFacts
+from scheduler.planning.model import LONG_SEEN, ClusterView, DatabaseHosts, LeaderObservations, NodeFacts
 
 
 def look(
-    now: float, state: LedgerState, seen_by_gossip: Mapping[NodeId, MemberView], seen: LeaderObservations = LONG_SEEN
+    now: float,
+    state: LedgerState,
+    seen_by_gossip: Mapping[NodeId, MemberView],
+    seen: LeaderObservations = LONG_SEEN,
+    *,
+    leader: NodeId | None = None,
+    round_trips: Mapping[NodeId, Mapping[NodeId, float]] | None = None,
 ) -> ClusterView:
     """The view that `reconcile` and the explanations are made from; later changes do not reach it."""
     return ClusterView(
@@ -31,6 +37,10 @@ def look(
         stops=dict(state.runs.stops),
         volumes=dict(state.volumes.apps),
         volume_outcomes=state.volumes.outcomes,
-        postgres_primary=state.postgres.server.primary.node if state.postgres.server else None,
-        postgres_owners={name: database.app for name, database in state.postgres.databases.items()},
+        databases=DatabaseHosts(
+            leader,
+            state.postgres.server.primary.node if state.postgres.server else None,
+            {name: database.app for name, database in state.postgres.databases.items()},
+            round_trips or {},
+        ),
     )

@@ -14,6 +14,7 @@ from consensus.ledger.records import Member, MemberStatus, Out
 from gossip.members import MemberState
 from gossip.record import NodeRecord
 from mesh.dataclass import dataclass
+from mesh.names import NodeId
 from scheduler.manifest.manifest import (
     DIRECT_LEVEL,
     PACKAGES_LEVEL,
@@ -25,7 +26,7 @@ from scheduler.manifest.manifest import (
     show_size,
 )
 from scheduler.planning.interpreters import manifest_line, needed_programs
-from scheduler.planning.model import ClusterView, NodeFacts
+from scheduler.planning.model import ClusterView, DatabaseHosts, NodeFacts
 from scheduler.planning.trust import distrust, takes_orders
 
 UNTRUSTED_REPLICAS_MAX = 100
@@ -45,7 +46,8 @@ class NodeAllocation:
     mesh_level: int = UNTRUSTED_APPS_LEVEL
     may_sleep: bool = False
     is_asleep: bool = False
-    postgres_owners: Mapping[str, str] = field(default_factory=dict)  # as in the view, if it has the primary
+    databases: DatabaseHosts = field(default_factory=DatabaseHosts)
+    hosts_in_zone: tuple[NodeId, ...] = ()  # the database hosts in this node's zone
     cpu_used: float = 0.0
     memory_used_bytes: int = 0
     disk_used_bytes: int = 0
@@ -77,6 +79,7 @@ class NodeAllocation:
 def empty_room(view: ClusterView, member: Member) -> NodeAllocation:
     """Return a member as a place that has no replicas yet."""
     node_id = member.node_id
+    hosts = [view.members.get(host) for host in (view.databases.leader, view.databases.primary) if host]
     return NodeAllocation(
         member,
         view.facts(node_id),
@@ -85,7 +88,8 @@ def empty_room(view: ClusterView, member: Member) -> NodeAllocation:
         view.mesh_level,
         may_sleep=node_id in view.sleepers,
         is_asleep=view.is_asleep(node_id),
-        postgres_owners=view.postgres_owners if node_id == view.postgres_primary else {},
+        databases=view.databases,
+        hosts_in_zone=tuple(host.node_id for host in hosts if host and member.zone and host.zone == member.zone),
     )
 
 

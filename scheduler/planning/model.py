@@ -6,7 +6,7 @@ monotonic clock. Nothing is ordered by wall time, which can jump.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import field
 from enum import Enum
 from math import inf
@@ -115,6 +115,36 @@ LONG_SEEN = LeaderObservations(led_since=-inf)
 """For a plan that is only shown: no waiting that comes from a change of leader."""
 
 
+AskRoundTrips = Callable[[NodeId], Awaitable[Mapping[NodeId, float]]]
+"""Returns the round trips in seconds that a node has measured to others, or none if it does not answer."""
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseHosts:
+    """The nodes that apps' SQL statements have to reach, and how far they are from the other nodes."""
+
+    leader: NodeId | None = None  # the Raft leader, for the built-in engine
+    primary: NodeId | None = None  # the node with the managed PostgreSQL server's primary
+    owners: Mapping[str, str] = field(default_factory=dict)  # that server's databases, each with its app or ""
+    round_trips: Mapping[NodeId, Mapping[NodeId, float]] = field(default_factory=dict)  # by host, then by node
+
+    def is_managed(self, manifest: Manifest) -> bool:
+        """Return whether a release uses the managed PostgreSQL server."""
+        if manifest.engine:
+            return manifest.engine in self.owners
+        owner = manifest.database_app
+        return manifest.wants_postgres or (bool(owner) and owner in self.owners.values())
+
+    def host_of(self, manifest: Manifest) -> NodeId | None:
+        """Return the host of a release's database; None if it has none, or one outside the mesh."""
+        if self.is_managed(manifest):
+            return self.primary
+        return self.leader if manifest.database_app and not manifest.engine else None
+
+    def title_of(self, manifest: Manifest) -> str:
+        return "the PostgreSQL primary" if self.is_managed(manifest) else "the database's leader"
+
+
 @dataclass(frozen=True, slots=True)
 class ClusterView:
     """A snapshot of the cluster state, gossip and the leader's timers: the complete input of `reconcile`."""
@@ -136,8 +166,7 @@ class ClusterView:
     stops: Mapping[str, LastStop] = field(default_factory=dict)  # by app
     volumes: Mapping[str, AppVolumes] = field(default_factory=dict)  # by app
     volume_outcomes: tuple[Outcome, ...] = ()
-    postgres_primary: NodeId | None = None  # the node with the managed server's primary
-    postgres_owners: Mapping[str, str] = field(default_factory=dict)  # its databases, each with its app or ""
+    databases: DatabaseHosts = field(default_factory=DatabaseHosts)
 
     def is_stopped(self, app: str) -> bool:
         return app in self.stops and self.stops[app].is_stopped
@@ -163,6 +192,11 @@ class ClusterView:
 
     def facts(self, node_id: NodeId) -> NodeFacts:
         return self.gossip.get(node_id, NOT_HEARD)
+
+    def live_hosts(self, manifests: Iterable[Manifest | None]) -> list[NodeId]:
+        """Return the live nodes that host these releases' databases."""
+        hosts = {self.databases.host_of(manifest) for manifest in manifests if manifest is not None}
+        return sorted(host for host in hosts if host is not None and self.facts(host).state is MemberState.ALIVE)
 
     def is_gone(self, node_id: NodeId) -> bool:
         """True when the ledger says so: marked out, or no member (any more). Gossip alone never says it."""

@@ -16,7 +16,7 @@ from mesh.names import NodeId
 from scheduler.manifest.manifest import AppKind, Resources, Spread
 from scheduler.planning.filters import NodeAllocation, PlacementRequest, empty_room, refusal
 from scheduler.planning.model import ClusterView
-from scheduler.planning.scores import near_database, score, used_here
+from scheduler.planning.scores import distance_text, score, used_here
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,8 +171,8 @@ def _why(room: NodeAllocation, wish: PlacementRequest, zones: Counter[str], able
         text += f"; it had {_replicas(room.of_app.get(wish.app, 0))} of {wish.app}"
     if used := used_here(room, wish):
         text += f"; it runs {', '.join(used)}"
-    if near_database(room, wish):
-        text += "; it has the PostgreSQL primary"
+    if distance := distance_text(room, wish.manifest):
+        text += f"; it {distance}"
     return text
 
 

@@ -24,9 +24,13 @@ class TermPlanner:
 
     Args:
         rebalance_after_s: The time for which a node must be up before replicas spread to it; 0 spreads none.
+        leader: This node, near which apps that use the built-in database are placed.
     """
 
-    def __init__(self, rebalance_after_s: float = 0.0) -> None:
+    def __init__(self, rebalance_after_s: float = 0.0, leader: NodeId | None = None) -> None:
+        self.round_trips: Mapping[NodeId, Mapping[NodeId, float]] = {}
+        """See `DatabaseHosts`. The caller keeps them current."""
+        self._leader = leader
         self._rebalance_after_s = rebalance_after_s
         self._rebalancer: Rebalancer | None = None
         self._seen: LeaderObservations | None = None
@@ -51,7 +55,7 @@ class TermPlanner:
         if self._seen is None or term != self._term:
             # Another led meanwhile, perhaps unnoticed: what it did between two looks was not seen.
             self._seen, self._term, self._rebalancer = LeaderObservations(led_since=now), term, None
-        view = look(now, state, sights, self._seen)
+        view = look(now, state, sights, self._seen, leader=self._leader, round_trips=self.round_trips)
         self._seen = observe_runs(self._seen, observe(self._seen, view), view)
         view = replace(view, seen=self._seen, wall_ms=wall_ms)
         plan = reconcile(view)

@@ -7,11 +7,16 @@ replicas in one zone while another zone has none.
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import log
 
+from scheduler.manifest.manifest import Manifest
 from scheduler.planning.filters import NodeAllocation, PlacementRequest
 
 SHORT_NAME_LENGTH = 16
 """Hex digits by which a record names a bundle (gossip.record)."""
+
+NEAR_S, FAR_S = 0.002, 0.2
+"""Round trips up to the first are equally near, so that a LAN's jitter decides nothing. The second scores 0."""
 
 Score = Callable[[NodeAllocation, PlacementRequest], float]
 
@@ -47,16 +52,43 @@ def used_here(room: NodeAllocation, wish: PlacementRequest) -> list[str]:
     return sorted({app for _, app in wish.manifest.network.uses if app != wish.app and room.apps[app] > 0})
 
 
+def has_database(room: NodeAllocation, wish: PlacementRequest) -> float:
+    """Rate the host of the release's database. The Raft leader counts less, because it changes more often."""
+    if room.member.node_id != room.databases.host_of(wish.manifest):
+        return 0.0
+    return 1.0 if room.databases.is_managed(wish.manifest) else 1 / 3
+
+
 def near_database(room: NodeAllocation, wish: PlacementRequest) -> float:
-    """Rate the node with the PostgreSQL primary 1 if the release uses that server."""
-    engine, owner = wish.manifest.engine, wish.manifest.database_app
-    return float(engine in room.postgres_owners if engine else bool(owner) and owner in room.postgres_owners.values())
+    """Rate the round trip to the host of the release's database, on a logarithmic scale.
+
+    A node without a measurement counts as near if it is in the host's zone, and otherwise as the farthest known one.
+    """
+    if (host := room.databases.host_of(wish.manifest)) is None:
+        return 0.0
+    node, trips = room.member.node_id, room.databases.round_trips.get(host, {})
+    if (trip_s := trips.get(node)) is None:
+        trip_s = NEAR_S if node == host or host in room.hosts_in_zone else max(trips.values(), default=FAR_S)
+    return 1.0 - _share(log(max(trip_s, NEAR_S) / NEAR_S), log(FAR_S / NEAR_S))
+
+
+def distance_text(room: NodeAllocation, manifest: Manifest) -> str:
+    """Say how near a node is to the release's database, without a subject. Return "" if that is unknown."""
+    if (host := room.databases.host_of(manifest)) is None:
+        return ""
+    node, title = room.member.node_id, room.databases.title_of(manifest)
+    if node == host:
+        return f"has {title}"
+    if (trip_s := room.databases.round_trips.get(host, {}).get(node)) is not None:
+        return f"is {max(1, round(trip_s * 1000))} ms from {title}"
+    return f"is in the zone of {title}" if host in room.hosts_in_zone else ""
 
 
 SCORES: tuple[tuple[float, Score], ...] = (
     (3.0, free_memory),  # what kills when it runs out
     (3.0, near_services),  # a local connection is direct, and a remote one passes through two daemons
-    (3.0, near_database),  # likewise
+    (3.0, has_database),  # likewise
+    (6.0, near_database),  # every statement pays the round trip; a tenfold one weighs as much as all free memory
     (2.0, free_cpu),
     (1.0, few_replicas),
     (0.5, idle),  # coarse and late, hence light

@@ -82,12 +82,14 @@ async def list_runs(call: Call) -> Runs:
 
 async def why_app(call: Call) -> AppReasons:
     from daemon.api.apps.scores import replica_scores, spread_lines
+    from scheduler.distances import describe_distances
 
-    told = call.services.scheduler.why(call.path("name"))
-    manifest = call.services.scheduler.manifest_of(told.app)
+    manifest = call.services.scheduler.manifest_of(call.path("name"))
+    view = await call.services.scheduler.view_for(manifest)
+    told = call.services.scheduler.why(call.path("name"), view.databases)
     words = await last_words(call.services, told.app, told.troubled)
     lines = [*told.lines, *(f"last log line of {replica_id}: {text}" for replica_id, text in words.items())]
-    lines += spread_lines(call.services, told.app)
+    lines += spread_lines(call.services, view, told.app) + describe_distances(view, manifest)
     scores = replica_scores(call.services, told.app)
     reasons: AppReasons = {"lines": lines}
     if manifest.autoscale is not None:

@@ -11,7 +11,7 @@ from daemon.api.services import Services
 from daemon.documents.ingress import ReplicaScore
 from scheduler.ingress.factors import factors_of
 from scheduler.planning import part_time
-from scheduler.planning.cluster_view import look
+from scheduler.planning.model import ClusterView
 from scheduler.planning.rebalancing import pending_move
 
 
@@ -45,12 +45,10 @@ def replica_scores(services: Services, app: str) -> list[ReplicaScore]:
     return scores
 
 
-def spread_lines(services: Services, app: str) -> list[str]:
+def spread_lines(services: Services, view: ClusterView, app: str) -> list[str]:
     """Describe the move that would spread an app's replicas, and what the app has on part-time nodes."""
-    state = services.ledger.state
-    if app not in state.apps:
+    if app not in view.apps:
         return []
-    view = look(trio.current_time(), state, services.views.view())
-    move = pending_move(view, state.apps[app], services.config.limits.rebalance_after_s)
-    notes = [text for _, text in part_time.explain(view, state.apps[app])] + [part_time.volume_advice(view, app)]
+    move = pending_move(view, view.apps[app], services.config.limits.rebalance_after_s)
+    notes = [text for _, text in part_time.explain(view, view.apps[app])] + [part_time.volume_advice(view, app)]
     return [f"spread: {move}"] * bool(move) + [f"part-time: {note}" for note in notes if note]

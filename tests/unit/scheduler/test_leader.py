@@ -12,12 +12,13 @@ import trio.testing
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import Assign, Entry
+from consensus.ledger.records import SecretRecord
 from consensus.proposals.outcomes import Committed
 from gossip.members import MemberState
 from gossip.view import MemberView
 from mesh.errors import ConflictError
 from mesh.names import NodeId
-from scheduler.leader import SchedulerLeader
+from scheduler.leader import DISTANCES_S, SchedulerLeader
 from scheduler.manifest.manifest import Manifest, Rollout
 from scheduler.planning.model import EXCLUSIVE_WAIT_S
 from tests.unit.scheduler.cluster import Cluster, member
@@ -30,6 +31,7 @@ class FakeLedger:
 
     def __init__(self, cluster: Cluster) -> None:
         self.is_leader = False
+        self.leader = member(1).node_id
         self.term = 1
         self.refuse = 0
         self.proposed: list[Entry] = []
@@ -70,7 +72,13 @@ class Setting:
             sights=self.sights,
             wait=self._wait,
             note=lambda kind, text: self.notes.append((kind, text)),
+            round_trips=self._round_trips,
         )
+        self.asked: list[NodeId] = []
+
+    async def _round_trips(self, host: NodeId) -> dict[NodeId, float]:
+        self.asked.append(host)
+        return {member(2).node_id: 0.08, member(3).node_id: 0.004}
 
     def sights(self) -> dict[NodeId, MemberView]:
         return {
@@ -103,6 +111,25 @@ async def test_it_proposes_only_while_it_leads_and_once() -> None:
         await setting.change()
         await setting.change()
         assert len(setting.starts()) == 2
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.autojump
+async def test_round_trips_are_asked_for_only_when_there_is_work_and_an_app_has_a_database() -> None:
+    setting = Setting()
+    setting.ledger.is_leader = True
+    setting.cluster.deploy(Manifest("plain", "run"))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(setting.leader.run)
+        await setting.change()
+        assert (len(setting.starts()), setting.asked) == (1, [])
+        setting.cluster.facts.secrets["database:web"] = SecretRecord("database:web", 1, b"", 0)
+        setting.cluster.deploy(Manifest("web", "run", replicas=2, secrets=("database:web",)))
+        await setting.change()
+        assert [entry.node for entry in setting.starts()[1:]] == [member(1).node_id, member(3).node_id]
+        await trio.sleep(2 * DISTANCES_S)
+        await setting.change()
+        assert setting.asked == [member(1).node_id]
         nursery.cancel_scope.cancel()
 
 

@@ -64,6 +64,8 @@ def archive(name: str) -> bytes:
 class LocalLedger:
     """The real state machine without replication."""
 
+    leader = None
+
     def __init__(self) -> None:
         self.script = Script()
 
@@ -123,8 +125,12 @@ class Setting:
             sights=self.sights,
             store=self.store,
             exchange=cast(BundleExchange, self.exchange),
+            round_trips=self.round_trips,
             now_ms=lambda: NOW,
         )
+
+    async def round_trips(self, host: NodeId) -> dict[NodeId, float]:
+        return {}
 
     def sights(self) -> dict[NodeId, MemberView]:
         return {

@@ -32,6 +32,7 @@ from consensus.replica.group_effects import GroupConfig, Mode
 from consensus.replica.host_pulls import PULL_LOG
 from consensus.replica.pull import PullRequest
 from mesh.errors import ConflictError, DeadlineError, NoQuorumError, OutcomeUnknown, RefusedError
+from mesh.loop.future import OneShotFuture
 from mesh.names import MeshId, NodeId
 from tests.unit.mesh.nodes import MESH, Node, make_nodes, running
 
@@ -214,6 +215,26 @@ async def test_any_node_proposes_reads_and_sees_the_same(tmp_path: Path) -> None
             assert member.ledger.age() < 10
             assert member.ledger.quorum().voters == mesh.members[0].ledger.quorum().voters
         assert len({member.ledger.state.digest() for member in mesh.members}) == 1
+
+
+async def test_direct_reads_begin_at_their_feature_level_and_then_work_on_every_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def is_confirmed(ledger: Ledger) -> bool:
+        outcome = OneShotFuture[bool]()
+        ledger.try_read_barrier(outcome.give)
+        return await outcome.wait()
+
+    async with mesh_of(tmp_path, 4, voters=3) as mesh:
+        ledgers = [member.ledger for member in mesh.members]
+        assert [(await is_confirmed(each), each._group._direct) for each in ledgers] == [(False, None)] * 4
+        monkeypatch.setattr("consensus.ledger.ledger.DIRECT_LEVEL", 0)
+        for number, ledger in enumerate(ledgers):
+            while not await is_confirmed(ledger):  # its first round is only a trial
+                await ledger.read_barrier(deadline=soon())
+            await propose(ledgers[number - 1], str(number))
+            assert await is_confirmed(ledger)
+            assert len(ledger.state.tokens) == number + 1
 
 
 async def test_a_leader_need_not_ask_each_time_and_nobody_else_may_go_by_its_own_copy(

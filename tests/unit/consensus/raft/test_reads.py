@@ -119,6 +119,20 @@ def test_of_three_the_asker_and_the_leader_need_no_round() -> None:
     assert talk.said_to(2, ReadReply) == []
 
 
+def test_a_reader_learns_of_a_commit_before_its_own_acknowledgement_arrives() -> None:
+    talk = Dialogue()
+    term = talk.become_ready_leader()
+    talk.hear(3, Appended(1))
+    talk.propose(b"x")
+    talk.wrote()
+    talk.pass_time(0.01)
+    talk.hear(2, Appended(2))
+    talk.apply()
+    for number in (5, 6):
+        talk.hear(3, ReadRequest(number))
+    assert talk.said_to(3, Append).count(Append(2, term, 2, ())) == 1
+
+
 def test_of_five_a_forwarded_read_waits_for_its_round() -> None:
     talk = Dialogue((1, 2, 3, 4, 5))
     talk.become_ready_leader()

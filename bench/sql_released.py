@@ -1,7 +1,7 @@
 """Claim: one client's inserts are as fast as in the first release.
 
 A mesh of that commit, a mesh of this checkout and PostgreSQL run side by side, and take `bench.sql`'s inserts in turn.
-The ratio to PostgreSQL depends on how long the disk takes to sync, so only ratios from one run can be compared.
+The ratio to PostgreSQL varies with the machine and its load, so only ratios from one run can be compared.
 """
 
 from __future__ import annotations

@@ -111,6 +111,9 @@ class FewWords:
     def idle_behind(self) -> int | None:
         return None
 
+    def set_confirmed(self, is_confirmed: bool) -> None:
+        assert not is_confirmed, "this session has no fast path"
+
     def idle_s_max(self) -> float:
         return inf
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
+from itertools import repeat, starmap
 from typing import Any, Protocol
 
 import apsw
@@ -20,6 +21,7 @@ from query.catalog.definitions import ShardedTable, Table
 from query.store.catalog import Catalog
 from query.store.deferred_drops import DeferredDrops
 from query.store.entries import RowsSeen, TableChanges
+from query.store.multi_row import multi_row
 from query.store.references import References, Runs, runs
 from query.store.refusals import stale
 from query.store.unique_keys import taken
@@ -107,17 +109,15 @@ class RowTables:
             if buffer is not None:
                 buffer.mark(changed)
             yield
-        for rows in cut(changes.inserted, at_once):
-            for row in rows:
-                row.append(entry)
+        for rows in cut(changes.inserted, at_once, use_list=buffer is not None):
             if buffer is None:
-                self._insert(table, changes.columns, rows, _insert_text(table.oid, changes.columns))
+                self._insert_new(table, changes.columns, rows, entry)
                 last = self._state.connection.last_insert_rowid()  # SQLite assigns consecutive ids
             else:
                 first = buffer.take_ids(len(rows))
                 last = first + len(rows) - 1
                 for number, row in enumerate(rows, first):
-                    row.append(number)
+                    row.extend((entry, number))
                 self.insert_numbered(table, changes.columns, rows)
                 yield from buffer.mark_inserted(first, last)
             references.note_coming(table, changes.columns, [(last - len(rows) + 1, last)])
@@ -152,10 +152,7 @@ class RowTables:
                 row.append(entry)
             self._change_keyed(table, changes.columns, rows)
         if changes.inserted:
-            rows = msgpack.unpackb(changes.inserted)
-            for row in rows:
-                row.append(entry)
-            self._insert(table, changes.columns, rows, _insert_text(table.oid, changes.columns))
+            self._insert_new(table, changes.columns, msgpack.unpackb(changes.inserted, use_list=False), entry)
 
     def _known(self, table: Table) -> KnownTable:
         known = self._tables.get(table.oid)
@@ -246,11 +243,21 @@ class RowTables:
         text = f"INSERT INTO t{table.oid} ({listed}, _stamp) VALUES ({places})"
         self._insert(table, (0, *every), whole, text)
 
-    def _insert(self, table: Table, columns: tuple[int, ...], rows: Rows, text: str) -> None:
+    def _insert_new(self, table: Table, columns: tuple[int, ...], rows: Rows, entry: int) -> None:
+        """Insert rows that were decoded as tuples, and let SQLite assign their ids."""
+        if not {tuple}.issuperset(map(type, rows)):
+            raise TypeError("an inserted row is not a list of values")
+        self._insert(table, columns, rows, _insert_text(table.oid, columns), entry)
+
+    def _insert(self, table: Table, columns: tuple[int, ...], rows: Rows, text: str, *shared: int) -> None:
         connection = self._state.connection
         before = connection.total_changes()
         try:
-            self._state.run_each(text, rows)
+            if len(rows) == 1:  # the common case
+                connection.execute(text, (*shared, *rows[0]))
+                return
+            for statement, parameters in multi_row(text, rows, *shared):
+                self._state.run_each(statement, parameters)
         except apsw.ConstraintError as error:
             if "UNIQUE" not in str(error):
                 raise
@@ -259,20 +266,20 @@ class RowTables:
             raise taken(self._state, table, indexes, dict(zip(columns, row, strict=False))) from error
 
 
-def cut(packed: bytes, at_once: int) -> Iterator[Rows]:
-    """Decode msgpack rows lazily, yielding up to `at_once` at a time."""
+def cut(packed: bytes, at_once: int, *, use_list: bool = True) -> Iterator[Rows]:
+    """Decode msgpack rows lazily, yielding up to `at_once` at a time. Tuples cost the garbage collector less."""
     if not packed:
         return
     if at_once == sys.maxsize:  # most entries have a row or two
-        if rows := msgpack.unpackb(packed):
+        if rows := msgpack.unpackb(packed, use_list=use_list):
             yield rows
         return
-    unpacker = msgpack.Unpacker()
+    unpacker = msgpack.Unpacker(use_list=use_list)
     unpacker.feed(packed)
     left = unpacker.read_array_header()
     while left > 0:
         count = min(left, at_once)
-        yield [unpacker.unpack() for _ in range(count)]
+        yield list(starmap(unpacker.unpack, repeat((), count)))
         left -= count
 
 
@@ -282,9 +289,8 @@ def _delete_text(table: int) -> str:
 
 @lru_cache(TEXTS_KEPT)
 def _insert_text(table: int, columns: Sequence[int]) -> str:
-    names = "".join(f"c{number}, " for number in columns)
-    places = "?, " * len(columns)
-    return f"INSERT INTO t{table} ({names}_stamp) VALUES ({places}?)"
+    names = "".join(f", c{number}" for number in columns)
+    return f"INSERT INTO t{table} (_stamp{names}) VALUES (?1{', ?' * len(columns)})"
 
 
 @lru_cache(TEXTS_KEPT)

@@ -51,6 +51,7 @@ class BoundChange:
     conflict: OnConflict | None = None
     into: Table | None = None  # the definition that the new rows have; None: that of the old ones
     given: tuple[int, ...] = ()  # columns for which the statement has a value
+    has_inlined_triggers: bool = False  # the values include the effect of all BEFORE triggers
 
 
 @dataclass(frozen=True, slots=True)

@@ -224,8 +224,8 @@ class SessionState:
         if role is None or (login is not None and self.login not in (None, login.oid)):
             raise SqlError("28000", "the current role has been dropped")
         has_own = catalog.schema(self.database, PG_TEMP) is not None
-        path = self.bearings.search_path
-        place = PlanEnvironment(self.database, role, (PG_TEMP, *path) if has_own else path, self.settings)
+        path = (PG_TEMP, *self.bearings.search_path) if has_own else self.bearings.search_path
+        place = PlanEnvironment(self.database, role, path, self.settings, self.bearings.is_replica)
         if self._known_place is None or place != self._known_place:
             self._known_place = place
         self._place_in = catalog

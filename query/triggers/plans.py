@@ -25,6 +25,8 @@ def with_triggers(written: EmittedChange, change: BoundChange, catalog: Catalog,
         events.add("update")
         given = frozenset(change.conflict.given)
     triggers = [each for each in enabled_triggers(catalog, table.oid) if events.intersection(each.events)]
+    if change.has_inlined_triggers:
+        triggers = [each for each in triggers if each.timing != BEFORE]
     if any(trigger.timing == BEFORE for trigger in triggers):
         return replace(written, firing=_in_two_halves(change, table, given, catalog, parameters))
     if triggers or (written.concerns_others and _cascades_to_triggers(catalog, table, events)):

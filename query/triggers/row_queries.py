@@ -21,12 +21,23 @@ class RowEmitter(ChangeEmitter):
     """Generates the SQLite query that evaluates expressions over rows passed as parameters, such as OLD and NEW.
 
     The statement's own parameters come first. Then each row in `sources` follows as its id, version and column values.
+
+    Args:
+        columns: The columns that are passed, if not all.
     """
 
-    def __init__(self, catalog: Catalog, table: Table, sources: Sequence[int], parameters: int = 0) -> None:
+    def __init__(
+        self,
+        catalog: Catalog,
+        table: Table,
+        sources: Sequence[int],
+        parameters: int = 0,
+        columns: Sequence[Column] | None = None,
+    ) -> None:
         super().__init__(catalog, parameters)
         self.has_key_columns = True
         self._table, self._rows = table, sources
+        self._row_columns = live_columns(table) if columns is None else columns
         self._stored.update(dict.fromkeys(sources, table))
 
     def _key_column(self, source: int, column: Column) -> str | None:
@@ -47,7 +58,7 @@ class RowEmitter(ChangeEmitter):
         return self._select_from_rows(listed, "")
 
     def _select_from_rows(self, listed: Sequence[str], prefix: str) -> EmittedQuery:
-        names = ["_id", "_stamp", *(f"c{column.number}" for column in live_columns(self._table))]
+        names = ["_id", "_stamp", *(f"c{column.number}" for column in self._row_columns)]
         count, rows = self._parameters, []
         for source in self._rows:
             given = ", ".join(f"?{count + place} AS {name}" for place, name in enumerate(names, 1))

@@ -65,6 +65,8 @@ class TableTriggers:
                 condition = binder.truth(binder.bind(parse_expression(trigger.when), scope), "WHEN", 0)
                 self.conditions[trigger.oid] = RowEmitter(catalog, table, rows).of_values([condition])
         self._inputs = {number: {c.column for c in within(value, ColumnOf)} for number, value in generated.items()}
+        self.generated_from: frozenset[int] = frozenset().union(*self._inputs.values())
+        """The columns from which others are generated."""
         partial = (index for index in catalog.indexes(table.oid) if index.unique and index.where)
         self.partly_unique = frozenset(part.column for index in partial for part in index.parts)
         """The columns of partial unique indexes. A change of any other column may move a row into one."""

@@ -72,7 +72,8 @@ QUICK = LIGHT | frozenset(
         *(f"pg_int{kinds}{does}" for kinds in ("2", "4", "8", "24", "42", "48", "84") for does in ("pl", "mi", "mul")),
         *("pg_i4toi2", "pg_int82", "pg_int84", "pg_gen_random_uuid", "pg_current_user"),
         *("pg_nextval_oid", "pg_nextval_identity"),
-        *("pg_now", "pg_timestamptz_timestamp", "pg_timestamptz_date"),
+        *("pg_now", "pg_timestamptz_timestamp", "pg_timestamptz_date", "pg_clock_timestamp", "pg_statement_timestamp"),
+        *("pg_timestamp_timestamptz", "pg_timestamptz_zone", "pg_timestamp_scale", "pg_timestamptz_scale"),
         *("pg_varchar", "pg_bpchar", "pg_bpchar_storable", "pg_numeric", "pg_scaled", "pg_key_of"),
     )
 )

@@ -152,6 +152,7 @@ class PlanEnvironment:
     role: Role
     search_path: tuple[str, ...]
     settings: Settings
+    is_replica: bool = False  # `session_replication_role`, which decides which triggers fire
 
     def context(self, catalog: Catalog) -> Context:
         """Return the context for resolving the names and types of a query without parameters."""
@@ -327,6 +328,11 @@ def _make_plan(
     known = tuple(context.parameters if context.variables is None else context.variables.types)
     privileges = by_columns(context.privileges, [bound, *(step.statement for step in binder.steps)], catalog)
     groups = groups_of(catalog, {oid for oid, _, _ in context.privileges})  # every table used needs a privilege
+    for at, step in enumerate(binder.steps):
+        if isinstance(step.statement, BoundChange):
+            binder.steps[at] = replace(step, statement=inlined(step.statement, catalog, place))
+    if isinstance(bound, BoundChange):  # after `by_columns`, because a trigger needs no privilege to read its row
+        bound = inlined(bound, catalog, place)
     steps = tuple(Part(step.number, _written(step.statement, catalog, len(known))) for step in binder.steps)
     if isinstance(bound, BoundQuery) and not steps:
         bound, context.failure = simplified(bound, context)
@@ -347,6 +353,15 @@ def _make_plan(
         return plan, bound
     returned = result_columns(bound.outputs) if bound.outputs else None
     return Plan(statement, known, returned, None, written, privileges, steps, groups=groups, shards=shards), bound
+
+
+def inlined(change: BoundChange, catalog: Catalog, place: PlanEnvironment) -> BoundChange:
+    """Make a change's BEFORE triggers part of its values, if they are simple enough."""
+    if place.is_replica or not catalog.triggers(change.table):
+        return change
+    from query.triggers.inlining import with_inlined_triggers
+
+    return with_inlined_triggers(change, place.context(catalog))
 
 
 def _written(bound: BoundQuery | BoundChange, catalog: Catalog, parameters: int) -> EmittedQuery | EmittedChange:

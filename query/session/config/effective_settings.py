@@ -27,6 +27,7 @@ class EffectiveSettings:
     read_level: str  # see `query.session.config.read_levels`
     isolation: str  # `default_transaction_isolation`
     is_read_only: bool
+    is_replica: bool  # `session_replication_role`
     reported: Mapping[str, str]
 
 
@@ -48,6 +49,7 @@ def bearings(parameters: Parameters, objects: ObjectNames, watched_s: float) -> 
         parameters.value("freecloud.read_level") or "",
         "read committed" if isolation == "read uncommitted" else isolation,
         parameters.value("default_transaction_read_only") == "on",
+        parameters.value("session_replication_role") == "replica",
         parameters.reported(),
     )
 

@@ -68,9 +68,12 @@ def measure_size(run: Run, rows: int) -> None:
 
 
 def _copy(conninfo: str, file: Path) -> float:
-    """Return the seconds that a COPY into a new table takes, with its commit."""
+    """Return the seconds that a COPY into a new table takes, with its commit.
+
+    The previous table is kept, because the nodes would delete its rows in the background, during the next samples.
+    """
     with psycopg.connect(conninfo, autocommit=True) as connection, file.open("rb") as source:
-        connection.execute(f"DROP TABLE IF EXISTS orders; {ORDERS}")
+        connection.execute(f"ALTER TABLE IF EXISTS orders RENAME TO orders_{time.monotonic_ns()}; {ORDERS}")
         began = time.monotonic()
         with connection.cursor().copy("COPY orders FROM STDIN (FORMAT csv)") as copy:
             while block := source.read(BLOCK_BYTES):

@@ -13,8 +13,10 @@ import re
 from collections.abc import Callable, Sequence
 
 from mesh.dataclass import dataclass
+from query.copying.blocks import Texts, split_columns, whole_lines
 from query.copying.options import CopyOptions
 from query.errors import SqlError
+from query.prepared import Row
 from query.values.texts import decoded
 
 LINE_BYTES_MAX = 64 * 1024 * 1024
@@ -91,6 +93,25 @@ class LineReader:
             self._error = error
         self._next_try = len(self._waiting) * 3 // 2
         return found
+
+    def feed_block(self, payload: bytes, convert: Callable[[Sequence[Texts]], list[Row] | None]) -> list[Row] | None:
+        """Read all whole lines at once, and return the rows that `convert` makes of their columns.
+
+        If the result is None, nothing was consumed, and the caller passes the payload to `feed`.
+        """
+        if self._is_over or self._error is not None or self._forced or self._end in (b"", b"\r") or not self._names:
+            return None
+        if len(self._waiting) + len(payload) < self._next_try:
+            return None
+        rest = bytes(self._waiting) + payload
+        lines = whole_lines(rest, self._end, self._options)
+        columns = split_columns(lines, self._end, len(self._names), self._options) if lines else None
+        if columns is None or (rows := convert(columns)) is None:
+            return None
+        self._number += lines.count(self._end[:1])
+        self._waiting[:] = rest[len(lines) :]
+        self._next_try = len(self._waiting) * 3 // 2
+        return rows
 
     def check(self) -> None:
         """Raises what is wrong with the line behind the rows that were taken."""

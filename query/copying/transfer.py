@@ -1,4 +1,4 @@
-"""Executes COPY: turns a client's data into batches of INSERT rows, and a query's rows into COPY data.
+"""Executes COPY: turns a client's data into batches of rows, and a query's rows into COPY data.
 
 Source: PostgreSQL 15, `copyfrom.c` and `copyto.c`.
 """
@@ -12,6 +12,7 @@ import trio
 from query.catalog.definitions import Column
 from query.context.settings import Settings
 from query.copying.binary import END, HEADER, BinaryReader, binary_writer
+from query.copying.blocks import Texts
 from query.copying.options import CopyOptions
 from query.copying.rows_in import Line, LineReader, shown
 from query.copying.rows_out import header, line_writer
@@ -23,12 +24,20 @@ from query.values.codecs import codec_of
 ROWS_OUT = 500
 """Of a query that are written at once."""
 
-ROWS_IN = 512
+ROWS_IN, GROWN_ROWS_IN = 512, 4096
+"""The rows of a batch at first, and once a COPY has proved long."""
+
 BYTES_IN = 1024 * 1024
-"""That are inserted together, at the most: some clients send each row in a message of its own."""
+"""A batch also ends after this much input."""
 
 SLICE_BYTES = 1024
 """Of what a client sends so much is read at a time, some hundred values; then it is the others' turn."""
+
+BLOCK_SLICES = 8
+"""This many slices are read together while they can be read as blocks, which takes about as long."""
+
+COLUMN_ROWS_MIN = 8
+"""Fewer lines are quicker to convert one by one."""
 
 Insert = Callable[[Sequence[Row], bool], Awaitable[int]]
 """Puts rows into the table, and is told whether they are the last; returns how many it has taken."""
@@ -40,7 +49,7 @@ class FromClient:
     Args:
         table: The table's name, for error messages.
         targets: The copied columns.
-        together: The number of rows per INSERT.
+        together: The number of rows in the first batches.
     """
 
     def __init__(
@@ -61,31 +70,35 @@ class FromClient:
         self._lines = LineReader(options, table, [column.name for column in targets])
         self._rows = BinaryReader(table, len(targets))
         self._codecs = [codec_of(column.type, settings) for column in targets]
-        self._readers = [(codec_of(column.type).read_text, column.typmod) for column in targets]
         self._waiting: list[Row] = []
         self._waiting_bytes = 0
         self._count = 0
+        self._is_plain = False  # the last slice was read as a block
 
     async def write(self, payload: bytes) -> None:
         size = SLICE_BYTES * max(1, self._together // ROWS_IN)  # the worker has no short statements to let pass
-        for at in range(0, len(payload), size):
+        end = 0
+        while (at := end) < len(payload):
             if at:
                 await trio.lowlevel.checkpoint()
-            await self._read(payload[at : at + size])
+            end += size * BLOCK_SLICES if self._is_plain else size
+            await self._read(payload[at:end])
 
     async def _read(self, payload: bytes) -> None:
         self._waiting_bytes += len(payload)
         if self.binary:
             await self._take([self._from_binary(*row) for row in self._rows.feed(payload)])
-        else:
-            await self._take([self._from_text(line) for line in self._lines.feed(payload)])
-            self._lines.check()
+            return
+        rows = self._lines.feed_block(payload, self._from_columns)
+        self._is_plain = rows is not None
+        await self._take(self._from_lines(self._lines.feed(payload)) if rows is None else rows)
+        self._lines.check()
 
     async def finish(self) -> str:
         if self.binary:
             await self._take([self._from_binary(*row) for row in self._rows.feed(b"", is_last=True)], is_last=True)
         else:
-            rows = [self._from_text(line) for line in self._lines.feed(b"", is_last=True)]
+            rows = self._from_lines(self._lines.feed(b"", is_last=True))
             self._lines.check()
             await self._take(rows, is_last=True)
         return f"COPY {self._count}"
@@ -95,7 +108,8 @@ class FromClient:
 
     async def _take(self, rows: Sequence[Row], *, is_last: bool = False) -> None:
         self._waiting += rows
-        is_much = len(self._waiting) >= self._together or self._waiting_bytes >= BYTES_IN
+        together = max(self._together, min(self._count, GROWN_ROWS_IN))
+        is_much = len(self._waiting) >= together or self._waiting_bytes >= BYTES_IN
         if is_last or (self._waiting and is_much):
             waiting, self._waiting, self._waiting_bytes = self._waiting, [], 0
             whole = len(waiting) // ROWS_IN * ROWS_IN
@@ -107,15 +121,21 @@ class FromClient:
                 error.fields.setdefault("W", f"COPY {self._table}")
                 raise
 
-    def _from_text(self, line: Line) -> Row:
-        settings = self._settings
-        if len(line.fields) == self.columns:
-            pairs = zip(line.fields, self._readers, strict=True)
-            try:
-                return tuple([None if text is None else read(text, typmod, settings) for text, (read, typmod) in pairs])
-            except SqlError:
-                return self._field_by_field(line)
-        return self._field_by_field(line)
+    def _from_columns(self, columns: Sequence[Texts]) -> list[Row] | None:
+        """Convert fields by the column. Return None if one is invalid, because only the first may be reported."""
+        from query.copying.column_readers import read_column
+
+        try:
+            values = [read_column(*each, self._settings) for each in zip(columns, self._targets, strict=True)]
+        except SqlError:
+            return None
+        return list(zip(*values, strict=True))
+
+    def _from_lines(self, lines: Sequence[Line]) -> list[Row]:
+        fields = [line.fields for line in lines]
+        are_whole = len(lines) >= COLUMN_ROWS_MIN and set(map(len, fields)) == {self.columns}
+        rows = self._from_columns(list(zip(*fields, strict=True))) if are_whole else None
+        return rows or list(map(self._field_by_field, lines))
 
     def _field_by_field(self, line: Line) -> Row:
         """Convert a line, and name the column in an error."""

@@ -7,7 +7,7 @@ in the overlay, the session's store of uncommitted rows, where later statements 
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from collections.abc import Sequence as Several
 from contextlib import contextmanager
 from dataclasses import field
@@ -98,6 +98,8 @@ class Transaction:
     """The result rows of each part of the last statement with a data-modifying WITH."""
     own: OwnSequences = field(default_factory=OwnSequences)
     timing: DeferredConstraints = field(default_factory=DeferredConstraints)
+    bulk_insert: Callable[[Plan], Awaitable[int]] | None = None
+    """During a COPY: inserts a batch of rows in place of the statement's own, and returns their number."""
     _objects: dict[int, Object | None] = field(default_factory=dict)
     _direct: Changed | None = None
     _images: Images | None = None
@@ -303,6 +305,8 @@ class Transaction:
 
     async def carry_out(self, plan: Plan, inputs: Several[Value], *, is_last: bool) -> tuple[int, Several[Row]]:
         """Execute a data-modifying plan, including WITH parts and triggers. Return its row count and result rows."""
+        if self.bulk_insert is not None:
+            return await self.bulk_insert(plan), ()
         if plan.fires_triggers:
             from query.triggers.statement import run_with_triggers
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 
 from query.access import Access
 from query.catalog.catalog import Catalog
@@ -71,6 +72,17 @@ class SequenceCalls:
             transaction.taken.append(taken)
         self.current[sequence], self.current[0] = taken[1], sequence
         return taken[1]
+
+    def more_values(self, transaction: Transaction, count: int) -> list[int]:
+        """Draw more values from the sequence that the statement has just called `nextval` for."""
+        taken = transaction.taken
+        (sequence, _, cached), start = taken[-1], len(taken)
+        with suppress(IndexError):  # checking first would race with statements in other threads
+            for _ in range(count - 1):
+                taken.append((sequence, cached.popleft(), cached))
+        while len(taken) < start + count:
+            self.next_value(sequence, transaction)
+        return [value for _, value, _ in taken[start:]]
 
     def forget(self) -> None:
         """Forget all `currval` and `lastval` state, for DISCARD SEQUENCES."""

@@ -9,6 +9,9 @@ being rewritten. Each write has a version number, and rolling back to a savepoin
 Rows are flushed to these tables when a statement has to read them (`Overlay.see`). Creating the table and the view
 would dominate a short transaction, so they are kept, empty, for later ones, unless too many reads use the view
 needlessly. Tables that a COPY has made large move to disk (`query.execution.uncommitted.overlay_spill`).
+
+In the worker, a COPY's rows skip these tables and are encoded for the commit, if they are the table's only changes.
+They too are flushed when anything else uses the table.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ import apsw
 
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import ShardedTable, Table
+from query.context import interrupts
 from query.execution.commit.chunks import ChangedRows
 from query.execution.fast_path.inlined_rows import FEW_ROWS, Changed
 from query.execution.transfer import Extent, MovedRow
@@ -32,8 +36,10 @@ from query.execution.uncommitted.overlay_rows import InsertedRows, current_rows,
 from query.execution.uncommitted.overlay_tables import OverlayTables
 from query.execution.uncommitted.overlay_views import OverlayView, create_view, types_of
 from query.execution.uncommitted.uninterruptible_writes import UninterruptibleWrites
+from query.prepared import Row
 
 if TYPE_CHECKING:
+    from query.execution.uncommitted.encoded_rows import EncodedRows
     from query.shards.reading.tables import ShardedReads
     from query.spill.files import Spill
 
@@ -64,6 +70,7 @@ class Overlay:
         self._writes = UninterruptibleWrites(connection)
         self._tables = OverlayTables(connection, self._writes)
         self._unseen: dict[int, BufferedWrites] = {}
+        self._encoded: dict[int, EncodedRows] = {}  # each table also has an empty entry in `_unseen`
         self._touched: dict[int, frozenset[int] | None] = {}
         self._shown: dict[int, OverlayView] = {}
         self._unused: dict[int, int] = {}  # empty overlay tables, and the number of reads through each
@@ -139,7 +146,7 @@ class Overlay:
             return ()
         found = []
         for oid in tables:
-            if oid in self._shown and oid not in self._unused:
+            if (oid in self._shown and oid not in self._unused) or oid in self._encoded:
                 return None
             unseen = self._unseen.get(oid)
             if unseen is not None:
@@ -220,6 +227,8 @@ class Overlay:
         """
         oid = table.oid
         self._tables.reserve()
+        if oid in self._encoded:
+            self._lay(oid)
         unseen = self._unseen.get(oid)
         if unseen is not None and (unseen.table is not table or unseen.count + len(rows) > UNSEEN_MAX):
             self._lay(oid)
@@ -234,14 +243,45 @@ class Overlay:
         if unseen.count > UNSEEN_MAX and not self.lays_late:
             self._lay(oid)
 
+    def insert(self, table: Table, base: Table | None, rows: Sequence[Row], spill: Spill | None) -> range:
+        """Record a batch of a COPY's rows as the next write, and return their provisional ids.
+
+        Args:
+            spill: The space for keeping them encoded; None if they are about to be read.
+        """
+        oid, numbers = table.oid, range(self._new - 1, self._new - 1 - len(rows), -1)
+        self._tables.reserve()
+        self._versions += 1
+        if spill is not None and self.lays_late and oid not in self._unseen and self.shown(oid) is None:
+            from query.execution.uncommitted.encoded_rows import EncodedRows
+
+            self._encoded[oid], self._unseen[oid] = EncodedRows(table, spill), BufferedWrites(table, base)
+        if spill is not None and self.is_encoded(oid):
+            self._encoded[oid].add(self._versions, numbers, rows)
+        else:
+            self.show(table, base)
+            self._tables.insert(table, self._versions, numbers, rows)
+        self._touched[oid], self._new = None, numbers[-1]
+        self._count += len(rows)
+        return numbers
+
+    def is_encoded(self, oid: int) -> bool:
+        """Return whether all changes of a table are rows of the latest COPY that are encoded for the commit."""
+        return oid in self._encoded and self.shown(oid) is None
+
     def lay_many(self) -> None:
-        """Move uncommitted rows from Python lists to private SQLite tables, for each table that has many of them."""
+        """Move uncommitted rows to private SQLite tables, for each table that has many, before another statement."""
+        for oid in list(self._encoded):
+            self._lay(oid)
+        self._lay_long_lists()
+
+    def _lay_long_lists(self) -> None:
         for oid in [oid for oid, unseen in self._unseen.items() if unseen.count > UNSEEN_MAX]:
             self._lay(oid)
 
     def spill(self, spill: Spill) -> None:
         """Move the changed rows to disk if they take much memory. No query may be open on the connection."""
-        self.lay_many()
+        self._lay_long_lists()
         used = [shown.table for oid, shown in self._shown.items() if oid not in self._unused and oid in self._touched]
         self._tables.spill([table.oid for table in used if not isinstance(table, ShardedTable)], spill)
 
@@ -250,6 +290,8 @@ class Overlay:
         unseen = self._unseen[oid]
         is_first = len(unseen.writes) == 1 and (oid not in self._shown or oid in self._unused)
         self._show(unseen.table, unseen.base)
+        if oid in self._encoded:
+            self._lay_encoded(self._encoded[oid])
         if unseen.is_shown_in_part and unseen.writes:
             self._tables.undo(oid, unseen.writes[0][0] - 1)
         unseen.is_shown_in_part = True
@@ -257,6 +299,16 @@ class Overlay:
             is_new = is_first or (len(rows) > FEW_ROWS and max(map(_NUMBER, rows)) < self._tables.lowest_number(oid))
             self._tables.write(unseen.table, version, rows, may_replace=not is_new)
         del self._unseen[oid]
+
+    def _lay_encoded(self, encoded: EncodedRows) -> None:
+        """Decode a COPY's rows into SQLite, in bounded memory. After an interrupt, the next call continues."""
+        while encoded.batches:
+            interrupts.check()
+            batch = encoded.batches[0]
+            self._tables.insert(encoded.table, batch.version, batch.numbers, batch.rows())
+            encoded.drop_first()
+            self._tables.spill([encoded.table.oid], encoded.spill)
+        self._encoded.pop(encoded.table.oid).close()
 
     def empty(self, table: Table, base: Table | None) -> None:
         """Hide all of a table's current rows from the transaction, for TRUNCATE."""
@@ -269,9 +321,13 @@ class Overlay:
         """Roll back the transaction's writes after number `version`. The caller restores older table definitions."""
         if version == self._versions and not any(unseen.is_shown_in_part for unseen in self._unseen.values()):
             return
+        for oid, encoded in list(self._encoded.items()):
+            encoded.undo(version)
+            if not encoded.batches:
+                self._encoded.pop(oid).close()
         for oid, unseen in list(self._unseen.items()):
             unseen.undo(version)
-            if not unseen.writes and not unseen.is_shown_in_part:
+            if not unseen.writes and not unseen.is_shown_in_part and oid not in self._encoded:
                 del self._unseen[oid]
         for oid, shown in list(self._shown.items()):
             if oid not in self._unused:
@@ -288,16 +344,16 @@ class Overlay:
 
     def changes(self, catalog: Catalog) -> list[ChangedRows]:
         """Return the net changes of each table, for the commit."""
-        if not self._shown and len(self._unseen) == 1:  # the usual case for an autocommit statement
+        if not (self._shown or self._encoded) and len(self._unseen) == 1:  # the usual case for an autocommit statement
             ((oid, only),) = self._unseen.items()
             one = for_the_store(only.table, catalog.entry_of(oid), only.rows(), self._live, self._touched.get(oid))
             return [] if one is None else [one]
         for oid in [oid for oid in self._unseen if oid in self._shown and oid not in self._unused]:
             self._lay(oid)
-        found = [
-            for_the_store(unseen.table, catalog.entry_of(oid), unseen.rows(), self._live, self._touched.get(oid))
-            for oid, unseen in self._unseen.items()
-        ]
+        found = []
+        for oid, unseen in self._unseen.items():
+            entry, touched, encoded = catalog.entry_of(oid), self._touched.get(oid), self._encoded.get(oid)
+            found.append(for_the_store(unseen.table, entry, unseen.rows(), self._live, touched, new=encoded))
         for oid, shown in self._shown.items():
             if oid not in self._unused and oid not in self._unseen:
                 is_large = not self.has_few_rows or self._tables.is_spilled(oid)
@@ -309,6 +365,8 @@ class Overlay:
 
     def rows_of(self, table: Table) -> Iterable[ChangedRow]:
         """Return the latest version of each row that the transaction has changed in this table."""
+        if self.is_encoded(table.oid):
+            return self._encoded[table.oid].changed_rows()
         if table.oid in self._unseen:
             if table.oid not in self._shown or table.oid in self._unused:
                 return self._unseen[table.oid].rows()
@@ -329,6 +387,8 @@ class Overlay:
                 self._lay(oid)
         if self.shards is not None:
             self.shards.end_transaction()
+        while self._encoded:
+            self._encoded.popitem()[1].close()
         self._unseen.clear()
         self._touched.clear()
         for oid in self._tables.release(kept):
@@ -359,7 +419,7 @@ class Overlay:
     @property
     def has_only_rows(self) -> bool:
         """Whether the transaction's changes are just rows in memory: no table DDL, TRUNCATE or spill to disk."""
-        if any(map(self._tables.is_spilled, self._shown)):
+        if self._encoded or any(map(self._tables.is_spilled, self._shown)):
             return False
         return not self._altered and all(each.table == each.base and not each.emptied for each in self._shown.values())
 
@@ -386,7 +446,7 @@ class Overlay:
 
         They are in write order per table, and include versions that it later overwrote. Rows on disk are read lazily.
         """
-        for oid in [oid for oid, unseen in self._unseen.items() if unseen.is_shown_in_part]:
+        for oid in [oid for oid, unseen in self._unseen.items() if unseen.is_shown_in_part or oid in self._encoded]:
             self._lay(oid)
         tables = [shown.table for oid, shown in self._shown.items() if oid not in self._unused]
         found: list[MovedRow] = []

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from operator import add
 from typing import TYPE_CHECKING
 
 import apsw
@@ -12,7 +13,9 @@ from query.context import interrupts
 from query.execution.uncommitted.changed_rows import ChangedRow
 from query.execution.uncommitted.overlay_views import types_of
 from query.execution.uncommitted.uninterruptible_writes import UninterruptibleWrites
+from query.prepared import Row
 from query.store.columns import compared
+from query.store.multi_row import multi_row
 
 if TYPE_CHECKING:
     from query.execution.uncommitted.overlay_spill import SpilledTables
@@ -95,6 +98,15 @@ class OverlayTables:
                 for row in interrupts.checked(rows)
             ],
         )
+
+    def insert(self, table: Table, version: int, numbers: range, rows: Sequence[Row]) -> None:
+        """Store a batch of new rows under these provisional ids, all or none, without a safe point."""
+        live = [f"c{column.number}" for column in table.columns if not column.dropped]
+        into = f"x{table.oid} (_stamp, _gone, _made, _id, {', '.join(live)})"
+        given = list(map(add, zip(numbers), rows))
+        with interrupts.held(), self._sqlite:
+            for each in multi_row(f"INSERT INTO {into} VALUES (0, 0, ?1, ?{', ?' * len(live)})", given, version):
+                self._writes.run_all(*each)
 
     def reserve(self) -> None:
         """Reserve disk space for the file of uncommitted rows, if any. Raises 53400 or 53100 if it may not grow."""

@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
 from hashlib import blake2b
+from itertools import chain
 
 import apsw
 
@@ -29,7 +30,7 @@ from query.execution.connection import Connection
 from query.execution.fast_path.short_reads import ShortReads
 from query.execution.uncommitted.changed_rows import ChangedRow
 from query.execution.uncommitted.overlay import Overlay
-from query.execution.writing.copied_keys import LOCKED_ROWS_MAX, are_free
+from query.execution.writing.copied_keys import LOCKED_ROWS_MAX, are_free, row_ids
 from query.execution.writing.deferred_constraints import DeferredConstraints
 from query.execution.writing.error_details import shown_key
 from query.shards.writing.new_keys import free_keys
@@ -146,6 +147,14 @@ class ConstraintChecker:
         if self._timing.ahead is None or self._overlay.count <= LOCKED_ROWS_MAX:  # `ahead` is set during a COPY
             self.keys.setdefault(UPDATE, {}).setdefault(key, set()).add(hash(tuple(map(_as_number, values))))
 
+    def note_copied(self, key: int, values: Sequence[Row]) -> None:
+        """Record the values to lock of a unique key, for the rows that a COPY has just written."""
+        locked = values[: max(0, LOCKED_ROWS_MAX - self._overlay.count + len(values))]
+        if set(map(type, chain.from_iterable(locked))) != {int}:
+            locked = [tuple(map(_as_number, each)) for each in locked]
+        if locked:
+            self.keys.setdefault(UPDATE, {}).setdefault(key, set()).update(map(hash, locked))
+
     def note_row(self, strength: int, table: Table, row: int) -> None:
         """Record that the statement must lock a committed row that it relies on but does not change."""
         if row > 0:
@@ -203,7 +212,7 @@ class ConstraintChecker:
             prefetch(self._connection, table, numbers, values_in(table, numbers, rows))
             if self._timing.ahead is not None and not (where or self._newest or isinstance(table, ShardedTable)):
                 places = [live[number] for number in numbers]
-                if are_free(self._connection, text, places, rows, partial(self._note, oid)):
+                if are_free(self._connection, text, places, rows, partial(self.note_copied, oid)):
                     continue
             for row in interrupts.checked(rows):
                 if row.values is None:
@@ -305,15 +314,26 @@ class ConstraintChecker:
         """Raise 23503 if these rows reference a missing key. `before` has their old values, from `keys_before`."""
         for key in table.foreign_keys:
             old = before if key.oid in table.not_valid else {row: was for row, was in before.items() if row > 0}
-            keys = dict.fromkeys(values_in(table, key.columns, moved(table, key.columns, rows, old) if old else rows))
-            if self._timing.is_deferred(key) or self.are_disabled(table):
-                self._put_off(table, key, keys)
-                if any(None not in values for values in keys) and self._catalog.schema_of(table).name != PG_TEMP:
-                    self._timing.referring.setdefault(key.oid, self._overlay.version)
-                continue
-            prefetch(self._connection, self._catalog.table(key.target), key.target_columns, keys)
-            for values in keys:
-                self._check_target(table, key, values)
+            new = moved(table, key.columns, rows, old) if old else rows
+            self.check_references(table, key, values_in(table, key.columns, new))
+
+    def check_references(self, table: Table, key: ForeignKey, written: Iterable[Row]) -> None:
+        """Raise 23503 if one of a foreign key's new values is missing in the parent, unless the check is deferred."""
+        keys, target = dict.fromkeys(written), self._catalog.table(key.target)
+        if self._timing.is_deferred(key) or self.are_disabled(table):
+            self._put_off(table, key, keys)
+            if any(None not in values for values in keys) and self._catalog.schema_of(table).name != PG_TEMP:
+                self._timing.referring.setdefault(key.oid, self._overlay.version)
+            return
+        prefetch(self._connection, target, key.target_columns, keys)
+        if len(keys) >= WORTH_AN_INDEX and not (self._newest or isinstance(target, ShardedTable)):
+            lookup = f"SELECT _id FROM t{target.oid} WHERE {self.match(target, key.target_columns)}"
+            rows = row_ids(self._connection, lookup, keys)
+            if committed := {row for row in rows if row is not None and row > 0}:
+                self.keys.setdefault(KEY_SHARE, {}).setdefault(target.oid, set()).update(committed)
+            keys = {values: None for values, row in zip(keys, rows, strict=True) if row is None}
+        for values in keys:
+            self._check_target(table, key, values)
 
     def _check_target(self, table: Table, key: ForeignKey, values: Row) -> None:
         if None not in values:

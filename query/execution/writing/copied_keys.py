@@ -1,9 +1,11 @@
-"""Check the unique keys of rows that a COPY has inserted, a batch at a time."""
+"""Check the keys of rows that a COPY has inserted, a batch at a time."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
 
+from query.context import interrupts
 from query.execution.connection import Connection
 from query.execution.uncommitted.changed_rows import ChangedRow
 from query.prepared import Row
@@ -18,20 +20,33 @@ def are_free(
     lookup: str,
     places: Sequence[int],
     rows: Sequence[ChangedRow],
-    lock: Callable[[Row], None],
+    lock: Callable[[Sequence[Row]], None],
 ) -> bool:
     """Return whether a batch of COPY rows violates no unique key. If it does, the caller finds the duplicate.
 
     Args:
         lookup: SQL that selects the rows with a key, except the one with a given row id.
         places: The positions of the key's columns among a row's values.
-        lock: Called with each key if all are unique.
+        lock: Called with the keys if all are unique.
     """
-    wanted = [(*[row.values[place] for place in places], row.number) for row in rows if row.values is not None]
-    connection.show(lookup)
-    if connection.sqlite.executemany(lookup, wanted).fetchall():
+    kept = [row for row in rows if row.values is not None]
+    parts = [[(row.values or ())[place] for row in kept] for place in places]
+    if _look_up(connection, lookup, zip(*parts, [row.number for row in kept], strict=True)):
         return False
-    for each in wanted:
-        if None not in each:
-            lock(each[:-1])
+    lock([key for key in zip(*parts, strict=True) if None not in key])
     return True
+
+
+def row_ids(connection: Connection, lookup: str, keys: Iterable[Row]) -> list[int | None]:
+    """Return the id of a row for each key, or None for a missing one. `lookup` selects the ids for one key."""
+    return [row for (row,) in _look_up(connection, f"SELECT ({lookup})", keys)]
+
+
+def _look_up(connection: Connection, lookup: str, keys: Iterable[Row]) -> list[Any]:
+    """Run a query for each key. Another query stays open meanwhile, or SQLite would lock the store anew each time."""
+    connection.show(lookup)
+    snapshot = connection.sqlite.execute("SELECT 1 FROM store.changed UNION ALL SELECT 2")
+    try:
+        return connection.sqlite.executemany(lookup, interrupts.checked(keys)).fetchall()
+    finally:
+        snapshot.close()

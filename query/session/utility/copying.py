@@ -13,8 +13,9 @@ from query.catalog.definitions import Column, MaterializedView, Table, View
 from query.catalog.definitions import Sequence as SequenceObject
 from query.catalog.privileges import require
 from query.copying.options import FORCED, CopyOptions, read_options
-from query.copying.transfer import ROWS_IN, CopyingIn, CopyingOut, FromClient, ToClient
+from query.copying.transfer import CopyingIn, CopyingOut, FromClient, ToClient
 from query.errors import SqlError, Unsupported, unsupported
+from query.execution.planning.plans import PreparedStatement
 from query.execution.writing.constraints import ConstraintChecker
 from query.execution.writing.deferred_constraints import Reference
 from query.parse import command_tree as commands
@@ -28,6 +29,7 @@ from query.shards.writing.prefetching import prefetch
 from query.triggers.copying import AfterCopy
 
 if TYPE_CHECKING:
+    from query.execution.bulk.loading import BulkLoader
     from query.session.session import SqlSession
     from query.session.state import SessionState
 
@@ -37,8 +39,8 @@ INSERTED_TOGETHER = (64, 8, 1)
 PARAMETERS_MAX = 1_000
 """The most parameters of a multi-row INSERT that COPY generates."""
 
-LARGE_ROWS, LARGE_TOGETHER, LARGE_PARAMETERS_MAX = 16_384, (256, *INSERTED_TOGETHER), 2_500
-"""After `LARGE_ROWS` rows, a COPY in the worker uses these larger batches, which are then worth planning."""
+BULK_ROWS_MIN = 32
+"""A shorter COPY uses INSERTs, whose plans are cached."""
 
 SHARDED_TOGETHER, SHARDED_PARAMETERS_MAX = (512, *INSERTED_TOGETHER), 16_000
 """COPY's batch sizes and parameter limit for sharded tables, where each INSERT costs a network round trip."""
@@ -119,8 +121,12 @@ def _columns(table: Table, statement: commands.Copy) -> list[Column]:
     return found or [column for column in live.values() if not column.generated]
 
 
+def _count_of(insert: Execution) -> int:
+    return int(insert.tag.rpartition(" ")[2])
+
+
 class _Inserting:
-    """Inserts COPY's rows with multi-row INSERTs of a few fixed sizes, so that their plans are reused.
+    """Inserts COPY's rows in bulk or, to fire triggers or report a wrong row, with INSERTs of a few fixed sizes.
 
     Args:
         into: The text of the INSERT before its value lists.
@@ -131,11 +137,12 @@ class _Inserting:
         self._parameters_max = SHARDED_PARAMETERS_MAX if is_sharded else PARAMETERS_MAX
         self._session = session
         self._into = into
+        self._targets = targets
+        self._loader: BulkLoader | None = None
         self._types = [column.type for column in targets]
         self._after = AfterCopy()
         self._known: dict[int, Prepared] = {}
         self._ahead: list[Reference] = []
-        self._count = 0
 
     async def __call__(self, rows: Sequence[Row], is_last: bool) -> int:
         transaction = self._session.state.own_transaction()
@@ -144,9 +151,6 @@ class _Inserting:
             count = await self._session.as_one(partial(self._insert, rows))
         finally:
             transaction.timing.ahead = None
-        self._count += count
-        if self._count >= LARGE_ROWS and self._session.copied_together > ROWS_IN:
-            self._sizes, self._parameters_max = LARGE_TOGETHER, LARGE_PARAMETERS_MAX
         if not (is_last and transaction.tools.overlay.has_few_rows):
             spill = partial(transaction.tools.overlay.spill, transaction.tools.access.spill)
             await transaction.tools.runner.run_between(spill, is_long=False)
@@ -170,7 +174,27 @@ class _Inserting:
 
     async def _insert(self, rows: Sequence[Row]) -> int:
         with self._after.batch():
-            return await self._insert_all(rows)
+            return await self._insert_in_bulk(rows) or await self._insert_all(rows)
+
+    async def _insert_in_bulk(self, rows: Sequence[Row]) -> int:
+        """Insert all rows or none. They take the place of a one-row INSERT, with its snapshot, checks and retries."""
+        if not self._targets or len(rows) < (BULK_ROWS_MIN if self._loader is None else 1):
+            return 0
+        state = self._session.state
+        transaction, statement = state.own_transaction(), await self.statement(1)
+        assert isinstance(statement, PreparedStatement), "the session has made it"
+        if statement.plan.fires_triggers or statement.plan.calls_routines:
+            return 0
+        if self._loader is None:
+            from query.execution.bulk.loading import BulkLoader
+
+            draw = partial(state.calls.more_values, transaction)
+            self._loader = BulkLoader(transaction, self._targets, state.place, draw)
+        transaction.bulk_insert = partial(self._loader.insert, rows)
+        try:
+            return _count_of(await self._session.execute(statement, rows[0]))
+        finally:
+            transaction.bulk_insert = None
 
     async def _insert_all(self, rows: Sequence[Row]) -> int:
         """Insert the rows in batches, and return the number that no trigger has skipped."""
@@ -179,8 +203,7 @@ class _Inserting:
         for size in self._sizes if width else (1,):
             while len(rows) - at >= size and size * width <= max(self._parameters_max, width):
                 values = [value for row in rows[at : at + size] for value in row]
-                done = await self._session.execute(await self.statement(size), values)
-                count += int(done.tag.rpartition(" ")[2])
+                count += _count_of(await self._session.execute(await self.statement(size), values))
                 at += size
                 await trio.lowlevel.checkpoint()  # a short statement never yields by itself
         return count

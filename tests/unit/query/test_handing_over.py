@@ -105,9 +105,11 @@ async def test_clients_hear_what_postgresql_says(tmp_path: Path, monkeypatch: py
 
 
 @pytest.mark.parametrize(("end", "told"), [("COMMIT", "23505"), ("ROLLBACK", "COPY 2"), ("", "57014")])
+@pytest.mark.parametrize("bulk_rows_min", [1, 3])
 async def test_a_copy_that_has_waited_for_a_key_looks_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str, told: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str, told: str, bulk_rows_min: int
 ) -> None:
+    monkeypatch.setattr("query.session.utility.copying.BULK_ROWS_MIN", bulk_rows_min)
     hand_over_all(monkeypatch, to_and_fro=False)
     one, other = await sessions_at(tmp_path, 2)
     for text in ("CREATE TABLE t (id int PRIMARY KEY)", "BEGIN", "INSERT INTO t VALUES (2)"):

@@ -132,7 +132,7 @@ async def test_the_file_counts_towards_the_spill_limit(store: StandaloneStore) -
     spill.limits = replace(spill.limits, bytes_max=MIB)
     await say(session, TABLE)
     with pytest.raises(SqlError, match="sql_spill_mib"):
-        await copy(session, lines())
+        await copy(session, lines(range(2 * ROWS)))
     assert await say(session, TOTALS) == [(0, None)]
 
 

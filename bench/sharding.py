@@ -1,11 +1,13 @@
 """Claim: a query on one shard has a p99 under 50 ms, and an aggregate or top-k over 100,000 rows under 200 ms.
 
-Five nodes hold the table, so the queried node lacks two fifths of it. That node is a follower, and one psycopg client
-sends the queries in turn. The baseline is an unsharded table with the same rows in the same mesh. The parts are:
+Five nodes hold the table, so the queried node lacks two fifths of it. One psycopg client sends the queries in turn, at
+the leader and then at a follower. The baseline is an unsharded table with the same rows in the same mesh. The parts:
 
     loopback    100,000 rows
     distant     the same with a 20 ms round trip between any two nodes, in network namespaces
     large       1,000,000 rows on loopback, with the peak memory of the queried node
+    keys        reads and inserts by key and bulk loads on three nodes, also beside CockroachDB (`bench.sharding_keys`)
+    keys-large  the same with 1,000,000 rows
     writes      pgbench on three nodes: unsharded tables before and after a sharded one exists, then sharded tables
 """
 
@@ -21,24 +23,18 @@ from pathlib import Path
 
 from bench import sql
 from bench.harness import Claim, Figure, Peer, Run, main
-from bench.meshes import leader_of, mesh, pid_of, scratch, unmeasured
+from bench.meshes import leader_of, mesh, pid_of, scratch
 from bench.processes import processes, pss_mib, tree
 from bench.samples import NotMeasuredError, median, tail
-from tests.e2e.cluster import Cluster, Daemon
-from tests.e2e.internet import internet
-from tests.e2e.shards import wait_placed
+from bench.sharding_keys import COLUMNS, PEER, insert_rows, measure_keys
+from bench.sql_distance import distant_mesh, writer
+from bench.sql_places import PLACES
+from tests.e2e.cluster import Cluster, Daemon, wait_until
+from tests.e2e.shards import SETTLE_S, stored, wait_placed
 from tests.e2e.teller import Connection, connect
 
 NODES = 5
 ROWS = 100_000
-BATCH_ROWS = 20_000
-ROUND_TRIP_MS = 20
-MESH_PORT = 6750
-PEER = "a whole table"
-
-COLUMNS = "(id bigint PRIMARY KEY, region int NOT NULL, amount int NOT NULL, note text)"
-FILL = """INSERT INTO {} SELECT n, n %% 20, n::bigint * 7919 %% 1000003, repeat('x', 60)
-    FROM generate_series(%s::int, %s::int) AS n"""
 
 QUERIES = (
     ("one shard", "SELECT * FROM {} WHERE id = %(id)s", 0.05),
@@ -47,6 +43,9 @@ QUERIES = (
 )
 DISTINCT = "SELECT count(DISTINCT amount) FROM {}"
 """All values differ, so the asking node receives one for each row."""
+
+REWRITE = "UPDATE sharded SET amount = amount WHERE id = %s"
+"""It commits a new version of the row, and both tables keep the same values."""
 
 SHARD_KEYS = {"pgbench_accounts": "aid", "pgbench_tellers": "tid", "pgbench_branches": "bid", "written": "id"}
 CLIENTS = 16
@@ -58,25 +57,15 @@ def measure(run: Run) -> None:
             with scratch() as folder, mesh(folder, NODES) as ours:
                 _measure_reads(run, part, ours, rows)
     if "distant" in run.parts:
-        with scratch() as folder, unmeasured(), _distant_mesh(folder) as ours:
+        with scratch() as folder, distant_mesh(folder, NODES) as ours:
             _measure_reads(run, "distant", ours, ROWS)
+    is_full = run.count >= CLAIM.full
+    for part, rows in (("keys", ROWS), ("keys-large", 10 * ROWS)):
+        if part in run.parts:
+            measure_keys(run, rows if is_full else rows // 10, seconds=6 if is_full else 1)
     if "writes" in run.parts:
         with scratch() as folder, mesh(folder, 3) as ours:
             _measure_writes(run, folder, ours)
-
-
-@contextmanager
-def _distant_mesh(folder: Path) -> Iterator[Cluster]:
-    with internet(folder) as net:
-        for number in range(NODES):
-            machine = net.machine(delay_ms=ROUND_TRIP_MS / 2)
-            node = net.node(machine, f"n{number + 1}")
-            flags = ("--discovery", "none", "--listen", f"{machine.address}:{MESH_PORT}")
-            done = node.join(net.cluster.token(), *flags) if number else node.up(*flags)
-            if done.status:
-                raise NotMeasuredError(f"{node.name} did not start: {done.err}")
-        net.cluster.wait_voters()
-        yield net.cluster
 
 
 def _measure_reads(run: Run, part: str, ours: Cluster, rows: int) -> None:
@@ -85,20 +74,29 @@ def _measure_reads(run: Run, part: str, ours: Cluster, rows: int) -> None:
     with connect(leader) as connection:
         connection.execute(f"CREATE TABLE whole {COLUMNS}; CREATE TABLE sharded {COLUMNS} WITH (shard_key = id)")
         for table in ("whole", "sharded"):
-            began = time.perf_counter()
-            for first in range(1, rows, BATCH_ROWS):
-                connection.execute(FILL.format(table).encode(), (first, first + BATCH_ROWS - 1))
-            run.note(f"{part}: {table} took {time.perf_counter() - began:.1f} s")
+            insert_rows(connection, table, rows)
     wait_placed(leader, ours.nodes)
-    asker = next(node for node in ours.nodes if node is not leader_of(ours))
+    for place in PLACES:
+        leader = leader_of(ours)
+        asker = next(node for node in ours.nodes if (node is leader) == (place == PLACES[0]))
+        _measure_queries(run, f"{part}, {place}", asker, leader, rows)
+
+
+def _measure_queries(run: Run, where: str, asker: Daemon, leader: Daemon, rows: int) -> None:
+    _, by_key, by_key_target = QUERIES[0]
     with connect(asker) as connection, _peak_memory(asker) as peak:
         for name, text, target in QUERIES:
-            run.note(f"{part}: {name}")
-            _compare(run, f"{part}, {name}", connection, text, rows, run.count, target if rows == ROWS else None)
-        _compare(run, f"{part}, distinct values", connection, DISTINCT, rows, 3, None)
+            run.note(f"{where}: {name}")
+            has_target = rows == ROWS or text == by_key
+            _compare(run, f"{where}, {name}", connection, text, rows, run.count, target if has_target else None)
+        _compare(run, f"{where}, distinct values", connection, DISTINCT, rows, 3, None)
+        with writer(leader, REWRITE):
+            name = f"{where}, one shard beside a writer"
+            _compare(run, name, connection, by_key, rows, 5 * run.count, by_key_target)
+        wait_until("an empty buffer", lambda: not stored(leader).marks, SETTLE_S)
         connection.execute("SET freecloud.read_level = local")
-        _compare(run, f"{part}, one shard at read level local", connection, QUERIES[0][1], rows, run.count, None)
-    run.figure(Figure(f"{part}, memory of the asking node", max(peak), "MiB", "peak PSS of all its processes"))
+        _compare(run, f"{where}, one shard at read level local", connection, by_key, rows, run.count, None)
+    run.figure(Figure(f"{where}, memory of the asking node", max(peak), "MiB", "peak PSS of all its processes"))
 
 
 def _compare(
@@ -163,7 +161,7 @@ def _measure_writes(run: Run, folder: Path, ours: Cluster) -> None:
             run.figure(Figure(f"{load.name}, {CLIENTS} clients, {name}", rate, "a second", "median of 3", peer=peer))
 
 
-PARTS = ("loopback", "distant", "large", "writes")
+PARTS = ("loopback", "distant", "large", "keys", "keys-large", "writes")
 CLAIM = Claim("sharding", __doc__ or "", measure, smoke=10, full=100, realtime=False, parts=PARTS)
 
 if __name__ == "__main__":

@@ -30,6 +30,7 @@ ROWS = 10_000
 
 TABLE = f"""CREATE TABLE balances (id int PRIMARY KEY, amount int NOT NULL);
 INSERT INTO balances SELECT n, 0 FROM generate_series(1, {ROWS}) AS n"""
+UPDATE = "UPDATE balances SET amount = amount + 1 WHERE id = %s"
 READ = f"\\set id random(1, {ROWS})\nSELECT amount FROM balances WHERE id = :id;\n"
 
 READERS = {
@@ -71,7 +72,7 @@ def measure_distant(run: Run) -> None:
             for role, has_writer, readers in product(roles, (False, True), READERS):
                 name = f"distant read, {role} of {count} nodes, {readers}{', beside a writer' if has_writer else ''}"
                 run.note(name)
-                with _writer(leader_of(ours)) if has_writer else nullcontext():
+                with writer(leader_of(ours), UPDATE) if has_writer else nullcontext():
                     took = _read_times(_node_in(ours, role), READERS[readers], seconds=run.count)
                 basis, slow_s = tail(took)
                 run.figure(Figure(name, slow_s, "s", f"{basis}, median {median(took) * 1000:.1f} ms", P99_S))
@@ -86,13 +87,13 @@ def _node_in(ours: Cluster, role: str) -> Daemon:
 
 
 @contextmanager
-def _writer(node: Daemon) -> Iterator[None]:
+def writer(node: Daemon, update: str) -> Iterator[None]:
     """Update random rows through this node, one after another, until the block ends."""
     stop, rng = threading.Event(), Random(0)
 
     def write() -> None:
         while not stop.is_set():
-            connection.execute("UPDATE balances SET amount = amount + 1 WHERE id = %s", (rng.randint(1, ROWS),))
+            connection.execute(update.encode(), (rng.randint(1, ROWS),))
 
     with connect(node) as connection, ThreadPoolExecutor(1) as pool:
         writing = pool.submit(write)

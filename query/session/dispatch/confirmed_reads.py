@@ -33,6 +33,9 @@ def rows_soon(
         return False
     if (state.transaction is not None and state.transaction.isolation != READ_COMMITTED) or access.is_newest():
         return False
+    shard = short.keyed.shard(parameters) if short.keyed else None
+    if shard is not None and state.shared.short_reads.lookups().is_elsewhere(shard):
+        return False  # `rows_after` requests the key during the barrier
     found: Sequence[Row] | None = None
 
     def read() -> None:

@@ -62,6 +62,10 @@ class KeyedScan:
         shard = self.lookup.shard_of(key.pop()) if self._has_shard else None
         return key, shard
 
+    def shard(self, inputs: Sequence[Value]) -> int | None:
+        """Return the only shard that an execution reads, if it is known."""
+        return found[1] if (found := self.key(inputs)) else None
+
     def over(self, rows: Batch, inputs: Sequence[Value], own: Sequence[Changed]) -> tuple[str, list[Value]]:
         """Return the statement's SQL and parameters for these committed rows and the transaction's own changes."""
         for _, changed in own:

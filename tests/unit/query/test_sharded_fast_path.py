@@ -221,6 +221,7 @@ async def remote_read(mesh: Mesh, monkeypatch):
     read = await session.prepare("SELECT n FROM t WHERE id = $1", ())
     assert await ask(session, read, 1) == [(0,)]
     monkeypatch.setattr(mesh.store, "is_newest", lambda: False)
+    assert not session.rows_soon(read, [1], print), "it would request the key only after its barrier"
     return session, read
 
 

@@ -33,8 +33,7 @@ def with_own(text: str, inputs: int, changes: Sequence[Changed]) -> tuple[str, l
         text: SQLite SQL that reads stored tables by name.
         inputs: Its number of parameters.
     """
-    is_defining = text.startswith("WITH ")
-    if not text.startswith("SELECT ") and (not is_defining or text.startswith("WITH RECURSIVE ")):
+    if not takes_tables(text):
         return None
     defined: list[str] = []
     more: list[Value] = []
@@ -45,7 +44,17 @@ def with_own(text: str, inputs: int, changes: Sequence[Changed]) -> tuple[str, l
         more += [row.number for row in rows]
         for row in there:
             more += [row.number, row.stamp, *(row.values or ())]
-    return f"WITH {', '.join(defined)}{text.replace('WITH', ',', 1) if is_defining else ' ' + text}", more
+    return with_tables(text, ", ".join(defined)), more
+
+
+def takes_tables(text: str) -> bool:
+    """Return whether `with_tables` can rewrite a query."""
+    return text.startswith(("SELECT ", "WITH ")) and not text.startswith("WITH RECURSIVE ")
+
+
+def with_tables(text: str, defined: str) -> str:
+    """Put these CTEs before a query and its own ones."""
+    return f"WITH {defined}{text.replace('WITH', ',', 1) if text.startswith('WITH ') else ' ' + text}"
 
 
 @lru_cache(TEXTS_KEPT)

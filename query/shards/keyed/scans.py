@@ -15,7 +15,7 @@ from query.bound.bound_changes import BoundChange
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import ShardedTable
 from query.emit.queries import EmittedQuery
-from query.execution.fast_path.inlined_rows import Changed, Types, parameter_rows
+from query.execution.fast_path.inlined_rows import Changed, Types, parameter_rows, takes_tables, with_tables
 from query.execution.uncommitted.overlay import tables_named
 from query.shards.keyed.lookups import TEXTS_KEPT, KeyLookup
 from query.shards.pushdown.filters import filters_of
@@ -80,7 +80,7 @@ class KeyedScan:
         text = self._texts.get(len(rows))
         if text is None:
             table = _table(self.lookup.table.oid, self._types, self._written.inputs + 1, len(rows))
-            text = self._texts[len(rows)] = f"WITH {table} {self._written.text}"
+            text = self._texts[len(rows)] = with_tables(self._written.text, table)
         return text, parameters
 
 
@@ -103,7 +103,7 @@ def keyed_scan(statement: BoundQuery | BoundChange, written: EmittedQuery, catal
         return None
     if not isinstance(scan, TableScan) or not isinstance(table := catalog.find(scan.table), ShardedTable):
         return None
-    if tables_named(written.text) != [table.oid] or not written.text.startswith("SELECT "):
+    if tables_named(written.text) != [table.oid] or not takes_tables(written.text):
         return None
     equal = _equalities(table, where, scan.source)
     if not (key := Indexes(table, catalog).best_for(equal)):

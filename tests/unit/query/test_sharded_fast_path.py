@@ -25,7 +25,7 @@ from tests.unit.query.test_sharded_writes import Mesh, accounts, family, run
 
 TABLES = (
     "CREATE TABLE p (id int PRIMARY KEY, gone int, name varchar(9) UNIQUE, price numeric UNIQUE, n int) {}",
-    "ALTER TABLE p DROP gone",
+    "ALTER TABLE p DROP gone, ADD CHECK (n < 30)",
     "CREATE TABLE c (id int NOT NULL, line int, p int REFERENCES p, cost numeric(6,2), UNIQUE (id, line)) {}",
     "CREATE VIEW v AS SELECT n, id AS k FROM p WHERE n > 2",
 )
@@ -120,6 +120,7 @@ async def test_random_statements_end_as_on_whole_tables(tmp_path, general, holde
 
 async def test_statements_by_key_take_the_fast_path(mesh: Mesh, general) -> None:
     session = await family(mesh, "both", rows=9)
+    await say(session, "ALTER TABLE p ADD CHECK (note <> '')")
     for text in (
         "SELECT note FROM p WHERE id = $1",
         "SELECT id FROM c WHERE p = $1",

@@ -39,6 +39,7 @@ from query.emit.functions import RequiredFunction, sql_name
 from query.emit.guards import fetched_first
 from query.emit.late_errors import within_frames
 from query.emit.scaled import COMPUTED, POWER_MAX, SCALED, ScaledInteger, combined
+from query.emit.side_effects import has_effects
 from query.errors import SqlError, unsupported
 from query.functions.aggregates import HIGH, LOW
 from query.functions.all import find
@@ -111,6 +112,8 @@ class Aggregates(Expressions):
                 return "0"  # without grouping sets all rows are grouped by all of them
             case HasRows() if value.query.offset is not None:  # SQLite would drop a DISTINCT
                 return f"(EXISTS (SELECT 1 FROM ({self.query(value.query)})))"
+            case HasRows() if has_effects(value.query):  # without OFFSET, SQLite may make a join and repeat them
+                return f"(EXISTS ({self.query(replace(value.query, offset=Constant(INT8, 0)))}))"
             case HasRows():
                 return f"(EXISTS ({self.query(_without_columns(value.query))}))"
             case OnlyValue():

@@ -14,7 +14,7 @@ from mesh.dataclass import dataclass
 from query import types
 from query.bound.bound import Bound, BoundQuery, BoundSource, Choice, ColumnOf, CommonScan, Constant, Joined, TableScan
 from query.bound.bound_changes import BoundChange, OnConflict
-from query.bound.bound_parts import common_uses, within
+from query.bound.bound_parts import within
 from query.bound.volatile import is_volatile
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Column, Table
@@ -99,7 +99,7 @@ class ChangeEmitter(Emitter):
         table = self._catalog.table(change.table)
         live = [column for column in (change.into or table).columns if not column.dropped]
         self._last_column = max((column.number for column in live), default=0)
-        common = self._common(change.common, common_uses(change)) if change.common else ""
+        common = self._common(change) if change.common else ""
         of_common = self.inputs
         late = change.returning if _returns_late(change) else ()
         self._note_whole_rows(change, change.rows)

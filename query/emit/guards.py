@@ -41,6 +41,7 @@ from query.emit.fallibility import has_query, is_harmless, may_fail
 from query.emit.query_splitting import sources_of
 from query.emit.scans import as_one, in_order_of_cost, indexed_columns
 from query.emit.semi_joins import with_lazy_keys
+from query.emit.side_effects import conjunction, has_effects, join_terms, split_filter, tested_last, with_ordered_joins
 from query.emit.terms import comparison_of, operands_of, terms_of
 from query.functions.all import find
 from query.functions.library import Inline, Scalar
@@ -73,6 +74,20 @@ def fetched_first(value: Windowed) -> Bound | None:
 
 
 def guarded(
+    source: BoundSource | None, where: Bound | None, catalog: Catalog
+) -> tuple[BoundSource | None, Bound | None]:
+    """Return an equivalent FROM and WHERE, with the conditions that can fail or have side effects last."""
+    if source is None or not has_effects((where, *join_terms(source))):
+        return _failing_last(source, where, catalog)
+    terms: list[Bound] = []
+    source = _without_conditions(source if where is None else _as_inner(source, needed_by(where)), terms)
+    early, late = split_filter(terms if where is None else terms + operands_of(where), source, catalog)
+    source, where = _failing_last(with_ordered_joins(source, catalog), conjunction(early), catalog)
+    last = [tested_last(term, used, source) for used, term in late.items()]
+    return source, conjunction(last if where is None else [where, *last])
+
+
+def _failing_last(
     source: BoundSource | None, where: Bound | None, catalog: Catalog
 ) -> tuple[BoundSource | None, Bound | None]:
     """The same FROM and WHERE. SQLite tests WHERE before ON, so what inner joins say moves to its front."""

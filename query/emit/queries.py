@@ -5,7 +5,7 @@ Relations are named `r1`, `r2`, … and columns `c1`, `c2`, …, so user-chosen 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from mesh.dataclass import dataclass
@@ -13,7 +13,6 @@ from query.bind.char_padding import is_whole
 from query.bound.bound import (
     Aggregated,
     Bound,
-    BoundCommon,
     BoundQuery,
     BoundSelect,
     BoundSet,
@@ -32,6 +31,7 @@ from query.bound.bound import (
     Windowed,
     Zipped,
 )
+from query.bound.bound_changes import BoundChange
 from query.bound.bound_parts import all_parts, common_uses, relations_of, within
 from query.bound.plain_queries import pulled_up
 from query.bound.volatile import gives_volatile, is_volatile
@@ -40,6 +40,7 @@ from query.emit.first_error import in_order
 from query.emit.functions import Functions, calls_volatile, sql_name
 from query.emit.guards import guarded
 from query.emit.lateral import LateralEmitter
+from query.emit.lazy_calls import streamed_queries, with_lazy_calls
 from query.emit.literals import literal
 from query.emit.query_splitting import (
     compares,
@@ -54,6 +55,7 @@ from query.emit.query_splitting import (
     with_mark,
     without_doubles,
 )
+from query.emit.side_effects import has_effects, ordered_having
 from query.errors import SqlError, unsupported
 from query.functions.library import Scalar
 from query.resolution.system_tables import SEQUENCE
@@ -94,12 +96,11 @@ class Emitter(LateralEmitter):
 
     def query(self, query: BoundQuery) -> str:
         """A query with all its clauses; it can stand in brackets."""
-        if (one := pulled_up(query)) is not None and query_may_fail(one):
-            query = one
-        common = self._common(query.common, common_uses(query)) if query.common else ""
+        query = _merged(query)
+        common = self._common(query) if query.common else ""
         if isinstance(query.body, BoundSelect):
             self._note_whole_rows(query, query.body.source)
-        query = self._in_steps(query)
+        query = self._in_steps(with_lazy_calls(query, self._catalog, self._new_source))
         if query.with_ties or (isinstance(query.body, BoundSelect) and query.body.distinct_on):
             return common + self._numbered(query)
         if query.locked:
@@ -185,8 +186,9 @@ class Emitter(LateralEmitter):
 
         return self.named(f"count {clause}", Scalar(count, strict=False), self.text(value))
 
-    def _common(self, common: Sequence[BoundCommon], uses: Mapping[int, int]) -> str:
-        written = []
+    def _common(self, statement: BoundQuery | BoundChange) -> str:
+        written, common, uses = [], statement.common, common_uses(statement)
+        streamed = streamed_queries(statement, uses)
         for each in common:
             columns = ", ".join(f"c{place}" for place in range(1, len(each.query.outputs) + 1))
             # Who is asked for twice gives the same rows both times, whatever is random in them.
@@ -197,8 +199,9 @@ class Emitter(LateralEmitter):
             )
             if each.recursive:
                 self._with[each.number] = ""  # nobody else can name it before it is there
-            rows = self.query(each.query)
-            if not each.recursive and calls_volatile(rows):
+            if each.number in streamed and (is_kept or has_effects(each.query)):
+                is_kept, rows = False, self.query(replace(each.query, offset=each.query.offset or Constant(INT8, 0)))
+            elif calls_volatile(rows := self.query(each.query)) and not each.recursive:
                 is_kept = True
             hint = "" if is_kept is None else "MATERIALIZED " if is_kept else "NOT MATERIALIZED "
             self._with[each.number] = f"w{each.number}({columns}) AS {hint}({rows})"
@@ -218,7 +221,7 @@ class Emitter(LateralEmitter):
         where = "" if wanted is None else f" WHERE {self.condition(wanted)}"
         keys = [self.key(key) for key in body.group if not _is_constant(key)]
         group = f" GROUP BY {', '.join(keys) or 'NULL'}" if body.group else ""  # a number would be a column's
-        having = "" if body.having is None else f" HAVING {self.condition(body.having)}"
+        having = "" if body.having is None else f" HAVING {self.condition(ordered_having(body.having))}"
         if body.is_grouped and not body.group and not any(map(_has_aggregate, body.targets)):
             # To SQLite it is one group only if there is an aggregate among the results.
             first = targets[0].removesuffix(" AS c1") if targets else "NULL"
@@ -397,6 +400,17 @@ class Emitter(LateralEmitter):
         word = "" if source.kind == "inner" else f"{source.kind.upper()} "
         condition = "" if source.condition is None else f" ON {self.condition(source.condition)}"
         return f"{left} {word}JOIN {right}{condition}"
+
+
+def _merged(query: BoundQuery) -> BoundQuery:
+    """Pull up a plain subquery if the order of conditions matters. A WITH query with side effects stays apart."""
+    body = query.body
+    if isinstance(body, BoundSelect) and isinstance(body.source, Derived) and has_effects(body.where):
+        source = replace(body.source, query=pulled_up(body.source.query) or body.source.query)
+        query = replace(query, body=replace(body, source=source))
+    if (one := pulled_up(query)) is None or not query_may_fail(one):
+        return query
+    return query if one.common is not query.common and has_effects(query.common) else one
 
 
 def _has_keys(query: BoundQuery) -> bool:

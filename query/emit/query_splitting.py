@@ -122,7 +122,7 @@ def lifted(query: BoundQuery, body: BoundSelect, source: int) -> BoundQuery:
     rows = rewritten(body.rows, step)
     targets = tuple(step.inner) or (Constant(around.targets[0].type if around.targets else 23, None),)
     plain = replace(body, targets=targets, distinct=False, distinct_on=(), rows=None)
-    inner = _query(plain) if windows else _sets(replace(plain, having=None))
+    inner = query_of(plain) if windows else _sets(replace(plain, having=None))
     found: BoundSource = Derived(source, inner)
     if rows is not None:
         found = Joined("cross", found, rows, None)
@@ -131,7 +131,7 @@ def lifted(query: BoundQuery, body: BoundSelect, source: int) -> BoundQuery:
 
 def without_doubles(query: BoundQuery, body: BoundSelect, source: int) -> BoundQuery:
     """DISTINCT as GROUP BY, which knows that equal values may differ as they are stored: 1.0 and 1.00."""
-    inner = _query(replace(body, distinct=False))
+    inner = query_of(replace(body, distinct=False))
     columns = tuple(
         ColumnOf(output.type, source, place, output.typmod) for place, output in enumerate(inner.outputs, 1)
     )
@@ -152,7 +152,7 @@ def with_keys_computed(query: BoundQuery, body: BoundSelect, source: int) -> Bou
         return ColumnOf(part.type, source, inner.index(part) + 1, part.typmod) if part in inner else None
 
     around, order = rewritten((replace(body, source=None, where=None), query.order), column)
-    rows = Derived(source, _query(BoundSelect(tuple(inner), body.source, body.where)))
+    rows = Derived(source, query_of(BoundSelect(tuple(inner), body.source, body.where)))
     return replace(query, body=replace(around, source=rows), order=order)
 
 
@@ -169,15 +169,35 @@ def sorted_first(query: BoundQuery, body: BoundSelect, found: int, ordered: int)
         return ColumnOf(value.type, source, step.inner.index(value) + 1, value.typmod)
 
     targets = tuple(column(ordered, each) if each in step.inner else rewritten(each, step) for each in body.targets)
-    rows = Derived(found, _query(replace(body, targets=tuple(step.inner), distinct_on=())))
+    rows = Derived(found, query_of(replace(body, targets=tuple(step.inner), distinct_on=())))
     columns, distinct_on = (tuple(column(found, each) for each in some) for some in (step.inner, body.distinct_on))
     order = tuple(replace(key, expression=column(found, key.expression), target=0) for key in query.order)
     cut = replace(
-        _query(BoundSelect(columns, rows, distinct_on=distinct_on)),
+        query_of(BoundSelect(columns, rows, distinct_on=distinct_on)),
         order=order, limit=query.limit, with_ties=query.with_ties,
         offset=query.offset or Constant(INT8, 0),  # or SQLite would make one query of the two
     )  # fmt: skip
     return BoundQuery(BoundSelect(targets, Derived(ordered, cut)), query.outputs, offset=Constant(INT8, 0))
+
+
+def filtered_last(query: BoundQuery, body: BoundSelect, condition: Bound, source: int) -> BoundQuery:
+    """Find and sort the rows in an inner query. Then test a further condition and compute the columns, row by row.
+
+    Args:
+        source: A number that no relation has.
+    """
+    step = _InnerColumns(body, source, windows=True)
+    step.inner = list(dict.fromkeys(key.expression for key in query.order))
+
+    def column(value: Bound) -> Bound:
+        return ColumnOf(value.type, source, step.inner.index(value) + 1, value.typmod)
+
+    targets = tuple(column(each) if each in step.inner else rewritten(each, step) for each in body.targets)
+    condition = rewritten(condition, step)
+    order = tuple(replace(key, target=step.inner.index(key.expression) + 1) for key in query.order)
+    rows = replace(query_of(replace(body, targets=tuple(step.inner))), order=order, offset=Constant(INT8, 0))
+    around = BoundSelect(targets, Derived(source, rows), condition)
+    return replace(query, body=around, order=(), offset=query.offset or Constant(INT8, 0))
 
 
 def expands_last(query: BoundQuery, body: BoundSelect) -> bool:
@@ -207,7 +227,7 @@ def expanded_last(query: BoundQuery, body: BoundSelect, source: int) -> BoundQue
     targets = tuple(column(each) if each in step.inner else rewritten(each, step) for each in body.targets)
     rows = rewritten(body.rows, step)
     order = tuple(replace(key, target=step.inner.index(key.expression) + 1) for key in query.order)
-    kept = replace(_query(replace(body, targets=tuple(step.inner), rows=None)), order=order)
+    kept = replace(query_of(replace(body, targets=tuple(step.inner), rows=None)), order=order)
     outer_order = tuple(replace(key, expression=column(key.expression)) for key in query.order)
     return replace(query, body=BoundSelect(targets, Derived(source, kept), rows=rows), order=outer_order)
 
@@ -245,10 +265,10 @@ def with_mark(source: Derived | CommonScan, width: int, inner: int) -> Derived:
     """
     columns: tuple[Bound, ...] = (*(ColumnOf(INT8, inner, place) for place in range(1, width + 1)), Constant(INT8, 1))
     if isinstance(source, CommonScan):
-        return Derived(source.source, _query(BoundSelect(columns, CommonScan(inner, source.common))))
+        return Derived(source.source, query_of(BoundSelect(columns, CommonScan(inner, source.common))))
     if not gives_volatile(source.query):
-        return Derived(source.source, _query(BoundSelect(columns, Derived(inner, source.query))), source.lateral)
-    rows = _query(BoundSelect(columns, CommonScan(inner, inner)))
+        return Derived(source.source, query_of(BoundSelect(columns, Derived(inner, source.query))), source.lateral)
+    rows = query_of(BoundSelect(columns, CommonScan(inner, inner)))
     common = BoundCommon(inner, source.query, materialized=True)
     return Derived(source.source, replace(rows, common=(common,)), source.lateral)
 
@@ -256,14 +276,14 @@ def with_mark(source: Derived | CommonScan, width: int, inner: int) -> Derived:
 def _sets(body: BoundSelect) -> BoundQuery:
     """A query for each of the grouping sets."""
     if body.groups is None:
-        return _query(body)
+        return query_of(body)
     if len(body.groups) > 1 and any(call.function in VOLATILE for call in within(body, Apply)):
         raise unsupported("a volatile function in a query with several grouping sets")  # each would see other rows
     found = None
     for places in body.groups:
         kept = [body.group[place] for place in places]
         targets = tuple(_in_set(target, body, kept) for target in body.targets)
-        each = _query(replace(body, targets=targets, group=tuple(kept), groups=None))
+        each = query_of(replace(body, targets=targets, group=tuple(kept), groups=None))
         found = each if found is None else BoundQuery(BoundSet("union", True, found, each), each.outputs)
     assert found is not None, "there is one at least"
     return found
@@ -290,7 +310,7 @@ def _named_first(item: Bound, group: tuple[Bound, ...]) -> Bound:
     return item
 
 
-def _query(body: BoundSelect) -> BoundQuery:
+def query_of(body: BoundSelect) -> BoundQuery:
     return BoundQuery(body, tuple(Output("", target.type, target.typmod) for target in body.targets))
 
 

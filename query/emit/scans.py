@@ -40,14 +40,14 @@ BEFORE_ALL_ROWS, FOR_EACH_ROW, AS_A_JOIN = range(3)
 
 def in_order_of_cost(where: Bound, scan: TableScan, catalog: Catalog) -> Bound:
     """A condition that holds for the same rows, and by which SQLite finds them as fast."""
-    ranked = sorted(terms_of(where), key=lambda term: _rank(term, scan.source))
+    ranked = sorted(terms_of(where), key=lambda term: rank_in_scan(term, scan.source))
     terms: list[Bound] = []
     for is_free, some in groupby(ranked, lambda term: is_harmless(term) and not has_query(term)):
         run = list(some)
         terms += sorted(run, key=may_fail) if is_free else run  # what SQLite does by itself is much faster
     found: list[Bound] = []
     indexed = indexed_columns(catalog, scan.table)
-    for leads, some in groupby(terms, lambda term: _may_lead(term, scan.source, indexed)):
+    for leads, some in groupby(terms, lambda term: may_lead(term, scan.source, indexed)):
         together = list(map(with_lazy_keys, some))
         found += together if leads or all(map(is_harmless, together)) else [as_one(together)]
     return Logic("and", tuple(found))
@@ -62,7 +62,7 @@ def indexed_columns(catalog: Catalog, oid: int) -> set[int]:
     return {0}.union(pruning, *keys, *indexes)
 
 
-def _rank(term: Bound, source: int) -> tuple[int, float, bool]:
+def rank_in_scan(term: Bound, source: int) -> tuple[int, float, bool]:
     """Of those that cost the same, equalities are the last."""
     match term:
         case HasRows(is_joined=True) | ComparedWith(is_joined=True) | Logic("not", (HasRows(is_joined=True),)):
@@ -86,12 +86,12 @@ def as_one(terms: list[Bound]) -> Bound:
     return Choice(BOOL, (*branches, (last, Constant(BOOL, 1))), None)
 
 
-def _may_lead(term: Bound, source: int, indexed: set[int]) -> bool:
+def may_lead(term: Bound, source: int, indexed: set[int]) -> bool:
     """Whether SQLite may find rows by it: with an index, or with one that it makes for the rows of a query around."""
     match term:
         case Logic("and" | "or"):
             some = any if term.operator == "and" else all
-            return some(_may_lead(operand, source, indexed) for operand in term.operands)
+            return some(may_lead(operand, source, indexed) for operand in term.operands)
         case ComparedWith(all=False) | ComparedWithItems(all=False):
             return not _varies(term, source) and _looks_up(term.condition, source, indexed)
         case HasRows():  # it may make a join of it, and an index for that

@@ -25,7 +25,7 @@ from query.bound.bound import (
 )
 from query.bound.bound_parts import within
 from query.bound.plain_queries import plain_targets
-from query.bound.volatile import is_volatile
+from query.bound.volatile import draws_rows, is_volatile
 from query.emit.fallibility import may_fail
 
 KEYS_MAX = 4
@@ -37,7 +37,7 @@ def with_lazy_keys(where: Bound) -> Bound:
     match where:
         case Logic("and"):
             return replace(where, operands=tuple(map(with_lazy_keys, where.operands)))
-        case ComparedWith(all=False) if may_fail(where) and not is_volatile(where):
+        case ComparedWith(all=False) if may_fail(where) and not is_volatile(where) and not draws_rows(where.query):
             return _lazy(where)
     return where
 

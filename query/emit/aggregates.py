@@ -113,7 +113,7 @@ class Aggregates(Expressions):
             case HasRows() if value.query.offset is not None:  # SQLite would drop a DISTINCT
                 return f"(EXISTS (SELECT 1 FROM ({self.query(value.query)})))"
             case HasRows() if has_effects(value.query):  # without OFFSET, SQLite may make a join and repeat them
-                return f"(EXISTS ({self.query(replace(value.query, offset=Constant(INT8, 0)))}))"
+                return f"(EXISTS ({self.query(replace(value.query, offset=Constant(types.INT8, 0)))}))"
             case HasRows():
                 return f"(EXISTS ({self.query(_without_columns(value.query))}))"
             case OnlyValue():

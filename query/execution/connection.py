@@ -37,7 +37,8 @@ if TYPE_CHECKING:
 
 Row = tuple[Value, ...]
 
-VOLATILE_NAMES = frozenset(map(sql_name, VOLATILE))
+VOLATILE_NAMES = frozenset(map(sql_name, (*VOLATILE, "lock_row")))
+SET_CONFIG = sql_name("set_config_by_name")
 
 Defined = tuple[tuple[str, int, int], ...]
 
@@ -63,6 +64,7 @@ class Connection:
         self.is_calling = False
         """A user-defined function is running inside a statement."""
         self._known: set[str] = set()
+        self._given: list[Sequence[Row]] = []  # from `cursor_over` to its virtual table
         self._session: tuple[Access, Overlay, Runner] | None = None
 
     def serve(self, access: Access, overlay: Overlay, runner: Runner) -> None:
@@ -138,14 +140,27 @@ class Connection:
     def execute(self, text: str, inputs: Sequence[Value] = ()) -> apsw.Cursor:
         """Execute SQLite SQL so that it sees the transaction's own changes and any sharded tables that it names."""
         interrupts.check()
+        if self.routines is not None and (rows := self.routines.found_rows(text)) is not None:
+            return self.cursor_over(rows)
         if IN_SQLITE in text and not self.is_calling:
-            self._show_all()
+            self.show_all()
+        if SET_CONFIG in text and " FROM " in text and self._session is not None:
+            self._session[2].require_thread()  # a later move to a thread would repeat the calls
         self.show(text)
         if (sharded := self._sharded()) and (named := sharded & tables_of(text)):
             self.shards.declare(named)
         return self.sqlite.execute(text, inputs)
 
-    def _show_all(self) -> None:
+    def cursor_over(self, rows: Sequence[Row]) -> apsw.Cursor:
+        """Return a cursor that yields these rows."""
+        width = len(rows[0]) if rows else 1
+        if (name := f"pg_given_rows_{width}") not in self._known:
+            RowFunction(self._given.pop, 0, width).register(self.sqlite, name)
+            self._known.add(name)
+        self._given[:] = [rows]
+        return self.sqlite.execute(f"SELECT * FROM {name}")
+
+    def show_all(self) -> None:
         """Set up the SQLite views of all changed or sharded tables, because a user-defined function may read any.
 
         This cannot wait for the call: SQLite aborts a running statement if the schema changes.

@@ -111,11 +111,19 @@ class Runner:
         return self.timeout_s if self.deadline is None else max(0.0, self.deadline - time.monotonic())
 
     def begin_nesting(self) -> None:
-        """Start one `statement_timeout` deadline for a statement and all the SQL that its functions run.
+        """Note that the statement runs functions or triggers, so that it cannot be offloaded to another process."""
+        self._statement, self.may_leave = 0, None
 
-        The statement can then no longer be offloaded to another process. The caller clears `deadline` afterwards.
-        """
-        self.deadline, self._statement, self.may_leave = time.monotonic() + self.timeout_s, 0, None
+    @contextmanager
+    def one_deadline(self) -> Iterator[None]:
+        """Count `statement_timeout` once for all attempts, waits and nested statements within the block."""
+        before = self.deadline
+        if before is None:
+            self.deadline = time.monotonic() + self.timeout_s
+        try:
+            yield
+        finally:
+            self.deadline = before
 
     def refuse_late(self) -> None:
         """Raise 57014 if the statement was cancelled or is past its `deadline`."""
@@ -296,11 +304,29 @@ class Runner:
                 raise self._ended()
         return await self._run_aside(job, ends)
 
-    async def _run_aside(self, job: Callable[[], T], ends: float) -> T:
+    async def run_pausing(self, job: Callable[[], T]) -> T:
+        """Run a job that may call `pause_for`. Its thread is outside the shared limit, so the caller bounds those."""
+        return await self._run_aside(job, time.monotonic() + self.limit_s, trio.CapacityLimiter(1))
+
+    def pause_for(self, act: Callable[[], Awaitable[T]]) -> T:
+        """Block a job of `run_pausing` while the session's task awaits `act`, which may run other jobs."""
+
+        async def in_session() -> T:
+            before = self._job_deadline, self._ends
+            try:
+                result = await act()
+            finally:
+                self._job_deadline, self._ends = before
+            self.refuse_late()
+            return result
+
+        return trio.from_thread.run(in_session)
+
+    async def _run_aside(self, job: Callable[[], T], ends: float, threads: trio.CapacityLimiter | None = None) -> T:
         self.refuse_cancelled()
         self._ends, self.was_aside, self._job_deadline = ends, True, Deadline(ends)
         try:
-            return await trio.to_thread.run_sync(self._run_in_thread, job, limiter=self._threads)
+            return await trio.to_thread.run_sync(self._run_in_thread, job, limiter=threads or self._threads)
         except apsw.InterruptError as error:
             raise self._ended() from error
         finally:

@@ -100,6 +100,8 @@ class Transaction:
     timing: DeferredConstraints = field(default_factory=DeferredConstraints)
     bulk_insert: Callable[[Plan], Awaitable[int]] | None = None
     """During a COPY: inserts a batch of rows in place of the statement's own, and returns their number."""
+    definitions: int = 0
+    """The number of times that the transaction has changed the catalog."""
     _objects: dict[int, Object | None] = field(default_factory=dict)
     _direct: Changed | None = None
     _images: Images | None = None
@@ -422,6 +424,7 @@ class Transaction:
         self.catalog = self.catalog.with_changes(changes)
         self.granted = self.granted and self.granted.with_changes(changes)
         self._objects.update(changes)
+        self.definitions += 1
         self._show(oid for oid, _ in changes)
 
     def _show(self, changed: Iterable[int]) -> None:

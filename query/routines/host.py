@@ -115,6 +115,9 @@ class SessionHost(Host, Protocol):
     def call_volatile(self, name: str, call: Callable[..., Value], arguments: Sequence[Value]) -> Value:
         """Call a volatile built-in function."""
 
+    def found_rows(self, text: str) -> Sequence[Row] | None:
+        """Return the rows of the running statement's SQLite query, if they were found while it made its calls."""
+
     def restart(self) -> None:
         """Note that the running statement begins again."""
 

@@ -1,8 +1,7 @@
 """Records the results of a statement's function calls, so that it can restart without repeating them.
 
-SQLite cannot pause a statement. When a function has to write or wait, the statement is therefore abandoned, the session
-makes the call, and the statement begins again. The journal then answers every call up to that one, those of volatile
-built-in functions included, so that the statement takes the same course.
+The journal answers every call up to the last one that wrote or waited, those of volatile built-in functions included,
+so that the restarted statement takes the same course.
 """
 
 from __future__ import annotations
@@ -13,13 +12,21 @@ from typing import Any, TypeVar
 
 import msgpack
 
+from query.errors import SqlError
 from query.types import Value
 
 T = TypeVar("T")
 
 BYTES_MAX = 16 * 1024 * 1024
+"""For the calls between two that write or wait."""
+
+KEPT_BYTES_MAX = 256 * 1024 * 1024
+"""For all calls of a statement: about a million with short values."""
+
 ENTRY_BYTES = 200
 """Roughly the memory of an entry without its values."""
+
+MOVE_IT = "Call the function as a whole column of a SELECT, or in a loop of a DO block."
 
 
 class Journal:
@@ -30,7 +37,7 @@ class Journal:
         self._new: dict[bytes, list[Any]] = {}  # those of the current attempt
         self._used: dict[bytes, int] = {}
         self._required: Counter[bytes] = Counter()
-        self._bytes = 0
+        self._bytes = self._kept_bytes = 0
 
     @property
     def is_full(self) -> bool:
@@ -58,17 +65,38 @@ class Journal:
         return found
 
     def keep(self) -> None:
-        """Make the calls of the current attempt final."""
+        """Make the calls of the current attempt final. The attempt may go on."""
         for key, results in self._new.items():
             self._kept.setdefault(key, []).extend(results)
-        self.restart()
+            self._used[key] = len(self._kept[key])
+        self._kept_bytes += self._bytes
+        self._new, self._bytes = {}, 0
+
+    def refuse_full(self) -> None:
+        """Raise an error if the statement could not restart after one more call that writes or waits."""
+        if self.is_full:
+            what = "calling a function that writes or waits for so many rows in this position is not supported"
+            raise SqlError("0A000", what, hint=MOVE_IT)
+        if self._kept_bytes > KEPT_BYTES_MAX:
+            what = f"the arguments and results of a statement's function calls exceed {KEPT_BYTES_MAX >> 20} MiB"
+            raise SqlError("54000", what, hint=MOVE_IT)
 
     def add(self, name: Value, arguments: Sequence[Value], result: object, *, has_written: bool) -> None:
         """Record a call that the session has made."""
         key = msgpack.packb((name, arguments))
         self._kept.setdefault(key, []).append(result)
+        self._used[key] = len(self._kept[key])
+        self._kept_bytes += ENTRY_BYTES + len(key) + _size(result)
         if has_written:
-            self._required[key] = len(self._kept[key])
+            self._required[key] = self._used[key]
+
+    def position(self) -> dict[bytes, int]:
+        """Return how far the current attempt has come, for `skip_to`."""
+        return dict(self._used)
+
+    def skip_to(self, position: dict[bytes, int]) -> None:
+        """Go on as if the current attempt had made the calls up to this position."""
+        self._used = dict(position)
 
     def restart(self) -> None:
         """Forget the current attempt."""

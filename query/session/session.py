@@ -17,7 +17,7 @@ from query.context.cursor import Cursor
 from query.context.settings import Settings
 from query.copying.transfer import ROWS_IN
 from query.errors import SqlError, aborted
-from query.execution.planning.invalidation import is_outdated
+from query.execution.planning.invalidation import is_affected, is_outdated
 from query.execution.planning.plans import SHORT_TEXT, Plan, PreparedStatement, StalePlan, understand
 from query.execution.reading.portals import StreamingResult, carried_out
 from query.execution.runner import NeedsWorker
@@ -184,7 +184,9 @@ class SqlSession:
         if catalog is prepared.catalog and prepared.place is place:
             return prepared.plan
         if prepared.is_fixed:
-            raise StalePlan
+            if place != prepared.place or is_affected(prepared.plan.privileges, prepared.catalog, catalog):
+                raise StalePlan
+            return prepared.plan
         plan = await state.shared.planner.anew(prepared, catalog, place, state.tools.runner)
         prepared.plan, prepared.catalog, prepared.place = plan, catalog, place
         return plan
@@ -292,9 +294,10 @@ class SqlSession:
         if plan.read is None and plan.change is None:
             return await self.command(prepared, Arguments(prepared.parameter_types, parameters, is_alone))
         state.tools.runner.may_leave = partial(offload.may_go, state, prepared, is_alone=is_alone)
-        if is_last and state.transaction is None and plan.is_simple_read:
-            return await self._read(prepared, parameters)
-        return await execute_within(self, prepared, parameters, state.own_transaction(), is_alone=is_alone)
+        with state.tools.runner.one_deadline():
+            if is_last and state.transaction is None and plan.is_simple_read:
+                return await self._read(prepared, parameters)
+            return await execute_within(self, prepared, parameters, state.own_transaction(), is_alone=is_alone)
 
     async def command(self, prepared: PreparedStatement, given: Arguments) -> Execution:
         state, statement = self.state, prepared.plan.statement

@@ -17,7 +17,7 @@ import pytest
 import trio
 
 from query.execution.runner import THREADS_MAX
-from query.session.procedural import calling_statements, routine_host
+from query.session.procedural import routine_host
 from tests.conformance.served_sessions import serving_sessions, serving_twins
 from tests.conformance.test_pg_dump import Server, contents, dump_of, run, theirs
 from tests.conformance.test_session_scripts import asked
@@ -169,14 +169,14 @@ async def test_a_function_sees_the_rows_that_the_worker_process_holds(monkeypatc
 
 
 async def test_positions_that_would_give_another_result_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(calling_statements, "RESTARTS_MAX", 5)
+    monkeypatch.setattr("query.routines.journal.BYTES_MAX", 5000)
 
     def client(connection: psycopg.Connection) -> None:
         for text, words in {
             "SELECT id FROM counters WHERE bump(id) > 0": "changes a table which its statement reads",
             "UPDATE counters SET n = highest() + 1": "reads the table being changed",
             "SELECT bump(1) + highest_before()": "STABLE function",
-            "SELECT sum(bump(1)) FROM generate_series(1, 6)": "so many rows",
+            "SELECT sum(bump(1)) FROM generate_series(1, 99) n WHERE n + random() > 98": "so many rows",
             "ALTER TABLE counters ADD COLUMN m int DEFAULT bump(9)": "function bump, which writes",
             "DO $$ BEGIN EXECUTE 'COMMIT'; END $$": "COMMIT inside a function",
         }.items():

@@ -93,7 +93,7 @@ class LockedRows:
         """The row ids to request from the remote lock manager, by table, lock strength and wait policy."""
         self.parents: set[int] = set()
         """The foreign key targets (`as_parent`) in which the statement has found a row FOR UPDATE."""
-        self._skipped: set[tuple[int, int]] = set()
+        self.skipped: set[tuple[int, int]] = set()
         self._fetched: dict[tuple[int, Value], Row] = {}  # see `fetch_keys`
 
     def __bool__(self) -> bool:
@@ -165,13 +165,13 @@ class LockedRows:
 
     def skip_none(self) -> None:
         """Forget the rows that SKIP LOCKED skipped, because they may be free for the next statement."""
-        self._skipped.clear()
+        self.skipped.clear()
 
     def pass_over(self, table: Table, rows: Iterable[int], wait: str) -> None:
         """Handle rows that the lock manager reports as locked: raise 55P03 for NOWAIT, or else skip them."""
         if wait == NOWAIT:
             raise _not_obtained(table)
-        self._skipped.update((table.oid, row) for row in rows)
+        self.skipped.update((table.oid, row) for row in rows)
 
     def take(self, table: Table, row: int, stamp: int, strength: int, wait: str) -> bool:
         """Lock a row that a FOR UPDATE or FOR SHARE query has found. Return False if SKIP LOCKED skips it.
@@ -192,7 +192,7 @@ class LockedRows:
                 raise RowLockConflict(other)
             other = self._locks.take(self._holder, {table.oid: {row}}, strength)
             self._locks.lapse_if_elsewhere(self._holder)
-        elif wait == SKIP_LOCKED and (table.oid, row) in self._skipped:
+        elif wait == SKIP_LOCKED and (table.oid, row) in self.skipped:
             return False
         else:
             self.wanted.setdefault((table.oid, strength, wait), set()).add(row)

@@ -32,12 +32,21 @@ def is_affected(needs: Iterable[Need], before: Catalog, newest: Catalog) -> bool
         return False
     used = _with_references({need[0] for need in needs}, before, newest)
     for oid in changed:
-        if isinstance(before.find(oid), EnumType):  # rows may have labels that the plan does not know
+        if _has_other_labels(oid, used, before, newest):
             return True
         for found in (before.find(oid), newest.find(oid)):
             if (found.table if isinstance(found, Index | Trigger) else oid) in used and not isinstance(found, Schema):
                 return True
     return False
+
+
+def _has_other_labels(oid: int, used: set[int], before: Catalog, newest: Catalog) -> bool:
+    """Return whether an object is an enum with labels that the used tables may hold, and the plan does not know."""
+    old, new = before.find(oid), newest.find(oid)
+    if not isinstance(old, EnumType) or not isinstance(new, EnumType) or old.labels == new.labels:
+        return False
+    tables = (found for found in map(before.find, used) if isinstance(found, Table))
+    return any(before.database_of(table) == before.database_of(old) for table in tables)
 
 
 def _differs(oid: int, before: Catalog, newest: Catalog) -> bool:

@@ -19,7 +19,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
-from itertools import chain
+from itertools import chain, takewhile
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
@@ -116,6 +116,20 @@ class Overlay:
     def has_written(self, table: int) -> bool:
         """Return whether the transaction has written rows of this table, even if they were rolled back since."""
         return table in self._touched
+
+    def written_since(self, version: int) -> set[int]:
+        """Return the tables that the transaction has changed or truncated after its write number `version`."""
+        if version == self._versions:
+            return set()
+        found = set()
+        for oid, unseen in self._unseen.items():
+            if any(rows for _, rows in takewhile(lambda write: write[0] > version, reversed(unseen.writes))):
+                found.add(oid)
+        for oid in self._shown.keys() - self._unused.keys() - found:
+            last = self._sqlite.execute(f"SELECT _made FROM x{oid} ORDER BY _n DESC LIMIT 1").get or 0
+            if max(last, self._shown[oid].emptied) > version:
+                found.add(oid)
+        return found
 
     # --- visibility ---------------------------------------------------------------------------------------------
 

@@ -47,6 +47,7 @@ async def execute_within(
                 raise
             transaction.end()
             transaction = state.transaction = state.new_transaction()
+        state.tools.runner.refuse_late()
         if prepared.plan.calls_routines or prepared.plan.fires_triggers:  # their code runs again
             state.set(settings)
             del state.notices[notices:]

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING
 
+from query.emit.functions import calls_volatile
 from query.errors import SqlError, unsupported
 from query.execution.planning.plans import Plan, PreparedStatement, StalePlan
 from query.execution.reading.portals import TagResult, carried_out
@@ -75,6 +77,8 @@ async def execute(host: RoutineHost, text: str, planning: Planning, limit: int |
     if state.held is not None:
         await offload.fetch_held(state)
     calls = state.tools.runner.replay.position
+    if limit is not None:
+        planning = partial(_limited, planning, limit)
     for attempt in count(1):
         state.tools.runner.replay.position = calls
         try:
@@ -84,7 +88,9 @@ async def execute(host: RoutineHost, text: str, planning: Planning, limit: int |
                 continue
             raise
         if plan.calls_routines:
-            return await _calling(host, text, planning, limit)
+            result = await _calling(host, text, planning, limit)
+            refuse_too_many(result.rows)
+            return result
         try:
             return await _once(host, text, limit, plan, inputs)
         except StalePlan:
@@ -92,6 +98,16 @@ async def execute(host: RoutineHost, text: str, planning: Planning, limit: int |
                 raise
             state.stored_catalog()
     raise AssertionError("the last attempt raises")
+
+
+async def _limited(planning: Planning, limit: int) -> tuple[Plan, Sequence[Value]]:
+    """Plan a query of which only the first rows are wanted, so that it has no side effects for the others."""
+    plan, inputs = await planning()
+    read = plan.read
+    if read is None or plan.steps or " FROM " not in read.text or not calls_volatile(read.text):
+        return plan, inputs
+    first = replace(read, text=f"WITH wanted AS ({read.text}) SELECT * FROM wanted LIMIT {limit}")
+    return replace(plan, read=first, retracing=None, shards=None), inputs
 
 
 async def execute_calling(

@@ -124,15 +124,10 @@ class RoutineHost:
     @contextmanager
     def statement(self) -> Iterator[None]:
         runner = self.state.tools.runner
-        if runner.deadline is not None:
-            yield
-            return
         note_settings(self.state)
         runner.begin_nesting()
-        try:
+        with runner.one_deadline():
             yield
-        finally:
-            runner.deadline = None
 
     @contextmanager
     def calling(self, function: Function | None) -> Iterator[None]:
@@ -203,7 +198,8 @@ class RoutineHost:
         return await nested_statements.execute_calling(self, prepared, inputs, is_last=is_last)
 
     async def do(self, statement: Do, *, is_alone: bool) -> Execution:
-        return await nested_statements.do(self, statement, is_alone=is_alone)
+        with self.statement():
+            return await nested_statements.do(self, statement, is_alone=is_alone)
 
     async def execute_script(self, text: str, variables: Variables | None = None) -> Result:
         result = Result(None, (), 0, "")
@@ -294,9 +290,14 @@ class RoutineHost:
 
     def call_volatile(self, name: str, call: Callable[..., Value], arguments: Sequence[Value]) -> Value:
         """Call a volatile built-in function, recording the result so that a restarted statement gets the same one."""
-        if self.current is None or self._inline_depth:
+        if self.current is None:
             return call(*arguments)
-        return self.current.journal.through(name, arguments, partial(call, *arguments), is_volatile=True)
+        if self._inline_depth:
+            return self.current.with_values(partial(call, *arguments))
+        return self.current.call_volatile(name, call, arguments)
+
+    def found_rows(self, text: str) -> Sequence[Row] | None:
+        return None if self.current is None or self._inline_depth else self.current.found_rows(text)
 
     def call(self, shape: Value, *arguments: Value) -> Returned:
         """Run a user-defined function that a running SQLite statement calls."""
@@ -305,11 +306,11 @@ class RoutineHost:
                 raise NeedsSession
             return self._call_inline(shape, arguments)
         if self.current is None:
-            return self._call_outermost(shape, arguments, None)
-        call = partial(self._call_outermost, shape, arguments, self.current.hidden_from(shape))
-        return self.current.journal.through(shape, arguments, call, is_volatile=decode_shape(shape).is_volatile)
+            return self.call_outermost(shape, arguments, None)
+        return self.current.call(shape, arguments)
 
-    def _call_outermost(self, shape: Value, arguments: Sequence[Value], hidden: ForbiddenReads | None) -> Returned:
+    def call_outermost(self, shape: Value, arguments: Sequence[Value], hidden: ForbiddenReads | None) -> Returned:
+        """Call a function inside SQLite's callback. Raises `NeedsSession` if it has to write or wait."""
         state, transaction = self.state, self.state.own_transaction()
         if self._depth >= INLINE_DEPTH_MAX and self.current is not None and self.current.is_expression:
             self.last_hidden = hidden  # deep in a recursion, an inline attempt would most likely be wasted

@@ -12,6 +12,7 @@ The parts `200k-rows` and `2m-rows` measure one COPY, a GROUP BY and a join over
 part `triggers` measures what an `updated_at` trigger adds to UPDATEs, on 10,000 and 100,000 rows. The part `tls`
 compares reads and logins over loopback TCP with and without TLS, as an app makes them. The part `distant` measures
 reads at a 20 ms round trip.
+The part `functions` calls a function that writes for each of 900 and 9,000 rows.
 
 `bench.sql_postgres` measures the managed PostgreSQL server.
 """
@@ -40,6 +41,7 @@ from bench.samples import MEDIAN_SAMPLES_MIN, NotMeasuredError, median
 from bench.sql_bulk import SIZES, measure_size
 from bench.sql_clients import ACCOUNTS, ACTS, BRANCHES
 from bench.sql_distance import measure_distant
+from bench.sql_functions import FUNCTION_ROWS, measure_functions
 from bench.sql_places import PLACES, report_peaks, urls_of
 from bench.sql_triggers import TRIGGER_SIZES, measure_triggers
 from tests.e2e.cluster import Cluster
@@ -121,6 +123,8 @@ def measure(run: Run) -> None:
         measure_distant(run)
     for rows in TRIGGER_SIZES if "triggers" in run.parts else ():
         measure_triggers(run, rows if run.count >= CLAIM.full else rows // 10)
+    if "functions" in run.parts:
+        measure_functions(run, FUNCTION_ROWS if run.count >= CLAIM.full else FUNCTION_ROWS // 10)
     for part, rows in SIZES.items():
         if part in run.parts:
             measure_size(run, rows if run.count >= CLAIM.full else rows // 10)
@@ -254,7 +258,7 @@ def _psycopg(load: str, conninfo: str, clients: int) -> Callable[[], dict[str, f
 SMALL_PARTS = (*(load.name for load in LOADS), "psycopg", "latency", "tls")
 """The parts that share one mesh."""
 
-PARTS = (*SMALL_PARTS, "1m-accounts", "distant", "triggers", *SIZES)
+PARTS = (*SMALL_PARTS, "1m-accounts", "distant", "triggers", "functions", *SIZES)
 CLAIM = Claim("sql", __doc__ or "", measure, smoke=3, full=5, parts=PARTS)
 
 if __name__ == "__main__":

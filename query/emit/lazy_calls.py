@@ -25,6 +25,7 @@ from query.bound.bound import (
     IsWhat,
     OnlyValue,
     Relabel,
+    RowOf,
     Sorting,
     TableScan,
     Windowed,
@@ -173,6 +174,11 @@ def _with_filters_pushed(body: BoundSelect) -> BoundSelect:
     return replace(body, source=replace(source, query=query), where=conjunction(kept))
 
 
+def _is_correlated(query: BoundQuery) -> bool:
+    declaring = (part for part in within(query, object) if not isinstance(part, ColumnOf | RowOf | BoundSelect))
+    return not sources_in(query) <= {0, *(getattr(part, "source", 0) for part in declaring)}
+
+
 def streamed_queries(statement: BoundQuery | BoundChange, uses: Mapping[int, int]) -> set[int]:
     """Return the numbers of a statement's WITH queries that are read in a single pass, if any has side effects."""
     if not has_effects(statement.common) or (isinstance(statement, BoundChange) and statement.conflict):
@@ -184,14 +190,13 @@ def streamed_queries(statement: BoundQuery | BoundChange, uses: Mapping[int, int
         match waiting.pop():
             case BoundChange(rows=source, where=where):
                 waiting += (source, *_terms(where))
-            case BoundQuery(body=BoundSelect(groups=None) as body):
+            case BoundQuery(body=BoundSelect(groups=None) as body) as query if not _is_correlated(query):
                 waiting += (body.source, *_terms(body.where), *(body.targets if body.source is None else ()))
             case CommonScan(common=number) if number in single and not single[number].locked:
                 found.add(number)
                 waiting.append(single[number])
             case Derived(query=query) | HasRows(query=query) | OnlyValue(query=query) | ComparedWith(query=query):
-                declared = {number for each in within(query, BoundSelect) for number in sources_of(each.source)}
-                waiting += [query] if sources_in(query) <= declared else []
+                waiting.append(query)
             case Apply() as test if comparison_of(test):
                 waiting += test.arguments
     return found

@@ -148,7 +148,7 @@ class Emitter(LateralEmitter):
     def _within(self, query: BoundQuery, *, is_joined: bool = False) -> str:
         """One whose rows another query reads. SQLite would compute a column wherever that one names it (hence OFFSET),
         else not at all (WITH), and anew for each row that it is joined with (MATERIALIZED)."""
-        if not gives_volatile(query):
+        if not gives_volatile(query) and not (is_joined and (query.common or query.limit) and has_effects(query)):
             return self.query(query)
         rows = self.query(replace(query, offset=query.offset or Constant(INT8, 0)))
         return f"WITH once AS {'MATERIALIZED ' * is_joined}({rows}) SELECT * FROM once"

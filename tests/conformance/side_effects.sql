@@ -111,6 +111,10 @@ select id from (select * from ready) j where @(id) order by id desc limit 2
 select id from (select * from jobs where @(id) order by id) j where id = 7
 select id from jobs where @(id) and not exists (select from queues where id = rank)
 select count(*) from ready where @(id)
+select q.id from queues q, (select id from jobs where @(id) order by id limit 2) j order by q.id
+select q.id from queues q, (with c as (select id from jobs where @(id)) select * from c) j order by q.id
+select (with c as (select id from jobs where @(id)) select count(*) from c where id > q.id) from queues q
+update jobs set rank = 0 from (select id from jobs where @(id) order by id limit 2 for update) j where j.id = jobs.id
 -- row locks
 select id from jobs where @(id) and state = 'ready' order by id limit 2 for update skip locked
 select id, @(id) from jobs order by rank limit 2 for update skip locked

@@ -15,6 +15,7 @@ from query.parse.statement import split
 from tests.conformance.test_pg_dump import Server, theirs
 from tests.conformance.test_routines import against_ours, connect
 from tests.conformance.test_session_scripts import asked
+from tests.tiers import sized
 from tests.unit.query.draining import shard_all
 
 __all__ = ["theirs"]
@@ -63,7 +64,7 @@ def outcome(connection: psycopg.Connection, line: str, effect: str) -> list[obje
     return [sorted(each[1], key=str) if len(each) == 2 else each for each in answers]
 
 
-@pytest.mark.soak_except("lock-whole", "write-whole", "lock-sharded")
+@pytest.mark.soak_except("lock-whole", "write-whole")
 @pytest.mark.parametrize("tables", ["whole", "sharded"])
 @pytest.mark.parametrize("effect", EFFECTS)
 async def test_the_same_rows_have_effects(
@@ -76,7 +77,8 @@ async def test_the_same_rows_have_effects(
         with connect(conninfo) as own, connect(theirs.new(TABLES)) as original:
             own.execute(TABLES)
             original.execute("SET enable_sort = off; SET jit = off")  # it then plans as for large tables
-            statements = (line for line in LINES if not line.startswith("--"))
+            statements = [line for line in LINES if not line.startswith("--")]
+            statements = sized(statements[effect == "lock" :: 2], full=statements)
             both = {line: (outcome(own, line, effect), outcome(original, line, effect)) for line in statements}
         wrong = [f"{line}\n    {ours}, not {right}" for line, (ours, right) in both.items() if ours != right]
         assert not wrong, "\n".join(wrong)

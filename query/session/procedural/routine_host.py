@@ -352,6 +352,8 @@ class RoutineHost:
     ) -> Returned:
         """Call a function while no SQLite statement is running, so that it can write and wait."""
         before, self._hidden = self._hidden, hidden or self._hidden
+        if self.current is not None and self.current.can_pause:  # other sessions ran while the statement did
+            self._turn_ends = time.monotonic() + TURN_S
         try:
             await self.check()
             with self._nested():

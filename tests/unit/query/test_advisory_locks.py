@@ -62,6 +62,15 @@ async def test_a_cycle_is_a_deadlock(tmp_path: Path, places: Sequence[int], held
         await do(second, "ROLLBACK", "DISCARD ALL")
 
 
+async def test_each_worker_locks_only_the_job_that_it_claims(tmp_path: Path) -> None:
+    workers = await sessions_at(tmp_path, 2)
+    fill = "INSERT INTO jobs SELECT n, 'ready' FROM generate_series(1, 1000) n"
+    await do(workers[0], "CREATE TABLE jobs (id int PRIMARY KEY, state text)", fill, "ANALYZE jobs")
+    claim = "SELECT id FROM jobs WHERE state = 'ready' AND pg_try_advisory_lock(id) ORDER BY id LIMIT 1"
+    for number, worker in enumerate(workers, 1):
+        assert await say(worker, claim) == await say(worker, COUNT) == [(number,)]
+
+
 async def test_two_sessions_that_upgrade_a_shared_lock_deadlock(tmp_path: Path) -> None:
     first, second = await sessions_at(tmp_path, 2)
     for session in (first, second):

@@ -36,6 +36,7 @@ class CallShape:
     columns: tuple[Field, ...] = ()  # of a composite result
     volatility: str = "v"
     gives_rows: bool = False  # the caller wants rows with separate columns, not one value
+    has_effects: bool = False  # see `query.routines.effects`
 
     @property
     def is_volatile(self) -> bool:
@@ -43,15 +44,15 @@ class CallShape:
 
     def constant(self) -> Constant:
         parts = self.function, self.arguments, self.result, self.columns, self.volatility, self.gives_rows
-        return Constant(TEXT, json.dumps(parts, separators=(",", ":")))
+        return Constant(TEXT, json.dumps((*parts, self.has_effects), separators=(",", ":")))
 
 
 @lru_cache(1000)
 def decode_shape(text: Value) -> CallShape:
     """Read the first argument of a call."""
     assert isinstance(text, str), "the binder has written it"
-    function, arguments, result, columns, volatility, gives_rows = json.loads(text)
-    return CallShape(function, tuple(arguments), result, tuple(map(tuple, columns)), volatility, gives_rows)
+    function, arguments, result, columns, *rest = json.loads(text)
+    return CallShape(function, tuple(arguments), result, tuple(map(tuple, columns)), *rest)
 
 
 def shape_of(part: object) -> CallShape | None:

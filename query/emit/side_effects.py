@@ -51,7 +51,7 @@ def has_effects(part: object) -> bool:
 def _is_effect(part: object) -> bool:
     if not isinstance(part, Apply | FunctionScan) or part.function not in WITH_EFFECTS:
         return False
-    return (shape := shape_of(part)) is None or shape.is_volatile
+    return (shape := shape_of(part)) is None or shape.has_effects
 
 
 def sources_in(part: object) -> set[int]:
@@ -101,7 +101,7 @@ def _only_filters(term: Bound, relation: BoundSource, catalog: Catalog) -> bool:
 def _rank(term: Bound, own: frozenset[int], catalog: Catalog) -> tuple[int, float, bool]:
     stage, cost, is_equality = rank_in_scan(term, min(own & sources_in(term), default=0))
     for call in within(term, Apply):
-        if (shape := shape_of(call)) is not None and isinstance(function := catalog.find(shape.function), Function):
+        if (shape := shape_of(call)) and shape.has_effects and isinstance(function := catalog.find(shape.function), Function):
             cost += function.cost - has_column(call)
         elif not has_column(call) and has_effects(call):  # it is not computed beforehand
             cost += 1

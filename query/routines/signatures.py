@@ -9,6 +9,7 @@ from query.catalog.catalog import Catalog
 from query.catalog.definitions import ROW_TYPE, Function, Table, View
 from query.errors import SqlError, unsupported
 from query.resolution.polymorphism import POLYMORPHIC, resolve
+from query.routines.effects import may_have_effects
 from query.types import RECORD
 
 ROW_ARRAYS = 0xC000_0000
@@ -60,4 +61,5 @@ def shape_for(catalog: Catalog, function: Function, arguments: tuple[int, ...]) 
     """Describe a call with arguments of these types."""
     function = specialized(function, arguments)
     columns = result_fields(catalog, function)
-    return CallShape(function.oid, arguments, value_type(function.returns), columns, function.volatility)
+    result, has_effects = value_type(function.returns), may_have_effects(catalog, function)
+    return CallShape(function.oid, arguments, result, columns, function.volatility, has_effects=has_effects)

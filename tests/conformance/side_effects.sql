@@ -32,6 +32,7 @@ select id from (select id from jobs where rank < 4 union all select id from queu
 select queue from (select distinct queue from jobs) j where @(queue)
 select queue from jobs group by queue having @(queue) and min(id) > 1
 select count(*) filter (where @(id)), count(@(id + 100)) filter (where rank < 5) from jobs where rank < 9
+select id from jobs where is_number(state) and state::int > 0
 -- joins
 select j.id from jobs j join queues q on q.id = j.queue where @(j.id + q.id) and q.name = 'mail' and rank < 20
 select j.id from jobs j join queues q on @(j.id + q.id) and q.id = j.queue where rank < 20

@@ -37,6 +37,7 @@ INSERT INTO later SELECT id, state, run_at, 'N' || rank + 10 FROM jobs;
 CREATE VIEW ready AS SELECT * FROM jobs WHERE state = 'ready';
 CREATE TABLE calls (n int);
 CREATE FUNCTION record(n int) RETURNS bool LANGUAGE plpgsql AS 'BEGIN INSERT INTO calls VALUES (n); RETURN true; END';
+CREATE FUNCTION is_number(text) RETURNS bool LANGUAGE sql AS $$ SELECT $1 ~ '^[0-9]+$' $$;
 ANALYZE;
 """
 

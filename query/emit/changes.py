@@ -99,7 +99,7 @@ class ChangeEmitter(Emitter):
         table = self._catalog.table(change.table)
         live = [column for column in (change.into or table).columns if not column.dropped]
         self._last_column = max((column.number for column in live), default=0)
-        common = self._common(change) if change.common else ""
+        common = self._with_clause(change) if change.common else ""
         of_common = self.inputs
         late = change.returning if _returns_late(change) else ()
         self._note_whole_rows(change, change.rows)

@@ -5,7 +5,7 @@ Relations are named `r1`, `r2`, … and columns `c1`, `c2`, …, so user-chosen 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import replace
 
 from mesh.dataclass import dataclass
@@ -13,6 +13,7 @@ from query.bind.char_padding import is_whole
 from query.bound.bound import (
     Aggregated,
     Bound,
+    BoundCommon,
     BoundQuery,
     BoundSelect,
     BoundSet,
@@ -97,7 +98,7 @@ class Emitter(LateralEmitter):
     def query(self, query: BoundQuery) -> str:
         """A query with all its clauses; it can stand in brackets."""
         query = _merged(query)
-        common = self._common(query) if query.common else ""
+        common = self._with_clause(query) if query.common else ""
         if isinstance(query.body, BoundSelect):
             self._note_whole_rows(query, query.body.source)
         query = self._in_steps(with_lazy_calls(query, self._catalog, self._new_source))
@@ -186,9 +187,12 @@ class Emitter(LateralEmitter):
 
         return self.named(f"count {clause}", Scalar(count, strict=False), self.text(value))
 
-    def _common(self, statement: BoundQuery | BoundChange) -> str:
-        written, common, uses = [], statement.common, common_uses(statement)
-        streamed = streamed_queries(statement, uses)
+    def _with_clause(self, statement: BoundQuery | BoundChange) -> str:
+        uses = common_uses(statement)
+        return self._common(statement.common, uses, streamed_queries(statement, uses))
+
+    def _common(self, common: Sequence[BoundCommon], uses: Mapping[int, int], streamed: Container[int] = ()) -> str:
+        written = []
         for each in common:
             columns = ", ".join(f"c{place}" for place in range(1, len(each.query.outputs) + 1))
             # Who is asked for twice gives the same rows both times, whatever is random in them.

@@ -101,7 +101,8 @@ def _only_filters(term: Bound, relation: BoundSource, catalog: Catalog) -> bool:
 def _rank(term: Bound, own: frozenset[int], catalog: Catalog) -> tuple[int, float, bool]:
     stage, cost, is_equality = rank_in_scan(term, min(own & sources_in(term), default=0))
     for call in within(term, Apply):
-        if (shape := shape_of(call)) and shape.has_effects and isinstance(function := catalog.find(shape.function), Function):
+        shape = shape_of(call)
+        if shape and shape.has_effects and isinstance(function := catalog.find(shape.function), Function):
             cost += function.cost - has_column(call)
         elif not has_column(call) and has_effects(call):  # it is not computed beforehand
             cost += 1

@@ -59,7 +59,7 @@ def place_to_pause() -> Iterator[bool]:
 
 def parts_before_triggers(plan: Plan) -> list[Part]:
     """Return the parts of a statement that run before its first trigger."""
-    parts = []
+    parts: list[Part] = []
     for part in plan.parts:
         if isinstance(part.does, EmittedChange) and part.does.firing and part.does.firing.proposed:
             return [*parts, Part(part.number, as_query(part.does.firing.proposed))]

@@ -196,6 +196,9 @@ class CallingStatement:
         transaction = self._state.own_transaction()
         self.journal.refuse_full()
         await self._keep()
+        if self._found is not None:  # rows have changed since the last time
+            self._count_conflict()
+            await self._found.lock_targets(transaction)
         self.restart()
         self.can_pause, self._found = True, None
         try:
@@ -206,7 +209,6 @@ class CallingStatement:
             return None
         await self._keep()
         if plan.read is None or plan.steps:
-            self._count_conflict()  # it comes here again only if the rows have changed
             return None
         rows = transaction.returned.pop(0)
         return Result(plan.columns, rows, len(rows), plan.tag(len(rows)))

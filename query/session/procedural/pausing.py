@@ -18,6 +18,7 @@ import trio
 from query.catalog.definitions import ShardedTable, Table
 from query.context import interrupts
 from query.emit.changes import EmittedChange
+from query.execution.concurrency.locks import NO_KEY_UPDATE
 from query.execution.connection import Connection
 from query.execution.fast_path.small_changes import as_query
 from query.execution.planning.invalidation import is_affected
@@ -169,7 +170,8 @@ class FoundRows:
     """
 
     def __init__(self, plan: Plan, journal: Journal) -> None:
-        self._parts, self._journal = plan.parts[: len(parts_before_triggers(plan))], journal
+        self._queries = parts_before_triggers(plan)
+        self._parts, self._journal = plan.parts[: len(self._queries)], journal
         self._rows: dict[str, list[Row]] = {}
         self._position: dict[bytes, int] = {}
         self._is_valid = False
@@ -186,6 +188,14 @@ class FoundRows:
             if self._is_valid:
                 self._journal.skip_to(self._position)
         return self._rows.get(text) if self._is_valid else None
+
+    async def lock_targets(self, transaction: Transaction) -> None:
+        """Lock the committed rows that the write would change, so that others stop changing them."""
+        for part, query in zip(self._parts, self._queries, strict=True):
+            if isinstance(part.does, EmittedChange) and part.does.kind != "insert":
+                numbers = {row[0] for row in self._rows[query.does.text] if isinstance(row[0], int) and row[0] > 0}
+                while numbers and not await transaction.take_rows({part.does.table: numbers}, NO_KEY_UPDATE):
+                    transaction.tools.runner.refuse_late()
 
     def _are_current(self, transaction: Transaction) -> bool:
         """Return whether the target rows are unchanged, and no part depends on what an upsert finds."""

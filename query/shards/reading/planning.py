@@ -91,7 +91,7 @@ class ScanPlan:
         for term, argument in zip(self.terms, arguments, strict=True):
             if argument is None and term.matches_null:
                 continue
-            values = tuple([each for each in argument if each is not None]) if term.is_list else (argument,)
+            values = tuple([each for each in argument or () if each is not None]) if term.is_list else (argument,)
             if not values or argument is None:
                 return None
             types = PYTHON_TYPES[term.type]

@@ -200,3 +200,11 @@ async def test_no_call_is_made_for_a_row_that_is_skipped(tmp_path: Path, node: i
         await do(session, "ROLLBACK")
     await do(session, f"SELECT pg_try_advisory_lock(id) {free}")
     assert await say(session, "SELECT objid FROM pg_locks WHERE locktype = 'advisory' ORDER BY 1") == even
+
+
+async def test_an_empty_sharded_queue_gives_no_job(tmp_path: Path) -> None:
+    (session,) = await sessions_at(tmp_path, 1)
+    await do(session, "SET freecloud.default_sharding = hash")
+    await create(session, 1)
+    free = "SELECT id FROM jobs WHERE n > 0 LIMIT 1 FOR UPDATE SKIP LOCKED"
+    assert await say(session, f"UPDATE jobs SET n = send(id) WHERE id IN ({free}) RETURNING id") == []

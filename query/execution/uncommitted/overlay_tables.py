@@ -41,7 +41,7 @@ class OverlayTables:
             f"""CREATE TABLE IF NOT EXISTS {name} (_n INTEGER PRIMARY KEY, _id INTEGER, _stamp INTEGER,
                 _made INTEGER, _over INTEGER, _gone INTEGER{columns}) STRICT"""
         )
-        self._writes.run(f"CREATE INDEX IF NOT EXISTS {name}_id ON x{table.oid} (_id)")
+        self._writes.run(f"CREATE INDEX IF NOT EXISTS {name}_id ON x{table.oid} (_id, _over)")
         for key in table.keys:
             self.index(table, key.oid, key.columns)
 
@@ -49,6 +49,7 @@ class OverlayTables:
         """Index a table's uncommitted rows on the columns of a key or index, unless that index exists."""
         parts = ", ".join(compared(table.columns[number - 1], f"c{number}") for number in columns)
         run = self._writes.run_sorting if self._sqlite.in_transaction else self._sqlite.execute  # it may take long
+        parts += ", _over"  # so that a lookup skips the earlier versions of a row
         run(f"CREATE INDEX IF NOT EXISTS {self._schema(table.oid)}.x{table.oid}_{oid} ON x{table.oid} ({parts})")
 
     def fit(self, table: Table) -> None:

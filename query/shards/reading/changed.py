@@ -32,7 +32,7 @@ class ChangedRows:
 
     def without_changed(self, committed: Iterable[Batch]) -> Iterator[Batch]:
         """Remove the rows that the transaction has updated or deleted."""
-        text = f"SELECT _id FROM {self._name} WHERE _id IN (SELECT value FROM json_each(?))"
+        text = f"SELECT value FROM json_each(?) WHERE (SELECT 1 FROM {self._name} WHERE _id = value)"
         for batch in filter(None, committed):
             changed = {number for (number,) in self._sqlite.execute(text, (id_list(batch),))}
             yield [row for row in batch if row[0] not in changed] if changed else batch

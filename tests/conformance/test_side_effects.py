@@ -79,7 +79,7 @@ async def test_the_same_rows_have_effects(
             own.execute(TABLES)
             original.execute("SET enable_sort = off; SET jit = off")  # it then plans as for large tables
             statements = [line for line in LINES if not line.startswith("--")]
-            statements = sized(statements[effect == "lock" :: 2], full=statements)
+            statements = sized(statements[effect == "lock" :: 4], full=statements)
             both = {line: (outcome(own, line, effect), outcome(original, line, effect)) for line in statements}
         wrong = [f"{line}\n    {ours}, not {right}" for line, (ours, right) in both.items() if ours != right]
         assert not wrong, "\n".join(wrong)

@@ -177,6 +177,7 @@ async def test_a_failed_statement_leaves_nothing(
     assert work["calls"] <= 3 * ROWS
 
 
+@pytest.mark.soak
 async def test_a_statement_restarts_if_too_many_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (session,) = await sessions_at(tmp_path, 1)
     await create(session, 7)

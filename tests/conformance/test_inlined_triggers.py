@@ -90,8 +90,8 @@ def answer(client: Client, text: str) -> object:
         return error.sqlstate, error.diag.message_primary, (error.diag.context or "").splitlines()[-1:]
 
 
-def answers(definition: str, client: Client) -> list[object]:
-    client.execute((TABLE + definition).encode())
+def answers(definition: str, client: Client, table: str = TABLE) -> list[object]:
+    client.execute((table + definition).encode())
     found = [answer(client, f"{write} RETURNING {SHOWN}") for write in WRITES]
     return [*found, answer(client, f"WITH w AS (UPDATE t SET n = 2 RETURNING *) SELECT {SHOWN} FROM w")]
 
@@ -108,6 +108,16 @@ def test_writes_have_postgres_results(postgres: Postgres, interpreter: Mock, nam
     talk = partial(answers, (INLINED | CALLED)[name])
     assert on_ours(talk) == on_theirs(postgres, talk)
     assert interpreter.called == (name in CALLED)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("name", ["keywords", "return-old", "when-row", "key"])
+def test_a_sharded_table_has_the_same_results(interpreter: Mock, name: str) -> None:
+    def sharded(client: Client) -> list[object]:
+        return answers(INLINED[name], client, TABLE.replace(";", " WITH (shard_key = id);", 1))
+
+    assert on_ours(sharded) == on_ours(partial(answers, INLINED[name]))
+    assert not interpreter.called
 
 
 def test_a_prepared_update_follows_the_trigger_and_the_replication_role(interpreter: Mock) -> None:

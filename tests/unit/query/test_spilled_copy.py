@@ -145,9 +145,26 @@ async def test_the_store_checks_keys_that_were_too_many_to_lock(
     for text in (TABLE, "BEGIN"):
         await say(session, text)
     await copy(session, lines())
-    await say(other, f"INSERT INTO t VALUES ({ROWS - 1}, 'first')")
-    assert await refusal(session, "COMMIT") == "23505"
-    assert await say(other, TOTALS) == [(1, ROWS - 1)]
+    await say(other, "INSERT INTO t VALUES (1234, 'first')")
+    with pytest.raises(SqlError) as raised:
+        await say(session, "COMMIT")
+    assert (raised.value.sqlstate, raised.value.detail) == ("23505", "Key (id)=(1234) already exists.")
+    assert await say(other, TOTALS) == [(1, 1234)]
+
+
+@pytest.mark.parametrize("then", ["COMMIT", TOTALS])
+async def test_rows_that_fill_several_files_are_all_kept(
+    store: StandaloneStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, then: str
+) -> None:
+    monkeypatch.setattr("query.execution.uncommitted.encoded_rows.FILE_BYTES", 1)
+    session = await begin(store)
+    for text in (TABLE, "BEGIN"):
+        await say(session, text)
+    await copy(session, lines())
+    for text in (then, "COMMIT"):
+        await say(session, text)
+    assert await say(session, TOTALS) == [(ROWS, ROWS - 1)]
+    assert not unnamed(tmp_path)
 
 
 async def test_a_new_foreign_key_finds_copied_rows_by_an_index(store: StandaloneStore) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 
 from mesh.dataclass import dataclass
 from query.catalog.catalog import Catalog
@@ -81,7 +82,8 @@ class WriteExecutor:
         self._overlay = overlay
         self._catalog = catalog
         self._write = write
-        self._changing = RowEvaluator(connection, overlay, self._prefetch_keys)
+        # A bound method would form a cycle, which keeps the transaction's rows until a full garbage collection.
+        self._changing = RowEvaluator(connection, overlay, partial(_prefetch_keys, connection, catalog))
         self.rules = ConstraintChecker(connection, catalog, overlay, timing, newest)
 
     @property
@@ -144,13 +146,6 @@ class WriteExecutor:
             snapshot.close()
             self._overlay.is_query_open = False
         return found
-
-    def _prefetch_keys(self, table: Table, proposed: Iterable[Row]) -> None:
-        """Fetch from the shards the rows whose unique keys may conflict with the rows of an INSERT ... ON CONFLICT."""
-        if isinstance(table, ShardedTable):
-            rows = [ChangedRow(0, 0, values) for values in proposed]
-            for columns in unique_keys(table, self._catalog).values():
-                prefetch(self._connection, table, columns, values_in(table, columns, rows))
 
     def _find(self, written: EmittedChange, inputs: Sequence[Value]) -> tuple[Changed, dict[int, Row] | None]:
         """Compute the rows that an INSERT, UPDATE or DELETE changes.
@@ -226,6 +221,14 @@ class WriteExecutor:
             changed(written, self._catalog.table(written.table), Outcome(rows, [], len(rows)), self._catalog)
             for written, rows in cascades.done.values()
         ]
+
+
+def _prefetch_keys(connection: Connection, catalog: Catalog, table: Table, proposed: Iterable[Row]) -> None:
+    """Fetch from the shards the rows whose unique keys may conflict with the rows of an INSERT ... ON CONFLICT."""
+    if isinstance(table, ShardedTable):
+        rows = [ChangedRow(0, 0, values) for values in proposed]
+        for columns in unique_keys(table, catalog).values():
+            prefetch(connection, table, columns, values_in(table, columns, rows))
 
 
 def refuse_twice(changes: Sequence[Changed]) -> None:

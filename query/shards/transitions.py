@@ -175,11 +175,17 @@ def _advanced(current: ShardMap, entry: Advance, index: int) -> ShardMap:
         floor = min([reports.as_of(holder, shard) for holder in holders])
         return Place(place.holders, (), floor) if floor > place.floor else place
 
+    lacking = {shard for one in entry.copied for shard in one.lacking}
+    known: dict[object, Place] = {}  # few placements differ, and every node's reads wait for this entry
+    places = []
+    for shard, place in enumerate(current.places):
+        key = shard if shard in lacking else (place.holders, place.target, place.floor)
+        places.append(known.get(key) or known.setdefault(key, raised(shard, place)))
     return replace(
         current,
         horizon=max(current.horizon, min(entry.horizon, index - 1)),
         holders=_noted(current, reports),
-        places=tuple(raised(shard, place) for shard, place in enumerate(current.places)),
+        places=tuple(places),
         named=tuple(replace(one, place=raised(one.number, one.place, one.pinned)) for one in current.named),
     )
 

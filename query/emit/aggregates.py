@@ -18,6 +18,7 @@ from query.bound.bound import (
     BoundSelect,
     Choice,
     ColumnOf,
+    CommonScan,
     ComparedWith,
     ComparedWithItems,
     Constant,
@@ -28,16 +29,17 @@ from query.bound.bound import (
     Relabel,
     Windowed,
 )
-from query.bound.bound_parts import all_parts
+from query.bound.bound_parts import all_parts, within
 from query.bound.volatile import VOLATILE, is_volatile
 from query.context import interrupts
 from query.emit import columns
 from query.emit.elements import make_array
 from query.emit.expressions import NATIVE_EQUALITY, Expressions
 from query.emit.fallibility import may_fail
-from query.emit.functions import RequiredFunction, sql_name
+from query.emit.functions import RequiredFunction, calls_volatile, sql_name
 from query.emit.guards import fetched_first
 from query.emit.late_errors import within_frames
+from query.emit.lazy_calls import is_correlated
 from query.emit.scaled import COMPUTED, POWER_MAX, SCALED, ScaledInteger, combined
 from query.emit.side_effects import has_effects
 from query.errors import SqlError, unsupported
@@ -110,16 +112,9 @@ class Aggregates(Expressions):
                 return self._window(value)
             case Grouped():
                 return "0"  # without grouping sets all rows are grouped by all of them
-            case HasRows() if value.query.offset is not None:  # SQLite would drop a DISTINCT
-                return f"(EXISTS (SELECT 1 FROM ({self.query(value.query)})))"
-            case HasRows() if has_effects(value.query):  # without OFFSET, SQLite may make a join and repeat them
-                return f"(EXISTS ({self.query(replace(value.query, offset=Constant(types.INT8, 0)))}))"
-            case HasRows():
-                return f"(EXISTS ({self.query(_without_columns(value.query))}))"
-            case OnlyValue():
-                return self._only(value.query)
-            case ArrayOfRows():
-                return self._array(value.query)
+            case HasRows() | OnlyValue() | ArrayOfRows():
+                text = self._subquery(value)
+                return f"({_once(f'SELECT {text} AS c1')})" if self._must_run_once(value.query, text) else text
             case ComparedWith():
                 return self._compared(value)
             case ComparedWithItems():
@@ -261,6 +256,24 @@ class Aggregates(Expressions):
 
     # --- queries in expressions -------------------------------------------------------------------------------
 
+    def _subquery(self, value: HasRows | OnlyValue | ArrayOfRows) -> str:
+        match value:
+            case HasRows() if value.query.offset is not None:  # SQLite would drop a DISTINCT
+                return f"(EXISTS (SELECT 1 FROM ({self.query(value.query)})))"
+            case HasRows() if has_effects(value.query):  # without OFFSET, SQLite may make a join and repeat them
+                return f"(EXISTS ({self.query(replace(value.query, offset=Constant(types.INT8, 0)))}))"
+            case HasRows():
+                return f"(EXISTS ({self.query(_without_columns(value.query))}))"
+            case OnlyValue():
+                return self._only(value.query)
+            case ArrayOfRows():
+                return self._array(value.query)
+
+    def _must_run_once(self, query: BoundQuery, text: str) -> bool:
+        """Return whether a subquery is uncorrelated, and a second run could differ or repeat a side effect."""
+        is_streamed = self._streamed and any(each.common in self._streamed for each in within(query, CommonScan))
+        return bool(is_streamed or calls_volatile(text)) and not is_correlated(query)
+
     def _only(self, query: BoundQuery) -> str:
         """SQLite takes the first row, and says nothing of others."""
         body = query.body
@@ -277,6 +290,8 @@ class Aggregates(Expressions):
 
     def _compared(self, value: ComparedWith) -> str:
         rows = self.query(value.query)
+        if self._must_run_once(value.query, rows):
+            rows = _once(rows)
         if not value.all and (wanted := self._looked_for(value)) is not None:
             wholes = [is_whole(each.type, each.typmod) for each in value.query.outputs]
             if any(wholes):
@@ -412,3 +427,8 @@ class _Collected:
 
     def final(self) -> Value:
         return make_array(nested=False)(*self._items)
+
+
+def _once(rows: str) -> str:
+    """Make a query run once, even if SQLite copies its condition into subqueries or the arms of a view."""
+    return f"WITH once AS MATERIALIZED ({rows}) SELECT * FROM once"

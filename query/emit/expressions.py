@@ -74,6 +74,7 @@ class Expressions:
     """
 
     def __init__(self, catalog: Catalog) -> None:
+        self._streamed: set[int] = set()  # WITH queries that run again each time they are read
         self._catalog = catalog
         self.functions: Functions = {}
         self.inputs = 0

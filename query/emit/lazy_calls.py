@@ -37,7 +37,7 @@ from query.catalog.catalog import Catalog
 from query.emit.fallibility import has_query
 from query.emit.query_splitting import filtered_last, query_of, sources_of
 from query.emit.scans import as_one
-from query.emit.side_effects import conjunction, has_effects, join_terms, sources_in, split_filter
+from query.emit.side_effects import conjunction, has_effects, join_terms, may_guard, sources_in, split_filter
 from query.emit.terms import comparison_of, operands_of
 from query.types import BOOL, INT8, TEXT
 
@@ -57,7 +57,8 @@ def with_lazy_calls(query: BoundQuery, catalog: Catalog, new_source: Callable[[]
         return query if query.order else replace(query, body=_extreme_by_index(body, catalog, new_source()))
     early, late = split_filter(_terms(body.where), body.source, catalog)
     last: list[Bound] = []
-    if _is_presorted(query.order, body, catalog) and all(_is_joined_once(set(used), body, catalog) for used in late):
+    sorts_first = _is_presorted(query.order, body, catalog) and not may_guard(tuple(late.values()), query.order)
+    if sorts_first and all(_is_joined_once(set(used), body, catalog) for used in late):
         body, last = replace(body, where=conjunction(early)), list(late.values())
     if not last and not locks_first:
         return query
@@ -174,7 +175,7 @@ def _with_filters_pushed(body: BoundSelect) -> BoundSelect:
     return replace(body, source=replace(source, query=query), where=conjunction(kept))
 
 
-def _is_correlated(query: BoundQuery) -> bool:
+def is_correlated(query: BoundQuery) -> bool:
     declaring = (part for part in within(query, object) if not isinstance(part, ColumnOf | RowOf | BoundSelect))
     return not sources_in(query) <= {0, *(getattr(part, "source", 0) for part in declaring)}
 
@@ -190,7 +191,7 @@ def streamed_queries(statement: BoundQuery | BoundChange, uses: Mapping[int, int
         match waiting.pop():
             case BoundChange(rows=source, where=where):
                 waiting += (source, *_terms(where))
-            case BoundQuery(body=BoundSelect(groups=None) as body) as query if not _is_correlated(query):
+            case BoundQuery(body=BoundSelect(groups=None) as body) as query if not is_correlated(query):
                 waiting += (body.source, *_terms(body.where), *(body.targets if body.source is None else ()))
             case CommonScan(common=number) if number in single and not single[number].locked:
                 found.add(number)

@@ -189,7 +189,8 @@ class Emitter(LateralEmitter):
 
     def _with_clause(self, statement: BoundQuery | BoundChange) -> str:
         uses = common_uses(statement)
-        return self._common(statement.common, uses, streamed_queries(statement, uses))
+        self._streamed |= (streamed := streamed_queries(statement, uses))
+        return self._common(statement.common, uses, streamed)
 
     def _common(self, common: Sequence[BoundCommon], uses: Mapping[int, int], streamed: Container[int] = ()) -> str:
         written = []

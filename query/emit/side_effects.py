@@ -24,6 +24,7 @@ from query.bound.bound import (
     Joined,
     Logic,
     OnlyValue,
+    Reread,
     TableScan,
 )
 from query.bound.bound_parts import all_parts, relations_of, within
@@ -34,7 +35,7 @@ from query.catalog.definitions import Function
 from query.emit.estimates import QUERY_COST
 from query.emit.query_splitting import query_of, sources_of
 from query.emit.scans import FOR_EACH_ROW, as_one, indexed_columns, may_lead, rank_in_scan
-from query.emit.terms import has_column, operands_of
+from query.emit.terms import comparison_of, has_column, operands_of
 from query.types import BOOL, INT8
 
 WITH_EFFECTS = VOLATILE - {
@@ -73,13 +74,32 @@ def split_filter(
     late: dict[frozenset[int], list[Bound]] = {}
     for term in sorted(terms, key=lambda term: _rank(term, own, catalog)):
         used = own & sources_in(term)
-        if _acts_per_row(term, own):
+        if _acts_per_row(term, own) and not _is_join_key(term, own):
             late.setdefault(used or own, []).append(term)
         elif len(used) == 1 and used in late and _only_filters(term, relations[min(used)], catalog):
             late[used].append(term)
         else:
             early.append(term)
+    filters = tuple(term for used, some in late.items() if len(used) == 1 for term in some)
+    for term in [term for term in early if len(own & sources_in(term)) > 1 and may_guard(filters, term)]:
+        early.remove(term)  # PostgreSQL filters a relation before it joins it
+        late.setdefault(own & sources_in(term), []).insert(0, term)
     return early, {used: as_one(late[used]) for used in sorted(late, key=len)}
+
+
+def may_guard(conditions: object, later: object) -> bool:
+    """Return whether a user's function tests a column that a later step parses, as `is_number(v)` and `v::int`."""
+    tested = within(tuple(call for call in within(conditions, Apply) if shape_of(call)), ColumnOf)
+    return bool(tested) and any(column in tested for column in within(tuple(within(later, Reread)), ColumnOf))
+
+
+def _is_join_key(term: Bound, own: frozenset[int]) -> bool:
+    """Return whether a term equates a column with a subquery on other relations, by which an index can find rows."""
+    sign, left, right = comparison_of(term) or ("", term, term)
+    column, other = (left, right) if isinstance(left, ColumnOf) else (right, left)
+    if sign != "=" or not isinstance(column, ColumnOf) or not isinstance(other, OnlyValue):
+        return False
+    return column.source in own - sources_in(other)
 
 
 def _acts_per_row(term: Bound, own: frozenset[int]) -> bool:

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
 Row = tuple[Value, ...]
 
-VOLATILE_NAMES = frozenset(map(sql_name, (*VOLATILE, "lock_row")))
+VOLATILE_NAMES = frozenset(map(sql_name, (*VOLATILE, "lock_row", "currval_oid", "lastval")))
 SET_CONFIG = sql_name("set_config_by_name")
 
 Defined = tuple[tuple[str, int, int], ...]

@@ -151,3 +151,14 @@ select id from jobs where id in (with rows as materialized (select id from jobs 
 select id from jobs where id in (with rows as materialized (select id from jobs order by rank) select id from rows where @(id) limit 2)
 -- Que's recursive search, written with LATERAL
 with recursive c as (select j.id, rank, @(j.id) as locked from (select id, rank from jobs order by rank, id limit 1) j union all (select j.id, j.rank, @(j.id) from c, lateral (select id, rank from jobs where (rank, id) > (c.rank, c.id) order by rank, id limit 1) j)) select id from c where locked limit 2
+-- subqueries that run once, guards, OFFSET and currval
+update jobs set rank = 0 where id = 2; with c as (select 2 as n, @(2)) delete from jobs where id = (select n from c) returning id
+update jobs set rank = 0 where id = 2; select count(*) from jobs where id = (select 2 where @(2))
+update jobs set rank = 0 where id < 15; select count(*) from jobs where id = (select id from jobs order by random() limit 1)
+with c as (select 2 as n, @(2)) select * from (select id, count(*) from jobs group by id) j where id = (select n from c)
+with c as (select 2 as n, @(2)) select id from jobs where (id, queue) in (select n, 3 from c)
+select id from jobs where is_int(state) and state::int > 0
+select j.id from jobs j join queues q on q.id = state::int where recorded_int(state) and j.id = 3
+select id from jobs where recorded_int(state) order by priority, state::int limit 3
+do $$ declare got bool; begin select @(id) into got from jobs order by id limit 1 offset 3; assert got; end $$
+alter table calls add id serial; insert into queues select id + 10 * record(id)::int, currval('calls_id_seq') from jobs where id < 9 returning *

@@ -21,6 +21,8 @@ from tests.unit.query.draining import shard_all
 __all__ = ["theirs"]
 
 LINES = Path(__file__).with_name("side_effects.sql").read_text().splitlines()
+ALWAYS = "-- subqueries that run once, guards, OFFSET and currval"
+"""The heading of the last statements, which also run at the small size."""
 
 TABLES = """
 CREATE TABLE queues (id int PRIMARY KEY, name text);
@@ -38,6 +40,9 @@ CREATE VIEW ready AS SELECT * FROM jobs WHERE state = 'ready';
 CREATE TABLE calls (n int);
 CREATE FUNCTION record(n int) RETURNS bool LANGUAGE plpgsql AS 'BEGIN INSERT INTO calls VALUES (n); RETURN true; END';
 CREATE FUNCTION is_number(text) RETURNS bool LANGUAGE sql AS $$ SELECT $1 ~ '^[0-9]+$' $$;
+CREATE FUNCTION is_int(v text) RETURNS bool LANGUAGE plpgsql COST 1
+    AS 'BEGIN PERFORM v::int; RETURN true; EXCEPTION WHEN OTHERS THEN RAISE NOTICE ''no''; RETURN false; END';
+CREATE FUNCTION recorded_int(v text) RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN record(0) AND is_int(v); END';
 ANALYZE;
 """
 
@@ -79,7 +84,8 @@ async def test_the_same_rows_have_effects(
             own.execute(TABLES)
             original.execute("SET enable_sort = off; SET jit = off")  # it then plans as for large tables
             statements = [line for line in LINES if not line.startswith("--")]
-            statements = sized(statements[effect == "lock" :: 4], full=statements)
+            always = LINES[LINES.index(ALWAYS) + 1 :] if effect == "write" else []
+            statements = sized(statements[effect == "lock" :: 4] + always, full=statements)
             both = {line: (outcome(own, line, effect), outcome(original, line, effect)) for line in statements}
         wrong = [f"{line}\n    {ours}, not {right}" for line, (ours, right) in both.items() if ours != right]
         assert not wrong, "\n".join(wrong)

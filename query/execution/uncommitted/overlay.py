@@ -28,6 +28,7 @@ import apsw
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import ShardedTable, Table
 from query.context import interrupts
+from query.emit.functions import calls_volatile
 from query.execution.commit.chunks import ChangedRows
 from query.execution.fast_path.inlined_rows import FEW_ROWS, Changed
 from query.execution.transfer import Extent, MovedRow
@@ -49,7 +50,8 @@ UNSEEN_MAX = 1000
 IN_VAIN_MAX = 16
 """Reads through an overlay view that holds no changes before it is dropped, because views can worsen SQLite's plans.
 
-A read with ORDER BY drops it immediately: through the view, SQLite may sort all rows instead of using an index.
+A read with ORDER BY drops it immediately: through the view, SQLite may sort all rows instead of using an index. So does
+a join with a volatile call, which SQLite would repeat for both arms of the view.
 """
 
 TEXTS_KEPT = 1000
@@ -177,7 +179,8 @@ class Overlay:
             if oid in self._unseen:
                 self._lay(oid)
             elif oid in self._unused and not self.is_query_open:
-                self._unused[oid] += IN_VAIN_MAX + 1 if " ORDER BY " in text else 1
+                is_harmful = " ORDER BY " in text or (" JOIN " in text and calls_volatile(text))
+                self._unused[oid] += IN_VAIN_MAX + 1 if is_harmful else 1
                 if self._unused[oid] > IN_VAIN_MAX:
                     self._drop(oid)
 

@@ -49,10 +49,15 @@ def rows_soon(
             logger.exception("SQL query failed with an internal error after a read barrier")
 
     def finish(error: FreecloudError | None) -> None:
+        try:
+            state.tools.runner.refuse_cancelled()
+        except SqlError as cancelled:
+            error = cancelled
         state.is_active, state.untold = False, error
         if state.process_number in state.shared.known:
-            tell(found, error is None)
+            tell(None if error else found, error is None)
 
+    state.tools.runner.begin_statement()
     state.statement, state.is_active = prepared.text, True
     access.read_soon(read, deadline=trio.current_time() + NEWEST_S, tell=finish)
     return True

@@ -8,7 +8,8 @@ from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING
 
-from query.emit.functions import calls_volatile
+from query.bound.routine_calls import DEFERRED_CALL
+from query.emit.functions import calls_volatile, sql_name
 from query.errors import SqlError, unsupported
 from query.execution.planning.plans import Plan, PreparedStatement, StalePlan
 from query.execution.reading.portals import TagResult, carried_out
@@ -145,14 +146,18 @@ async def _once(host: RoutineHost, text: str, limit: int | None, plan: Plan, inp
     Raises `StalePlan` after concurrent DDL.
     """
     state = host.state
+    is_deferred = plan.read is not None and sql_name(DEFERRED_CALL) in plan.read.functions
     if plan.read is not None and _is_expression(plan):
-        rows = await state.tools.runner.run(partial(host.read, plan.read, inputs, limit))
+        rows = await state.tools.runner.run(partial(host.read, plan.read, inputs, None if is_deferred else limit))
         return Result(plan.columns, rows, len(rows), plan.tag(len(rows)))
     prepared = PreparedStatement(text, plan.parameters, plan, state.catalog, state.place(state.catalog))
     prepared.is_fixed = True
     execution = await _begin(host.session, prepared, inputs)
     try:
         rows = await _fetch(execution, limit if plan.only_reads else None, is_bounded=state.is_nested)
+        if is_deferred and rows and len(rows) == limit and (skipped := int(rows[0][-1] or 0)):  # by OFFSET
+            rows = [*rows, *await execution.fetch(min(skipped, ROWS_MAX))]
+            refuse_too_many(rows)
     finally:
         execution.close()
     number = execution.tag.rpartition(" ")[2]

@@ -110,3 +110,19 @@ async def test_a_failed_query_leaves_no_barrier_to_the_next(tmp_path, monkeypatc
         assert node.barriers == 1
         await node.run("select count(*) from pg_roles")
         assert node.barriers == 2
+
+
+async def test_a_cancel_during_the_barrier_fails_only_that_query(tmp_path, monkeypatch):
+    rows_soon = SqlSession.rows_soon
+
+    def cancelled(session, *arguments):
+        monkeypatch.setattr(SqlSession, "rows_soon", rows_soon)
+        is_waiting = rows_soon(session, *arguments)
+        session.cancel()
+        return is_waiting
+
+    async with following(tmp_path, monkeypatch) as node:
+        monkeypatch.setattr(SqlSession, "rows_soon", cancelled)
+        with pytest.raises(FreecloudError, match="due to user request"):
+            await node.read(1)
+        assert await node.read(1) == [("1", "old")]

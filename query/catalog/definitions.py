@@ -457,7 +457,7 @@ class Extension:
     comment: str = ""
 
 
-@CATALOG.message(DEFAULT_PRIVILEGES_KIND)
+@CATALOG.message("catalog.default-privileges")
 @dataclass(frozen=True, slots=True)
 class DefaultPrivileges:
     """The grants with which one role's new objects of one kind begin, as in `pg_default_acl`.

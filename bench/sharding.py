@@ -127,7 +127,7 @@ def _peak_memory(node: Daemon) -> Iterator[Sequence[float]]:
 
     def sample() -> None:
         while not done.wait(0.5 if samples else 0):
-            with suppress(OSError):  # a worker has just exited
+            with suppress(OSError, NotMeasuredError):  # a worker has just exited
                 samples.append(sum(map(pss_mib, tree(processes(), daemon, node.home))))
 
     sampler = threading.Thread(target=sample)

@@ -23,6 +23,7 @@ from query.bound.bound import (
     Derived,
     HasRows,
     IsWhat,
+    Joined,
     OnlyValue,
     Relabel,
     RowOf,
@@ -31,7 +32,7 @@ from query.bound.bound import (
     Windowed,
 )
 from query.bound.bound_changes import BoundChange
-from query.bound.bound_parts import relations_of, with_columns, within
+from query.bound.bound_parts import relations_of, rewritten, with_columns, within
 from query.bound.volatile import is_volatile
 from query.catalog.catalog import Catalog
 from query.emit.fallibility import has_query
@@ -48,6 +49,8 @@ def with_lazy_calls(query: BoundQuery, catalog: Catalog, new_source: Callable[[]
         return query
     body = _with_filters_pushed(query.body)
     query = query if body is query.body else replace(query, body=body)
+    if _has_full_join(body.source) and has_effects(body.where) and not query.locked:
+        return _joined_first(query, body, catalog, new_source())
     if not (query.order or query.locked or body.is_grouped):
         return query
     locks_first = bool(query.locked) and has_effects(body.targets)
@@ -68,6 +71,30 @@ def with_lazy_calls(query: BoundQuery, catalog: Catalog, new_source: Callable[[]
 
 def _terms(condition: Bound | None) -> list[Bound]:
     return [] if condition is None else operands_of(condition)
+
+
+def _has_full_join(source: BoundSource | None) -> bool:
+    if not isinstance(source, Joined):
+        return False
+    return source.kind == "full" or _has_full_join(source.left) or _has_full_join(source.right)
+
+
+def _joined_first(query: BoundQuery, body: BoundSelect, catalog: Catalog, source: int) -> BoundQuery:
+    """Compute a full join in a subquery. SQLite would test a condition both while it joins and on the result."""
+    own = set(sources_of(body.source))
+    early, late = split_filter(_terms(body.where), body.source, catalog)
+    outer = replace(query, body=replace(body, source=None, where=conjunction(list(late.values()))))
+    if not late or any(row.source in own for row in within(outer, RowOf)):
+        return query  # a whole row is null or not by its relation, which the subquery would hide
+    used = {(each.source, each.column): each for each in within(outer, ColumnOf) if each.source in own}
+    columns = {key: replace(each, source=source, column=place) for place, (key, each) in enumerate(used.items(), 1)}
+    inner = BoundSelect(tuple(used.values()) or (Constant(INT8, 0),), body.source, conjunction(early))
+    rows = Derived(source, replace(query_of(inner), offset=Constant(INT8, 0)))
+    moved: BoundQuery = rewritten(
+        outer, lambda part: columns.get((part.source, part.column)) if isinstance(part, ColumnOf) else None
+    )
+    assert isinstance(moved.body, BoundSelect)
+    return replace(moved, body=replace(moved.body, source=rows))
 
 
 def _is_row_by_row(body: BoundSelect) -> bool:

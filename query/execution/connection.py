@@ -37,7 +37,10 @@ if TYPE_CHECKING:
 
 Row = tuple[Value, ...]
 
-VOLATILE_NAMES = frozenset(map(sql_name, (*VOLATILE, "lock_row", "currval_oid", "lastval")))
+SESSION_READERS = ("currval_oid", "lastval", "show_config_by_name", "show_config_by_name_missing_ok")
+"""Their results change when a function that the same statement calls changes the session."""
+
+VOLATILE_NAMES = frozenset(map(sql_name, (*VOLATILE, "lock_row", *SESSION_READERS)))
 SET_CONFIG = sql_name("set_config_by_name")
 
 Defined = tuple[tuple[str, int, int], ...]

@@ -26,6 +26,9 @@ KEPT_BYTES_MAX = 256 * 1024 * 1024
 ENTRY_BYTES = 200
 """Roughly the memory of an entry without its values."""
 
+REPEAT_BYTES = 8
+"""Of a further reference to the previous result, as when each row asks for the same setting."""
+
 MOVE_IT = "Call the function as a whole column of a SELECT, or in a loop of a DO block."
 
 
@@ -60,8 +63,10 @@ class Journal:
         else:
             found = call()
             if not self.is_full:
-                self._new.setdefault(key, []).append(found)
-                self._bytes += ENTRY_BYTES + len(key) + _size(found)
+                results = self._new.setdefault(key, [])
+                is_repeated = isinstance(found, str | None) and results[-1:] == [found]
+                results.append(results[-1] if is_repeated else found)
+                self._bytes += REPEAT_BYTES if is_repeated else ENTRY_BYTES + len(key) + _size(found)
         return found
 
     def keep(self) -> None:

@@ -162,3 +162,6 @@ select j.id from jobs j join queues q on q.id = state::int where recorded_int(st
 select id from jobs where recorded_int(state) order by priority, state::int limit 3
 do $$ declare got bool; begin select @(id) into got from jobs order by id limit 1 offset 3; assert got; end $$
 alter table calls add id serial; insert into queues select id + 10 * record(id)::int, currval('calls_id_seq') from jobs where id < 9 returning *
+select j.id, q.id from jobs j full join queues q on q.id = j.id - 28 where @(q.id) order by 1, 2 limit 40
+select q.name, count(*), (select max(id) from later where id = q.id) from jobs j full join queues q on q.id = j.id - 28 where j.rank is distinct from 7 and @(j.id) group by q.id
+create function chosen(n int) returns int language sql as $$ select record(n); select set_config('my.last', n::text, true)::int $$; select chosen(id) + 0, current_setting('my.last') from jobs where id < 9

@@ -267,7 +267,8 @@ class Workspace:
         try:
             await trio.to_thread.run_sync(self._clear_run_folder)
             run = await self.runtime.start(launch, deadline=started + START_S_MAX)
-            self._check(kind, await self._follow(run, launch))
+            watch = DiskWatch((self.source, *launch.writable), launch.limits.disk_bytes, entries_max=FILES_MAX)
+            self._check(kind, await follow_step(run, launch, self.log, watch, STEP_S_MAX))
         except BaseException as error:
             self.log.note(STEP_END + (error.what if isinstance(error, FailedError) else f"{kind} was interrupted"))
             raise
@@ -315,39 +316,6 @@ class Workspace:
             memory_advice="set resources.memory above that in app.yaml",
         )
 
-    async def _follow(self, run: Run, launch: Launch) -> RunExit | str:
-        """Relay output until the step ends; return its exit, or the limit that it reached. Cancelling stops it."""
-        watch = DiskWatch((self.source, *launch.writable), launch.limits.disk_bytes, entries_max=FILES_MAX)
-        outcome: RunExit | str = f"timed out after {STEP_S_MAX:g} s"
-        position = LogPosition(0, 0)
-
-        async def supervise(scope: trio.CancelScope) -> None:
-            nonlocal outcome, position
-            renewed = trio.current_time()
-            while True:
-                await trio.sleep(RELAY_EVERY_S)
-                with trio.CancelScope(shield=True):  # a lost position would repeat lines
-                    position = await trio.to_thread.run_sync(self.log.relay_file, launch.log, position)
-                if trio.current_time() - renewed > RENEW_EVERY_S / 2:
-                    renewed = trio.current_time()
-                    await run.renew(boottime())
-                    if exceeded := await trio.to_thread.run_sync(_look, watch):
-                        outcome = exceeded
-                        scope.cancel()
-
-        try:
-            with trio.move_on_after(STEP_S_MAX) as scope:
-                async with trio.open_nursery() as nursery:
-                    nursery.start_soon(supervise, scope)
-                    outcome = await run.wait_exit()
-                    scope.cancel()
-        finally:
-            with trio.CancelScope(shield=True):
-                if run.facts.exit is None:
-                    await run.stop(0.0)
-                await trio.to_thread.run_sync(self.log.relay_file, launch.log, position)
-        return outcome
-
     def _check(self, kind: str, outcome: RunExit | str) -> None:
         if isinstance(outcome, str) or outcome.out_of_memory:
             raise build_error(f"{kind} failed: {outcome}")
@@ -360,6 +328,39 @@ class Workspace:
         if "no space left on device" in cause.lower():
             raise FailedError(f"{kind} failed: this node's disk is full")
         raise build_error(f"{kind} failed: {cause or outcome}", self._advice)
+
+
+async def follow_step(run: Run, launch: Launch, log: BuildLog, watch: DiskWatch, limit_s: float) -> RunExit | str:
+    """Relay output until the step ends; return its exit, or the limit that it reached. Cancelling stops it."""
+    outcome: RunExit | str = f"timed out after {limit_s:g} s"
+    position = LogPosition(0, 0)
+
+    async def supervise(scope: trio.CancelScope) -> None:
+        nonlocal outcome, position
+        renewed = trio.current_time()
+        while True:
+            await trio.sleep(RELAY_EVERY_S)
+            with trio.CancelScope(shield=True):  # a lost position would repeat lines
+                position = await trio.to_thread.run_sync(log.relay_file, launch.log, position)
+            if trio.current_time() - renewed > RENEW_EVERY_S / 2:
+                renewed = trio.current_time()
+                await run.renew(boottime())
+                if exceeded := await trio.to_thread.run_sync(_look, watch):
+                    outcome = exceeded
+                    scope.cancel()
+
+    try:
+        with trio.move_on_after(limit_s) as scope:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(supervise, scope)
+                outcome = await run.wait_exit()
+                scope.cancel()
+    finally:
+        with trio.CancelScope(shield=True):
+            if run.facts.exit is None:
+                await run.stop(0.0)
+            await trio.to_thread.run_sync(log.relay_file, launch.log, position)
+    return outcome
 
 
 def _look(watch: DiskWatch) -> str | None:

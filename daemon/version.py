@@ -2,7 +2,7 @@
 
 VERSION = "0.1.0"
 
-FEATURE_LEVEL = 28
+FEATURE_LEVEL = 29
 """Raised with each release that writes something an older program cannot read, or applies something otherwise: 3 knows
 files, and bounds the sessions of each proposer; 4 knows old versions of objects; 5 knows untrusted members; 6 has small
 objects in the index; 7 knows SQL tables; 8 has several transactions in one entry, and voters that promise; 9
@@ -17,4 +17,5 @@ functions, triggers and advisory locks; 21 adds restoring a backup and backup sc
 and `stop` in app.yaml; 23 adds packages from conda-forge, stored settings and stopped apps, and `sticky` and `http`
 in app.yaml; 24 adds volumes and private services; 25 adds the managed PostgreSQL server; 26 adds part-time
 nodes, standalone hosted nodes, direct databases and traffic counts; 27 adds containers and compose projects; 28 adds
-default privileges in SQL, and the messages of direct reads."""
+default privileges in SQL, and the messages of direct reads; 29 adds deploys from Git, tokens for one app, and a
+release's author and subject."""

@@ -13,7 +13,7 @@ COUNTS = ("apps", "releases", "domains", "sites", "remotes", "attached_servers")
 """The totals of an archive that a drill does not restore."""
 
 NAMED_KINDS = {"attached_server": "attached servers", "domain": "domains", "site": "sites", "remote": "remotes"}
-CERTIFICATE_SECRETS = ("acme:", "tls:")
+SECRETS_OF_APPS = ("acme:", "tls:", "git:follow:")
 DESTINATIONS = "telemetry:destinations"
 
 
@@ -32,7 +32,7 @@ def isolated(entries: Iterator[Entry], context: Context) -> Iterator[Entry]:
         elif kind == "bucket_settings" and (settings := json.loads(header["settings"]))["cdn"]:
             left_out.setdefault("CDNs of the buckets", set()).add(header["bucket"])  # a change would purge them
             yield replace(entry, header=header | {"settings": json.dumps(settings | {"cdn": None})})
-        elif kind != "secret" or not header["name"].startswith(CERTIFICATE_SECRETS):
+        elif kind != "secret" or not header["name"].startswith(SECRETS_OF_APPS):
             yield entry
     for what, names in left_out.items():
         context.warn(f"--no-apps left out the {what}: {', '.join(sorted(names))}")

@@ -74,6 +74,7 @@ def _changes(effects: RemovalEffects) -> Iterator[tuple[str, str, str]]:
         ("delete", "deleted", "secret", effects["secrets"]),
         ("delete", "deleted", "domain", effects["domains"]),
         ("delete", "deleted", "cron job", effects["cron_jobs"]),
+        ("revoke", "revoked", "API token", effects.get("tokens", [])),
     ):
         if names:
             yield verb, past, f"{noun}{'s' * (len(names) > 1)} {', '.join(names)}"

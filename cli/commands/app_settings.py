@@ -68,6 +68,21 @@ def commit_of(release: App | ReleaseDetails) -> str:
     return f"{commit} (dirty)" if commit and release.get("dirty") else commit
 
 
+def described(release: App | ReleaseDetails) -> str:
+    """Return the subject and the author of a release's commit, or ""."""
+    details = release.get("commit_details")
+    return f'"{details["subject"]}" by {details["author"]}' if details and details["author"] else ""
+
+
+def source_fields(app: App) -> dict[str, str]:
+    """Return the lines of `apps show` for the commit and the followed branch."""
+    fields = {"commit": f"{commit_of(app)} {described(app)}".strip()}
+    if (branch := app.get("follows")) is not None:
+        pause = f", paused ({branch['paused']})" if branch["paused"] else ""
+        fields["follows"] = f"{branch['branch']} of {branch['url']}{pause}"
+    return {name: text for name, text in fields.items() if text}
+
+
 def list_releases(options: argparse.Namespace) -> int:
     answer: Releases = client_of(options).get(f"/v1/apps/{segment(options.app)}/releases")
     if options.json:
@@ -76,7 +91,7 @@ def list_releases(options: argparse.Namespace) -> int:
     rows = []
     for release in answer["releases"]:
         number = f"{release['release']}{' (current)' * release['current']}"
-        first, *rest = *_changes(release), *_images(release)
+        first, *rest = *filter(None, [described(release)]), *_changes(release), *_images(release)
         rows.append([number, release["created_at"], release["made_by"], commit_of(release) or "-", first])
         rows += [["", "", "", "", change] for change in rest]
     output.table(["release", "created", "by", "commit", "changes"], rows)

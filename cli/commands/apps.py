@@ -142,7 +142,7 @@ def show_app(options: argparse.Namespace) -> int:
             **({"project": app["compose_project"]} if "compose_project" in app else {}),
             "state": _state(app) + (f" ({app['reason']})" if app["reason"] else ""),
             "release": str(app["release"]),
-            **({"commit": commit} if (commit := app_settings.commit_of(app)) else {}),
+            **app_settings.source_fields(app),
             **app_settings.image_fields(app),
             "replicas": _replicas(app),
             **autoscaling.fields(app),

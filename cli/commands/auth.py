@@ -9,6 +9,7 @@ from cli import output
 from cli.options import about, client_of, duration_ms, verb, verbs
 from cli.providers import login
 from daemon.client import segment
+from mesh.errors import UsageError
 
 if TYPE_CHECKING:
     from daemon.documents.credentials import NewToken, TokenRevoked, Tokens
@@ -24,11 +25,10 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     create = verb(
         inner, "create", "create an API token", create_token, "freecloud auth tokens create ci --scope deploy"
     )
-    create.add_argument("name", help="a name that identifies the token")
+    create.add_argument("name", nargs="?", help="a name that identifies the token (default with --app: the app's)")
     scopes = ["read", "deploy", "data", "admin"]
-    create.add_argument(
-        "--scope", action="append", choices=scopes, required=True, help="permission to grant (repeatable)"
-    )
+    create.add_argument("--scope", action="append", choices=scopes, help="permission to grant (repeatable)")
+    about(create, "--app", "app", metavar="NAME", help="instead of scopes, allow only deploying and managing this app")
     create.add_argument("--expires", metavar="TIME", help="time until it expires (default: 90d)")
     revoke = verb(
         inner, "revoke", "revoke an API token or a browser sign-in", revoke_token, "freecloud auth tokens revoke ci"
@@ -45,7 +45,7 @@ def list_tokens(options: argparse.Namespace) -> int:
         [
             token["id"],
             token["name"],
-            " ".join(token["scopes"]),
+            f"app {token['app']}" if "app" in token else " ".join(token["scopes"]),
             token["created_at"],
             token["expires_at"],
             _kind(token["id"]),
@@ -62,11 +62,13 @@ def _kind(token_id: str) -> str:
 
 
 def create_token(options: argparse.Namespace) -> int:
-    request = {
-        "name": options.name,
-        "scopes": sorted(set(options.scope)),
-        "life_ms": duration_ms(options.expires or "90d"),
-    }
+    if (options.scope is None) == (options.app is None):
+        raise UsageError("give either --scope or --app", hint="see `freecloud auth tokens create --help`")
+    if options.name is None and options.app is None:
+        raise UsageError("the token needs a name", hint="for example, `freecloud auth tokens create ci --scope deploy`")
+    rights = {"scopes": sorted(set(options.scope))} if options.scope else {"app": options.app}
+    name = options.app if options.name is None else options.name
+    request = {"name": name, **rights, "life_ms": duration_ms(options.expires or "90d")}
     answer: NewToken = client_of(options).post("/v1/tokens", request)
     if options.json:
         output.result(answer)

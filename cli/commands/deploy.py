@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cli import output
+from cli.commands.deploy_git import add_git_flags, deploy_url, is_git_deploy
 from cli.commands.deploy_progress import follow_rollout
 from cli.options import client_of, common, read_text
 from cli.project.app_secrets import set_app_secrets
@@ -44,7 +45,10 @@ MANIFEST_BYTES_MAX = 256 * 1024
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
-    parser.add_argument("folder", nargs="?", metavar="DIR", help="the app's folder (default: this one)")
+    parser.add_argument(
+        "folder", nargs="?", metavar="DIR", help="the app's folder (default: this one), or a Git repository's URL"
+    )
+    add_git_flags(parser)
     parser.add_argument("--manifest", metavar="FILE", help="the manifest (default: app.yaml, or else detect the app)")
     parser.add_argument("--name", help="the app's name (default: the manifest's, the image's or the folder's)")
     parser.add_argument("--process", metavar="TYPE", help="deploy this process type of the Procfile instead of web")
@@ -77,10 +81,14 @@ class _Input(NamedTuple):
     env_files: list[Path]
     values: dict[str, str]  # the variables of `env_files`
     archives: list[Archive]
+    checkout: Path | None = None  # the top of a repository that a node has fetched
 
 
 def run(options: argparse.Namespace) -> int:
     check_flags(options)
+    if is_git_deploy(options):
+        refuse_compose_flags(options)
+        return deploy_url(options, _read_env_files([Path(name) for name in options.env_file or ()]))
     take_folder(options)
     if options.compose:
         return _deploy_compose(options, _folder(options))
@@ -101,7 +109,20 @@ def run(options: argparse.Namespace) -> int:
         if (text := _manifest_text(options, client, given)) is None:
             return _deploy_compose(options, folder)
         refuse_compose_flags(options)
-        return _deploy_app(options, client, given, text)
+        request = _prepare_app(options, client, given, text)
+    return 0 if request is None else follow_rollout(options, client, "/v1/apps", request)
+
+
+def checkout_request(options: argparse.Namespace, client: Client, values: dict[str, str]) -> dict[str, Any]:
+    """Upload the app of the fetched repository in the current folder, and return the request that deploys it."""
+    folder, path = _locate(options)
+    given = _Input(folder, path, [], values, [], Path.cwd())
+    if (text := _manifest_text(options, client, given)) is None:
+        hint = "clone it and deploy that folder, or deploy one app with --path or --dockerfile"
+        raise UsageError("a compose project cannot be deployed from a repository's URL", hint=hint)
+    request = _prepare_app(options, client, given, text)
+    assert request is not None, "only --plan makes none"
+    return request
 
 
 def _deploy_compose(options: argparse.Namespace, folder: Path) -> int:
@@ -137,13 +158,16 @@ def _manifest_text(options: argparse.Namespace, client: Client, given: _Input) -
         return None
 
 
-def _deploy_app(options: argparse.Namespace, client: Client, given: _Input, text: str) -> int:
+def _prepare_app(options: argparse.Namespace, client: Client, given: _Input, text: str) -> dict[str, Any] | None:
+    """Upload what the app needs, and return the request that creates its release. With --plan, only print that."""
     folder, path, values = given.folder, given.path, given.values
     try:
         checked: CheckedManifest = client.post("/v1/apps/check", {"manifest": text})
     except FreecloudError as error:
         raise _placed(text, error, path or Path("detected app.yaml")) from error
     app, source = options.name or checked["name"], folder / checked["source"]
+    if given.checkout is not None:
+        _check_inside(given.checkout, source)
     if app != checked["name"]:
         text = renamed(text, app)
     stored = stored_settings(find_app(client, app))
@@ -163,12 +187,13 @@ def _deploy_app(options: argparse.Namespace, client: Client, given: _Input, text
     if not values and re.search(r"\b(bucket|database|secrets|env)\W?:", text):
         _warn_of_conflicts(client, app, text)
     if options.plan:
-        return _plan(options, client, app, texts, values)
+        _plan(options, client, app, texts, values)
+        return None
     if values or given.archives or options.build == "local":  # refuses what the deploy would, before the long steps
         client.post("/v1/apps/plan", texts)
     if values:
         set_app_secrets(client, app, values, manifest=text, dry_run=True)
-    request: dict[str, object] = {**texts}
+    request: dict[str, Any] = {**texts}
     if container is not None and (images := _upload_images(options, client, given, app, source, container)):
         request["images"] = images
         container = {key: value for key, value in container.items() if key != "dockerfile"}
@@ -179,11 +204,25 @@ def _deploy_app(options: argparse.Namespace, client: Client, given: _Input, text
     if options.refresh_packages:  # an older node refuses the field
         request["refresh_packages"] = True
     if checked.get("stores_settings") and (uploaded or path or options.build):
-        from cli.git.commit import checkout_of
+        request |= _commit_fields(folder, uploaded.files if uploaded else [], checked)
+    return request
 
-        if checkout := checkout_of(folder, uploaded.files if uploaded else ()):
-            request |= {"commit": checkout.commit, "dirty": checkout.is_dirty}
-    return follow_rollout(options, client, "/v1/apps", request)
+
+def _check_inside(checkout: Path, source: Path) -> None:
+    from cli.project.checkout_paths import stays_inside
+
+    if not stays_inside(checkout, source):
+        why = "`source` in its manifest leads outside the repository"
+        raise UsageError(f"cannot deploy {source}", why=why, code="git.path")
+
+
+def _commit_fields(folder: Path, uploaded: list[Path], checked: CheckedManifest) -> dict[str, Any]:
+    from cli.git.commit import checkout_of, describe_commit
+
+    if (checkout := checkout_of(folder, uploaded)) is None:
+        return {}
+    described = describe_commit(folder, checkout.commit) if checked.get("stores_commits") else {}
+    return {"commit": checkout.commit, "dirty": checkout.is_dirty, **described}
 
 
 def _upload_images(
@@ -324,17 +363,16 @@ def _store_secrets(client: Client, app: str, text: str, values: dict[str, str], 
         output.note(f"{app}: keeping {', '.join(kept)}; remove one with `freecloud secrets rm NAME --app {app}`")
 
 
-def _plan(options: argparse.Namespace, client: Client, app: str, texts: dict[str, str], values: dict[str, str]) -> int:
+def _plan(options: argparse.Namespace, client: Client, app: str, texts: dict[str, str], values: dict[str, str]) -> None:
     plan: Plan = client.post("/v1/apps/plan", texts)
     if values:
         _store_secrets(client, app, texts["manifest"], values, dry_run=True)
     if options.json:
         output.result(plan)
-        return 0
+        return
     for step in plan["steps"]:
         output.sentence(step["text"], mark=step["sign"])
     for reason in plan["reasons"]:
         output.note(f"  {reason}")
     if not plan["steps"]:
         output.note("nothing to do")
-    return 0

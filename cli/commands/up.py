@@ -33,7 +33,7 @@ FLAGS = (
     *("domain_suffix", "https", "acme_directory", "acme_email", "acme_ca_bundle"),
     *("names", "s3_url", "tls_cert", "tls_key"),
     *("public_url", "stun", "webrtc", "discovery", "timing", "peers"),
-    *("local_registries", "insecure_registries", "registry_ca", "docker_hub_mirror"),
+    *("local_registries", "insecure_registries", "registry_ca", "docker_hub_mirror", "local_git_hosts"),
 )
 
 MIRROR_VARIABLE = "FREECLOUD_PACKAGE_MIRROR"
@@ -145,7 +145,7 @@ def _configure_api(parser: argparse.ArgumentParser) -> None:
 
 def _configure_registries(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group(
-        "image registries", "These are remembered for later starts.\nThe value `off` clears one."
+        "image registries and Git servers", "These are remembered for later starts.\nThe value `off` clears one."
     )
     group.add_argument(
         "--local-registries", metavar="HOST:PORT[,...]", help="registries on this machine that pulls and builds may use"
@@ -155,6 +155,9 @@ def _configure_registries(parser: argparse.ArgumentParser) -> None:
     )
     group.add_argument("--registry-ca", metavar="FILE", help="further PEM certificates that verify registries")
     group.add_argument("--docker-hub-mirror", metavar="URL", help="registry to ask instead of Docker Hub")
+    group.add_argument(
+        "--local-git-hosts", metavar="HOST:PORT[,...]", help="Git servers on this machine that deploys may fetch from"
+    )
 
 
 def run(options: argparse.Namespace) -> int:

@@ -28,6 +28,7 @@ from mesh.errors import UsageError
 SUBMODULE = 0o160000
 REFERENCE_DEPTH_MAX = 5
 TEXT_BYTES_MAX = 16 << 20
+LINE_BYTES_MAX = 1000
 
 
 class Checkout(NamedTuple):
@@ -56,6 +57,21 @@ def checkout_of(project: Path, uploaded: Iterable[Path]) -> Checkout | None:
         return Checkout(commit, _has_changes(repository, settings, commit))
     except (OSError, ValueError, IndexError, struct.error, zlib.error):
         return Checkout(commit, None)
+
+
+def describe_commit(project: Path, commit: str) -> dict[str, str]:
+    """Return the `author` and `subject` of a commit, or nothing if it cannot be read."""
+    try:
+        repository = repository_around(project.resolve())
+        content = repository and read_object(repository.common_dir / "objects", bytes.fromhex(commit))
+    except (UsageError, OSError, ValueError, IndexError, struct.error, zlib.error):
+        return {}  # a release does not need them
+    if not isinstance(content, bytes):
+        return {}
+    headers, _, message = content.partition(b"\n\n")
+    author = re.search(rb"(?m)^author ([^<\n]*)", headers)
+    lines = {"author": author[1] if author else b"", "subject": message.lstrip().partition(b"\n")[0]}
+    return {name: line[:LINE_BYTES_MAX].decode(errors="replace").strip() for name, line in lines.items()}
 
 
 def _head(repository: Repository) -> str | None:

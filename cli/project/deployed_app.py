@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from cli.project.app_secrets import set_app_secrets
 from daemon.apps.detection.stored_settings import stored_settings
 from daemon.client import Client, segment
-from mesh.errors import ConflictError, MissingError, UpgradeNeeded
+from mesh.errors import ConflictError, MissingError, RefusedError, UpgradeNeeded
 
 if TYPE_CHECKING:
     from daemon.documents.apps import App
@@ -85,7 +85,13 @@ def mesh_rules(client: Client) -> int:
     """Return the highest version of the detection rules that the mesh supports."""
     from daemon.apps.detection.rules import newest_rules
 
-    return newest_rules(client.get("/v1/status")["mesh"].get("feature_level"))
+    try:
+        level = client.get("/v1/status")["mesh"].get("feature_level")
+    except RefusedError as error:
+        if error.stable_code != "scope":
+            raise
+        level = client.get("/v1/session").get("feature_level")  # a token for one app cannot read the status
+    return newest_rules(level)
 
 
 def postgres_obstacle(client: Client, name: str) -> str:

@@ -139,7 +139,8 @@ def _repeated(options: argparse.Namespace) -> list[str]:
     """Return the arguments that the deploy of another process type needs too."""
     flags = [("--home", options.home), ("--node", options.node)]
     flags += [("--env-file", name) for name in options.env_file or ()]
-    return [*filter(None, [options.folder]), *(word for flag in flags if flag[1] for word in flag)]
+    source = options.repository or filter(None, [options.folder])
+    return [*source, *(word for flag in flags if flag[1] for word in flag)]
 
 
 def _check_main_app(main: App, folder: Path, process: str) -> None:

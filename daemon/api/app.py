@@ -18,6 +18,7 @@ from starlette.responses import Response
 from starlette.routing import Match, Route
 
 from daemon.api.access import certificate, cors, tokens
+from daemon.api.access.app_tokens import admitted
 from daemon.api.access.authenticator import Authenticator
 from daemon.api.apps import (
     app_exec,
@@ -38,6 +39,7 @@ from daemon.api.backup import backup, backup_schedule
 from daemon.api.body import check_query
 from daemon.api.cluster import allowances, groups, hosted, leaving, nodes, recovery, standalone, status, system, wake
 from daemon.api.files import audit, buckets, cdn, remotes, s3_keys, shares, uploads, versions
+from daemon.api.git import routes as git
 from daemon.api.large_bodies import LargeBodies
 from daemon.api.monitoring import alerts, events, metrics, telemetry
 from daemon.api.operations import AGE, FAILURE, OPERATION, Call, Operation, openapi
@@ -84,6 +86,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
     *detection.OPERATIONS,
     *apps.OPERATIONS,
     *deploys.OPERATIONS,
+    *git.OPERATIONS,
     *projects.OPERATIONS,
     *sites.OPERATIONS,
     *app_logs.OPERATIONS,
@@ -190,7 +193,7 @@ class Api:
         with ExitStack() as held:
             try:
                 request = Request(scope, receive)
-                member = None if scope["path"].startswith(shares.LINKS) else self._check_origin(request)
+                member = None if scope["path"].startswith((shares.LINKS, git.HOOKS)) else self._check_origin(request)
                 if member is not None:
                     send = cors.allowing(member, send)
                 if member is not None and cors.is_preflight(request):
@@ -228,7 +231,7 @@ class Api:
         """The answer; what it needs until its last byte is sent is put into `held`."""
         scope = request.scope
         is_link = scope["path"].startswith(shares.LINKS)
-        if scope["path"].startswith(sign_in_api.PREFIX):
+        if scope["path"].startswith((sign_in_api.PREFIX, git.HOOKS)):
             principal, scope[AGE] = VISITOR, 0.0
         else:
             principal = BEARER if is_link else await self._principal(request)
@@ -238,6 +241,8 @@ class Api:
         operation, scope["path_params"] = self._find(scope)
         if principal is not VISITOR and not is_link:
             scope[OPERATION] = operation
+        if principal.app:
+            principal = admitted(principal, operation, request)
         principal.require(operation.scope)
         check_query(request, operation.query)
         if operation.media_type == LINES:
@@ -289,6 +294,10 @@ class Api:
         client = WebSocketClient(partial(self._auth.check_still, principal), receive, send)
         with self._streams.place(principal):
             await client.serve(self._services, app, serve_exec if kind == "exec" else serve_proxy)
+
+    def internal_call(self, principal: Principal) -> Call:
+        """Return the context in which the node itself calls a handler's functions, without a client."""
+        return self._call(principal, Request({"type": "http", "path": "/", "query_string": b"", "headers": []}))
 
     def _call(self, principal: Principal, request: Request) -> Call:
         return Call(self._services, principal, request, self._bodies, self._auth)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
 from daemon.apps.domains.service import Domains
+from daemon.apps.git.service import GitService
 from daemon.apps.images.service import ImageService
 from daemon.apps.packages.locks import Locks
 from daemon.apps.ports.service import PublishedPorts
@@ -76,6 +77,7 @@ class Services(NodeCore):
     ports: PublishedPorts
     volumes: VolumeService
     images: ImageService
+    git: GitService
     postgres: PostgresService
     domains: Domains
     files: Files

@@ -21,6 +21,7 @@ from daemon.base.clock import when
 from daemon.cluster.member_status import observed, state_of
 from daemon.cluster.views import with_names
 from daemon.documents.apps import App, AppContainer, AppSummary, Release, Replica
+from daemon.documents.git import CommitDetails
 from daemon.documents.nodes import Node
 from daemon.edge.gateway.urls import ordered_urls
 from daemon.edge.quota.documents import traffic_document
@@ -30,7 +31,7 @@ from mesh.errors import FreecloudError, MissingError, rebuild
 from mesh.transports.address import is_url, public_url_of
 from scheduler.bundles.retention import source_shortage
 from scheduler.manifest.container_spec import Container
-from scheduler.manifest.manifest import DETECTED, AppKind, decode_manifest
+from scheduler.manifest.manifest import DETECTED, AppKind, Manifest, decode_manifest
 from scheduler.untrusted_output import printable_error
 
 _RULES = re.compile(r"^# detection rules ([0-9]{1,4})$", re.MULTILINE)
@@ -207,6 +208,8 @@ def app_document(services: Services, name: str) -> App:
         "commit": manifest.origin.commit or None,
         "dirty": manifest.origin.is_dirty,
     }
+    if details := commit_details(manifest):
+        document["commit_details"] = details
     if container := manifest.container:
         document["container"] = container_document(container)
     if name in services.ledger.state.ports.owners().values():
@@ -214,6 +217,13 @@ def app_document(services: Services, name: str) -> App:
 
         document["published"] = port_documents(services, services.ports, name)
     return document
+
+
+def commit_details(manifest: Manifest) -> CommitDetails | None:
+    commit = manifest.commit
+    if not (commit.author or commit.subject or commit.repository):
+        return None
+    return {"author": commit.author, "subject": commit.subject, "repository": commit.repository or None}
 
 
 def detection_rules(manifest_text: str) -> int | None:

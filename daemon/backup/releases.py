@@ -80,7 +80,7 @@ def _fitted(state: LedgerState, manifest: Manifest, is_stopped: bool) -> bytes |
         require_settings_level("apps stop" if is_stopped else "apps set", level)
     for name in manifest.secrets:
         check_secret_level(state, name)
-    return None if fitted.origin == manifest.origin else encode_manifest(fitted)
+    return None if (fitted.origin, fitted.commit) == (manifest.origin, manifest.commit) else encode_manifest(fitted)
 
 
 def check_secret_level(state: LedgerState, name: str) -> None:

@@ -10,6 +10,8 @@ from enum import Enum, auto
 from consensus.ledger.postgres_records import SECRET as POSTGRES
 from daemon.apps.domains.certificates import ACCOUNT_KEY
 from daemon.apps.domains.certificates import PREFIX as CERTIFICATE
+from daemon.apps.git.service import CREDENTIAL as GIT_CREDENTIAL
+from daemon.apps.git.service import FOLLOW as GIT_FOLLOW
 from daemon.apps.projects import LOCK_PREFIX as PROJECT_LOCK
 from daemon.backup import MARKER
 from daemon.files.cdn.service import PREFIX as PUBLIC_BUCKET
@@ -41,6 +43,8 @@ TREATMENTS = {
     BUCKET_KEY: Treatment.BEFORE_APPS,
     USER_KEY: Treatment.BEFORE_APPS,
     REGISTRY_LOGIN: Treatment.BEFORE_APPS,
+    GIT_CREDENTIAL: Treatment.BEFORE_APPS,
+    GIT_FOLLOW: Treatment.AFTER_APPS,  # it names its mesh, and so is paused in another
     ACCOUNT_KEY: Treatment.BEFORE_APPS,
     CERTIFICATE: Treatment.AFTER_APPS,  # the leader deletes a certificate that no domain needs
     DESTINATIONS: Treatment.AFTER_APPS,

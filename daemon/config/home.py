@@ -20,6 +20,7 @@ HOME/
   postgres/          this node's copy of the managed PostgreSQL server, unencrypted
   metrics/           48 hours of this node's metrics, one file per hour
   builds/ venvs/     apps' build results, download caches and Python environments
+  checkouts/         Git repositories, while a deploy fetches and packs them
   packages/          runtimes and tools from conda-forge
   containers/        unpacked images and build caches, unencrypted
   run/daemon.sock    the API socket for the local owner (0600, peer credentials)
@@ -127,6 +128,10 @@ class Home:
     @property
     def apps(self) -> Path:
         return self.root / "apps"
+
+    @property
+    def checkouts(self) -> Path:
+        return self.root / "checkouts"
 
     @property
     def volumes(self) -> Path:

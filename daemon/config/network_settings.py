@@ -19,7 +19,7 @@ from mesh.security.validation import check_address, is_host
 from mesh.transports.address import parse_public_url
 
 NETWORK_SETTINGS = (
-    *("public_url", "trusted_proxies", "stun", "webrtc", "discovery", "timing", "package_mirror"),
+    *("public_url", "trusted_proxies", "stun", "webrtc", "discovery", "timing", "package_mirror", "local_git_hosts"),
     *REGISTRY_SETTINGS,
 )
 REMEMBERED = "network.json"
@@ -44,6 +44,7 @@ class NetworkSettings:
     mdns: bool = True
     timing: str = "default"
     package_mirror: str = field(default="", repr=False)  # a channel's URL, `NO_MIRROR`, or "" for conda-forge itself
+    local_git_hosts: tuple[str, ...] = ()  # HOST:PORT of Git servers on this machine that deploys may fetch from
     registries: RegistrySettings = field(default_factory=RegistrySettings)
     remembered: tuple[tuple[str, str], ...] = field(default=(), repr=False)
 
@@ -74,6 +75,7 @@ def load_network_settings(
         mdns=_is_on("discovery", values.get("discovery", "")),
         timing=_timing(values.get("timing", "")),
         package_mirror=_package_mirror(values.get("package_mirror", "")),
+        local_git_hosts=_git_hosts(values.get("local_git_hosts", "")),
         registries=load_registry_settings(home, values),
         remembered=to_remember(remembered),
     )
@@ -104,6 +106,17 @@ def _package_mirror(value: object) -> str:
         hint = "give the URL of a mirror of conda-forge, which has the folders linux-64 and noarch, or `none`"
         raise UsageError("invalid package_mirror setting", why="it is not an http, https or file URL", hint=hint)
     return str(value).rstrip("/") + "/"
+
+
+def _git_hosts(value: object) -> tuple[str, ...]:
+    if value in ("", OFF, False):
+        return ()
+    hosts = [str(item).strip().lower() for item in (value if isinstance(value, list) else str(value).split(","))]
+    for host in hosts:
+        if not re.fullmatch(r"([a-z0-9._-]{1,253}|\[[0-9a-f:.]{2,45}\]):[1-9][0-9]{0,4}", host):
+            shown = host.rpartition("@")[2][:80]
+            raise UsageError(f"invalid server {shown!r} in local_git_hosts", hint="use HOST:PORT, with the port")
+    return tuple(hosts)
 
 
 def _stun(text: str) -> str:

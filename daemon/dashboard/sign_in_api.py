@@ -108,7 +108,10 @@ async def show_session(call: Call) -> Token:
     record = call.auth.records().get(call.principal.token_id)
     if record is None:
         raise MissingError("this request was made without a token", why="the node's owner needs none")
-    return token_document(record)
+    document = token_document(record)
+    if call.principal.app and (mesh := call.services.ledger.state.mesh):
+        document["feature_level"] = mesh.feature_level
+    return document
 
 
 async def sign_out(call: Call) -> TokenRevoked:

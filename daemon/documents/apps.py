@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, NotRequired, TypedDict
 
+from daemon.documents.git import CommitDetails, FollowedBranch
 from daemon.documents.ingress import ReplicaScore
 from daemon.documents.volumes import Volume
 
@@ -177,6 +178,7 @@ class ReleaseDetails(Release):
     made_by: Literal["deploy", "set"]  # set: by `apps set` or `apps unset`, from the stored source
     commit: str | None  # Git commit of the source; null if unknown
     dirty: bool | None  # Whether the source differed from that commit; null if unknown
+    commit_details: NotRequired[CommitDetails]  # Absent if unknown
     replaces: int | None  # Release that was current before it; null for the first
     source_changed: bool | None  # Whether its source differs from that release's; null without such a stored release
     changes: list[SettingChange] | None  # Differences from that release; null without such a stored release
@@ -284,6 +286,8 @@ class App(AppSummary):
     settings: NotRequired[list[Setting]]  # Settings of the current release, with defaults; absent on an older node
     removed_settings: NotRequired[list[str]]  # Keys that `apps unset` removed, or that `apps set` left empty
     commit: NotRequired[str | None]  # Git commit of the current release; null if unknown, absent on an older node
+    commit_details: NotRequired[CommitDetails]  # Absent if unknown
+    follows: NotRequired[FollowedBranch]  # Absent unless it deploys each new commit of a branch
     dirty: NotRequired[bool | None]  # Whether its source differed from that commit; null if unknown
 
 
@@ -328,6 +332,7 @@ class CheckedManifest(TypedDict):
     name: str  # App name
     source: str  # Source directory or archive, as written in the manifest
     replicas: int  # Desired number of replicas
+    stores_commits: NotRequired[bool]  # Whether a deploy takes `author` and `subject`; absent on an older node
     stores_settings: NotRequired[bool]  # Whether a deploy takes `commit`, `dirty` and `unedited_manifest`
 
 
@@ -397,7 +402,7 @@ class RolledBack(TypedDict):
     changes: NotRequired[list[SettingChange]]  # Settings that change; absent on an older node
     stopped: NotRequired[bool]  # True if the app is stopped, so that this applies at its start; otherwise absent
     snapshot: NotRequired[int]  # Snapshot of its volumes that was taken first; absent if none was
-    warnings: NotRequired[list[str]]  # Problems with its volumes; absent if there are none
+    warnings: NotRequired[list[str]]  # Problems with its volumes, and a pause of following; absent if there are none
 
 
 class RestartLine(TypedDict):
@@ -419,6 +424,7 @@ class RemovalEffects(TypedDict):
     database_role: str | None  # Role whose password is revoked; its schema of the same name stays
     postgres_database: NotRequired[str]  # Its database on the managed server, which stays; absent if it has none
     direct_database: NotRequired[str]  # Attached server whose own password it had, which stays valid; absent if none
+    tokens: NotRequired[list[str]]  # Names of the tokens for this app, which are revoked; absent if it has none
     buckets: list[str]  # Buckets for which the app's access key is revoked; their files stay
     volumes: NotRequired[list[str]]  # Names of its volumes, which stay with their snapshots; absent on an older node
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 Scope = Literal["read", "deploy", "data", "admin"]
 
@@ -59,7 +59,9 @@ class Token(TypedDict):
     id: str  # Id used to revoke it
     kind: Literal["api", "browser"]  # Whether it is an API token or a browser sign-in
     name: str  # Name given at creation; for a browser, a description such as "Chrome on Linux"
-    scopes: list[Scope]  # Permissions that it grants
+    scopes: list[Scope]  # Permissions that it grants in the whole mesh; empty in a token for one app
+    app: NotRequired[str]  # The only app that it may deploy and manage; absent in other tokens
+    feature_level: NotRequired[int]  # Of the mesh; only from /v1/session for such a token, which cannot read the status
     created_at: str  # Creation time (ISO 8601, UTC)
     expires_at: str  # Expiry time (ISO 8601, UTC)
 

@@ -12,9 +12,11 @@ from functools import partial
 import trio
 
 from daemon.api.app import Api
+from daemon.api.git.routes import make_deployer
 from daemon.api.services import Services
 from daemon.apps.autoscaling.service import AutoscalingService
 from daemon.apps.domains.service import Domains
+from daemon.apps.git.service import GitService
 from daemon.apps.images.preparer import ImagePreparer
 from daemon.apps.images.service import ImageService
 from daemon.apps.packages.channel import Channel
@@ -490,6 +492,7 @@ class AppServices:
         self._s3 = S3Service(core, self._cdn, storage.chunks, self._exports, storage.files, self._versions)
         self._s3.register(server)
         self._backups = BackupScheduler(core, self._jobs, server)
+        self._git = GitService(core, self._runner)
         sources = AlertSources(
             census=storage.census,
             debts=storage.debts,
@@ -501,6 +504,7 @@ class AppServices:
             shards=self._shards,
             sleep=self._sleep,
             backup_problem=self._backups.problem,
+            git_problems=self._git.problems,
         )
         self._alerts = AlertService(core, self._exports, sources)
 
@@ -522,6 +526,7 @@ class AppServices:
         tasks.start("metrics", self._metrics.run)
         tasks.start("alerts", self._alerts.run)
         tasks.start("backups", self._backups.run)
+        tasks.start("Git", partial(self._git.run, partial(make_deployer, self._api.internal_call)))
 
     def _make_services(self, mesh: MeshComponents) -> Services:
         return Services(
@@ -546,6 +551,7 @@ class AppServices:
             ports=self._ports,
             volumes=self._volumes,
             images=self._images,
+            git=self._git,
             postgres=self._postgres,
             domains=self._domains,
             files=self._storage.files,

@@ -24,6 +24,10 @@ from mesh.security.handshake_limits import source_of
 SCOPES: tuple[Scope, ...] = ("read", "deploy", "data", "admin")
 IMPLIED = {"admin": {"read", "deploy", "data", "admin"}, "deploy": {"deploy", "read"}, "data": {"data", "read"}}
 
+APP_SCOPE = "app:"
+"""With an app's name, the only scope of a token for one app. No operation requires it, so everything is refused that
+`daemon.api.access.app_tokens` does not admit, also by an older node."""
+
 ADDRESSES_REMEMBERED_MAX = 4096
 PAUSE_S_MAX = 60.0
 
@@ -35,9 +39,13 @@ class Principal:
     name: str
     scopes: frozenset[str]
     token_id: str = ""  # of the token that says so; "" for the owner
+    app: str = ""  # the only app that it may see and change; "" if it has no such limit
 
     def require(self, scope: str) -> None:
         """Raises RefusedError unless the principal has this scope."""
+        if scope not in self.scopes and self.app:
+            why = f"it may only deploy and manage the app {self.app}"
+            raise RefusedError(f"permission denied for {self.name}", why=why, code="scope")
         if scope not in self.scopes:
             raise RefusedError(
                 f"permission denied for {self.name}", why=f"this operation requires the scope {scope!r}", code="scope"
@@ -118,7 +126,12 @@ def principal_of_token(header: str, tokens: Mapping[str, ApiToken], now_ms: int)
     if token is None or not right:
         raise _wrong_token()
     check_alive(token.token_id, tokens, now_ms)
-    return Principal(f"token {token.name!r}", granted(tuple(token.scopes)), token.token_id)
+    return Principal(f"token {token.name!r}", granted(tuple(token.scopes)), token.token_id, app_of(token))
+
+
+def app_of(token: ApiToken) -> str:
+    """Return the app to which a token is limited, or ""."""
+    return next((scope.removeprefix(APP_SCOPE) for scope in token.scopes if scope.startswith(APP_SCOPE)), "")
 
 
 @lru_cache(maxsize=64)

@@ -84,9 +84,9 @@ def draft_change(base: Release, values: Mapping[str, str], unset: Iterable[str])
         if "replicas and autoscale" in error.what:
             hint = f"add `--unset {'autoscale' if 'replicas' in values else 'replicas'}`"
         raise UsageError(error.what, why=error.why, hint=hint, code=error.stable_code) from error
-    before, is_detected = decode_manifest(base.manifest).origin, bool(DETECTED.search(base.manifest_text))
-    origin = Origin(before.commit, before.is_dirty, is_change=True)
-    manifest = replace(draft.manifest, replicas_set="replicas" in values, origin=origin)
+    before, is_detected = decode_manifest(base.manifest), bool(DETECTED.search(base.manifest_text))
+    origin = Origin(before.origin.commit, before.origin.is_dirty, is_change=True)
+    manifest = replace(draft.manifest, replicas_set="replicas" in values, origin=origin, commit=before.commit)
     notices = []
     if back := [key for key in restored if key in flat]:
         source = "detection" if is_detected else "app.yaml"

@@ -54,6 +54,9 @@ POSTGRES_LEVEL = 25
 DIRECT_LEVEL = 26
 """The feature level that adds `database.direct`, and `bucket` for apps with `untrusted: hosted`."""
 
+GIT_LEVEL = 29
+"""The feature level that adds deploys from Git, tokens for one app, and `Commit`."""
+
 DETECTED = re.compile(r"^# detected in project (\w+)$", re.MULTILINE)
 """The comment that `freecloud deploy` adds to a detected manifest."""
 
@@ -228,6 +231,15 @@ class Origin:
 
 
 @dataclass(frozen=True, slots=True)
+class Commit:
+    """The description of the commit that a release's `Origin` names."""
+
+    author: str = ""
+    subject: str = ""
+    repository: str = ""  # the URL from which a node fetched it; "" if a client uploaded the source
+
+
+@dataclass(frozen=True, slots=True)
 class CronJob:
     name: str
     schedule: str  # five fields, UTC
@@ -292,9 +304,13 @@ def add_container(fields: list[Any]) -> list[Any]:
     return [*fields, None]
 
 
+def _add_commit(fields: list[Any]) -> list[Any]:
+    return [*fields, ["", "", ""]]
+
+
 @MANIFEST.message(
     "app.manifest",
-    version=9,
+    version=10,
     upgrades={
         1: _add_app_kinds,
         2: _add_public_and_hosted,
@@ -304,6 +320,7 @@ def add_container(fields: list[Any]) -> list[Any]:
         6: _add_volumes_and_network,
         7: _add_postgres,
         8: add_container,
+        9: _add_commit,
     },
 )
 @dataclass(frozen=True, slots=True)
@@ -347,6 +364,7 @@ class Manifest:
     wants_postgres: bool = False  # a deploy binds the app to a database on the managed server; `engine` is then ""
     extensions: tuple[str, ...] = ()  # of that database, sorted
     container: Container | None = None
+    commit: Commit = field(default=Commit(), compare=False)
 
     @property
     def memory_limit_bytes(self) -> int:
@@ -486,6 +504,8 @@ def fit_to_level(manifest: Manifest, level: int) -> Manifest:
     _require_level({"bucket": manifest.bucket}, level, S3_LEVEL)
     _require_level({"autoscale": manifest.autoscale}, level, AUTOSCALE_LEVEL)
     _require_level({"public: true": manifest.public, "untrusted: hosted": manifest.hosted}, level, UNTRUSTED_APPS_LEVEL)
+    if level < GIT_LEVEL:
+        manifest = replace(manifest, commit=Commit())
     if level < SETTINGS_LEVEL:
         manifest = replace(manifest, stored=(), origin=Origin())
     if level >= APPS_LEVEL:

@@ -10,16 +10,18 @@ from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.level_check import require_level
 from daemon.documents.credentials import NewToken, Token, TokenRevoked, Tokens
-from daemon.web.auth import SCOPES, make_token
+from daemon.web.auth import APP_SCOPE, SCOPES, app_of, make_token
 from daemon.web.sign_ins import is_browser
 from daemon.web.validation import schema
 from mesh.errors import MissingError, UsageError
+from scheduler.manifest.manifest import GIT_LEVEL
 
 LIFE_MS_MAX = 10 * 366 * 24 * 3600 * 1000
 """Ten years: longer than any token should live, and a time that a calendar can show."""
 
-CREATE = schema(("name", "scopes", "life_ms"), name="string", scopes="string[]", life_ms="integer")
+CREATE = schema(("name", "life_ms"), name="string", scopes="string[]", app="string", life_ms="integer")
 
 
 async def list_tokens(call: Call) -> Tokens:
@@ -28,7 +30,7 @@ async def list_tokens(call: Call) -> Tokens:
 
 
 def token_document(token: ApiToken) -> Token:
-    return {
+    document: Token = {
         "id": token.token_id,
         "kind": "browser" if is_browser(token.token_id) else "api",
         "name": token.name,
@@ -36,23 +38,39 @@ def token_document(token: ApiToken) -> Token:
         "created_at": when(token.created_ms),
         "expires_at": when(token.expires_ms),
     }
+    if app := app_of(token):
+        document["app"] = app
+    return document
 
 
 async def create_token(call: Call) -> NewToken:
     wanted = await json_of(call, CREATE)
-    unknown = [scope for scope in wanted["scopes"] if scope not in SCOPES]
-    if unknown or not wanted["scopes"]:
+    scopes = tuple(sorted(set(wanted.get("scopes") or ())))
+    if wanted.get("app") is not None:
+        scopes = await _scopes_for_app(call, wanted["app"], scopes)
+    elif not scopes or not set(scopes) <= set(SCOPES):
         raise UsageError("a token needs one or more valid scopes", why=f"valid scopes: {', '.join(SCOPES)}")
     if not 1 <= len(wanted["name"]) <= 63 or not wanted["name"].isprintable():
         raise UsageError("a token name must be 1 to 63 printable characters")
     if not 0 < wanted["life_ms"] <= LIFE_MS_MAX:
         raise UsageError("a token's lifetime must be more than 0 and at most ten years")
     text, token_id, secret_hash = make_token(call.services.identity.certificate)
-    scopes = tuple(sorted(set(wanted["scopes"])))
     token = ApiToken(token_id, wanted["name"], secret_hash, scopes, created_ms=0, expires_ms=0)
     entry = PutApiToken(token, life_ms=wanted["life_ms"])
     await call.services.ledger.propose(entry, deadline=change_deadline(call.services))
     return {"id": token_id, "token": text}
+
+
+async def _scopes_for_app(call: Call, app: str, scopes: tuple[str, ...]) -> tuple[str, ...]:
+    if scopes:
+        raise UsageError("a token for one app cannot have scopes", why="they would apply to the whole mesh")
+    ledger = call.services.ledger
+    await ledger.read_barrier(deadline=change_deadline(call.services))
+    require_level(ledger.state, GIT_LEVEL, "tokens for one app need a newer version on every trusted node")
+    if app not in ledger.state.apps:
+        hint = "deploy it once yourself; that decides what the token may give it"
+        raise MissingError(f"app {app[:80]!r} not found", hint=hint)
+    return (APP_SCOPE + app,)
 
 
 async def revoke_token(call: Call) -> TokenRevoked:

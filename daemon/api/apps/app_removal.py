@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from contextlib import suppress
 
+from consensus.ledger.ledger_entries import Entry, RemoveSecret, RevokeApiToken
 from daemon.api.providers.sites import site_documents
 from daemon.api.services import Services
 from daemon.api.views import app_document
 from daemon.apps.domains.ownership import custom_domains
+from daemon.apps.git.service import FOLLOW
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.apps import AppRemoved, RemovalEffects
 from daemon.secrets.app_secrets import AppSecrets, remove_app_secrets
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.sql.replica_secrets import role_of
+from daemon.web.auth import app_of
 from mesh.errors import DamagedError, MissingError
 from scheduler.manifest.manifest import DATABASE, bucket_secret, decode_manifest
 from scheduler.shared_databases import check_removable, databases_in_use
@@ -23,6 +27,7 @@ async def remove_app(services: Services, name: str) -> AppRemoved:
     deadline = change_deadline(services)
     await services.ledger.read_barrier(deadline=deadline)
     removed = describe_removal(services, name)
+    await _end_automatic_deploys(services, name, deadline)
     await services.scheduler.remove(name, deadline=deadline)
     try:
         if any(secret.startswith(bucket_secret(name, "")) for secret in services.ledger.state.secrets):
@@ -36,6 +41,16 @@ async def remove_app(services: Services, name: str) -> AppRemoved:
             await remove_app_secrets(services.ledger, name, deadline=deadline)
     removed["done"] = True
     return removed
+
+
+async def _end_automatic_deploys(services: Services, name: str, deadline: float) -> None:
+    """Revoke an app's tokens and stop following its branch, so that neither reaches a later app of that name."""
+    state = services.ledger.state
+    entries: list[Entry] = [RevokeApiToken(each.token_id) for each in state.tokens.values() if app_of(each) == name]
+    entries += [RemoveSecret(FOLLOW + name)] * (FOLLOW + name in state.secrets)
+    for entry in entries:
+        with suppress(MissingError):  # removed meanwhile
+            await services.ledger.propose(entry, deadline=deadline)
 
 
 def describe_removal(services: Services, name: str, *, along_with: Collection[str] = ()) -> AppRemoved:
@@ -58,6 +73,8 @@ def describe_removal(services: Services, name: str, *, along_with: Collection[st
         "buckets": sorted(record.removeprefix(keys) for record in state.secrets if record.startswith(keys)),
         "volumes": [] if (record := state.volumes.apps.get(name)) is None else [each.name for each in record.volumes],
     }
+    if tokens := sorted(each.name for each in state.tokens.values() if app_of(each) == name):
+        effects["tokens"] = tokens
     if (database := state.postgres.database_of(name)) is not None:
         effects["postgres_database"] = database.name
     elif effects["database_role"] and (named := databases_in_use(state, name) & state.postgres.databases.keys()):

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Release
-from daemon.api.views import container_document
+from daemon.api.views import commit_details, container_document
 from daemon.base.clock import when
 from daemon.documents.apps import ReleaseDetails, Setting, SettingChange
 from daemon.web.auth import Principal
@@ -82,6 +82,8 @@ def _release_document(state: LedgerState, release: Release, principal: Principal
         "source_changed": None if base is None else base.bundle != release.bundle,
         "changes": None if changes is None else _documents(changes, principal),
     }
+    if details := commit_details(manifest):
+        document["commit_details"] = details
     if manifest.container is not None:
         document["container"] = container_document(manifest.container)
     return document

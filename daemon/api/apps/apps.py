@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from functools import partial
+
+from daemon.api.access.app_tokens import require_own_manifest
 from daemon.api.apps.app_logs import last_words
 from daemon.api.apps.app_resources import reopen_database
 from daemon.api.apps.deploys import check_draft, volume_notices
@@ -14,6 +18,7 @@ from daemon.api.body import json_of
 from daemon.api.operations import ARCHIVE, Call, Operation
 from daemon.api.providers.sites import site_documents
 from daemon.api.views import app_document, app_summary
+from daemon.apps.git.service import FOLLOW
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.apps import App as AppDocument
 from daemon.documents.apps import (
@@ -34,6 +39,7 @@ from daemon.documents.apps import (
 )
 from daemon.web.answers import LINES, Lines
 from daemon.web.validation import schema
+from mesh.errors import FreecloudError
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.service import parse_manifest
 
@@ -44,7 +50,9 @@ ROLLBACK = schema((), to="integer")
 
 
 async def list_apps(call: Call) -> Apps:
-    state = call.services.ledger.state
+    state, own = call.services.ledger.state, call.principal.app
+    if own:
+        return {"apps": [app_summary(call.services, own)] if own in state.apps else [], "sites": []}
     return {"apps": [app_summary(call.services, name) for name in sorted(state.apps)], "sites": site_documents(state)}
 
 
@@ -61,6 +69,11 @@ async def show_app(call: Call) -> AppDocument:
         from daemon.api.apps.volumes_views import volumes_document
 
         app["volumes"] = volumes_document(call.services, app["name"])["volumes"]
+    if FOLLOW + app["name"] in call.services.ledger.state.secrets:
+        from daemon.api.git.follows import follow_document
+
+        with suppress(FreecloudError):  # `status` reports a record that cannot be read
+            app["follows"] = follow_document(call.services, app["name"])
     if app["autoscale"] is not None:
         from daemon.apps.autoscaling.explanation import read_autoscaler
 
@@ -105,14 +118,17 @@ async def check_manifest(call: Call) -> CheckedManifest:
     """The one parser's verdict, before the caller packs anything."""
     text = (await json_of(call, MANIFEST))["manifest"]
     manifest = parse_manifest(text)
-    await check_domains(call.services, manifest, text)
-    return {"name": manifest.name, "source": manifest.source, "replicas": manifest.replicas, "stores_settings": True}
+    if not call.principal.app:  # the error would name another app
+        await check_domains(call.services, manifest, text)
+    checked: CheckedManifest = {"name": manifest.name, "source": manifest.source, "replicas": manifest.replicas}
+    return checked | {"stores_settings": True, "stores_commits": True}
 
 
 async def plan_app(call: Call) -> Plan:
     from daemon.api.apps.app_settings import change_documents
 
     wanted, services = await json_of(call, PLAN), call.services
+    require_own_manifest(call.principal, wanted["manifest"])
     deadline = change_deadline(services)
     barrier = None if services.ledger.leader is None else deadline  # a plan needs no quorum
     draft = await services.scheduler.draft(wanted["manifest"], wanted.get("unedited_manifest"), deadline=barrier)
@@ -164,6 +180,10 @@ async def rollback_app(call: Call) -> RolledBack:
     snapshot, warnings = 0, list[str]()
     app, number = state.apps.get(name), wanted.get("to")
     target = app and state.releases.get((name, app.previous_stable if number is None else number))
+    if target and call.principal.app:
+        from daemon.api.apps.app_limits import check_access
+
+        check_access(call, decode_manifest(target.manifest))  # the owner may have taken something away since
     if target and decode_manifest(target.manifest).container is not None:
         from daemon.api.apps.image_store_handlers import check_rollback
 
@@ -176,7 +196,14 @@ async def rollback_app(call: Call) -> RolledBack:
     await app_secrets_of(call.services).promote(name, deadline=deadline)
     releases, before = dict(state.releases), app_summary(call.services, name)["release"]
     await reopen_database(call.services, name, wanted.get("to"), deadline=deadline)
-    release = await call.services.scheduler.rollback(name, wanted.get("to"), deadline=deadline)
+    roll_back = partial(call.services.scheduler.rollback, name, wanted.get("to"), deadline=deadline)
+    if FOLLOW + name in state.secrets:
+        from daemon.api.git.follows import pause_for_rollback
+
+        release = await pause_for_rollback(call.services, name, roll_back)
+        warnings.append(f"{name} deploys no new commits until you run `freecloud git resume {name}`")
+    else:
+        release = await roll_back()
     changes = rollback_changes(releases[name, before], releases[name, release], call.principal)
     answer: RolledBack = {"name": name, "release": release, "changes": changes}
     if state.runs.is_stopped(name):

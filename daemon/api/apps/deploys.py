@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import field, replace
 from typing import TYPE_CHECKING
 
+from daemon.api.access.app_tokens import require_own_manifest
 from daemon.api.apps.app_resources import lock_packages, open_resources, revoke_unused_databases
 from daemon.api.apps.detection import check_rules_know_containers
 from daemon.api.apps.domains import check_domains
@@ -22,7 +23,7 @@ from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema, strings_of
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, ManifestError, UsageError
-from scheduler.manifest.manifest import Origin, decode_manifest
+from scheduler.manifest.manifest import Commit, Origin, decode_manifest
 from scheduler.planning.scaling import stopped_notice
 from scheduler.service import OUTDATED_DRAFT
 
@@ -38,11 +39,15 @@ DEPLOY = schema(
     unedited_manifest="string",
     commit="string",
     dirty="boolean",
+    author="string",
+    subject="string",
 )
 CHANGE = schema((), set="object", unset="string[]")
 
 DEPLOY_ENTRY_TIMEOUT_S = 30.0
 FETCH_S = 600.0
+
+COMMIT_CHARACTERS_MAX = 200
 
 ATTEMPTS = 20
 """Of several simultaneous changes to one app, one succeeds in each round, and the others are drafted again."""
@@ -58,6 +63,15 @@ class Deployment:
     unedited: str | None = None  # see `draft_deploy`
     origin: Origin = field(default_factory=Origin)
     refresh: bool = False  # choose its packages again
+    commit: Commit = field(default_factory=Commit)
+    guard: Callable[[], None] | None = None  # called for each draft; it may refuse the deploy
+
+
+def described_commit(author: str, subject: str, repository: str = "") -> Commit:
+    """Shorten a commit's texts to one printable line each."""
+    lines = (text.partition("\n")[0][:COMMIT_CHARACTERS_MAX] for text in (author, subject))
+    author, subject = ("".join(char if char.isprintable() else " " for char in line).strip() for line in lines)
+    return Commit(author, subject, repository)
 
 
 async def deploy_app(call: Call) -> Lines[DeployLine]:
@@ -67,24 +81,34 @@ async def deploy_app(call: Call) -> Lines[DeployLine]:
         raise UsageError("field 'commit' must be a git commit id", why="it has 7 to 64 lowercase hexadecimal digits")
     images, refresh = wanted.get("images") or (), bool(wanted.get("refresh_packages"))
     unedited = wanted.get("unedited_manifest")
-    deployment = Deployment(wanted["manifest"], wanted.get("bundle"), images, unedited, origin, refresh)
-    first = await draft_deployment(call, deployment)  # a mistake is a plain 400, not a line in a stream
+    commit = described_commit(wanted.get("author") or "", wanted.get("subject") or "")
+    deployment = Deployment(wanted["manifest"], wanted.get("bundle"), images, unedited, origin, refresh, commit)
+    first = await first_draft(call, deployment)  # a mistake is a plain 400, not a line in a stream
+    return Lines(lambda emit: deploy(call, deployment, first, emit))
+
+
+async def first_draft(call: Call, deployment: Deployment) -> Draft:
+    """Check the deployment of a single app, and return the draft of its release. Nothing changes."""
+    first = await draft_deployment(call, deployment)
     _require_mounts(call.services, first)
-    container = first.manifest.container
+    container, images = first.manifest.container, deployment.images
     if deployment.bundle is None and container and (container.files or (container.dockerfile and not images)):
         why = f"`{'files' if container.files else 'dockerfile'}` needs the app's source"
         raise UsageError("required field 'bundle' is missing", why=why)
-    return Lines(lambda emit: deploy(call, deployment, first, emit))
+    return first
 
 
 async def draft_deployment(call: Call, deployment: Deployment) -> Draft:
     """Check a deployment, and return the draft of its release. Nothing changes."""
+    require_own_manifest(call.principal, deployment.manifest)
     deadline = change_deadline(call.services, DEPLOY_ENTRY_TIMEOUT_S)
     draft = await call.services.scheduler.draft(deployment.manifest, deployment.unedited, deadline=deadline)
     if draft.manifest.container is None and deployment.bundle is None:
         raise UsageError("required field 'bundle' is missing")
     if draft.manifest.container is None and deployment.images:
         raise UsageError("field 'images' needs `image` or `dockerfile` in the manifest")
+    if deployment.guard is not None:
+        deployment.guard()
     check_rules_know_containers(draft)
     if deployment.images:
         from scheduler.images.manifest import check_digest
@@ -92,7 +116,11 @@ async def draft_deployment(call: Call, deployment: Deployment) -> Draft:
         for digest in deployment.images:
             check_digest(digest)
     await check_draft(call, draft)
-    return replace(draft, manifest=replace(draft.manifest, origin=deployment.origin))
+    if call.principal.app:
+        from daemon.api.apps.app_limits import check_images
+
+        await check_images(call, draft.manifest, deployment.bundle, deployment.images)
+    return replace(draft, manifest=replace(draft.manifest, origin=deployment.origin, commit=deployment.commit))
 
 
 async def deploy(call: Call, deployment: Deployment, draft: Draft, emit: Emit[DeployLine]) -> None:
@@ -123,6 +151,10 @@ async def change_settings(call: Call) -> Lines[DeployLine]:
         deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
         draft = await services.scheduler.draft_change(call.path("name"), values, unset, deadline=deadline)
         await check_draft(call, draft)
+        if call.principal.app:
+            from daemon.api.apps.app_limits import check_images
+
+            await check_images(call, draft.manifest, draft.base.bundle if draft.base else None, ())
         return _checked_against_secrets(services, draft)
 
     first = await make_draft()
@@ -132,6 +164,10 @@ async def change_settings(call: Call) -> Lines[DeployLine]:
 
 async def check_draft(call: Call, draft: Draft) -> None:
     """Refuse a release with a domain of another app, or with a database or a bucket that it cannot have."""
+    if call.principal.app:
+        from daemon.api.apps.app_limits import check_access
+
+        check_access(call, draft.manifest)
     try:
         await check_domains(call.services, draft.manifest, draft.text)
     except ManifestError as error:

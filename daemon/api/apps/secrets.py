@@ -6,6 +6,7 @@ import re
 
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
 from consensus.ledger.records import SecretRecord
+from daemon.api.access.app_tokens import require_own_manifest
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
@@ -125,6 +126,7 @@ async def set_app_secrets(call: Call) -> AppSecretsChanged:
 
 async def _manifest_of_deploy(call: Call, text: str) -> Manifest:
     """Parse a manifest, and apply the stored settings of its app if there are any."""
+    require_own_manifest(call.principal, text)
     manifest, scheduler = parse_manifest(text), call.services.scheduler
     if manifest.name in call.services.ledger.state.apps and scheduler.manifest_of(manifest.name).stored:
         return (await scheduler.draft(text, deadline=None)).manifest

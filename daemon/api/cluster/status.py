@@ -289,6 +289,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found.extend(_standalone_warnings(services))
     found.extend(_volume_warnings(services))
     found.extend(warnings_of("images", services.images.warnings))
+    found.extend(warnings_of("followed branches", services.git.warnings))
     found.extend(warnings_of("sources", services.scheduler.warnings))
     if (postgres := services.postgres.health()) is not None:
         found.extend(warnings_of("PostgreSQL", lambda: map(str, postgres.problems())))

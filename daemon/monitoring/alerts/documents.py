@@ -34,6 +34,7 @@ _WARNINGS = {
     (findings.APP_FAILING, None): r"{}: (release \d+ failed|\d+ of \d+ replicas healthy);",
     (findings.BACKUP_FAILED, ""): r"the scheduled backup (failed|is overdue)|cannot read the backup schedule",
     (findings.BACKUP_FAILED, "incomplete"): r"the scheduled backup is incomplete",
+    (findings.DEPLOY_FAILED, None): r"commit \w+ of {0} is not deployed:|cannot check the repository of {0}:",
     (findings.MISSING_COPIES, "lost-files"): r"objects unreadable at the last check",
     (findings.MISSING_COPIES, "shards"): r"SQL shards with too few reachable copies",
     (findings.MISSING_COPIES, "unreachable-shards"): r"SQL shards with no reachable copy",

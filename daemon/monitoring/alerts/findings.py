@@ -9,7 +9,7 @@ from mesh.dataclass import dataclass
 
 NODE_DOWN, NO_QUORUM, MISSING_COPIES, DISK_FULL = "node-down", "no-quorum", "missing-copies", "disk-full"
 APP_FAILING, HIGH_5XX, CRON_FAILED = "app-failing", "high-5xx", "cron-failed"
-BACKUP_FAILED = "backup-failed"
+BACKUP_FAILED, DEPLOY_FAILED = "backup-failed", "deploy-failed"
 
 CRITICAL, WARNING = "critical", "warning"
 

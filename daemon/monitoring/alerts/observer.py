@@ -58,6 +58,7 @@ class Observer:
             rules.check_cron(seen, state, app)
         rules.check_errors(seen, state, nodes)
         rules.check_backup(seen, self._sources.backup_problem())
+        rules.check_followed(seen, self._sources.git_problems())
         self._check_files(seen, nodes)
         if state.volumes.apps:
             from daemon.apps.volumes.warnings import current_view

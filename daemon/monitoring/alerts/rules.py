@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from consensus.layout.table import COPIES
 from consensus.ledger.ledger_runs import RunState
@@ -15,6 +15,7 @@ from daemon.monitoring.alerts.findings import (
     BACKUP_FAILED,
     CRITICAL,
     CRON_FAILED,
+    DEPLOY_FAILED,
     DISK_FULL,
     HIGH_5XX,
     INCOMPLETE,
@@ -148,6 +149,13 @@ def check_backup(seen: Observation, problem: str) -> None:
         hint = "run `freecloud backup schedule show`; the alert resolves at the next complete backup"
         subject = "incomplete" if problem.startswith(INCOMPLETE) else ""  # so that a later failure is announced too
         seen.add(Finding(BACKUP_FAILED, subject, WARNING, problem, hint))
+
+
+def check_followed(seen: Observation, problems: Mapping[str, str]) -> None:
+    """Report each app that does not run the newest commit of the branch that it follows."""
+    for app, problem in problems.items():
+        hint = f"run `freecloud git show {app}`; the alert resolves at the next successful deploy or check"
+        seen.add(Finding(DEPLOY_FAILED, app, WARNING, problem, hint))
 
 
 def count_short_partitions(state: LedgerState, nodes: Sequence[NodeFacts]) -> tuple[int, int]:

@@ -28,3 +28,4 @@ class AlertSources:
     shards: Shards
     sleep: SleepService
     backup_problem: Callable[[], str]
+    git_problems: Callable[[], dict[str, str]]

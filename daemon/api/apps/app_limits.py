@@ -1,0 +1,102 @@
+"""Keeps a token for one app, and a followed repository, from giving their app more than its current release has."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import trio
+
+from daemon.api.access.app_tokens import require_own_app
+from daemon.apps.domains.ownership import custom_domains
+from daemon.apps.images.building_context import read_script
+from daemon.apps.images.building_stages import plan_build
+from daemon.base.clock import deadline_in
+from daemon.secrets.registry_logins import RegistryLogins
+from mesh.errors import RefusedError, UsageError
+from scheduler.agent.closed_folders import remove_tree
+from scheduler.images.reference import parse_reference
+from scheduler.manifest.access import POSTGRES_DATABASE, access_of, domain_access
+from scheduler.manifest.container_spec import ARCHITECTURES, Dockerfile
+from scheduler.manifest.manifest import Manifest
+
+if TYPE_CHECKING:
+    from daemon.api.operations import Call
+    from daemon.api.services import Services
+
+FETCH_S = 600.0
+NAMED_MAX = 5
+
+
+def check_access(call: Call, manifest: Manifest) -> None:
+    """Refuse a release of another app, or one with access or exposure that the current release lacks."""
+    require_own_app(call.principal, manifest.name)
+    state, name = call.services.ledger.state, manifest.name
+    given = access_of(call.services.scheduler.manifest_of(name))
+    given |= {domain_access(domain) for domain, owner in custom_domains(state).items() if owner == name}
+    if state.postgres.database_of(name) is not None:  # `db move` gives it one without a release
+        given.add(POSTGRES_DATABASE)
+    _refuse(call, access_of(manifest) - given)
+
+
+async def check_images(call: Call, manifest: Manifest, bundle: str | None, stored: Sequence[str]) -> None:
+    """Refuse stored images, and a registry login for an image that the current release does not use."""
+    services, state = call.services, call.services.ledger.state
+    if stored:
+        _refuse(call, {"an image from the mesh's store"})
+    hosts = RegistryLogins(services.ledger, services.keys).hosts()
+    if hosts and (wanted := await _private_images(services, manifest, bundle, hosts)):
+        current = services.scheduler.manifest_of(manifest.name)  # raises if the app was removed meanwhile
+        release = state.releases[manifest.name, state.apps[manifest.name].current]
+        given = await _private_images(services, current, release.bundle, hosts)
+        _refuse(call, {f"the registry login for {name}" for name in wanted - given})
+
+
+async def _private_images(
+    services: Services, manifest: Manifest, bundle: str | None, hosts: Collection[str]
+) -> set[str]:
+    """Name the images, without their tags, that a release pulls from registries with a login."""
+    if (container := manifest.container) is None:
+        return set()
+    references = {container.image}
+    if container.dockerfile is not None and bundle is not None:
+        await services.scheduler.fetch_source(bundle, deadline=deadline_in(FETCH_S))
+        folder = Path(await trio.to_thread.run_sync(_scratch, services.home.checkouts))
+        try:
+            await services.bundles.unpack(bundle, folder / "source")
+            references = await trio.to_thread.run_sync(_base_images, folder / "source", container.dockerfile)
+        finally:
+            with trio.CancelScope(shield=True):
+                await trio.to_thread.run_sync(remove_tree, folder)
+    names = set()
+    for text in references:
+        with suppress(ValueError):  # the build reports an invalid reference, and pulls nothing for it
+            if (reference := parse_reference(text)).host in hosts:
+                names.add(reference.name)
+    return names
+
+
+def _scratch(checkouts: Path) -> str:
+    checkouts.mkdir(mode=0o711, exist_ok=True)
+    return tempfile.mkdtemp(prefix="dockerfile-", dir=checkouts)
+
+
+def _base_images(source: Path, file: Dockerfile) -> set[str]:
+    """Read a Dockerfile as a build does, for every architecture. Blocks."""
+    references: set[str] = set()
+    for architecture in ARCHITECTURES.values():
+        with suppress(UsageError):  # a build for that architecture fails in the same way, before it pulls
+            recipe = plan_build(read_script(source, file.path), file.target, dict(file.args), architecture)
+            references |= set(recipe.bases.values())
+    return references
+
+
+def _refuse(call: Call, added: Collection[str]) -> None:
+    if added:
+        more = f" and {len(added) - NAMED_MAX} more" if len(added) > NAMED_MAX else ""
+        why = f"the release would give {call.principal.app} {', '.join(sorted(added)[:NAMED_MAX])}{more}"
+        hint = "deploy this version once as the owner, or with a token that has the scope deploy"
+        raise RefusedError(f"permission denied for {call.principal.name}", why=why, hint=hint, code="scope.app")

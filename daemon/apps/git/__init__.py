@@ -1,0 +1,1 @@
+"""Deploys from Git: repository URLs and credentials, sandboxed fetches, and following a branch."""

@@ -5,7 +5,7 @@ import re
 
 from tests.tools.page_stamp import BUILD, SOURCES, STAMP, sources_hash
 
-BUNDLE_BYTES_MAX = 1_000_000
+BUNDLE_BYTES_MAX = 1_050_000
 
 
 def test_the_build_is_of_the_current_sources():

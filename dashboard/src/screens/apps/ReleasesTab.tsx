@@ -2,26 +2,34 @@ import { Undo2 } from "lucide-react";
 import { useState } from "react";
 
 import { api, call } from "@/api/client";
-import type { App } from "@/api/schema";
+import { useQuery } from "@/api/hooks";
+import type { App, ReleaseDetails } from "@/api/schema";
 import { ActionButton, ActionDialog } from "@/components/actions";
+import { ProblemAlert } from "@/components/states";
 import { Time } from "@/components/text";
 import { Badge } from "@/components/ui/badge";
 import { Card, CardHeader } from "@/components/ui/card";
 import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@/components/ui/table";
 import { command } from "@/lib/command";
+import { FollowCard } from "@/screens/apps/FollowCard";
 import { CronCard, RunsCard } from "@/screens/apps/runs";
 
 export function ReleasesTab({ app }: { app: App }) {
   const [target, setTarget] = useState<number>();
+  const details = useQuery(`releases ${app.name} ${app.releases.map((each) => each.release).join()}`, (signal) =>
+    call(api.GET("/v1/apps/{name}/releases", { params: { path: { name: app.name } }, signal })),
+  );
   return (
     <>
+      {app.follows && <FollowCard branch={app.follows} />}
+      <ProblemAlert error={details.error} />
       <Card>
         <CardHeader title="Releases" description="The current release and those that you can roll back to." />
         <Table label="Releases">
           <TableHeader>
             <TableHead>Release</TableHead>
-            <TableHead>Deployed</TableHead>
-            <TableHead className="max-sm:hidden">Source</TableHead>
+            <TableHead className="max-sm:hidden">Deployed</TableHead>
+            <TableHead>Source</TableHead>
             <TableHead className="max-sm:hidden">Replicas</TableHead>
             <TableHead>
               <span className="sr-only">Actions</span>
@@ -38,11 +46,11 @@ export function ReleasesTab({ app }: { app: App }) {
                     release === app.previous_stable && <Badge>Last stable</Badge>
                   )}
                 </TableCell>
-                <TableCell className="text-muted-foreground">
+                <TableCell className="text-muted-foreground max-sm:hidden">
                   <Time at={created_at} />
                 </TableCell>
-                <TableCell title={bundle} className="font-mono text-xs text-muted-foreground max-sm:hidden">
-                  {bundle.slice(0, 12)}
+                <TableCell>
+                  <Source bundle={bundle} details={details.data?.releases.find((each) => each.release === release)} />
                 </TableCell>
                 <TableCell className="max-sm:hidden">
                   {app.placed.filter((replica) => replica.release === release).length || "–"}
@@ -68,6 +76,23 @@ export function ReleasesTab({ app }: { app: App }) {
       {app.cron.length > 0 && <CronCard jobs={app.cron} />}
       {(app.cron.length > 0 || app.runs.length > 0) && <RunsCard app={app} />}
       {target !== undefined && <RollbackDialog app={app} to={target} onClose={() => setTarget(undefined)} />}
+    </>
+  );
+}
+
+/** Show a release's commit, or else the hash of its source. */
+function Source({ bundle, details }: { bundle: string; details: ReleaseDetails | undefined }) {
+  const { commit, dirty, commit_details: described } = details ?? {};
+  return (
+    <>
+      {described && <p className="wrap-anywhere">{described.subject}</p>}
+      <p className="text-xs wrap-anywhere text-muted-foreground">
+        <span title={commit ?? bundle} className="font-mono">
+          {(commit ?? bundle).slice(0, 12)}
+        </span>
+        {described?.author && ` by ${described.author}`}
+        {dirty && ", with local changes"}
+      </p>
     </>
   );
 }

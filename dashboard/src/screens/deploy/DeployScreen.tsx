@@ -40,7 +40,9 @@ export function DeployScreen() {
     <div className="mx-auto max-w-3xl">
       <Page
         title={target ? `Deploy ${target}` : "Deploy an app"}
-        description={project ? `From the ${project.kind} ${project.label}` : "From a folder, an archive or an image"}
+        description={
+          project ? `From the ${project.kind} ${project.label}` : "From a folder, an archive, a repository or an image"
+        }
         actions={
           project &&
           !isRunning(state) && (

@@ -242,7 +242,7 @@ function Failure({ name, run, result }: OutcomeProps) {
 }
 
 /** Lines of output. The view stays at the end unless the user has scrolled up. */
-function Lines({ label, lines }: { label: string; lines: string[] }) {
+export function Lines({ label, lines }: { label: string; lines: string[] }) {
   const element = useRef<HTMLPreElement>(null);
   const isAtEnd = useRef(true);
   useLayoutEffect(() => {

@@ -15,6 +15,7 @@ import { command } from "@/lib/command";
 
 import { archiveChoice, droppedChoice, folderChoice } from "../source/choice";
 import { dispatch, openImage, openSource, useWizard } from "../store";
+import { GitCard } from "./GitCard";
 
 export function SourceStep() {
   const { busy, error, target, project, draft, compose } = useWizard();
@@ -77,6 +78,7 @@ export function SourceStep() {
           <Command text={command("deploy", target && "--name", target)} />
         </CardContent>
       </Card>
+      <GitCard target={target} />
       <ImageCard isBusy={busy} />
       {project && draft && (
         <Button

@@ -17,6 +17,7 @@ from_conda_forge() {
 }
 if [ "${1-}" = soak ] && command -v micromamba >/dev/null 2>&1; then
     from_conda_forge cockroach go-cockroach
+    from_conda_forge gitea gitea
     from_conda_forge k6 k6
     from_conda_forge opensearch opensearch
     from_conda_forge aws awscli

@@ -10,11 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from bench.meshes import scratch
 from cli.project.identity import with_project
 from mesh.errors import ConflictError
 from tests.acceptance.test_first_deploy import CONFLICT, run_in
 from tests.e2e import images, registry
-from tests.e2e.cluster import Daemon, cluster
+from tests.e2e.cluster import Daemon, cluster, freecloud
 from tests.unit.cli.test_pack import write
 
 pytestmark = [
@@ -88,6 +89,27 @@ def test_an_image_needs_no_folder_and_keeps_its_settings(node: Daemon, hub: regi
         "findings"
     ]
     assert node.client.get("/v1/containers/support")["needed_by"] == ["wiki"]
+
+
+def test_a_token_for_one_app_uses_a_registry_login_only_for_its_own_image(tmp_path: Path) -> None:
+    with scratch() as folder, cluster(folder) as mesh, registry.registry(tmp_path / "registry") as private:
+        images.make_image(tmp_path / "image")
+        for name in ("team/web:1", "team/web:2", "team/payroll:1"):
+            private.push(tmp_path / "image", name)
+        mesh.environment |= private.environment
+        (own,) = mesh.start(1)
+        private.login(own)
+        assert own.run("deploy", "--image", f"{private.host}/team/web:1").status == 0
+        token = own.run("auth", "tokens", "create", "--app", "web").out.strip()
+        remote = {"FREECLOUD_TOKEN": token, "FREECLOUD_NODE": f"http://{own.addresses['http']}"}
+        (app := tmp_path / "app").mkdir()
+        (app / "app.yaml").write_text("name: web\ndockerfile: true\n")
+        changed = freecloud("apps", "set", "web", f"image={private.host}/team/payroll:1", extra=remote)
+        assert "the registry login for" in changed.err
+        for name, status in (("payroll:1", 4), ("web:2", 0)):
+            (app / "Dockerfile").write_text(f"ARG BASE={private.host}/team/{name}\nFROM $BASE\n")
+            done = freecloud("deploy", str(app), extra=remote)
+            assert (done.status, "the registry login for" in done.err) == (status, status > 0), done.err
 
 
 def test_an_archive_deploys_alone_or_with_a_manifest(node: Daemon, hub: registry.Registry, tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ import pytest
 
 from cli.commands.pack import pack
 from cli.documents import PRINTED
-from daemon.documents import projects, volumes
+from daemon.documents import git, projects, volumes
 from daemon.files.remotes.login import new_login
 from daemon.providers.vault import Vault, open_with_key
 from scheduler.providers.credential import Credential
@@ -248,7 +248,11 @@ OF_PROJECTS = {
 }
 """Projects need containers, so test_projects.py checks these documents and commands."""
 
+OF_GIT = {name for name, kind in vars(git).items() if is_typeddict(kind)}
+"""test_git_deploys.py has a Git server, and checks these documents and commands."""
+
 ASKED_ELSEWHERE = ("/v1/images/archive", "/v1/projects", "/v1/volumes/", "/v1/db/postgres")
+ASKED_ELSEWHERE += ("/v1/git", "/v1/hooks/git", "/v1/apps/{name}/follow")
 """The managed PostgreSQL needs its packages, so its own tests check its documents and commands."""
 
 MAYBE_MET = {"SandboxProblem", "SetupStep"}
@@ -406,7 +410,8 @@ def test_every_answer_is_as_the_document_of_the_api_says(
     every = {(method, path) for path, methods in ask.paths.items() for method in methods}
     assert ask.asked == {(method, path) for method, path in every if not path.startswith(ASKED_ELSEWHERE)}
     of_postgres = {name for name in ask.check.schemas if name.startswith("Postgres")}
-    assert set(ask.check.schemas) - ask.check.met - MAYBE_MET - OF_VOLUMES - OF_PROJECTS - of_postgres == NEVER_MET
+    elsewhere = OF_VOLUMES | OF_PROJECTS | OF_GIT | of_postgres
+    assert set(ask.check.schemas) - ask.check.met - MAYBE_MET - elsewhere == NEVER_MET
 
 
 def _members(ask: Asker, second: Daemon) -> None:
@@ -783,5 +788,6 @@ def test_every_command_prints_what_its_page_says(
     run |= {name for name in PRINTED if name.startswith("volumes ")}  # see OF_VOLUMES
     run |= {name for name in PRINTED if name.startswith(("projects ", "deploy --compose"))}  # see OF_PROJECTS
     run |= {name for name in PRINTED if name.startswith(("db postgres", "db move"))}  # see ASKED_ELSEWHERE
+    run |= {name for name in PRINTED if name.startswith("git ")}  # see OF_GIT
     run.add("nodes add --ssh")  # test_nodes_add_ssh.py checks it against sshd
     assert set(PRINTED) - run == {"join", "recover", "demo"}, "the demo is played elsewhere"

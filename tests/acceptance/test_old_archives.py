@@ -24,6 +24,7 @@ from tests.tools import (
     archives,
     backup_homes,
     deploy_homes,
+    git_homes,
     homes,
     image_homes,
     package_homes,
@@ -76,7 +77,8 @@ def check_settings(node: Daemon, fixture: Path) -> None:
     ):
         assert [each[field] for each in node.client.get(path)[key]] == [expected]
     token = json.loads(read_object(node, archives.TOKEN_OBJECT))
-    (stored,) = [json.loads(text) for _, kind, text in archives.read_entries(fixture) if kind == "token"]
+    tokens = [json.loads(text) for _, kind, text in archives.read_entries(fixture) if kind == "token"]
+    (stored,) = [each for each in tokens if each["id"] == token["id"]]
     if time.time() + 3600 < stored["expires_ms"] / 1000:  # a token lasts at most ten years
         fresh = node.client.post("/v1/tokens", {"name": "new", "scopes": ["read"], "life_ms": 10**6})["token"]
         repinned = f"{token['token'].rpartition('_')[0]}_{fresh.rpartition('_')[2]}"
@@ -151,3 +153,5 @@ def test_an_archive_is_restored_with_all_its_contents(node: Daemon, fixture: Pat
         check_data(node)
     if homes.level_of(fixture) >= image_homes.CONTAINERS_LEVEL:
         image_homes.check_images(node)
+    if homes.level_of(fixture) >= git_homes.GIT_LEVEL:
+        git_homes.check_git(node)

@@ -78,6 +78,7 @@ from tests.providers.double import NO_PROVIDERS
 from tests.tools import (
     backup_homes,
     deploy_homes,
+    git_homes,
     homes,
     image_homes,
     package_homes,
@@ -373,6 +374,7 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
         assert decode_manifest(state.releases[deploy_homes.APP, 1].manifest).stop.grace_s == 7
     apps += [package_homes.APP] * has_packages(fixture) + [volume_homes.APP] * has_volumes(fixture)
     apps += [image_homes.APP] * has_images(fixture)
+    apps += [git_homes.APP] * (has_sql(fixture) and level_of(fixture) >= git_homes.GIT_LEVEL)
     if has_postgres(fixture):
         apps.append(postgres_homes.APP)
         postgres_homes.check_state(state)
@@ -383,7 +385,8 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
         assert state.runs.of("site").release_run(1) is not None
     if has_dashboard(fixture):
         assert homes.recorded_requests(home.root) >= 1  # a daemon deletes history that is two days old
-        (sign_in,) = state.tokens.values()  # it has expired by now, so no daemon would accept it
+        # It has expired by now, so no daemon would accept it.
+        (sign_in,) = (each for each in state.tokens.values() if each.name != git_homes.APP)
         assert sign_in.secret_hash == key_hash(bytes(homes.BROWSER_KEY.verify_key), me.node_id, homes.BROWSER_ORIGIN)
     if has_hosted_node(fixture):
         assert sorted(each.provider for each in state.hosted.values()) == ["manual"] + ["render"] * has_providers(
@@ -518,6 +521,8 @@ def test_a_daemon_starts_on_it_and_has_everything(
         volume_homes.check_volumes(node, has_snapshots=True)
     if has_images(fixture):
         image_homes.check_images(node)
+    if has_sql(fixture) and level >= git_homes.GIT_LEVEL:
+        git_homes.check_git(node)
     if has_postgres(fixture):
         assert managed_databases(node.client) == {postgres_homes.APP: postgres_homes.APP}
     if remote is not None:

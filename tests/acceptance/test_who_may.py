@@ -25,6 +25,7 @@ from typing import Any
 import pytest
 
 from daemon.api.app import OPERATIONS
+from daemon.api.git.routes import HOOKS
 from daemon.api.operations import Operation
 from daemon.config.home import Home
 from daemon.config.limits import NodeLimits
@@ -130,6 +131,9 @@ def test_an_operation_is_for_those_whose_token_has_its_scope(number: int, node: 
     if operation.scope == LINK:  # no token opens it, and none is asked for
         assert (nobody.status, nobody.problem["code"]) == (403, "share.altered")
         return
+    if operation.path.startswith(HOOKS):  # a signature opens it, and no token
+        assert (nobody.status, nobody.problem["code"]) == (403, "git.signature")
+        return
     if operation.scope == ANONYMOUS:  # tests/browser/test_signin_api.py covers the proofs that these take
         assert nobody.status == (200 if path == "/v1/sign-in/nonce" else 400)
         return
@@ -156,6 +160,33 @@ def test_an_operation_is_for_those_whose_token_has_its_scope(number: int, node: 
             assert answer.status in (200, 400, 404), (scope, answer)
         else:
             assert (answer.status, answer.problem["code"]) == (403, "scope"), scope
+
+
+def test_a_token_for_one_app_reaches_only_that_app(node: Daemon, tmp_path: Path) -> None:
+    for name in ("mine", "nothing"):
+        (tmp_path / "app.yaml").write_text(f"name: {name}\nruntime: static\nreplicas: 0\n")
+        assert node.run("deploy", str(tmp_path)).status == 0
+    token = node.client.post("/v1/tokens", {"name": "ci", "app": "mine", "life_ms": 3_600_000})["token"]
+    try:
+        admitted = set()
+        for operation in (each for each in OPERATIONS if each.scope not in (LINK, ANONYMOUS)):
+            path, body = harmless(operation)
+            answer = ask(node, operation.method, path, body=b"" if path == "/v1/bundles" else body, token=token)
+            if answer.status != 403 or answer.problem["code"] != "scope":
+                admitted.add(f"{operation.method} {path}")
+        without_an_app = {"GET /v1/apps", "GET /v1/session", "POST /v1/bundles", "POST /v1/apps/check"}
+        assert admitted == without_an_app | {"POST /v1/apps", "POST /v1/apps/plan", "POST /v1/git/deploys"}
+        listed = json.loads(ask(node, "GET", "/v1/apps", token=token).body)
+        assert [each["name"] for each in listed["apps"]] == ["mine"]
+        for path in ("/v1/apps", "/v1/apps/plan"):
+            body = {"manifest": "name: nothing\nruntime: static"} | ({"bundle": "0" * 64} if path == "/v1/apps" else {})
+            assert ask(node, "POST", path, body=json.dumps(body).encode(), token=token).status == 403
+        for method, path in (("DELETE", "/v1/apps/mine"), ("POST", "/v1/apps/mine/exec"), ("GET", "/v1/openapi.json")):
+            assert ask(node, method, path, token=token).status == 403
+        assert ask(node, "GET", "/v1/apps/mine/releases", token=token).status == 200
+    finally:
+        for name in ("mine", "nothing"):
+            node.client.delete(f"/v1/apps/{name}")
 
 
 def test_the_document_of_the_api_needs_a_token_too(node: Daemon, tokens: dict[str, str]) -> None:

@@ -21,6 +21,7 @@ from tests.earlier import ROOT, unpack
 from tests.tools import backup_homes, homes
 from tests.tools.backup_homes import PASSPHRASE, run
 from tests.tools.deploy_homes import PENDING_LEVEL, use_pending_secrets
+from tests.tools.git_homes import GIT_LEVEL, use_git, with_git
 from tests.tools.image_homes import CONTAINERS_LEVEL, use_images
 from tests.tools.package_homes import PACKAGES_LEVEL, use_packages, with_mirror
 from tests.tools.postgres_homes import POSTGRES_LEVEL, use_postgres
@@ -102,6 +103,7 @@ def make(commit: str) -> Path:
             homes.with_providers(node, level, "level", folder),
             homes.with_authority(node, level, folder),
             with_mirror(node, level),
+            with_git(node, folder) as git,
             homes.running(node),
         ):
             fill(node, folder)
@@ -115,6 +117,8 @@ def make(commit: str) -> Path:
                 use_postgres(node, folder)
             if level >= CONTAINERS_LEVEL:
                 use_images(node, folder)
+            if level >= GIT_LEVEL:
+                use_git(node, git)
             run(node, "backup", "create", str(archive))
         for _, kind, text in read_entries(archive):
             assert temporary.encode() not in text and bytes(ROOT) not in text, f"a {kind} has a path of this machine"

@@ -47,6 +47,7 @@ from tests.providers.render import RenderDouble
 from tests.providers.vercel import VercelDouble
 from tests.tools.backup_homes import BACKUP_LEVEL, use_backups
 from tests.tools.deploy_homes import PENDING_LEVEL, use_pending_secrets
+from tests.tools.git_homes import GIT_LEVEL, use_git, with_git
 from tests.tools.image_homes import CONTAINERS_LEVEL, use_images
 from tests.tools.package_homes import PACKAGES_LEVEL, use_packages, with_mirror
 from tests.tools.postgres_homes import POSTGRES_LEVEL, use_postgres
@@ -469,10 +470,13 @@ def make(commit: str, kind: str = "level") -> Path:
                 with_providers(node, int(level), kind, folder),
                 with_authority(node, int(level), folder),
                 with_mirror(node, int(level)),
+                with_git(node, folder) as git,
                 ExitStack() as sessions,
                 running(node),
             ):
                 fill(node, kind, int(level), folder)
+                if int(level) >= GIT_LEVEL and kind == "level":
+                    use_git(node, git)
                 if int(level) >= SHARDS_LEVEL and kind == "level":
                     leave_changes_in_buffer(node, sessions)
         if list(node.home.glob("parts/files/*.state")):

@@ -47,6 +47,7 @@ def test_a_fresh_node_has_not_loaded_s3_public_buckets_or_remotes() -> None:
         "daemon.files.cdn.",
         "daemon.files.remotes.",
         "daemon.backup.schedule.",
+        "daemon.apps.git.",
         "anycrc",
         "xml.",
         "pyexpat",
@@ -57,6 +58,7 @@ def test_a_fresh_node_has_not_loaded_s3_public_buckets_or_remotes() -> None:
         "daemon.files.cdn.service",
         "daemon.files.remotes.service",
         "daemon.backup.schedule.service",
+        "daemon.apps.git.service",
     }
 
 

@@ -1,0 +1,64 @@
+"""What a token for one app, or a followed repository, cannot add to its app."""
+
+from dataclasses import fields, replace
+
+import pytest
+
+from scheduler.manifest.access import access_of
+from scheduler.manifest.app_secrets import with_pending_secrets
+from scheduler.manifest.container_spec import Container
+from scheduler.manifest.manifest import Commit, Manifest, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest_reader import parse
+
+PROCESS, IMAGE = "name: shop\ncommand: run\n", "name: shop\nimage: shop:1\n"
+MOUNT = IMAGE + "mounts: {/data: 'files/data%s'}"
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (PROCESS, PROCESS + "secrets: [KEY]"),
+        (PROCESS, PROCESS + "database: true"),
+        (PROCESS + "database: true", PROCESS + "database: other"),
+        (PROCESS + "database: true", PROCESS + "database: {engine: postgres}"),
+        (PROCESS + "database: true", PROCESS + "database: {engine: neon}"),
+        (PROCESS + "database: {engine: neon}", PROCESS + "untrusted: hosted\ndatabase: {engine: neon, direct: true}"),
+        (PROCESS + "bucket: mine", PROCESS + "bucket: theirs"),
+        (PROCESS, PROCESS + "volumes: {data: {path: data}}"),
+        (PROCESS + "uses: {cache: mine}", PROCESS + "uses: {cache: theirs}"),
+        (IMAGE + "publish: {18080: 80}", IMAGE + "publish: {18080: 22}"),
+        (PROCESS, PROCESS + "domains: [shop.example.com]"),
+        (PROCESS, PROCESS + "public: true"),
+        (PROCESS, PROCESS + "untrusted: true"),
+        (PROCESS, PROCESS + "untrusted: hosted"),
+        (PROCESS + "kind: service", PROCESS),
+        (PROCESS + "kind: worker", PROCESS + "kind: service"),
+        (MOUNT % ":ro", MOUNT % ""),
+    ],
+)
+def test_more_access_is_noticed(before, after):
+    assert access_of(parse(after)) - access_of(parse(before))
+
+
+def test_other_changes_and_the_apps_own_variables_need_no_access():
+    changed = parse(PROCESS + "replicas: 3\nenv: {A: b}\ngenerated_secrets: [KEY]\nresources: {memory: 1Gi}")
+    assert access_of(with_pending_secrets(changed, ["env:shop", "env:shop:2"])) == access_of(parse(PROCESS))
+
+
+def test_every_field_of_a_manifest_has_been_classified():
+    compared = "secrets untrusted kind domains public hosted volumes network wants_postgres extensions container"
+    compared += " mounts loopback_ports project"
+    by_the_api = "name image dockerfile images"
+    harmless = """command source runtime install env replicas resources health constraints spread rollout restart
+        exclusive build root spa release_command cron replicas_set deadline_set autoscale stop packages http
+        generated_secrets stored origin commit entrypoint user workdir files secret_files tmpfs read_only init cap_drop
+        cap_add shm_bytes architecture hostname extra_hosts health_command health_start_s named"""
+    names = {field.name for kind in (Manifest, Container) for field in fields(kind)}
+    assert names == {*compared.split(), *by_the_api.split(), *harmless.split()}, "add the new field to `access_of`?"
+
+
+def test_a_commit_is_stored_only_when_every_node_can_read_it():
+    plain = parse(PROCESS)
+    described = replace(plain, commit=Commit("A", "B"))
+    assert decode_manifest(encode_manifest(fit_to_level(described, 29))).commit == Commit("A", "B")
+    assert encode_manifest(fit_to_level(described, 28)) == encode_manifest(plain)

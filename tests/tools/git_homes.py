@@ -26,7 +26,7 @@ def with_git(node: Daemon, folder: Path) -> Iterator[GitServer]:
 
 
 def use_git(node: Daemon, server: GitServer) -> None:
-    """Following is paused, because the server is gone afterwards."""
+    """Following is paused, because the server is gone afterwards. The app is stopped, to leave room for the others."""
     repository = server.repository(f"private/{APP}")
     repository.commit({"index.html": "from git"}, SUBJECT)
     assert node.run("git", "login", server.url, stdin=TOKEN).status == 0
@@ -34,11 +34,11 @@ def use_git(node: Daemon, server: GitServer) -> None:
     run(node, "deploy", repository.url, "--follow", "--every", "1h")
     wait_until("the result is recorded", lambda: _branch(node)["last"]["state"] == "deployed")
     run(node, "git", "pause", APP)
+    run(node, "apps", "stop", APP)
     run(node, "auth", "tokens", "create", "--app", APP, "--expires", "3650d")
 
 
 def check_git(node: Daemon) -> None:
-    wait_until("the app serves", lambda: node.get(APP)[2] == b"from git")
     app, branch = node.client.get(f"/v1/apps/{APP}"), _branch(node)
     assert app["commit_details"] == {"author": AUTHOR, "subject": SUBJECT, "repository": branch["url"]}
     assert (branch["branch"], branch["poll_s"], branch["paused"]) == ("main", 3600, "on request")

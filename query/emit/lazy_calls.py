@@ -36,6 +36,7 @@ from query.bound.bound_parts import relations_of, rewritten, with_columns, withi
 from query.bound.volatile import is_volatile
 from query.catalog.catalog import Catalog
 from query.emit.fallibility import has_query
+from query.emit.guards import needed_by
 from query.emit.query_splitting import filtered_last, query_of, sources_of
 from query.emit.scans import as_one
 from query.emit.side_effects import conjunction, has_effects, join_terms, may_guard, sources_in, split_filter
@@ -48,9 +49,11 @@ def with_lazy_calls(query: BoundQuery, catalog: Catalog, new_source: Callable[[]
     if not isinstance(query.body, BoundSelect):
         return query
     body = _with_filters_pushed(query.body)
+    if body.source and body.where and _has_full_join(body.source) and has_effects(body.where) and not query.locked:
+        body = replace(body, source=_with_sides_required(body.source, needed_by(body.where)))
+        if _has_full_join(body.source):
+            return _joined_first(replace(query, body=body), body, catalog, new_source())
     query = query if body is query.body else replace(query, body=body)
-    if _has_full_join(body.source) and has_effects(body.where) and not query.locked:
-        return _joined_first(query, body, catalog, new_source())
     if not (query.order or query.locked or body.is_grouped):
         return query
     locks_first = bool(query.locked) and has_effects(body.targets)
@@ -77,6 +80,18 @@ def _has_full_join(source: BoundSource | None) -> bool:
     if not isinstance(source, Joined):
         return False
     return source.kind == "full" or _has_full_join(source.left) or _has_full_join(source.right)
+
+
+def _with_sides_required(source: BoundSource, needed: set[int]) -> BoundSource:
+    """Reduce a full join if WHERE rejects the rows that lack one of its sides, as PostgreSQL does before it filters."""
+    if not isinstance(source, Joined):
+        return source
+    left, right = (not needed.isdisjoint(sources_of(side)) for side in (source.left, source.right))
+    kind = source.kind
+    if kind == "full" and (left or right):
+        kind = "inner" if left and right else "left" if left else "right"
+    sides = (_with_sides_required(side, needed) for side in (source.left, source.right))
+    return Joined(kind, next(sides), next(sides), source.condition)
 
 
 def _joined_first(query: BoundQuery, body: BoundSelect, catalog: Catalog, source: int) -> BoundQuery:

@@ -21,6 +21,8 @@ ELSEWHERE = {
     "stop": ("down",),
     "leave": ("down",),
     "run": ("deploy",),
+    "env": ("secrets",),
+    "dump": ("backup",),
 }
 """Other tools' words for what is meant here; the letters alone would say `start`: status, `ls`: logs."""
 

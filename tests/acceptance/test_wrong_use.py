@@ -295,6 +295,8 @@ def test_every_misspelt_flag_is_told_what_was_meant(capsys: pytest.CaptureFixtur
         (["status", "now"], "freecloud status --help"),
         (["start"], "did you mean `freecloud up`"),
         (["stop"], "did you mean `freecloud down`"),
+        (["env"], "did you mean `freecloud secrets`"),
+        (["db", "dump"], "did you mean `freecloud db backup`"),
         (["apps", "ls"], "did you mean `freecloud apps list`"),
         (["secrets", "delete", "KEY"], "did you mean `freecloud secrets rm`"),
         (["down", "--home", ""], "--home is empty"),

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 from cli import output
 from cli.commands.doctor_containers import local_findings, node_findings
 from cli.options import client_of, common, home_of, is_linux, node_of
+from daemon.base.advice import advice_for_down_node
 from daemon.client import Client
 from daemon.version import VERSION
 from mesh.errors import FreecloudError, MissingError, RefusedError
@@ -244,7 +245,8 @@ def _daemon(client: Client, *, here: bool) -> Iterator[Finding]:
     yield from _certificate_findings(certificate) if certificate else ()
     for other in nodes:
         if other["state"] == "down":
-            yield _finding(False, f"{other['name']} is down", f"see `freecloud nodes why {other['name']}`")
+            advice = advice_for_down_node(other["name"], is_hosted=bool(other.get("hosted")))
+            yield _finding(False, f"{other['name']} is down", advice)
     told = tuple(f"{other['name']} is down" for other in nodes if other["state"] == "down")
     told += SANDBOX_WARNINGS if "sandbox_problems" in node else ()
     told += tuple(certificate["warnings"]) if certificate else ()

@@ -18,6 +18,7 @@ from daemon.api.cluster.upgrade import reported_level, upgrade_document
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.api.views import app_summary
+from daemon.base.advice import advice_for_down_node
 from daemon.base.tasks import warnings_of
 from daemon.cluster.discovery.address_book import has_moved
 from daemon.cluster.member_status import living_in, observed, state_of
@@ -224,7 +225,8 @@ def _node_warnings(services: Services) -> list[str]:
         if member.is_part_time:
             found += _part_time_warnings(services, member)
         elif seen.state == "down":
-            found.append(f"{member.name} is down; see `freecloud nodes why {member.name}`")
+            is_hosted = member.node_id in services.ledger.state.hosted
+            found.append(f"{member.name} is down; {advice_for_down_node(member.name, is_hosted=is_hosted)}")
         elif not seen.direct:
             found.append(
                 f"this node has no direct connection to {member.name}, but other nodes do; see `freecloud nodes why "

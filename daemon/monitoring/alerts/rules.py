@@ -9,6 +9,7 @@ from consensus.layout.table import COPIES
 from consensus.ledger.ledger_runs import RunState
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Member, MemberStatus, ReleaseState
+from daemon.base.advice import advice_for_down_node
 from daemon.documents.apps import Replica
 from daemon.monitoring.alerts.findings import (
     APP_FAILING,
@@ -80,7 +81,8 @@ def check_node(seen: Observation, node: NodeFacts) -> None:
         return
     if node.state in ("down", "unknown", "failed"):
         summary = f"node {name} did not wake" if node.state == "failed" else f"node {name} is down"
-        hint = f"run `freecloud nodes why {name}`; if it will not return, run `freecloud nodes remove {name}`"
+        advice = advice_for_down_node(name, is_hosted=node.is_hosted)
+        hint = f"{advice}; if it will not return, run `freecloud nodes remove {name}`"
         seen.add(Finding(NODE_DOWN, name, CRITICAL if member.trusted else WARNING, summary, hint))
     elif node.state != "alive":
         seen.unsure.add((NODE_DOWN, name))

@@ -28,6 +28,12 @@ it("puts outages first, links them, and keeps warnings that it does not know", (
   ]);
 });
 
+it("counts a down node as an outage, with or without the advice to start it", () => {
+  const warning = "n3 is down; start it at its provider; if it is running, see `freecloud nodes why n3`";
+  const [problem] = findProblems({ warnings: [warning] } as Status, [{ name: "n3", state: "down" }] as Node[], []);
+  expect([problem?.isSevere, problem?.link?.href]).toEqual([true, "/nodes/n3"]);
+});
+
 it("does not let one app's extra replicas hide another's outage", () => {
   const apps = [app("a", { state: "rolling", replicas: 2, healthy: 3 }), app("b", { replicas: 1, healthy: 0 })];
   expect(appsSummary(apps)).toEqual({ value: "2 apps", detail: "2 of 3 replicas healthy", tone: "danger" });

@@ -38,7 +38,7 @@ function describe(warning: string, nodes: Node[], apps: AppSummary[]): Problem {
   const subject =
     /`freecloud nodes why ([\w-]+)`/.exec(warning) ?? /^(\S+) (is draining|was stopped|failed a)/.exec(warning);
   const node = nodes.find((each) => each.name === subject?.[1]);
-  if (node) return { text, isSevere: text === `${node.name} is down`, link: nodeLink(node.name) };
+  if (node) return { text, isSevere: /^\S+ is down(; start it|$)/.test(text), link: nodeLink(node.name) };
   if (warning.startsWith("remote ")) {
     return { text: warning, isSevere: false, link: { href: "/files", label: "View remotes" } };
   }

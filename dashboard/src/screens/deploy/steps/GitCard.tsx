@@ -77,7 +77,7 @@ export function GitCard({ target }: { target: string | null }) {
                 onChange={(event) => change({ follow: event.target.checked })}
               />
               <Command text={commandOf(form)} />
-              <ActionButton type="submit" scope="deploy" className="self-end" disabled={isRunning}>
+              <ActionButton type="submit" scope="deploy" className="ml-auto" disabled={isRunning}>
                 Deploy the repository
               </ActionButton>
             </>
@@ -100,13 +100,7 @@ function DeployKey({ url }: { url: string }) {
       {key ? (
         <CopyBox text={key} name="deploy key" />
       ) : (
-        <ActionButton
-          scope="deploy"
-          variant="outline"
-          size="sm"
-          className="self-start"
-          onClick={() => void action.run()}
-        >
+        <ActionButton scope="deploy" variant="outline" size="sm" className="w-fit" onClick={() => void action.run()}>
           Show the deploy key
         </ActionButton>
       )}
@@ -142,7 +136,7 @@ function GitRun({ run, app }: { run: Run; app: string | undefined }) {
       {run.output.length > 0 && <Lines label="Output" lines={run.output} />}
       {!!result?.log.length && <Lines label="Last log lines" lines={result.log} />}
       {result && run.release !== null && (
-        <Button asChild size="sm" className="self-start">
+        <Button asChild size="sm" className="w-fit">
           <Link href={`/apps/${app}/releases`}>View the app</Link>
         </Button>
       )}

@@ -100,7 +100,7 @@ def _is_plain(text: str) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """What a ref names in the remote repository."""
+    """A ref of the remote repository, and its commit."""
 
     ref: str  # a full name such as refs/heads/main, or a commit id
     commit: str

@@ -41,6 +41,8 @@ READS_ARCHIVES = {("backup", "verify"), ("backup", "list"), ("backup", "extract"
 
 ALSO_NEEDED = {
     "freecloud nodes set": ["--always-on"],
+    "freecloud git set": ["--new-secret"],
+    "freecloud auth tokens create": ["nothing", "--scope", "read"],
     "freecloud registry login": ["--username", "ada"],
     "freecloud nodes add": ["--provider", "render"],
     "freecloud db attach": ["--database"],

@@ -82,6 +82,7 @@ PARTS_LEFT_OUT = {
 }
 
 WRITERS = {
+    "daemon/secrets/records.py": "git:follow:web",
     "daemon/api/apps/secrets.py": "NAME",
     "daemon/backup/restoring.py": "backup:login:",
     "daemon/backup/target.py": "backup:restore",
@@ -102,7 +103,7 @@ WRITERS = {
 }
 """The modules that store secrets, each with a name that it uses."""
 
-NOT_SECRETS = {"pg:"}
+NOT_SECRETS = {"pg:", "app:"}
 
 
 def sources() -> dict[str, str]:

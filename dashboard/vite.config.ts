@@ -28,7 +28,7 @@ export default defineConfig(({ command }) => ({
   build: {
     outDir: "../daemon/static",
     emptyOutDir: true,
-    // The page must keep working after its node has died, so it is one bundle. Only the vault's worker loads later.
+    cssCodeSplit: false,
     chunkSizeWarningLimit: 1000,
     assetsInlineLimit: 0,
     modulePreload: false,
@@ -36,8 +36,20 @@ export default defineConfig(({ command }) => ({
     rolldownOptions: {
       // Radix names each of its functions through this call, which would keep the unused ones in the bundle.
       treeshake: { manualPureFunctions: ["__name"] },
-      // The build is committed, and fixed names keep its diffs small.
-      output: { entryFileNames: "assets/dashboard.js", assetFileNames: "assets/[name][extname]" },
+      output: {
+        // The build is committed, and fixed names keep its diffs small.
+        entryFileNames: "assets/dashboard.js",
+        assetFileNames: "assets/[name][extname]",
+        // With the hash, a page that was opened before an upgrade cannot load a part of the next version.
+        chunkFileNames: "assets/[name]-[hash].js",
+        codeSplitting: {
+          groups: [
+            { name: "core", tags: ["$initial"], priority: 2 },
+            { name: "codemirror", test: /node_modules\/@(codemirror|lezer)\//, priority: 1 },
+            { name: "xterm", test: /node_modules\/@xterm\/.*js$/, priority: 1 },
+          ],
+        },
+      },
     },
   },
   // The page's Content-Security-Policy allows a worker only under this name.

@@ -3,6 +3,7 @@ import { Toaster } from "sonner";
 import { Router } from "wouter";
 
 import { Loading } from "@/components/states";
+import { preloadScreens } from "@/lib/onDemand";
 import { startConnection, stopConnection } from "@/live/connection";
 import { Routes } from "@/routes";
 import { useSession } from "@/session/session";
@@ -10,6 +11,9 @@ import { SignInScreen } from "@/session/SignInScreen";
 import { useFragmentLocation } from "@/shell/route";
 import { Shell } from "@/shell/Shell";
 import { useTheme } from "@/shell/theme";
+
+/** A page that stays open this long may meet a failover. A short visit downloads only the screens that it shows. */
+const PRELOAD_AFTER_MS = 30_000;
 
 const TOAST_STYLE = {
   background: "var(--color-card)",
@@ -34,7 +38,11 @@ export function App() {
 function Dashboard() {
   useEffect(() => {
     startConnection();
-    return stopConnection;
+    const preload = setTimeout(() => void preloadScreens(), PRELOAD_AFTER_MS);
+    return () => {
+      clearTimeout(preload);
+      stopConnection();
+    };
   }, []);
   return (
     <Shell>

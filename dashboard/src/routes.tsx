@@ -4,17 +4,21 @@ import { Link, Route, Switch } from "wouter";
 import { Page } from "@/components/Page";
 import { Empty } from "@/components/states";
 import { Card } from "@/components/ui/card";
+import { onDemand } from "@/lib/onDemand";
 import { AppScreen } from "@/screens/apps/AppScreen";
 import { AppsScreen } from "@/screens/apps/AppsScreen";
 import { CredentialsScreen } from "@/screens/credentials/CredentialsScreen";
 import { DeployScreen } from "@/screens/deploy/DeployScreen";
 import { FilesScreen } from "@/screens/files/FilesScreen";
 import { LogsScreen } from "@/screens/logs/LogsScreen";
-import { InstancesScreen, ShardsScreen, SqlScreen } from "@/screens/sql/SqlScreen";
 import { EventsScreen } from "@/screens/events/EventsScreen";
 import { NodeScreen } from "@/screens/nodes/NodeScreen";
 import { NodesScreen } from "@/screens/nodes/NodesScreen";
 import { OverviewScreen } from "@/screens/overview/OverviewScreen";
+
+const SqlScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).SqlScreen);
+const ShardsScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).ShardsScreen);
+const InstancesScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).InstancesScreen);
 
 export function Routes() {
   return (

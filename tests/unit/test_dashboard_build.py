@@ -5,17 +5,20 @@ import re
 
 from tests.tools.page_stamp import BUILD, SOURCES, STAMP, sources_hash
 
-BUNDLE_BYTES_MAX = 1_050_000
+FIRST_SCRIPT_BYTES_MAX = 950_000
+ALL_SCRIPTS_BYTES_MAX = 2_000_000
 
 
 def test_the_build_is_of_the_current_sources():
     assert STAMP.read_text().strip() == sources_hash(), "run `make page` and commit daemon/static/"
 
 
-def test_the_page_is_one_small_bundle_with_one_worker_and_loads_nothing_external():
+def test_the_page_is_small_and_loads_nothing_external():
     sizes = {script.name: script.stat().st_size for script in BUILD.rglob("*.js")}
-    assert sorted(sizes) == ["dashboard.js", "vault-worker.js"]
-    assert sum(sizes.values()) < BUNDLE_BYTES_MAX
+    assert sizes["dashboard.js"] < FIRST_SCRIPT_BYTES_MAX
+    assert sum(sizes.values()) < ALL_SCRIPTS_BYTES_MAX
+    imported_at_start = re.findall(r'(?:from|import)"\./([^"]+)"', (BUILD / "assets" / "dashboard.js").read_text())
+    assert not imported_at_start
     (styles,) = BUILD.rglob("*.css")
     loaded = re.findall(r'(?:src|href)="([^"]+)"', (BUILD / "index.html").read_text())
     loaded += re.findall(r"url\(([^)]+)\)", styles.read_text())

@@ -304,6 +304,7 @@ PRINTED: dict[str, Any] = {
     "apps rollback": apps.RolledBack,
     "apps restart": apps.RestartLine,
     "apps set": apps.DeployLine,
+    "apps set --plan": apps.SettingsPlan,
     "apps unset": apps.DeployLine,
     "apps packages": packages.AppPackages,
     "apps releases": apps.Releases,

@@ -189,7 +189,7 @@ class Scheduler:
         return draft if unedited in (None, manifest_text) else replace(draft, notices=(notice,))
 
     async def draft_change(
-        self, app: str, values: Mapping[str, str], unset: Sequence[str], *, deadline: float
+        self, app: str, values: Mapping[str, str], unset: Sequence[str], remove: Sequence[str] = (), *, deadline: float
     ) -> Draft:
         """Draft a release with the current source and other stored settings; see `draft_change`."""
         from scheduler.manifest.drafts import draft_change
@@ -198,7 +198,7 @@ class Scheduler:
         if (base := self._current(app)) is None:
             raise _no_app(app)
         require_settings_level("apps set" if values else "apps unset", self._level())
-        return draft_change(base, values, unset)
+        return draft_change(base, values, unset, remove)
 
     async def fetch_source(self, bundle: str, *, deadline: float) -> None:
         """Copy a release's source to this node, unless it is here."""

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import argparse
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.commands.deploy_progress import follow_rollout
 from cli.options import client_of
+from cli.project.app_secrets import read_env_files
 from daemon.client import segment
 from mesh.errors import UsageError
 
 if TYPE_CHECKING:
-    from daemon.documents.apps import App, ReleaseDetails, Releases, Setting
+    from daemon.documents.apps import App, ReleaseDetails, Releases, Setting, SettingsPlan
 
 SHOWN_DEFAULTS = ("resources.cpu", "resources.memory", "resources.disk")
 ORIGINS = {"manifest": "app.yaml"}
@@ -22,8 +24,15 @@ DIGEST_CHARACTERS = len("sha256:") + 12
 
 
 def configure_set(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("settings", nargs="+", metavar="KEY=VALUE", help="a key of app.yaml and its new value")
-    parser.add_argument("--unset", action="append", metavar="KEY", help="also remove this setting in the same release")
+    settings = parser.add_argument("settings", nargs="+", metavar="KEY=VALUE", help="a key of app.yaml and its value")
+    settings.required = False  # with nargs="*", argparse would refuse settings that follow a flag
+    parser.add_argument("--unset", action="append", metavar="KEY", help="also unset this setting in the same release")
+    summary = "remove this setting or section, also if app.yaml or detection gives it a value"
+    parser.add_argument("--remove", action="append", metavar="KEY", help=summary)
+    summary = "set the variables of this .env file as secrets of the app; a later file wins"
+    parser.add_argument("--env-file", action="append", metavar="FILE", help=summary)
+    parser.add_argument("--remove-secret", action="append", metavar="NAME", help="remove this secret of the app")
+    parser.add_argument("--plan", action="store_true", help="show what would change, and change nothing")
 
 
 def configure_unset(parser: argparse.ArgumentParser) -> None:
@@ -32,7 +41,7 @@ def configure_unset(parser: argparse.ArgumentParser) -> None:
 
 def set_settings(options: argparse.Namespace) -> int:
     values: dict[str, str] = {}
-    for place, argument in enumerate(options.settings, 1):
+    for place, argument in enumerate(options.settings or (), 1):
         key, equals, value = argument.partition("=")
         if not key or not equals:  # not quoted, because it may be the rest of a variable's value
             hint = 'quote a value that has spaces, as in command="python app.py"'
@@ -40,7 +49,25 @@ def set_settings(options: argparse.Namespace) -> int:
         if key in values:
             raise UsageError(f"{key} is given twice")
         values[key] = value
-    return _change(options, {"set": values, "unset": options.unset or []})
+    secrets = read_env_files([Path(name) for name in options.env_file or ()])
+    more = {"remove": options.remove, "secrets": secrets, "remove_secrets": options.remove_secret}
+    request = {"set": values, "unset": options.unset or []}
+    request |= {field: given for field, given in more.items() if given}  # an older node refuses these fields
+    if not any(request.values()):
+        raise UsageError("no setting to change", hint="give KEY=VALUE, such as resources.memory=512Mi")
+    return _plan(options, request) if options.plan else _change(options, request)
+
+
+def _plan(options: argparse.Namespace, request: dict[str, Any]) -> int:
+    plan: SettingsPlan = client_of(options).post(f"/v1/apps/{segment(options.app)}/settings/plan", request)
+    if options.json:
+        output.result(plan)
+        return 0
+    changes = [change["text"] for change in (*plan["changes"], *plan["secrets"])]
+    output.line(f"{plan['app']}: compared with release {plan['base']}")
+    for text in (*(changes or ["nothing changes"]), *plan["notices"]):
+        output.line(f"  {text}")
+    return 0
 
 
 def unset_settings(options: argparse.Namespace) -> int:

@@ -14,7 +14,7 @@ from cli import output
 from cli.commands.deploy_git import add_git_flags, deploy_url, is_git_deploy
 from cli.commands.deploy_progress import follow_rollout
 from cli.options import client_of, common, read_text
-from cli.project.app_secrets import set_app_secrets
+from cli.project.app_secrets import read_env_files, set_app_secrets
 from cli.project.container_manifest import apply_flags, container_keys, is_container_file
 from cli.project.deploy_flags import (
     add_container_flags,
@@ -88,13 +88,13 @@ def run(options: argparse.Namespace) -> int:
     check_flags(options)
     if is_git_deploy(options):
         refuse_compose_flags(options)
-        return deploy_url(options, _read_env_files([Path(name) for name in options.env_file or ()]))
+        return deploy_url(options, read_env_files([Path(name) for name in options.env_file or ()]))
     take_folder(options)
     if options.compose:
         return _deploy_compose(options, _folder(options))
     folder, path = _locate(options)
     env_files = [Path(name) for name in options.env_file or ()]
-    values = _read_env_files(env_files)
+    values = read_env_files(env_files)
     if options.provider is not None:
         refuse_compose_flags(options)
         return _deploy_site(options, folder, path, env_files, values)
@@ -311,20 +311,6 @@ def _manifest_beside_image(options: argparse.Namespace) -> Path | None:
     if not options.json:
         output.note(f"{path} is not used; to run the image with its settings, add `--manifest {path}`")
     return None
-
-
-def _read_env_files(paths: list[Path]) -> dict[str, str]:
-    """Merge the files; later ones win."""
-    if not paths:
-        return {}
-    from cli.project.env_file import read_env_file
-
-    values: dict[str, str] = {}
-    for path, file in [(path, read_env_file(path)) for path in paths]:
-        values |= file.values
-        for warning in file.warnings if file.values else [f"{path} sets no variables"]:
-            output.warn(warning)
-    return values
 
 
 def _placed(text: str, error: FreecloudError, path: Path) -> FreecloudError:

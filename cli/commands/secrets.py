@@ -122,13 +122,16 @@ def list_secrets(options: argparse.Namespace) -> int:
     answer: Secrets = client_of(options).get("/v1/secrets")
     shared = [secret for secret in answer["secrets"] if not app or app in secret["apps"]]
     own = [secret for secret in answer.get("app_secrets", []) if not app or secret["app"] == app]
+    removals = [secret for secret in answer.pop("pending_removals", []) if not app or secret["app"] == app]
     if options.json:
-        output.result({**answer, "secrets": shared, "app_secrets": own})
+        pending = {"pending_removals": removals} if removals else {}
+        output.result({**answer, "secrets": shared, "app_secrets": own, **pending})
         return 0
     rows = [[secret["name"], secret["updated_at"], ", ".join(secret["apps"]) or "-"] for secret in shared]
     for each in own:
         note = " (pending until a deploy succeeds)" if each.get("pending") else ""
         rows.append([each["name"], each["updated_at"], f"{each['app']} only{note}"])
+    rows += [[each["name"], "-", f"{each['app']} only (removed when a deploy succeeds)"] for each in removals]
     output.table(["name", "updated", "apps"], rows, empty=f"no secrets for {app}" if app else "no secrets")
     return 0
 

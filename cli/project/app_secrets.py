@@ -1,15 +1,31 @@
-"""Sends an app's secret environment variables to the daemon, which stores or only validates them."""
+"""Reads an app's secret environment variables, and sends them to the daemon, which stores or only validates them."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
 from typing import TYPE_CHECKING
 
+from cli import output
 from daemon.client import Client, segment
 from mesh.errors import MissingError, UpgradeNeeded
 
 if TYPE_CHECKING:
     from daemon.documents.credentials import AppSecretsChanged
+
+
+def read_env_files(paths: list[Path]) -> dict[str, str]:
+    """Merge the files; later ones win."""
+    if not paths:
+        return {}
+    from cli.project.env_file import read_env_file
+
+    values: dict[str, str] = {}
+    for path, file in [(path, read_env_file(path)) for path in paths]:
+        values |= file.values
+        for warning in file.warnings if file.values else [f"{path} sets no variables"]:
+            output.warn(warning)
+    return values
 
 
 def set_app_secrets(

@@ -171,6 +171,16 @@ class SettingChange(TypedDict):
     text: str  # The change in one line
 
 
+class SettingsPlan(TypedDict):
+    """What a change of an app's settings would do."""
+
+    app: str  # App name
+    base: int  # The current release; send it as `base` to apply the change only to this release
+    changes: list[SettingChange]  # Settings that would change
+    secrets: list[SettingChange]  # The app's own secrets that would be set or removed, by name and without values
+    notices: list[str]  # What else to know, one sentence each
+
+
 class ReleaseDetails(Release):
     """A release with its origin and its changes."""
 

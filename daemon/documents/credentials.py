@@ -24,11 +24,19 @@ class AppSecret(TypedDict):
     pending: bool  # True if that value waits for a successful deploy; the stable release has an older one, or none
 
 
+class PendingRemoval(TypedDict):
+    """A secret that an app's stable release has, and that its next release will lack."""
+
+    app: str  # Name of the app
+    name: str  # Name of the environment variable
+
+
 class Secrets(TypedDict):
     """A list of all secrets."""
 
     secrets: list[Secret]  # Those that any app can name in its manifest, sorted by name
     app_secrets: list[AppSecret]  # Those that belong to one app, sorted by app and name
+    pending_removals: NotRequired[list[PendingRemoval]]  # Absent if there are none
 
 
 class AppSecretsChanged(TypedDict):

@@ -5,13 +5,13 @@ counts once against the mesh's limit on secrets. Pending values are in batches o
 `scheduler.manifest.app_secrets` describes.
 
 Values from a compose file are marked, so that a later deploy can remove those that have left the file. It does so with
-a tombstone in its batch, which hides the value from the new release only.
+a tombstone in its batch, which hides the value from the new release only. `apps set --remove-secret` does the same.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -140,9 +140,12 @@ class AppSecrets:
 
         await self._change(app, updated, deadline)
 
-    async def stage(self, app: str, values: Mapping[str, str], *, deadline: float) -> None:
-        """Set these secrets for the app's next release only."""
-        await self._stage(app, lambda records: _merged(records[MAIN] | records[max(records)], values), deadline)
+    async def stage(self, app: str, values: Mapping[str, str], *, removed: Iterable[str] = (), deadline: float) -> None:
+        """Set these secrets, and remove others, for the app's next release only. Removals need `CONTAINERS_LEVEL`."""
+        tombstones = dict.fromkeys(removed, Variable("", wall_ms(), REMOVED))
+        await self._stage(
+            app, lambda records: _merged(records[MAIN] | records[max(records)], values) | tombstones, deadline
+        )
 
     async def stage_compose(self, app: str, values: Mapping[str, str], *, deadline: float) -> None:
         """Give the app's next release these values in place of all earlier ones from a compose file."""

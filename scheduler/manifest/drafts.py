@@ -62,8 +62,10 @@ def draft_deploy(text: str, base: Release | None, unedited: str | None = None) -
     return replace(draft, notices=tuple(notices))
 
 
-def draft_change(base: Release, values: Mapping[str, str], unset: Iterable[str]) -> Draft:
+def draft_change(base: Release, values: Mapping[str, str], unset: Iterable[str], remove: Iterable[str] = ()) -> Draft:
     """Draft a release that has the source and the app.yaml of `base`, and other stored settings.
+
+    Unsetting a stored value brings back that of app.yaml. A key or section in `remove` ends up absent in any case.
 
     Raises:
         UsageError: A key or a value is invalid.
@@ -73,6 +75,12 @@ def draft_change(base: Release, values: Mapping[str, str], unset: Iterable[str])
     removed = [key for wanted in dict.fromkeys(unset) for key in _matching(base.app, wanted, flat, stored)]
     restored = [key for key in removed if stored.get(key) is not None]
     stored = {key: value for key, value in (stored | dict.fromkeys(removed)).items() if key not in restored}
+    for wanted in remove:
+        check_key(wanted, may_be_section=True)
+        keys = [key for key in {**flat, **stored} if wanted in (key, key.partition(".")[0])]
+        removed += [key for key in keys if stored.get(key, "") is not None]
+        stored = {key: value for key, value in stored.items() if key not in keys}
+        stored |= {key: None for key in keys if key in flat}
     for key in values:
         check_key(key)
         if key in removed:

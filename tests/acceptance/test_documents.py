@@ -592,6 +592,7 @@ def _apps(ask: Asker, first: Daemon, folder: Path) -> None:
         assert ask("POST", "/v1/apps", {"manifest": manifest, "bundle": bundle})["outcome"] == "healthy"
     ask("POST", "/v1/apps/web/restart")
     ask("POST", "/v1/apps/web/stop")
+    assert ask("POST", "/v1/apps/web/settings/plan", {"set": {"env.MODE": "live"}, "secrets": {"B": "2"}})["changes"]
     assert ask("POST", "/v1/apps/web/settings", {"set": {"env.MODE": "live"}})["outcome"] == "stopped"
     ask("GET", "/v1/apps/web")
     assert ask("POST", "/v1/apps/web/start")["outcome"] == "healthy"

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 FOR_OWN_APP = {
     "GET": ("", "/why", "/logs", "/releases", "/runs", "/packages"),
-    "POST": ("/settings", "/secrets", "/scale", "/rollback", "/restart", "/stop", "/start"),
+    "POST": ("/settings", "/settings/plan", "/secrets", "/scale", "/rollback", "/restart", "/stop", "/start"),
     "DELETE": ("/secrets/{secret}", "/pending-secrets"),
 }
 """The ends of paths below /v1/apps/{name}."""

@@ -12,15 +12,14 @@ from daemon.api.apps.app_resources import lock_packages, open_resources, revoke_
 from daemon.api.apps.detection import check_rules_know_containers
 from daemon.api.apps.domains import check_domains
 from daemon.api.apps.rollouts import deploy_line, follow
-from daemon.api.apps.secrets import app_secrets_of, secret_conflicts
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
-from daemon.documents.apps import DeployLine
+from daemon.documents.apps import DeployLine, SettingsPlan
 from daemon.web.answers import LINES, Emit, Lines
-from daemon.web.validation import schema, strings_of
+from daemon.web.validation import schema
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, ManifestError, UsageError
 from scheduler.manifest.manifest import Commit, Origin, decode_manifest
@@ -42,7 +41,9 @@ DEPLOY = schema(
     author="string",
     subject="string",
 )
-CHANGE = schema((), set="object", unset="string[]")
+CHANGE = schema(
+    (), set="object", unset="string[]", remove="string[]", secrets="object", remove_secrets="string[]", base="integer"
+)
 
 DEPLOY_ENTRY_TIMEOUT_S = 30.0
 FETCH_S = 600.0
@@ -90,7 +91,7 @@ async def deploy_app(call: Call) -> Lines[DeployLine]:
 async def first_draft(call: Call, deployment: Deployment) -> Draft:
     """Check the deployment of a single app, and return the draft of its release. Nothing changes."""
     first = await draft_deployment(call, deployment)
-    _require_mounts(call.services, first)
+    require_mounts(call.services, first)
     container, images = first.manifest.container, deployment.images
     if deployment.bundle is None and container and (container.files or (container.dockerfile and not images)):
         why = f"`{'files' if container.files else 'dockerfile'}` needs the app's source"
@@ -130,7 +131,7 @@ async def deploy(call: Call, deployment: Deployment, draft: Draft, emit: Emit[De
 
         bundle = await empty_bundle(call.services)
     with call.services.bundles.holding(bundle):
-        await _release(
+        await create_release(
             call,
             draft,
             lambda: draft_deployment(call, deployment),
@@ -142,24 +143,15 @@ async def deploy(call: Call, deployment: Deployment, draft: Draft, emit: Emit[De
 
 
 async def change_settings(call: Call) -> Lines[DeployLine]:
-    wanted, services = await json_of(call, CHANGE), call.services
-    values, unset = strings_of(wanted, "set"), wanted.get("unset") or []
-    if not values and not unset:
-        raise UsageError("no setting to change", hint="give the field 'set' or 'unset'")
+    from daemon.api.apps import setting_changes
 
-    async def make_draft() -> Draft:
-        deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
-        draft = await services.scheduler.draft_change(call.path("name"), values, unset, deadline=deadline)
-        await check_draft(call, draft)
-        if call.principal.app:
-            from daemon.api.apps.app_limits import check_images
+    return await setting_changes.change_settings(call)
 
-            await check_images(call, draft.manifest, draft.base.bundle if draft.base else None, ())
-        return _checked_against_secrets(services, draft)
 
-    first = await make_draft()
-    _require_mounts(services, first)
-    return Lines(lambda emit: _release(call, first, make_draft, emit))
+async def plan_settings(call: Call) -> SettingsPlan:
+    from daemon.api.apps import setting_changes
+
+    return await setting_changes.plan_settings(call)
 
 
 async def check_draft(call: Call, draft: Draft) -> None:
@@ -193,30 +185,16 @@ async def check_draft(call: Call, draft: Draft) -> None:
         await check_bucket(call.services, call.services.scheduler, call.principal, draft.manifest)
 
 
-def _require_mounts(services: Services, draft: Draft) -> None:
+def require_mounts(services: Services, draft: Draft) -> None:
     """Refuse `mounts` of an unknown volume. A project's deploy leaves this out, because the owner may come later."""
     if draft.manifest.volume_app:
-        from daemon.apps.volumes.mounts import require_mounts
+        from daemon.apps.volumes import mounts
         from daemon.apps.volumes.warnings import current_view
 
-        require_mounts(current_view(services), draft.manifest)
+        mounts.require_mounts(current_view(services), draft.manifest)
 
 
-def _checked_against_secrets(services: Services, draft: Draft) -> Draft:
-    """Refuse to replace an app's own DATABASE_URL, and add a notice for each variable that is set twice."""
-    assert draft.base is not None
-    name, before = draft.manifest.name, decode_manifest(draft.base.manifest)
-    own = app_secrets_of(services).read(name)
-    if "DATABASE_URL" in own and draft.manifest.database_app and not before.database_app:
-        raise ConflictError(
-            f"`database` would move {name} to another database, without its data",
-            why="the app has its own secret DATABASE_URL",
-            hint=f"to switch, run `freecloud secrets rm DATABASE_URL --app {name}` first",
-        )
-    return replace(draft, notices=(*draft.notices, *secret_conflicts(name, own, draft.manifest)))
-
-
-async def _release(
+async def create_release(
     call: Call,
     draft: Draft,
     make_draft: Callable[[], Awaitable[Draft]],
@@ -362,5 +340,14 @@ OPERATIONS = (
         CHANGE,
         LINES,
         adds=True,
+    ),
+    Operation(
+        "POST",
+        "/v1/apps/{name}/settings/plan",
+        "deploy",
+        "Preview a change of an app's settings",
+        plan_settings,
+        SettingsPlan,
+        CHANGE,
     ),
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
 from consensus.ledger.records import SecretRecord
@@ -42,7 +43,7 @@ async def list_secrets(call: Call) -> Secrets:
             users.setdefault(name, []).append(app.name)
     store = app_secrets_of(call.services)
     pending = {app: set(store.pending(app)) for app in store.apps()}
-    return {
+    listed: Secrets = {
         "secrets": [
             {"name": secret.name, "updated_at": when(secret.updated_ms), "apps": users.get(secret.name, [])}
             for secret in sorted(state.secrets.values(), key=lambda secret: secret.name)
@@ -54,6 +55,10 @@ async def list_secrets(call: Call) -> Secrets:
             for name, variable in sorted(store.read(app).items())
         ],
     }
+    for app, names in pending.items():
+        for name in sorted(names.difference(store.read(app)) if names else ()):
+            listed.setdefault("pending_removals", []).append({"app": app, "name": name})
+    return listed
 
 
 async def set_secret(call: Call) -> SecretChanged:
@@ -91,17 +96,15 @@ async def set_app_secrets(call: Call) -> AppSecretsChanged:
     """
     app, request = _app_of(call), await json_of(call, SET_FOR_APP)
     values, state = strings_of(request, "values"), call.services.ledger.state
-    if not all(VARIABLE.fullmatch(name) for name in values):
-        why = "a name has 1 to 128 letters, digits or underscores and does not start with a digit"
-        raise UsageError("invalid secret name", why=why)
+    check_names(values)
     manifest, is_deploy = None, request.get("manifest") is not None
     if is_deploy:
         manifest = await _manifest_of_deploy(call, request["manifest"])
     elif app in state.apps:
         manifest = decode_manifest(state.releases[app, state.apps[app].current].manifest)
     if values:
-        _check_supported(call, app, manifest, pending=bool(request.get("pending")))
-    unusable = {name: why for name, value in values.items() if (why := _why_unusable(name, value, manifest))}
+        check_supported(call, app, manifest, pending=bool(request.get("pending")))
+    unusable = {name: why for name, value in values.items() if (why := why_unusable(name, value, manifest))}
     if unusable and not is_deploy:
         name = min(unusable)
         raise UsageError(f"cannot set {name} for {app}", why=unusable[name])
@@ -124,6 +127,13 @@ async def set_app_secrets(call: Call) -> AppSecretsChanged:
     return {"app": app, "stored": sorted(values), "names": sorted(variables), "warnings": warnings}
 
 
+def check_names(names: Iterable[str]) -> None:
+    """Refuse an invalid name of an app's secret without quoting it, because it may be a misplaced value."""
+    if not all(VARIABLE.fullmatch(name) for name in names):
+        why = "a name has 1 to 128 letters, digits or underscores and does not start with a digit"
+        raise UsageError("invalid secret name", why=why)
+
+
 async def _manifest_of_deploy(call: Call, text: str) -> Manifest:
     """Parse a manifest, and apply the stored settings of its app if there are any."""
     require_own_manifest(call.principal, text)
@@ -139,7 +149,7 @@ def secret_conflicts(app: str, variables: Variables, manifest: Manifest | None) 
         return [f"app {app} is not deployed yet"]
     found = [f"the secret {name} overrides `env` in the manifest" for name, _ in manifest.env if name in variables]
     for name, variable in sorted(variables.items()):
-        if why := _why_unusable(name, variable.value, manifest):
+        if why := why_unusable(name, variable.value, manifest):
             found.append(f"the app's own secret {name} is not used, because {why}")
     return found
 
@@ -149,7 +159,8 @@ def _level(call: Call) -> int:
     return 0 if mesh is None else mesh.feature_level
 
 
-def _check_supported(call: Call, app: str, manifest: Manifest | None, *, pending: bool) -> None:
+def check_supported(call: Call, app: str, manifest: Manifest | None, *, pending: bool) -> None:
+    """Raise an error unless the mesh's version and the app's manifest allow secrets of the app's own."""
     feature, needed = ("pending secrets", PENDING_LEVEL) if pending else ("secrets of a single app", APPS_LEVEL)
     if _level(call) < needed:
         raise UpgradeNeeded(
@@ -163,7 +174,8 @@ def _check_supported(call: Call, app: str, manifest: Manifest | None, *, pending
         raise UsageError("an app that can run on untrusted nodes cannot use secrets", hint="remove `untrusted: true`")
 
 
-def _why_unusable(name: str, value: str, manifest: Manifest | None) -> str:
+def why_unusable(name: str, value: str, manifest: Manifest | None) -> str:
+    """Return why an app would not get this secret of its own, or an empty string."""
     if RESERVED.fullmatch(name):
         return "freecloud sets it"
     if manifest is not None and name in manifest.secrets:

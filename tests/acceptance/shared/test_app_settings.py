@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from daemon.client import Client
-from mesh.errors import RefusedError
+from mesh.errors import ConflictError, RefusedError
 from tests.acceptance.shared.test_apps import App, app, worked
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.live import Live
@@ -81,6 +81,37 @@ def test_simultaneous_changes_and_a_deploy_all_take_effect(app: App, mesh: Clust
     shown = app.show()
     assert {"env.ON_n1": "1", "env.ON_n2": "1", "env.ON_n3": "1", "env.MODE": "second"}.items() <= values(shown).items()
     assert shown["release"] == 5 and shown["releases"][-1]["bundle"] != old
+
+
+def test_settings_and_secrets_change_in_one_release_that_can_be_previewed(app: App, tmp_path: Path) -> None:
+    (old := tmp_path / "old.env").write_text("OLD=old-value\nKEPT=kept\n")
+    (new := tmp_path / "new.env").write_bytes(b"\xef\xbb\xbfNEW=new-value\r\nPORT=80\r\n")
+    worked(app.deploy("first", "--env-file", str(old), env={"MODE": "first", "GONE": "1"}))
+    words = ("--env-file", str(new), "--remove", "env.GONE", "--remove-secret", "OLD", "resources.memory=80Mi")
+    planned = worked(app.apps("set", *words, "--plan"))
+    expected = (
+        "64Mi -> 80Mi",
+        "env.GONE: 1 -> (not set)",
+        "secret NEW: added",
+        "secret OLD: removed",
+        "PORT is skipped",
+    )
+    assert all(text in planned for text in expected) and "new-value" not in planned
+    assert app.show()["release"] == 1 and "NEW" not in worked(app.other.run("secrets", "list", "--app", app.name))
+
+    failed = app.apps("set", *words, "env.MODE=crash")
+    assert failed.status == 1 and "NEW, OLD stay pending" in failed.err
+    assert "removed when a deploy succeeds" in worked(app.other.run("secrets", "list", "--app", app.name))
+    assert app.apps("exec", "--", "sh", "-c", "echo $OLD/$NEW").out == "old-value/\n"
+
+    assert "release 3 is healthy" in worked(app.apps("set", *words))
+    app.until_settled(1, 3)
+    assert app.apps("exec", "--", "sh", "-c", "echo $OLD/$GONE/$NEW/$KEPT").out == "//new-value/kept\n"
+    listed = app.other.run("secrets", "list", "--app", app.name, "--json").json
+    assert [each["name"] for each in listed["app_secrets"]] == ["KEPT", "NEW"] and "pending_removals" not in listed
+    with pytest.raises(ConflictError, match="changed meanwhile"):
+        app.other.client.post(f"/v1/apps/{app.name}/settings", {"set": {"env.A": "1"}, "base": 1})
+    assert "has no secret 'OLD'" in app.apps("set", "--remove-secret", "OLD").err
 
 
 @pytest.mark.soak

@@ -170,6 +170,18 @@ async def test_unset_returns_to_the_manifest_and_then_removes_the_key_until_the_
     assert running(setting, "env.MODE") == "test"
 
 
+async def test_a_removed_key_is_absent_whatever_its_origin(tmp_path: Path) -> None:
+    setting = await deployed(tmp_path, WEB + "env: {MODE: test, KEPT: x}\nautoscale: {max: 3, cpu: 70%}")
+    await change(setting, {"env.MODE": "live", "env.STORED": "1", "autoscale.max": "5"})
+    remove = ["env.MODE", "env.STORED", "env.NEVER_SET", "autoscale"]
+    draft = await setting.scheduler.draft_change("web", {}, [], remove, deadline=inf)
+    assert draft.manifest.env == (("KEPT", "x"),) and draft.manifest.autoscale is None
+    assert dict(draft.manifest.stored) == dict.fromkeys(["env.MODE", "autoscale.max", "autoscale.cpu"])
+    assert "the next deploy undoes this" in draft.notices[0]
+    with pytest.raises(UsageError, match="both set and unset"):
+        await setting.scheduler.draft_change("web", {"env.MODE": "a"}, [], ["env"], deadline=inf)
+
+
 async def test_the_edits_of_the_wizard_are_stored(tmp_path: Path) -> None:
     setting = await deployed(tmp_path, DETECTED)
     edited = DETECTED.replace("256Mi", "1Gi").replace("database: true", "env: {MODE: live}")

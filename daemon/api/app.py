@@ -136,6 +136,7 @@ STARTING_S = 1.0
 """So long it is no news that a node has not found the leader. Who reads files waits longer than that for one."""
 
 OPENAPI_PATH = "/v1/openapi.json"
+BROWSER_PROTOCOL = "freecloud"
 
 
 class WrongMethod(RefusedError):
@@ -269,6 +270,9 @@ class Api:
             if scope["path"] == "/v1/live":  # its token comes in the first message
                 await self._live_sockets().serve(partial(self._auth.authenticate, scope=scope), receive, send)
                 return
+            if session is not None and BROWSER_PROTOCOL in scope["subprotocols"]:
+                await self._serve_browser_session(scope, *session, receive, send)
+                return
             principal = await self._principal(request)
             if session is not None:
                 await self._serve_session(principal, *session, receive, send)
@@ -284,6 +288,18 @@ class Api:
                 await _refusal(error)(scope, receive, send)
             else:
                 await send({"type": "websocket.close", "code": 1008})
+
+    async def _serve_browser_session(self, scope: Scope, app: str, kind: str, receive: Receive, send: Send) -> None:
+        """Serve a client that can neither set `Authorization` nor read a refused handshake."""
+        from daemon.api.apps.websocket_client import bearer_of, refuse, with_subprotocol
+
+        send = with_subprotocol(send, BROWSER_PROTOCOL)
+        try:
+            principal = await self._auth.authenticate(bearer_of(scope["subprotocols"]), scope)
+            await self._serve_session(principal, app, kind, receive, send)
+        except FreecloudError as error:
+            self._services.refusals.add_error(error)
+            await refuse(error, receive, send)
 
     async def _serve_session(self, principal: Principal, app: str, kind: str, receive: Receive, send: Send) -> None:
         principal.require("admin")

@@ -11,6 +11,9 @@ A binary message is a stream number (0 stdin, 1 stdout, 2 stderr) and data. A te
              {"type": "exit", "exit_code": N, "reason": TEXT}   or   {"problem": {...}}   last
 
 Each side may have `window` bytes of data unacknowledged. Closing the WebSocket ends the command.
+
+A browser cannot set `Authorization`. It offers the subprotocols `freecloud` and `bearer.TOKEN` instead, and gets a
+refusal as a message.
 """
 
 from __future__ import annotations

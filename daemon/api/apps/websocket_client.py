@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from contextlib import suppress
 from typing import Any
 
@@ -76,6 +76,28 @@ class WebSocketClient:
         while True:
             await trio.sleep(CHECK_TOKEN_EVERY_S)
             await self._allow()
+
+
+def bearer_of(subprotocols: Iterable[str]) -> str:
+    """Return the `Authorization` header for the token in the subprotocol `bearer.TOKEN`; empty if there is none."""
+    return next((f"Bearer {name.partition('.')[2]}" for name in subprotocols if name.startswith("bearer.")), "")
+
+
+def with_subprotocol(send: Send, subprotocol: str) -> Send:
+    """Return a `send` that names this subprotocol when it accepts the WebSocket."""
+
+    async def accepting(message: MutableMapping[str, Any]) -> None:
+        await send({**message, "subprotocol": subprotocol} if message["type"] == "websocket.accept" else message)
+
+    return accepting
+
+
+async def refuse(error: FreecloudError, receive: Receive, send: Send) -> None:
+    """Accept a WebSocket only to send the reason for its refusal."""
+    await receive()
+    with suppress(PeerGone):
+        await send({"type": "websocket.accept"})
+        await send({"type": "websocket.send", "text": json.dumps({"problem": problem(error)})})
 
 
 def parse_message(text: str, expected: dict[str, Any]) -> dict[str, Any]:

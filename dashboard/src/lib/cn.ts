@@ -28,6 +28,7 @@ const merge = createTailwindMerge(() => ({
     direction: words("flex-col flex-col-reverse"),
     flex: [{ flex: ["none", like(/^[\d[]/)] }],
     grow: ["grow"],
+    resize: words("resize resize-none"),
     shrink: ["shrink-0"],
     "place-items": ["place-items-center"],
     truncate: ["truncate"],

@@ -20,7 +20,7 @@ export function onDemand<P extends object>(load: () => Promise<ComponentType<P>>
         hint: "reload the page, or run `freecloud dashboard` on another node",
       });
     }
-  }) as ComponentType<P>;
+  }) as unknown as ComponentType<P>;
   return function OnDemand(props: P) {
     return (
       <Suspense fallback={<Loading />}>

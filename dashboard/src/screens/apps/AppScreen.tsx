@@ -1,4 +1,4 @@
-import { Boxes, RotateCw, Scaling } from "lucide-react";
+import { Boxes, Play, RotateCw, Scaling, Square } from "lucide-react";
 import { type ComponentType, useState } from "react";
 import { Link, Redirect } from "wouter";
 
@@ -11,6 +11,7 @@ import { Code, Sentence } from "@/components/text";
 import { Alert } from "@/components/ui/alert";
 import { Card } from "@/components/ui/card";
 import { plural } from "@/lib/format";
+import { onDemand } from "@/lib/onDemand";
 import { useLive } from "@/live/topics";
 import { DeployButton } from "@/screens/apps/AppsScreen";
 import { DomainsTab } from "@/screens/apps/DomainsTab";
@@ -21,12 +22,17 @@ import { ReleasesTab } from "@/screens/apps/ReleasesTab";
 import { ReplicasTab } from "@/screens/apps/ReplicasTab";
 import { RestartDialog } from "@/screens/apps/RestartDialog";
 import { ScaleDialog } from "@/screens/apps/ScaleDialog";
-import { SettingsTab } from "@/screens/apps/SettingsTab";
+import { ChangesBar } from "@/screens/apps/settings/ChangesBar";
+import { StartDialog, StopDialog } from "@/screens/apps/StopDialogs";
 import { VolumesTab } from "@/screens/apps/VolumesTab";
 import { LogViewer } from "@/screens/logs/LogViewer";
 
+const SettingsTab = onDemand(async () => (await import("@/screens/apps/settings/SettingsTab")).SettingsTab);
+const VariablesTab = onDemand(async () => (await import("@/screens/apps/settings/VariablesTab")).VariablesTab);
+const TerminalTab = onDemand(async () => (await import("@/screens/apps/terminal/TerminalTab")).TerminalTab);
+
 const PARENT = { label: "Apps", href: "/apps" };
-const AUTOSCALED = "This app scales by itself. Change autoscale in its app.yaml, and deploy it.";
+const AUTOSCALED = "This app scales by itself. Its limits are in the Settings tab.";
 
 interface Tab {
   path?: string;
@@ -40,6 +46,8 @@ const TABS: Tab[] = [
   { path: "replicas", label: "Replicas", Content: ReplicasTab },
   { path: "logs", label: "Logs", Content: ({ app }) => <LogViewer app={app.name} /> },
   { path: "releases", label: "Releases", Content: ReleasesTab },
+  { path: "variables", label: "Variables", Content: VariablesTab },
+  { path: "terminal", label: "Terminal", Content: TerminalTab },
   { path: "volumes", label: "Volumes", Content: VolumesTab, isFor: (app) => !!app.volumes?.length },
   { path: "network", label: "Network", Content: NetworkTab, isFor: hasNetwork },
   { path: "domains", label: "Domains", Content: DomainsTab, isFor: (app) => app.kind !== "service" },
@@ -68,7 +76,7 @@ function Unavailable({ name, error }: { name: string; error: ApiError }) {
 }
 
 function LoadedApp({ app, tab }: { app: App; tab: string | undefined }) {
-  const [dialog, setDialog] = useState<"scale" | "restart">();
+  const [dialog, setDialog] = useState<"scale" | "restart" | "stop" | "start">();
   const close = () => setDialog(undefined);
   const [url] = useAppUrls(app.urls);
   const base = `/apps/${app.name}`;
@@ -107,8 +115,13 @@ function LoadedApp({ app, tab }: { app: App; tab: string | undefined }) {
           >
             <Scaling /> Scale
           </ActionButton>
-          <ActionButton scope="deploy" variant="outline" onClick={() => setDialog("restart")}>
-            <RotateCw /> Restart
+          {!app.stopped && (
+            <ActionButton scope="deploy" variant="outline" onClick={() => setDialog("restart")}>
+              <RotateCw /> Restart
+            </ActionButton>
+          )}
+          <ActionButton scope="deploy" variant="outline" onClick={() => setDialog(app.stopped ? "start" : "stop")}>
+            {app.stopped ? <Play /> : <Square />} {app.stopped ? "Start" : "Stop"}
           </ActionButton>
           <DeployButton app={app.name} />
         </>
@@ -120,6 +133,9 @@ function LoadedApp({ app, tab }: { app: App; tab: string | undefined }) {
         tabs={tabs.map(({ path, label }) => ({ label, href: path ? `${base}/${path}` : base }))}
       />
       <Content app={app} />
+      <ChangesBar app={app.name} />
+      {dialog === "stop" && <StopDialog app={app} onClose={close} />}
+      {dialog === "start" && <StartDialog app={app} onClose={close} />}
       {dialog === "scale" && <ScaleDialog app={app} onClose={close} />}
       {dialog === "restart" && <RestartDialog app={app} onClose={close} />}
     </Page>

@@ -21,11 +21,11 @@ interface DialogProps {
   onClose: () => void;
 }
 
-/** Add a secret, or replace the value of `row`. With `app`, a new secret belongs to that app. */
-export function SetSecretDialog({ app, row, onChanged, onClose }: DialogProps & { app?: string; row?: SecretRow }) {
+/** Add a secret, or replace the value of `row`. */
+export function SetSecretDialog({ row, onChanged, onClose }: DialogProps & { row?: SecretRow }) {
   const apps = useLive("apps").data?.apps ?? [];
   const secrets = useLive("secrets").data;
-  const [owner, setOwner] = useState(row ? row.owner : app);
+  const [owner, setOwner] = useState(row?.owner);
   const [typedName, setName] = useState(row?.name ?? "");
   const [value, setValue] = useState("");
   const [isVisible, setVisible] = useState(false);
@@ -50,7 +50,7 @@ export function SetSecretDialog({ app, row, onChanged, onClose }: DialogProps & 
 
   return (
     <ActionDialog
-      title={row ? `Replace ${row.name}` : app ? `Add a secret to ${app}` : "Add a secret"}
+      title={row ? `Replace ${row.name}` : "Add a secret"}
       description="The value is not shown again. Apps get it the next time their replicas start."
       command={command("secrets", "set", name && !nameError ? name : "NAME", owner && "--app", owner)}
       submitLabel={row || existing ? "Replace value" : "Add secret"}
@@ -78,7 +78,7 @@ export function SetSecretDialog({ app, row, onChanged, onClose }: DialogProps & 
         />
       </Field>
       <Checkbox label="Show what I type" checked={isVisible} onChange={(event) => setVisible(event.target.checked)} />
-      {!row && !app && (
+      {!row && (
         <Field label="Available to">
           <Select value={owner ?? ""} onChange={(event) => setOwner(event.target.value || undefined)}>
             <option value="">Every app that lists it in app.yaml</option>
@@ -125,12 +125,18 @@ export function RemoveSecretDialog({ row, onChanged, onClose }: DialogProps & { 
   );
 }
 
-export function DiscardPendingDialog({ row, onChanged, onClose }: DialogProps & { row: SecretRow }) {
+export function DiscardPendingDialog({
+  row,
+  onClose,
+}: {
+  row: Pick<SecretRow, "name" | "owner">;
+  onClose: () => void;
+}) {
   const { name, owner = "" } = row;
   const perform = async () => {
     const params = { path: { name: owner }, query: { secret: name } };
     await call(api.DELETE("/v1/apps/{name}/pending-secrets", { params }));
-    onChanged({ title: `The pending value of ${name} was discarded`, apps: [], warnings: [] });
+    return `The pending value of ${name} was discarded`;
   };
   return (
     <ActionDialog

@@ -24,8 +24,8 @@ import { type SecretRow, secretRows } from "@/screens/credentials/secrets";
 
 type OpenDialog = { kind: "set"; row?: SecretRow } | { kind: "remove" | "discard"; row: SecretRow };
 
-/** List, set and remove secrets: all of them, or those that one app gets. */
-export function SecretsCard({ app }: { app?: string }) {
+/** List, set and remove the secrets of the mesh and of its apps. */
+export function SecretsCard() {
   const secrets = useLive("secrets");
   const [dialog, setDialog] = useState<OpenDialog>();
   const [change, setChange] = useState<SecretChange>();
@@ -43,23 +43,23 @@ export function SecretsCard({ app }: { app?: string }) {
       {change && <ChangeNotice change={change} onDismiss={() => setChange(undefined)} />}
       <Loadable state={secrets}>
         {(data) => {
-          const rows = secretRows(data, app);
+          const rows = secretRows(data);
           return rows.length > 0 ? (
             <SecretsTable rows={rows} onOpen={setDialog} />
           ) : (
             <Empty
               icon={LockKeyhole}
-              title={app ? `${app} has no secrets` : "No secrets yet"}
+              title="No secrets yet"
               description="Keep API keys and passwords here, not in an app's source."
             >
-              <Command text={command("secrets", "set", "NAME", app && "--app", app)} />
+              <Command text={command("secrets", "set", "NAME")} />
             </Empty>
           );
         }}
       </Loadable>
-      {dialog?.kind === "set" && <SetSecretDialog app={app} row={dialog.row} onChanged={setChange} onClose={close} />}
+      {dialog?.kind === "set" && <SetSecretDialog row={dialog.row} onChanged={setChange} onClose={close} />}
       {dialog?.kind === "remove" && <RemoveSecretDialog row={dialog.row} onChanged={setChange} onClose={close} />}
-      {dialog?.kind === "discard" && <DiscardPendingDialog row={dialog.row} onChanged={setChange} onClose={close} />}
+      {dialog?.kind === "discard" && <DiscardPendingDialog row={dialog.row} onClose={close} />}
     </Card>
   );
 }

@@ -14,14 +14,10 @@ const SECRETS = {
   ],
 };
 
-const names = (app?: string) => secretRows(SECRETS, app).map((row) => `${row.owner ?? "shared"}/${row.name}`);
+const names = () => secretRows(SECRETS).map((row) => `${row.owner ?? "shared"}/${row.name}`);
 
 test("a shared secret and an app's secret of the same name stay apart", () => {
   expect(names()).toEqual(["shop/DEBUG", "shared/KEY", "blog/KEY", "shared/UNUSED"]);
-});
-
-test("an app's list has its own secrets and the shared ones that it uses", () => {
-  expect(names("shop")).toEqual(["shop/DEBUG", "shared/KEY"]);
 });
 
 test("a name is checked against the limit of its kind, and is never quoted", () => {

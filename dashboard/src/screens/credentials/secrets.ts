@@ -15,8 +15,8 @@ export interface SecretRow {
 const SHARED_NAME_MAX = 63;
 const APP_NAME_MAX = 128;
 
-/** List both kinds of secrets by name. With `app`, list only those that this app gets. */
-export function secretRows(secrets: Secrets, app?: string): SecretRow[] {
+/** List both kinds of secrets by name. */
+export function secretRows(secrets: Secrets): SecretRow[] {
   const rows: SecretRow[] = [
     ...secrets.secrets.map(({ name, apps, updated_at }) => ({ name, owner: undefined, apps, updatedAt: updated_at })),
     ...secrets.app_secrets.map(({ name, app, updated_at, pending }) => ({
@@ -27,9 +27,7 @@ export function secretRows(secrets: Secrets, app?: string): SecretRow[] {
       pending,
     })),
   ];
-  return rows
-    .filter((row) => app === undefined || row.apps.includes(app))
-    .sort((a, b) => a.name.localeCompare(b.name, "en"));
+  return rows.sort((a, b) => a.name.localeCompare(b.name, "en"));
 }
 
 /** Return why a secret cannot have this name. The message never quotes it, because it may be a misplaced value. */

@@ -13,15 +13,19 @@ import { Field, Input } from "@/components/ui/input";
 import { command } from "@/lib/command";
 import { formatBytes } from "@/lib/format";
 import { AppLink, useAppUrls } from "@/screens/apps/parts";
-import { SecretsCard } from "@/screens/credentials/SecretsCard";
+import { CronEditor } from "@/screens/apps/settings/CronEditor";
+import { SettingCards } from "@/screens/apps/settings/SettingCards";
+import { discardDraft, useEditor } from "@/screens/apps/settings/store";
 import { navigate } from "@/shell/route";
 
 export function SettingsTab({ app }: { app: App }) {
   const [isRemoving, setRemoving] = useState(false);
+  const editor = useEditor(app);
   return (
     <>
+      <SettingCards app={app} editor={editor} />
+      <CronEditor editor={editor} />
       <Details app={app} />
-      <SecretsCard app={app.name} />
       <Card className="border-danger/40">
         <CardHeader title="Remove this app" description="Stop all of its replicas and delete its releases.">
           <ActionButton scope="deploy" variant="destructive" size="sm" onClick={() => setRemoving(true)}>
@@ -72,7 +76,7 @@ function Details({ app }: { app: App }) {
   );
 }
 
-export function containerFacts({ container }: Pick<App, "container">): [string, ReactNode][] {
+function containerFacts({ container }: Pick<App, "container">): [string, ReactNode][] {
   if (!container) return [];
   const digests = container.images.map(({ architecture, digest, size_bytes }) => (
     <p key={digest} className="wrap-anywhere">
@@ -104,6 +108,7 @@ function RemoveDialog({ app, onClose }: { app: App; onClose: () => void }) {
       canSubmit={typed.trim() === name}
       perform={async () => {
         await call(api.DELETE("/v1/apps/{name}", { params: { path: { name } } }));
+        discardDraft(name);
         navigate("/apps", { replace: true });
         return `${name} was removed`;
       }}

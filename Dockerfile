@@ -3,8 +3,8 @@
 ARG BASE=debian:12-slim
 
 FROM ${BASE} AS system
-# Debian packages for apps, in addition to Python. An empty value leaves out Node.js.
-ARG APP_PACKAGES="nodejs npm"
+# Debian packages for apps, in addition to Python, and for deploys from Git. An empty value leaves them out.
+ARG APP_PACKAGES="nodejs npm git openssh-client"
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
         bubblewrap ca-certificates media-types netbase python3 python3-pip python3-venv tini ${APP_PACKAGES} \

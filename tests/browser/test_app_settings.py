@@ -122,6 +122,18 @@ def test_a_read_only_sign_in_changes_no_setting_and_opens_no_terminal(browser, n
 
 
 @pytest.mark.soak
+def test_a_token_for_one_app_is_created_on_the_page(page, node):
+    visit(page, "/credentials")
+    page.get_by_role("button", name="Create token").first.click()
+    page.get_by_label("Name").fill("tuned-ci")
+    page.get_by_label("Applies to").select_option("tuned")
+    check_screen(page, "credentials-app-token")
+    button(page.get_by_role("dialog"), "Create token").click()
+    expect(page.get_by_text("Copy the token now")).to_be_visible()
+    assert [each["name"] for each in node.client.get("/v1/tokens")["tokens"] if each.get("app")] == ["tuned-ci"]
+
+
+@pytest.mark.soak
 def test_a_failed_release_keeps_the_changes_for_correction(page, node):
     dialog = page.get_by_role("dialog")
     visit(page, "/apps/tuned/settings")

@@ -8,8 +8,9 @@ import { Code } from "@/components/text";
 import { Alert } from "@/components/ui/alert";
 import { Button } from "@/components/ui/button";
 import { Dialog, DialogFooter } from "@/components/ui/dialog";
-import { Checkbox, Field, Input } from "@/components/ui/input";
+import { Checkbox, Field, Input, Select } from "@/components/ui/input";
 import { command } from "@/lib/command";
+import { useLive } from "@/live/topics";
 import { type Lifetime, parseLifetime } from "@/screens/credentials/lifetime";
 import { LifetimeField } from "@/screens/credentials/LifetimeField";
 import { RevealDialog } from "@/screens/credentials/RevealDialog";
@@ -30,18 +31,20 @@ export function CreateTokenDialog({ onClose }: { onClose: () => void }) {
   const [typedName, setName] = useState("");
   const [scopes, setScopes] = useState<Scope[]>(["read"]);
   const [lifetime, setLifetime] = useState<Lifetime>("90d");
+  const apps = useLive("apps").data?.apps ?? [];
+  const [app, setApp] = useState("");
   const name = typedName.trim();
   const nameError = [...name].length > NAME_MAX ? `A name has at most ${NAME_MAX} characters.` : undefined;
-  const flags = [...scopes.flatMap((scope) => ["--scope", scope]), "--expires", lifetime];
+  const flags = [...(app ? ["--app", app] : scopes.flatMap((scope) => ["--scope", scope])), "--expires", lifetime];
   const words = name.startsWith("-") ? [...flags, "--", name] : [name || "NAME", ...flags];
-  const body = { name, scopes, life_ms: parseLifetime(lifetime).ms };
+  const body = { name, ...(app ? { app } : { scopes }), life_ms: parseLifetime(lifetime).ms };
   return (
     <RevealDialog
       title="Create an API token"
       description="Give it only the scopes that it needs."
       command={command("auth", "tokens", "create", ...words)}
       submitLabel="Create token"
-      canSubmit={name !== "" && !nameError && scopes.length > 0}
+      canSubmit={name !== "" && !nameError && (app !== "" || scopes.length > 0)}
       create={() => call(api.POST("/v1/tokens", { body }))}
       reveal={({ token }) => <NewTokenDialog name={name} secret={token} onClose={onClose} />}
       onClose={onClose}
@@ -49,7 +52,17 @@ export function CreateTokenDialog({ onClose }: { onClose: () => void }) {
       <Field label="Name" error={nameError}>
         <Input value={typedName} placeholder="ci" onChange={(event) => setName(event.target.value)} />
       </Field>
-      <fieldset className="grid gap-2">
+      <Field label="Applies to" hint={app && "It can deploy this app, but cannot give it access that it lacks now."}>
+        <Select value={app} onChange={(event) => setApp(event.target.value)}>
+          <option value="">The whole mesh</option>
+          {apps.map((each) => (
+            <option key={each.name} value={each.name}>
+              Only {each.name}
+            </option>
+          ))}
+        </Select>
+      </Field>
+      <fieldset hidden={app !== ""} className="grid gap-2">
         <legend className="mb-1.5 font-medium">Scopes</legend>
         {SCOPES.map(([scope, hint]) => (
           <Checkbox

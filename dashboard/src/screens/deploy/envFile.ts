@@ -1,6 +1,6 @@
 /** Parsing of .env files, with the syntax of cli/project/env_file.py. Messages give line numbers and never a value. */
 
-import { localError } from "@/api/errors";
+import { type ApiError, asApiError, localError } from "@/api/errors";
 
 const BYTES_MAX = 256 * 1024;
 
@@ -30,6 +30,15 @@ export interface EnvFile {
 export function parseEnv(text: string, fileName: string): EnvFile {
   if (text.length > BYTES_MAX) throw localError("env", `${fileName} is larger than ${BYTES_MAX >> 10} KiB`);
   return new Parser(text, fileName).parse();
+}
+
+/** Parse the text of a form field, and return its error instead of throwing it. */
+export function parsePasted(text: string): { file?: EnvFile; error?: ApiError } {
+  try {
+    return { file: parseEnv(text, ".env") };
+  } catch (error) {
+    return { error: asApiError(error) };
+  }
 }
 
 class Parser {

@@ -33,19 +33,21 @@ export function isSsh(url: string): boolean {
   return /^(ssh:\/\/|[^/\s]+@[^/\s]+:)/i.test(url);
 }
 
-export function commandOf({ url, ref, path, name, follow }: GitForm): string {
+export function commandOf({ url, ref, path, name, follow }: GitForm, hasSecrets: boolean): string {
   const flags = Object.entries({ "--ref": ref, "--path": path, "--name": name }).filter(([, value]) => value);
-  return command("deploy", url, ...flags.flat(), follow && "--follow");
+  return command("deploy", url, ...flags.flat(), ...(hasSecrets ? ["--env-file", ".env"] : []), follow && "--follow");
 }
 
 /** Store the token, if there is one, and deploy. The last state has a result. */
-export async function deployRepository(form: GitForm, token: string): Promise<void> {
+export async function deployRepository(form: GitForm, token: string, values: Map<string, string>): Promise<void> {
   let run: Run = { ...NEW_RUN, stage: "rollout", status: "asking the node" };
   useGitDeploy.setState({ run, app: undefined });
   try {
     if (token) await call(api.POST("/v1/git/credentials", { body: { url: form.url, token } }));
     await atThisNode(new AbortController().signal, async (signal) => {
-      const response = api.POST("/v1/git/deploys", { body: form, parseAs: "stream", signal });
+      // The OpenAPI document does not give the type of these values.
+      const secrets = Object.fromEntries(values) as Record<string, never>;
+      const response = api.POST("/v1/git/deploys", { body: { ...form, secrets }, parseAs: "stream", signal });
       for await (const line of lines<DeployLine>(response)) {
         run = withLine(run, line);
         useGitDeploy.setState({ run, app: line.app });

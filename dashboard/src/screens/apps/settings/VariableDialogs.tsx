@@ -2,7 +2,6 @@
 
 import { type FormEvent, type ReactNode, useMemo, useState } from "react";
 
-import { type ApiError, asApiError } from "@/api/errors";
 import { ProblemAlert } from "@/components/states";
 import { Alert } from "@/components/ui/alert";
 import { Button } from "@/components/ui/button";
@@ -10,7 +9,7 @@ import { Dialog, DialogFooter } from "@/components/ui/dialog";
 import { Checkbox, Field, Input, Textarea } from "@/components/ui/input";
 import { plural } from "@/lib/format";
 import type { Variable } from "@/screens/apps/settings/variables";
-import { type EnvFile, parseEnv, VARIABLE_NAME, VARIABLE_NAME_RULE } from "@/screens/deploy/envFile";
+import { parsePasted, VARIABLE_NAME, VARIABLE_NAME_RULE } from "@/screens/deploy/envFile";
 
 export interface Entry {
   name: string;
@@ -64,7 +63,7 @@ export function VariableDialog({ variable, known, onAdd, onClose }: Props & { va
 export function PasteDialog({ known, onAdd, onClose }: Props) {
   const [text, setText] = useState("");
   const [isSecret, setSecret] = useState(true);
-  const { file, error } = useMemo(() => parse(text), [text]);
+  const { file, error } = useMemo(() => parsePasted(text), [text]);
   const secrets = new Set(known.filter(({ kind }) => kind === "secret").map(({ name }) => name));
   const entries = [...(file?.values ?? [])].map(([name, value]) => ({
     name,
@@ -105,14 +104,6 @@ export function PasteDialog({ known, onAdd, onClose }: Props) {
       />
     </FormDialog>
   );
-}
-
-function parse(text: string): { file?: EnvFile; error?: ApiError } {
-  try {
-    return { file: parseEnv(text, ".env") };
-  } catch (error) {
-    return { error: asApiError(error) };
-  }
 }
 
 interface FormDialogProps {

@@ -11,9 +11,10 @@ import { Sentence } from "@/components/text";
 import { Alert } from "@/components/ui/alert";
 import { Button } from "@/components/ui/button";
 import { Card, CardContent } from "@/components/ui/card";
-import { Checkbox, Field, Input } from "@/components/ui/input";
+import { Checkbox, Field, Input, Textarea } from "@/components/ui/input";
 import { AppLink, useAppUrls } from "@/screens/apps/parts";
 
+import { parsePasted } from "../envFile";
 import { commandOf, deployRepository, type GitForm, isSsh, useGitDeploy } from "../git";
 import { isDeployed, type Run } from "../run";
 import { Warnings } from "./parts";
@@ -23,6 +24,8 @@ import { Lines } from "./RunStep";
 export function GitCard({ target }: { target: string | null }) {
   const { form: typed, run, app } = useGitDeploy();
   const [token, setToken] = useState("");
+  const [variables, setVariables] = useState("");
+  const env = parsePasted(variables);
   const [url, ref, path, name] = [typed.url.trim(), typed.ref.trim(), typed.path.trim(), typed.name.trim()];
   const form = { url, ref, path, name: target ?? name, follow: typed.follow };
   const isRunning = !!run && !run.result;
@@ -33,7 +36,8 @@ export function GitCard({ target }: { target: string | null }) {
   });
   const submit = (event: FormEvent) => {
     event.preventDefault();
-    void deployRepository(form, isSsh(url) ? "" : token.trim());
+    if (!env.file) return;
+    void deployRepository(form, isSsh(url) ? "" : token.trim(), env.file.values);
     setToken("");
   };
   return (
@@ -71,13 +75,24 @@ export function GitCard({ target }: { target: string | null }) {
                   <Input type="password" value={token} onChange={(event) => setToken(event.target.value)} />
                 </Field>
               )}
+              <Field label="Secret variables" hint="Optional. Paste a .env file; its values become secrets of the app.">
+                <Textarea
+                  rows={3}
+                  className="font-mono"
+                  placeholder="NAME=value"
+                  value={variables}
+                  onChange={(event) => setVariables(event.target.value)}
+                />
+              </Field>
+              <ProblemAlert error={env.error} />
+              <Warnings texts={env.file?.warnings ?? []} />
               <Checkbox
                 label="Deploy each new commit of the branch"
                 checked={form.follow}
                 onChange={(event) => change({ follow: event.target.checked })}
               />
-              <Command text={commandOf(form)} />
-              <ActionButton type="submit" scope="deploy" className="ml-auto" disabled={isRunning}>
+              <Command text={commandOf(form, !!env.file?.values.size)} />
+              <ActionButton type="submit" scope="deploy" className="ml-auto" disabled={isRunning || !env.file}>
                 Deploy the repository
               </ActionButton>
             </>

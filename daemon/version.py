@@ -17,5 +17,5 @@ functions, triggers and advisory locks; 21 adds restoring a backup and backup sc
 and `stop` in app.yaml; 23 adds packages from conda-forge, stored settings and stopped apps, and `sticky` and `http`
 in app.yaml; 24 adds volumes and private services; 25 adds the managed PostgreSQL server; 26 adds part-time
 nodes, standalone hosted nodes, direct databases and traffic counts; 27 adds containers and compose projects; 28 adds
-default privileges in SQL, and the messages of direct reads; 29 adds deploys from Git, tokens for one app, and a
-release's author and subject."""
+default privileges in SQL, and the messages of direct reads; 29 adds deploys from Git, tokens for one app, a
+release's author and subject, and backups on request."""

@@ -65,6 +65,12 @@ def newest(found: Sequence[Archive], place: str) -> Archive:
     raise UsageError(f"cannot choose a backup in {place}", why=why, hint=hint, code="backup.ambiguous")
 
 
+def expiring(found: Sequence[Archive], mesh_id: str, keep: int) -> list[str]:
+    """Name the archives that the next complete backup would make expire."""
+    coming = Archive("", 0)
+    return expired([*found, coming], mesh_id, coming.name, keep)
+
+
 def expired(found: Sequence[Archive], mesh_id: str, latest: str, keep: int) -> list[str]:
     """Name this mesh's scheduled archives that are neither among the newest `keep` nor the newest `keep` complete ones.
 

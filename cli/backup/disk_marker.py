@@ -28,10 +28,14 @@ def mark(folder: Folder) -> str:
         return name
 
 
-def require(folder: Folder, marker: str) -> None:
-    """Raise unless the folder has this marker, and keep the marker safe from scripts that delete old files."""
+def check(folder: Folder, marker: str) -> None:
     if marker not in folder.files():
         raise _other_disk(folder, f"it lacks the file {marker}")
+
+
+def require(folder: Folder, marker: str) -> None:
+    """Raise unless the folder has this marker, and keep the marker safe from scripts that delete old files."""
+    check(folder, marker)
     with suppress(OSError):  # some file systems cannot set times
         os.utime(folder.path / marker)
 

@@ -1,22 +1,24 @@
-"""`freecloud backup schedule set`, `show` and `remove`."""
+"""`freecloud backup schedule set`, `show`, `run` and `remove`."""
 
 from __future__ import annotations
 
 import argparse
 import os
+import time
 from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.backup import locations, passphrase
 from cli.options import about, client_of, duration_ms, node_of, verb, verbs
-from mesh.errors import UsageError
+from mesh.errors import ConflictError, FailedError, FreecloudError, Kind, RefusedError, UpgradeNeeded, UsageError
 
 if TYPE_CHECKING:
-    from daemon.documents.backup_schedule import BackupSchedule, BackupScheduleState
+    from daemon.client import Client
+    from daemon.documents.backup_schedule import BackupSchedule, BackupScheduleState, StoredArchives
 
 PATH = "/v1/backup/schedule"
 KEEP = 7
-SET_S = 90.0
+SET_S, LIST_S, POLL_S = 90.0, 45.0, 0.5
 CA_CHARS_MAX = 16 * 1024
 
 SET_EXAMPLE = r"""freecloud backup schedule set /mnt/backups --every 24h
@@ -43,6 +45,9 @@ def configure(place: Any) -> None:
     locations.add_s3_flags(setter)
     passphrase.add_flag(setter)
     verb(inner, "show", "show the schedule and its last results", show, "freecloud backup schedule show")
+    runner = verb(inner, "run", "back up now, to the schedule's destination", run, "freecloud backup schedule run")
+    runner.add_argument("--yes", action="store_true", help="do not ask before older archives are deleted")
+    runner.add_argument("--no-wait", action="store_true", help="return without waiting for the backup")
     verb(inner, "remove", "stop scheduled backups, and keep the archives", remove, "freecloud backup schedule remove")
 
 
@@ -74,6 +79,71 @@ def show(options: argparse.Namespace) -> int:
     if state["schedule"] and state["schedule"]["problem"] and not options.json:
         output.warn(state["schedule"]["problem"])
     return 0
+
+
+def run(options: argparse.Namespace) -> int:
+    client = client_of(options)
+    try:
+        if not options.yes:
+            _confirm_deletions(client.call("GET", f"{PATH}/archives", timeout=LIST_S))
+        state: BackupScheduleState = client.post(f"{PATH}/run")
+    except FreecloudError as error:
+        if error.kind is Kind.MISSING and PATH in error.what:
+            hint = "upgrade freecloud on that node and restart its daemon"
+            raise UpgradeNeeded("the node's version cannot start a backup", hint=hint) from error
+        raise
+    if not options.no_wait:
+        state = _follow(client, state)
+    _print(options, state)
+    return 0
+
+
+def _confirm_deletions(stored: StoredArchives) -> None:
+    from cli.providers import prompts
+
+    if not stored["expiring"]:
+        return
+    names = [each["name"] for each in stored["archives"] if each["expires_next"]]
+    which = names[0] if len(names) == stored["expiring"] == 1 else output.count(stored["expiring"], "old archive")
+    effect = f"the schedule keeps {output.count(stored['keep'], 'archive')}, so this backup deletes {which}"
+    if not prompts.can_ask():
+        hint = "pass --yes to go ahead, or use `freecloud backup create`, which deletes nothing"
+        raise RefusedError("no backup was started", why=effect, hint=hint)
+    output.warn(effect)
+    if not prompts.confirm("Back up anyway?", default=False):
+        raise RefusedError("no backup was started", why="the answer was no")
+
+
+def _follow(client: Client, state: BackupScheduleState) -> BackupScheduleState:
+    """Wait for the requested run. The mesh bounds the wait, because it fails a run that stalls or never starts."""
+    before, progress = state["schedule"], output.Progress()
+    assert before is not None
+    try:
+        while (schedule := state["schedule"]) is not None:
+            if schedule["last_success"] not in (None, before["last_success"]):
+                return state
+            if schedule["failures"] > before["failures"] and (error := schedule["last_error"]):
+                hint = "the mesh retries it; see `freecloud backup schedule show`"
+                raise FailedError(f"the backup failed on {error['node']}", why=error["message"], hint=hint)
+            if not (schedule["running"] or schedule["requested_at"]):
+                break
+            progress.show(_activity(schedule))
+            time.sleep(POLL_S)
+            state = client.get(PATH)
+    finally:
+        progress.end()
+    raise ConflictError("the backup was cancelled", why="the schedule was replaced or removed")
+
+
+def _activity(schedule: BackupSchedule) -> str:
+    from cli.storage.paths import size
+
+    if (running := schedule["running"]) is None:
+        return f"waiting for {schedule['node'] or 'a node'} to start the backup"
+    text = f"backing up on {running['node']}"
+    if (progress := schedule["progress"]) and progress["written_bytes"]:
+        text += f", {size(progress['written_bytes'])} written: {progress['step']}".removesuffix(": ")
+    return text
 
 
 def remove(options: argparse.Namespace) -> int:
@@ -122,6 +192,8 @@ def _fields(schedule: BackupSchedule) -> dict[str, str]:
         fields["running"] = f"on {running['node']} since {running['started_at']}"
     else:
         fields["next"] = schedule["next_at"]
+    if requested_at := schedule.get("requested_at"):  # an older node lacks the field
+        fields["requested"] = requested_at
     fields["last success"] = "none yet"
     if success := schedule["last_success"]:
         fields["last success"] = f"{success['started_at']} on {success['node']}, {size(success['size_bytes'])}"

@@ -3,10 +3,13 @@
 daemon   {"job": "check" | "backup", "schedule": {...}, "previous": {"name", "last_complete"} | null, "home", "socket"}
 child    {"progress": TEXT, "written": BYTES}                                                      at most once a second
          {"result": {"location", "size_bytes", "warnings", "last_complete", "marker"}} | {"error": {...}}           last
+
+The job "list" has the mesh's id in "mesh", and its result is a `StoredArchives` document.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import secrets
 import signal
@@ -22,12 +25,14 @@ from cli.backup.encryption import ArchiveKey
 from cli.backup.locations import S3, Directory, Folder, Location, Write
 from cli.backup.sections import Context
 from daemon.client import Client
+from daemon.documents.backup_schedule import StoredArchive, StoredArchives
 from daemon.providers.keeper import child
 from mesh.errors import FailedError, FreecloudError
 
 NICENESS = 10
 OOM_SCORE = 500
 WARNINGS_MAX, WARNING_CHARS_MAX = 5, 300
+LISTED_MAX, LISTING_BYTES_MAX = 200, 64 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,13 +61,16 @@ def run(job: dict[str, Any]) -> dict[str, Any]:
             check(place)
             marker = disk_marker.mark(place) if isinstance(place, Folder) and schedule.get("should_mark") else ""
             return {"result": {"marker": marker}}
+        if job["job"] == "list":
+            return {"result": listing(place, job["mesh"], keep=schedule["keep"], marker=schedule["marker"])}
         memory_kib, passes, salt, secret = schedule["key"].split(":")
         key = ArchiveKey(bytes.fromhex(salt), int(memory_kib), int(passes), bytes.fromhex(secret))
         client, home = Client(Path(job["socket"])), Path(job["home"])
         previous, marker = previous_of(job), schedule.get("marker", "")
         return {"result": back_up(place, key, client, home, keep=schedule["keep"], previous=previous, marker=marker)}
     except OSError as error:
-        raise FailedError(f"cannot write to {schedule['location']}", why=_cause(error)) from error
+        action = "list" if job["job"] == "list" else "write to"
+        raise FailedError(f"cannot {action} {schedule['location']}", why=_cause(error)) from error
 
 
 def check(place: Directory) -> None:
@@ -75,6 +83,29 @@ def check(place: Directory) -> None:
             raise FailedError(f"{place.name} does not list a file that was just written")
     finally:
         place.delete(name)
+
+
+def listing(place: Directory, mesh: str, *, keep: int, marker: str) -> StoredArchives:
+    """Describe the newest archives, as many as fit into one message."""
+    if isinstance(place, Folder) and marker:
+        disk_marker.check(place, marker)
+    found = catalog.archives(place.files())
+    expiring = set(catalog.expiring(found, mesh, keep))
+    listed: list[StoredArchive] = []
+    room = LISTING_BYTES_MAX
+    for each in reversed(found[-LISTED_MAX:]):
+        entry: StoredArchive = {
+            "name": each.name.encode(errors="replace").decode(),  # a file name need not be UTF-8
+            "created_at": each.created_at or None,
+            "size_bytes": each.size_bytes,
+            "source": "other-mesh" if not mesh.startswith(each.mesh) else "schedule" if each.is_scheduled else "manual",
+            "incomplete": each.is_incomplete,
+            "expires_next": each.name in expiring,
+        }
+        if (room := room - len(json.dumps(entry))) < 0:
+            break
+        listed.append(entry)
+    return {"archives": listed, "total": len(found), "expiring": len(expiring), "keep": keep}
 
 
 def back_up(

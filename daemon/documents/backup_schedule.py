@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import Literal, TypedDict
 
 
 class BackupRun(TypedDict):
@@ -30,6 +30,13 @@ class BackupFailure(TypedDict):
     message: str  # The error
 
 
+class BackupProgress(TypedDict):
+    """The progress of a run of the backup schedule."""
+
+    step: str  # What it is saving; empty at its start and its end
+    written_bytes: int  # Size of the archive so far
+
+
 class BackupSchedule(TypedDict):
     """The backup schedule, without its key and credential."""
 
@@ -42,7 +49,9 @@ class BackupSchedule(TypedDict):
     next_at: str  # When the next attempt is due, or the running one was
     failures: int  # Failed attempts since the last success
     problem: str | None  # The problem that `freecloud status` shows, if there is one
+    requested_at: str | None  # When a user asked for a run that has yet to start
     running: BackupRun | None  # The run in progress
+    progress: BackupProgress | None  # Of that run; null if its node does not respond
     last_success: BackupSuccess | None  # The latest successful run
     last_error: BackupFailure | None  # The latest failed run, even if a later one succeeded
 
@@ -51,3 +60,31 @@ class BackupScheduleState(TypedDict):
     """The mesh's backup schedule, if it has one."""
 
     schedule: BackupSchedule | None  # Null if there is none
+
+
+class StoredArchive(TypedDict):
+    """An archive at the destination of the backup schedule, with the facts that its file name gives."""
+
+    name: str  # Its file name
+    created_at: str | None  # Start of the backup; null if the user chose the name
+    size_bytes: int  # Its size
+    source: Literal["schedule", "manual", "other-mesh"]  # What made it; the schedule deletes only its own
+    incomplete: bool  # Whether the schedule has flagged it as lacking something
+    expires_next: bool  # Whether the next complete backup deletes it
+
+
+class StoredArchives(TypedDict):
+    """The archives at the destination of the backup schedule."""
+
+    archives: list[StoredArchive]  # Newest first; at most 200
+    total: int  # Number of archives, including those that are not listed
+    expiring: int  # Number of archives that the next complete backup deletes
+    keep: int  # Number of archives that the schedule keeps
+
+
+class BackupCoverage(TypedDict):
+    """The kinds of data that a mesh holds, and whether the schedule has saved them."""
+
+    data: list[Literal["tables", "objects", "volumes", "postgres"]]  # Empty in a mesh without data
+    scheduled: bool  # Whether the mesh has a backup schedule
+    last_success_at: str | None  # Start of its latest successful run; `freecloud backup create` is not recorded

@@ -20,13 +20,16 @@ from cli.backup.schedule_child import check, scheduled_name
 from cli.storage.paths import path_of
 from cli.storage.remote_removal import _delete_chunks
 from daemon.files.remotes.login import RemoteLogin
+from daemon.version import FEATURE_LEVEL
 from storage.backends import s3
+from tests.acceptance.test_released_mesh import upgrade, use_released_version
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, freecloud, wait_until
 from tests.e2e.cuts import WHEREAMI
 from tests.e2e.garage import garage, needs_garage
 from tests.e2e.s3 import create_key, endpoint_of
 from tests.e2e.s3_multipart_double import S3MultipartDouble
 from tests.e2e.storage_double import BUCKET, Request, Response
+from tests.earlier import SECOND_RELEASE
 from tests.providers.double import NO_PROVIDERS
 from tests.tools import archives, homes
 
@@ -39,7 +42,8 @@ PATH = "/v1/backup/schedule"
 def new_mesh(count: int) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as folder, cluster(Path(folder)) as mesh:
         mesh.environment = dict(NO_PROVIDERS)
-        mesh.start(count)
+        if count:
+            mesh.start(count)
         yield mesh
 
 
@@ -241,6 +245,73 @@ def test_another_node_takes_over_and_a_folder_stays_with_its_node(tmp_path: Path
         success = wait_until("the folder has an archive", lambda: schedule_of(first)["last_success"], 120)
         assert success["node"] == second.name
         assert backup(first, "verify", tmp_path, "--json").json["location"] == success["location"]
+
+
+@pytest.mark.soak
+def test_a_backup_is_started_and_followed_through_another_node(tmp_path: Path) -> None:
+    reached, released = threading.Event(), threading.Event()
+
+    def hold_the_archive(request: Request) -> None:
+        if request.method == "PUT" and "scheduled" in request.path:
+            reached.set()
+            released.wait(120)
+
+    def kept() -> list[str]:
+        return sorted(map(str, folder.glob("*.fcbackup")))
+
+    (folder := tmp_path / "mounted").mkdir()
+    with new_mesh(3) as mesh, S3MultipartDouble() as service:
+        mesh.wait_voters()
+        asked, writer, _ = mesh.nodes
+        assert "has no backup schedule" in backup(asked, "schedule", "run", status=3).err
+        service.intercept = hold_the_archive
+        backup(writer, "schedule", "set", URL, "--cron", "@yearly", "--on", writer.name, service=service)
+        assert backup(asked, "schedule", "run", "--no-wait", "--json").json["schedule"]["requested_at"]
+        assert reached.wait(120)
+        assert schedule_of(asked)["progress"] == schedule_of(writer)["progress"] is not None
+        assert f"already running on {writer.name}" in backup(asked, "schedule", "run", "--yes", status=1).err
+        released.set()
+        wait_until("the backup is made", lambda: schedule_of(asked)["last_success"], 120)
+        assert len(service.objects) == asked.client.get(f"{PATH}/archives")["total"] == 1
+
+        due = backup(writer, "schedule", "set", folder, "--cron", "@yearly", "--keep", "1", "--json").json["schedule"]
+        first = backup(asked, "schedule", "run", "--json").json["schedule"]
+        assert (first["last_success"]["node"], first["next_at"]) == (writer.name, due["next_at"])
+        assert kept() == [oldest := first["last_success"]["location"]]
+        assert f"this backup deletes {Path(oldest).name}" in backup(asked, "schedule", "run", status=4).err
+        assert kept() == [oldest]
+        second = backup(asked, "schedule", "run", "--yes", "--json").json["schedule"]
+        assert kept() == [second["last_success"]["location"]] != [oldest]
+        assert backup(asked, "verify", folder, "--json").json["location"] == kept()[0]
+
+        folder.rename(tmp_path / "away")
+        folder.mkdir()
+        assert "is not on the disk" in backup(asked, "schedule", "run", status=1).err
+        assert f"the backup failed on {writer.name}" in backup(asked, "schedule", "run", "--yes", status=1).err
+        writer.kill_daemon()
+        wait_until("the node is down", lambda: asked.status()["nodes"]["down"] and asked.status()["quorum"]["leader"])
+        assert "and it is not running" in backup(asked, "schedule", "run", "--yes", status=5).err
+
+
+@pytest.mark.soak
+def test_a_released_node_runs_the_schedule_but_gets_no_request(tmp_path: Path) -> None:
+    (folder := tmp_path / "backups").mkdir()
+    with new_mesh(0) as mesh:
+        use_released_version(mesh, tmp_path, SECOND_RELEASE)
+        mesh.environment |= NO_PROVIDERS
+        new, old = mesh.start(2)
+        upgrade(new)
+        wait_until("the nodes have a leader", lambda: new.status()["quorum"]["has_quorum"])
+        backup(new, "schedule", "set", folder, "--every", "24h", "--on", old.name)
+        assert wait_until("the backup is made", lambda: schedule_of(new)["last_success"], 120)["node"] == old.name
+        assert "last archive" in backup(old, "schedule", "show").out
+        assert "version cannot start a backup" in backup(old, "schedule", "run", status=4).err
+        for flags in ((), ("--yes",)):
+            assert "run an older version" in backup(new, "schedule", "run", *flags, status=4).err
+        upgrade(old)
+        wait_until("the level is raised", lambda: new.status()["mesh"]["feature_level"] == FEATURE_LEVEL)
+        backup(new, "schedule", "run")
+        assert len(list(folder.glob("*.fcbackup"))) == 2
 
 
 def round_trip(node: Daemon, service: Any) -> None:

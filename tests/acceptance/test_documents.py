@@ -99,6 +99,7 @@ COMMANDS = (
     "storage remote remove s3 --delete-data",
     "backup schedule set {migrations} --cron @yearly --passphrase-file {manifest}.passphrase",
     "backup schedule show",
+    "backup schedule run",
     "backup schedule remove",
     "backup create {migrations} --passphrase-file {manifest}.passphrase",
     "backup verify {migrations} --passphrase-file {manifest}.passphrase",
@@ -561,8 +562,12 @@ def _backup_schedule(ask: Asker, node: Daemon) -> None:
         bucket = {"location": f"s3://{BUCKET}/", "settings": service.settings, "credential": service.credential}
         ask.put_as_owner(path, bucket | {"node": node.name, "every_s": 86_400, "keep": 1, "key": key})
         wait_until("the first backup runs", lambda: ask.as_owner(path)["schedule"]["running"])
+        assert ask("POST", f"{path}/run", status=409)["code"] == "backup.running"
         was_seen.set()
         wait_until("the backup succeeds", lambda: ask.as_owner(path)["schedule"]["last_success"])
+        assert ask("GET", f"{path}/archives")["archives"][0]["expires_next"]
+        assert ask("GET", "/v1/backup/coverage")["last_success_at"]
+        assert ask("POST", f"{path}/run")["schedule"]["requested_at"]
     assert ask("DELETE", path) == {"schedule": None}
 
 

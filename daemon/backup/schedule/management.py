@@ -1,4 +1,4 @@
-"""Sets, shows and removes the mesh's backup schedule, for the API."""
+"""Sets, shows, runs and removes the mesh's backup schedule, and lists its archives, for the API."""
 
 from __future__ import annotations
 
@@ -9,24 +9,36 @@ from typing import Any
 
 from consensus.ledger.ledger_entries import RemoveSecret
 from consensus.ledger.records import MemberStatus
-from daemon.backup.schedule.process import CHECK_S, check_destination
-from daemon.backup.schedule.records import Record, Schedule
+from daemon.backup.schedule.process import CHECK_S, LIST_S, check_destination
+from daemon.backup.schedule.records import Record, Run, Schedule
 from daemon.backup.schedule.runner import node_name
-from daemon.backup.schedule.service import CHECK, RECORD, BackupScheduler, Check
-from daemon.backup.schedule.store import change_record, read_record
-from daemon.backup.schedule.timing import begun
+from daemon.backup.schedule.service import (
+    CHECK,
+    GET_PROGRESS,
+    LIST_ARCHIVES,
+    RECORD,
+    Archives,
+    BackupScheduler,
+    Check,
+    Progress,
+)
+from daemon.backup.schedule.store import change_record, no_schedule, read_record, require_record
+from daemon.backup.schedule.timing import begun, requested
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.member_status import find_member
-from daemon.documents.backup_schedule import BackupSchedule, BackupScheduleState
+from daemon.cluster.member_status import find_member, living_in
+from daemon.documents.backup_schedule import BackupProgress, BackupSchedule, BackupScheduleState, StoredArchives
 from daemon.web.validation import strings_of
-from mesh.errors import FreecloudError, MissingError, UpgradeNeeded, UsageError
+from mesh.errors import ConflictError, FreecloudError, MissingError, UnavailableError, UpgradeNeeded, UsageError
 from mesh.names import NodeId
 from scheduler.manifest.schedule import normalize_schedule
 from storage.backends.settings import check_credential, check_settings
 
 SCHEDULE_LEVEL = 21
+REQUEST_LEVEL = 29
+"""Older nodes ignore a requested run, and report neither their archives nor their progress."""
+PROGRESS_S = 2.0
 EVERY_S_MIN, EVERY_S_MAX = 60, 366 * 86_400
 KEEP_MAX = 10_000
 TEXT_CHARS_MAX = 900
@@ -35,8 +47,49 @@ KEY = re.compile(r"[0-9]{1,7}:[0-9]{1,2}:[0-9a-f]{32}:[0-9a-f]{64}")
 
 
 async def show_schedule(core: NodeCore, backups: BackupScheduler) -> BackupScheduleState:
-    record = read_record(core)
-    return {"schedule": _document(core, record, backups.problem()) if record else None}
+    if (record := read_record(core)) is None:
+        return {"schedule": None}
+    document = _document(core, record, backups.problem())
+    if record.run is not None:
+        document["progress"] = await _progress(core, backups, record.run)
+    return {"schedule": document}
+
+
+async def request_run(core: NodeCore, backups: BackupScheduler) -> BackupScheduleState:
+    """Record a request for one run. The node whose turn it is claims it, as it does a run that is due."""
+    await core.ledger.read_barrier(deadline=change_deadline(core))
+    schedule = require_record(core).schedule
+    _require_level(core, "cannot start a backup")
+    _require_running(core, schedule, "cannot start a backup")
+    now_ms = await core.leaders_clock.now_ms()
+
+    def with_request(found: Record | None) -> Record:
+        if found is None:
+            raise no_schedule()
+        if (changed := requested(found, now_ms)) is None:
+            state = f"running on {node_name(core, found.run.node)}" if found.run else "about to start"
+            hint = "wait until it ends; see `freecloud backup schedule show`"
+            raise ConflictError(f"a backup is already {state}", hint=hint, code="backup.running")
+        return changed
+
+    record = await change_record(core, with_request)
+    assert record is not None, "`with_request` changes the record or raises"
+    core.events.add("backup.requested", f"a backup to {record.schedule.location} was requested")
+    return {"schedule": _document(core, record, backups.problem())}
+
+
+async def list_archives(core: NodeCore, backups: BackupScheduler) -> StoredArchives:
+    """List the destination from the schedule's node, or from this one if any node may write to it."""
+    schedule = require_record(core).schedule
+    if schedule.node in ("", core.identity.node_id):
+        reply = await backups.archives()
+    else:
+        _require_level(core, "cannot list the archives")
+        _require_running(core, schedule, "cannot list the archives")
+        deadline = deadline_in(LIST_S + 5)
+        reply = await core.peers.call(NodeId(schedule.node), LIST_ARCHIVES, Archives(), deadline=deadline)
+    listing: StoredArchives = json.loads(reply.listing)
+    return listing
 
 
 async def set_schedule(core: NodeCore, request: dict[str, Any]) -> BackupScheduleState:
@@ -65,6 +118,35 @@ async def remove_schedule(core: NodeCore) -> BackupScheduleState:
     await ledger.wait_index(committed.index, deadline=deadline)
     core.events.add("backup.unscheduled", "the backup schedule was removed")
     return {"schedule": None}
+
+
+def _has_request_level(core: NodeCore) -> bool:
+    return (mesh := core.ledger.state.mesh) is not None and mesh.feature_level >= REQUEST_LEVEL
+
+
+def _require_level(core: NodeCore, what: str) -> None:
+    if not _has_request_level(core):
+        raise UpgradeNeeded(what, why="some nodes run an older version", hint="upgrade every node")
+
+
+def _require_running(core: NodeCore, schedule: Schedule, what: str) -> None:
+    if schedule.node and schedule.node not in living_in(core):
+        why = f"only {node_name(core, schedule.node)} writes to {schedule.location}, and it is not running"
+        raise UnavailableError(what, why=why, hint="start that node, or set the schedule on another")
+
+
+async def _progress(core: NodeCore, backups: BackupScheduler, run: Run) -> BackupProgress | None:
+    """Ask the run's node. Return None if it cannot answer, because the schedule must be shown all the same."""
+    if run.node == core.identity.node_id:
+        found = await backups.progress()
+    elif not _has_request_level(core):
+        return None
+    else:
+        try:
+            found = await core.peers.call(NodeId(run.node), GET_PROGRESS, Progress(), deadline=deadline_in(PROGRESS_S))
+        except FreecloudError:
+            return None
+    return {"step": found.step, "written_bytes": found.written_bytes}
 
 
 def _schedule_of(core: NodeCore, request: dict[str, Any]) -> Schedule:
@@ -133,7 +215,9 @@ def _document(core: NodeCore, record: Record, problem: str) -> BackupSchedule:
         "next_at": when(record.due_ms),
         "failures": record.failures,
         "problem": problem or None,
+        "requested_at": when(record.requested_ms) if record.requested_ms else None,
         "running": None,
+        "progress": None,
         "last_success": None,
         "last_error": None,
     }

@@ -1,15 +1,17 @@
-"""Runs `cli.backup.schedule_child`, the child process that makes a backup or tests its destination."""
+"""Runs `cli.backup.schedule_child`, the child process that makes a backup, or tests or lists its destination."""
 
 from __future__ import annotations
 
 import json
 import sys
 from collections.abc import Callable
-from dataclasses import asdict
+from dataclasses import asdict, replace
 
 import trio
 
 from daemon.backup.schedule.records import Record
+from daemon.backup.schedule.service import Progress
+from daemon.backup.schedule.store import require_record
 from daemon.backup.schedule.timing import HOUR_MS, RUN_MS_MAX
 from daemon.base.children import Message, spawn
 from daemon.cluster.core import NodeCore
@@ -17,7 +19,7 @@ from mesh.errors import DeadlineError, FailedError, FreecloudError
 from mesh.job import Jobs
 
 PROGRAM = (sys.executable, "-P", "-m", "cli.backup.schedule_child")
-CHECK_S = 50.0
+CHECK_S, LIST_S = 50.0, 30.0
 STALL_S = 3 * 3600.0
 """Longer than all attempts at one part of an upload, so that the child can report the cause itself."""
 
@@ -30,7 +32,18 @@ async def check_destination(core: NodeCore, schedule_json: str) -> str:
     raise DeadlineError("cannot write to the backup's destination", why=f"it did not respond in {CHECK_S:.0f} s")
 
 
-async def back_up(core: NodeCore, jobs: Jobs, record: Record) -> Message:
+async def list_archives(core: NodeCore, turn: trio.Lock) -> Message:
+    """List the schedule's destination. Callers take turns, because each listing starts a process."""
+    with trio.move_on_after(LIST_S):
+        async with turn:
+            schedule, mesh = replace(require_record(core).schedule, key=""), core.ledger.state.mesh
+            assert mesh is not None, "the cluster state has a schedule"
+            request = {"job": "list", "schedule": asdict(schedule), "mesh": mesh.mesh_id}
+            return await _run(core, request, lambda message: None)
+    raise DeadlineError("cannot list the backup's destination", why=f"it did not respond in {LIST_S:.0f} s")
+
+
+async def back_up(core: NodeCore, jobs: Jobs, record: Record, report: Callable[[Progress], None]) -> Message:
     """Make one archive, show it as a job, and return the child's result."""
     schedule, last = record.schedule, record.success
     previous = last and {"name": last.name, "last_complete": last.name if last.is_complete else last.last_complete}
@@ -43,6 +56,7 @@ async def back_up(core: NodeCore, jobs: Jobs, record: Record) -> Message:
 
         def progress(message: Message) -> None:
             job.done, job.text = message["written"] >> 20, f"{text}, in MiB: {message['progress']}".removesuffix(": ")
+            report(Progress(message["progress"], message["written"]))
             bound.deadline = min(trio.current_time() + STALL_S, end)
 
         return await _run(core, request, progress)

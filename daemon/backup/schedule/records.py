@@ -66,6 +66,7 @@ class Record:
     run: Run | None = None
     success: Success | None = None
     failure: Failure | None = None
+    requested_ms: int = 0  # when a user asked for a run that no node has claimed yet
 
 
 def encode(record: Record) -> bytes:

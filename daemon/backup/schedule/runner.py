@@ -10,7 +10,7 @@ import trio
 from consensus.ledger.records import MemberStatus, SecretRecord
 from daemon.backup.schedule import process
 from daemon.backup.schedule.records import Failure, Record, Run, Success
-from daemon.backup.schedule.service import RECORD
+from daemon.backup.schedule.service import RECORD, Progress
 from daemon.backup.schedule.store import change_record, read_record
 from daemon.backup.schedule.timing import Timer, finished, is_overdue
 from daemon.base.clock import wall_ms, when
@@ -32,6 +32,7 @@ class Runner:
         self._decoded: tuple[SecretRecord | None, Record | None] = None, None
         self._clock_offset_ms = 0  # of the leader's clock, which all nodes go by
         self._trouble = ""
+        self.progress = Progress()
 
     async def run(self) -> None:
         core = self._core
@@ -106,13 +107,18 @@ class Runner:
     async def _attempt(self, record: Record, run: Run) -> tuple[Success | Failure, str]:
         """Return the result, and the marker of the folder that was written to."""
         try:
-            made = await process.back_up(self._core, self._jobs, record)
+            made = await process.back_up(self._core, self._jobs, record, self._set_progress)
         except FreecloudError as error:
             return Failure(self._me, await self._now_ms(), str(error)), ""
+        finally:
+            self.progress = Progress()
         ended_ms, location, size_bytes = await self._now_ms(), made["location"], made["size_bytes"]
         last_complete = made["last_complete"]
         success = Success(self._me, run.started_ms, ended_ms, location, size_bytes, made["warnings"], last_complete)
         return success, made["marker"]
+
+    def _set_progress(self, progress: Progress) -> None:
+        self.progress = progress
 
     async def _cancel_when_replaced(self, run: Run, scope: trio.CancelScope) -> None:
         while True:

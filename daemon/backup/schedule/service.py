@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import json
 from typing import TYPE_CHECKING
+
+import trio
 
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Priority
@@ -34,7 +37,26 @@ class Check:
     schedule: str  # in JSON
 
 
+@BACKUP.message("backup.archives")
+@dataclass(frozen=True, slots=True)
+class Archives:
+    """An RPC that asks a node to list the archives at the destination. The reply has the same type."""
+
+    listing: str = ""  # in the reply, a `StoredArchives` document in JSON
+
+
+@BACKUP.message("backup.progress")
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """An RPC that asks a node how far its run has come. The reply has the same type."""
+
+    step: str = ""
+    written_bytes: int = 0
+
+
 CHECK = Method("backup.check", Check, Check, BACKUP, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
+LIST_ARCHIVES = Method("backup.archives", Archives, Archives, BACKUP, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
+GET_PROGRESS = Method("backup.progress", Progress, Progress, BACKUP, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 
 
 class BackupScheduler:
@@ -42,7 +64,10 @@ class BackupScheduler:
         self._core = core
         self._jobs = jobs
         self._runner: Runner | None = None
+        self._listing = trio.Lock()
         server.register(CHECK, self._check)
+        server.register(LIST_ARCHIVES, lambda caller, request: self.archives())
+        server.register(GET_PROGRESS, lambda caller, request: self.progress())
 
     async def run(self) -> None:
         core = self._core
@@ -59,6 +84,14 @@ class BackupScheduler:
 
     def warnings(self) -> list[str]:
         return [f"{problem}; see `freecloud backup schedule show`"] if (problem := self.problem()) else []
+
+    async def archives(self) -> Archives:
+        from daemon.backup.schedule.process import list_archives
+
+        return Archives(json.dumps(await list_archives(self._core, self._listing)))
+
+    async def progress(self) -> Progress:
+        return self._runner.progress if self._runner else Progress()
 
     async def _check(self, caller: Caller, request: Check) -> Check:
         from daemon.backup.schedule.process import check_destination

@@ -9,12 +9,24 @@ from daemon.backup.schedule.service import RECORD
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.secrets.records import change_secret, read_secret
+from mesh.errors import MissingError
 
 
 def read_record(core: NodeCore) -> Record | None:
     """Decrypt this node's copy. Raises as `read_secret` does."""
     content = read_secret(core.ledger, core.keys, RECORD)
     return None if content is None else decode(content)
+
+
+def require_record(core: NodeCore) -> Record:
+    if (record := read_record(core)) is None:
+        raise no_schedule()
+    return record
+
+
+def no_schedule() -> MissingError:
+    hint = "run `freecloud backup schedule set` on a trusted node's machine"
+    return MissingError("this mesh has no backup schedule", hint=hint)
 
 
 async def change_record(core: NodeCore, change: Callable[[Record | None], Record | None]) -> Record | None:

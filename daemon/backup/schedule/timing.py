@@ -23,6 +23,7 @@ LOST_AFTER_MS = 15_000
 """A run counts as failed once its node has been seen down for this long."""
 RUN_MS_MAX = 72 * HOUR_MS
 OVERDUE_MS = 15 * MINUTE_MS
+"""A run that no node has claimed for this long is overdue, and counts as failed if a user asked for it."""
 LOOK_MS, WATCH_MS = MINUTE_MS, 3_000
 """The longest sleep, because the clock may jump, and the one while another node runs a backup."""
 NEVER_MS = 253_370_764_800_000
@@ -51,15 +52,21 @@ class Timer:
             return self._watch(now_ms, record, record.run, living)
         line = _line(record, living, candidates)
         if self._me not in line:
+            if record.requested_ms and now_ms > record.requested_ms + OVERDUE_MS:
+                cause = f"the requested backup did not start within {OVERDUE_MS // MINUTE_MS} minutes"
+                return Step(now_ms, finished(record, Failure(record.schedule.node or self._me, now_ms, cause)))
             return Step(now_ms + LOOK_MS)
-        start_ms = record.due_ms + TURN_MS * line.index(self._me)
+        turn_ms = TURN_MS * line.index(self._me)
+        start_ms = record.due_ms + turn_ms
         if record.due_ms > slot_after(record.schedule, now_ms + HOUR_MS):  # a clock that was far ahead set it
             start_ms = now_ms
         elif record.due_ms < self._started_ms <= now_ms:
             start_ms = max(start_ms, self._started_ms + SETTLE_MS)
+        if record.requested_ms:  # the first in line does not wait, even if its clock is behind
+            start_ms = min(start_ms, record.requested_ms + turn_ms if turn_ms else now_ms)
         if now_ms < start_ms:
             return Step(min(start_ms, now_ms + LOOK_MS))
-        return Step(now_ms, replace(record, run=Run(self._me, now_ms)))
+        return Step(now_ms, replace(record, run=Run(self._me, now_ms), requested_ms=0))
 
     def _watch(self, now_ms: int, record: Record, run: Run, living: Collection[str]) -> Step:
         if run.node in living:
@@ -87,16 +94,23 @@ def begun(schedule: Schedule, old: Record | None) -> Record:
     return Record(schedule, due_ms, success=old.success if old and is_same else None)
 
 
+def requested(record: Record, now_ms: int) -> Record | None:
+    """Ask for one run outside the schedule. Return None if a run is in progress or already requested."""
+    return None if record.run or record.requested_ms else replace(record, requested_ms=now_ms)
+
+
 def finished(record: Record, result: Success | Failure, marker: str = "") -> Record:
     """End the run. One success makes up for all missed slots, and a retry never comes after the next slot."""
     if isinstance(result, Success):
         due_ms = slot_after(record.schedule, max(result.ended_ms, result.started_ms))
+        if result.started_ms < record.due_ms and not record.failures:  # a requested run takes no slot's place
+            due_ms = min(due_ms, record.due_ms)
         schedule = replace(record.schedule, marker=record.schedule.marker or marker)
         return replace(record, schedule=schedule, due_ms=due_ms, failures=0, run=None, success=result)
     pause_ms = min(RETRY_FIRST_MS << min(record.failures, 20), RETRY_MAX_MS)
     due_ms = min(result.at_ms + pause_ms, slot_after(record.schedule, result.at_ms))
     failure = replace(result, message=result.message[:MESSAGE_CHARS_MAX])
-    return replace(record, due_ms=due_ms, failures=record.failures + 1, run=None, failure=failure)
+    return replace(record, due_ms=due_ms, failures=record.failures + 1, run=None, failure=failure, requested_ms=0)
 
 
 def slot_after(schedule: Schedule, at_ms: int) -> int:

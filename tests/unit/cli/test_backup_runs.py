@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import os
 import shutil
 from itertools import count
 from pathlib import Path
@@ -127,3 +129,36 @@ def test_a_job_from_an_older_daemon_keeps_the_last_complete_archive(runs):
         (runs.path / name).touch()
     schedule_child.prune(runs.folder, mesh, later[-1], 2, schedule_child.previous_of({"last_complete": complete}))
     assert complete in runs.kept()
+
+
+def listed(runs: Runs):
+    mesh, marker = operations.mesh_id(None), runs.record.schedule.marker
+    return schedule_child.listing(runs.folder, mesh, keep=2, marker=marker)
+
+
+def test_the_listing_foretells_what_each_run_deletes(runs):
+    for during in (None, None, omit, None, None):
+        before = listed(runs)
+        runs.run(during) if during else runs.run()
+        gone = [each["name"] for each in before["archives"] if each["name"] not in runs.kept()]
+        foretold = [each["name"] for each in before["archives"] if each["expires_next"]]
+        assert len(foretold) == before["expiring"]
+        assert set(gone) <= set(foretold) if during else gone == foretold
+    assert gone
+
+
+def test_the_listing_names_other_archives_and_is_bounded(runs):
+    own = runs.run()
+    other = schedule_child.scheduled_name("f" * 32, 0)
+    for name in (other, os.fsdecode(b"caf\xe9.fcbackup"), "notes.txt"):
+        (runs.path / name).write_bytes(b"123")
+    found = [(each["name"], each["source"]) for each in listed(runs)["archives"]]
+    assert found == [(own, "schedule"), (other, "other-mesh"), ("caf?.fcbackup", "manual")]
+    for number in range(300):
+        (runs.path / f"{number}{'é' * 100}.fcbackup").touch()
+    listing = listed(runs)
+    assert (listing["total"], listing["archives"][0]["name"]) == (303, own)
+    assert len(json.dumps(listing)) < schedule_child.LISTING_BYTES_MAX + 1024
+    runs.unmount()
+    with pytest.raises(FailedError, match="is not on the disk"):
+        listed(runs)

@@ -11,7 +11,7 @@ import pytest
 
 from daemon.backup.schedule import timing
 from daemon.backup.schedule.records import Failure, Record, Run, Schedule, Success, decode, encode
-from daemon.backup.schedule.timing import HOUR_MS, MINUTE_MS, Timer, begun, finished, is_overdue
+from daemon.backup.schedule.timing import HOUR_MS, MINUTE_MS, Timer, begun, finished, is_overdue, requested
 
 DAY_MS = 24 * HOUR_MS
 START_MS = 20_000 * DAY_MS
@@ -40,6 +40,10 @@ class Mesh:
     def start(self, nodes: str) -> None:
         for node in nodes:
             self.timers[node], self.wake[node] = Timer(node, self.now), self.now
+
+    def request(self) -> None:
+        self.record = requested(self.record, self.now)
+        self.wake |= dict.fromkeys(self.wake, self.now)
 
     def run(self, duration_ms: int) -> None:
         until = self.now + duration_ms
@@ -142,6 +146,58 @@ def test_a_due_time_from_a_clock_that_was_years_ahead_is_not_awaited():
     assert Timer("a", 0).step(START_MS, Record(DAILY, START_MS + 900 * DAY_MS), "a", "a").change.run
 
 
+@pytest.mark.parametrize("at", [HOUR_MS, DAY_MS - RUN_MS // 2])
+def test_a_requested_run_starts_at_once_and_replaces_no_slot(at):
+    mesh = Mesh()
+    mesh.run(at)
+    mesh.request()
+    mesh.run(2 * DAY_MS + HOUR_MS - at)
+    assert mesh.successes == [("a", 0), ("a", at), ("a", max(DAY_MS, at + RUN_MS)), ("a", 2 * DAY_MS)]
+
+
+def test_a_request_is_refused_while_another_waits_or_a_backup_runs():
+    record = begun(DAILY, None)
+    assert requested(requested(record, START_MS), START_MS) is None
+    assert requested(replace(record, run=Run("a", START_MS)), START_MS) is None
+
+
+def test_a_request_that_meets_a_slot_is_one_run():
+    mesh = Mesh()
+    mesh.request()
+    mesh.run(HOUR_MS)
+    assert mesh.starts == [("a", 0)]
+
+
+def test_a_requested_run_that_fails_is_retried_and_leaves_the_slots():
+    mesh = Mesh(replace(DAILY, node="b"))
+    mesh.run(HOUR_MS)
+    mesh.failing = {"b"}
+    mesh.request()
+    mesh.run(1000)
+    assert (mesh.record.failures, mesh.record.requested_ms) == (1, 0)
+    mesh.failing = set()
+    mesh.request()  # need not wait for the retry
+    mesh.run(HOUR_MS)
+    assert (mesh.successes, mesh.record.due_ms) == ([("b", 0), ("b", HOUR_MS + 1000)], START_MS + DAY_MS)
+
+
+def test_the_next_node_in_line_takes_a_request_that_the_first_ignores():
+    record = requested(Record(DAILY, START_MS + DAY_MS), START_MS)
+    assert Timer("b", 0).step(START_MS, record, "ab", "ab") == timing.Step(START_MS + timing.TURN_MS)
+    assert Timer("b", 0).step(START_MS + timing.TURN_MS, record, "ab", "ab").change.run.node == "b"
+    assert Timer("a", 0).step(START_MS - HOUR_MS, record, "ab", "ab").change.run, "its clock is behind"
+
+
+def test_a_request_fails_if_its_node_stays_away():
+    mesh = Mesh(replace(DAILY, node="b"))
+    mesh.run(HOUR_MS)
+    mesh.request()
+    mesh.stop("b")
+    mesh.run(HOUR_MS)
+    assert (mesh.record.requested_ms, mesh.record.failures, mesh.record.failure.node) == (0, 1, "b")
+    assert "did not start within 15 minutes" in mesh.record.failure.message
+
+
 @pytest.mark.parametrize("seed", range(5))
 def test_no_slot_has_two_backups_whatever_fails(seed):
     rng, mesh = random.Random(seed), Mesh(replace(DAILY, every_s=1800))
@@ -162,6 +218,8 @@ def test_the_record_survives_encoding_and_newer_fields_and_hides_its_secrets():
     record = Record(schedule, 1, 2, Run("a", 3), Success("a", 1, 2, "x", 3, ["é"]), Failure("b", 4, "no"))
     stored = json.loads(encode(record))
     stored["later"] = stored["schedule"]["later"] = 1
+    assert decode(json.dumps(stored).encode()) == record
+    del stored["requested_ms"]  # as an older version writes it
     assert decode(json.dumps(stored).encode()) == record
     assert "KEY" not in repr(record)
     assert "SECRET" not in repr(record)

@@ -19,6 +19,7 @@ import { OverviewScreen } from "@/screens/overview/OverviewScreen";
 const SqlScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).SqlScreen);
 const ShardsScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).ShardsScreen);
 const InstancesScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).InstancesScreen);
+const OperationsScreen = onDemand(async () => (await import("@/screens/operations/OperationsScreen")).OperationsScreen);
 
 export function Routes() {
   return (
@@ -31,6 +32,7 @@ export function Routes() {
       <Route path="/sql" component={SqlScreen} />
       <Route path="/sql/shards" component={ShardsScreen} />
       <Route path="/sql/instances" component={InstancesScreen} />
+      <Route path="/operations/:tab?" component={OperationsScreen} />
       <Route path="/credentials/:tab?" component={CredentialsScreen} />
       <Route path="/" component={OverviewScreen} />
       <Route path="/nodes" component={NodesScreen} />

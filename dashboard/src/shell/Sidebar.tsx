@@ -10,6 +10,7 @@ import {
   ScrollText,
   Server,
   Settings2,
+  Wrench,
 } from "lucide-react";
 import { toast } from "sonner";
 import { Link, useLocation } from "wouter";
@@ -29,6 +30,7 @@ const SECTIONS = [
   { label: "Logs", href: "/logs", icon: ScrollText },
   { label: "Files", href: "/files", icon: FolderOpen },
   { label: "SQL", href: "/sql", icon: Database },
+  { label: "Operations", href: "/operations", icon: Wrench },
   { label: "Credentials", href: "/credentials", icon: KeyRound },
   { label: "Events", href: "/events", icon: Activity },
 ];

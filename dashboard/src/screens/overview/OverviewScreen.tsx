@@ -1,5 +1,7 @@
 import { useState } from "react";
 
+import { api, call } from "@/api/client";
+import { useQuery } from "@/api/hooks";
 import type { AppSummary, Node, Status } from "@/api/schema";
 import { MetricChart } from "@/charts/MetricChart";
 import { type Range, RangePicker } from "@/charts/RangePicker";
@@ -11,14 +13,14 @@ import { useLive } from "@/live/topics";
 import { AddNodeDialog } from "@/screens/nodes/add/AddNodeDialog";
 import { AppReleases, RecentEvents } from "@/screens/overview/Activity";
 import { Alerts } from "@/screens/overview/Alerts";
-import { Destinations } from "@/screens/overview/Destinations";
 import { FirstSteps } from "@/screens/overview/FirstSteps";
 import { ProblemList } from "@/screens/overview/ProblemList";
-import { findProblems, type Problem } from "@/screens/overview/problems";
+import { backupProblems, findProblems, type Problem } from "@/screens/overview/problems";
 import { Tiles } from "@/screens/overview/Tiles";
 
 /** With more nodes than this, the charts show the mesh's totals and not a line for each node. */
 const NODE_LINES_MAX = 6;
+const COVERAGE_REFRESH_MS = 30_000;
 
 interface Mesh {
   status: Status;
@@ -51,7 +53,6 @@ export function OverviewScreen() {
               <AppReleases apps={apps} />
               <RecentEvents />
             </div>
-            <Destinations />
           </>
         )}
       </Loadable>
@@ -64,13 +65,16 @@ function useMesh() {
   const status = useLive("status");
   const nodes = useLive("nodes");
   const apps = useLive("apps");
+  const coverage = useQuery("backup-coverage", (signal) => call(api.GET("/v1/backup/coverage", { signal })), {
+    refreshMs: COVERAGE_REFRESH_MS,
+  });
   const data: Mesh | undefined = status.data &&
     nodes.data &&
     apps.data && {
       status: status.data,
       nodes: nodes.data.nodes,
       apps: apps.data.apps,
-      problems: findProblems(status.data, nodes.data.nodes, apps.data.apps),
+      problems: [...findProblems(status.data, nodes.data.nodes, apps.data.apps), ...backupProblems(coverage)],
     };
   return { data, error: status.error ?? nodes.error ?? apps.error };
 }

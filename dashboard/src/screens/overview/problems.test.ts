@@ -1,7 +1,7 @@
 import { expect, it } from "vitest";
 
-import type { Alert, AppSummary, Node, Status } from "@/api/schema";
-import { alertLink, findProblems } from "@/screens/overview/problems";
+import type { Alert, AppSummary, BackupCoverage, Node, Status } from "@/api/schema";
+import { alertLink, backupProblems, findProblems } from "@/screens/overview/problems";
 import { appHealth, appsSummary } from "@/screens/overview/summaries";
 
 const app = (name: string, more: Partial<AppSummary>) => ({ name, state: "stable", reason: "", ...more }) as AppSummary;
@@ -44,7 +44,19 @@ it("leaves out a warning that has become an alert", () => {
   expect(findProblems(status, [], []).map(({ text }) => text)).toEqual(["n2 is draining"]);
 });
 
+it("warns of data without a backup, but not of an empty mesh", () => {
+  const texts = (more: Partial<BackupCoverage>) => {
+    const data: BackupCoverage = { data: ["tables", "postgres"], scheduled: false, last_success_at: null, ...more };
+    return backupProblems({ data, error: undefined }).map(({ text }) => text);
+  };
+  expect(texts({})).toEqual(["this mesh has SQL tables and PostgreSQL databases, but no backup is scheduled"]);
+  expect(texts({ scheduled: true })[0]).toContain("its first backup has not been made yet");
+  expect(texts({ scheduled: true, last_success_at: "2027-01-01T00:00:00Z" })).toEqual([]);
+  expect(texts({ data: [] })).toEqual([]);
+});
+
 it.each([
+  ["backup-failed", "", "/operations"],
   ["cron-failed", "shop/mail", "/apps/shop/releases"],
   ["high-5xx", "shop", "/apps/shop/replicas"],
   ["missing-copies", "unreachable-shards", "/sql/shards"],

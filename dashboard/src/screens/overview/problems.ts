@@ -1,4 +1,5 @@
-import type { Alert, AppSummary, Node, Status } from "@/api/schema";
+import type { Loaded } from "@/api/hooks";
+import type { Alert, AppSummary, BackupCoverage, Node, Status } from "@/api/schema";
 
 export interface Problem {
   text: string;
@@ -13,6 +14,9 @@ const SHOWN_ELSEWHERE = /^(no quorum: (this node reaches|enough voters)|only one
 /** The link leads to what this advice would print. */
 const SEE_WHY = /; see `freecloud (nodes|apps) why [\w-]+`$/;
 
+const BACKUPS = { href: "/operations", label: "View backups" };
+const DATA = { tables: "SQL tables", objects: "files", volumes: "volumes", postgres: "PostgreSQL databases" };
+
 /**
  * List what needs attention, the most severe first: the node's warnings, and the states that it does not warn of.
  * A warning that has become an alert is left out.
@@ -25,6 +29,20 @@ export function findProblems(status: Status, nodes: Node[], apps: AppSummary[]):
     problems.push({ text: `${node.name} is not responding`, isSevere: false, link: nodeLink(node.name) });
   }
   return problems.sort((a, b) => Number(b.isSevere) - Number(a.isSevere));
+}
+
+/** Warn of data that no backup holds. The status does not, because a mesh without backups is healthy. */
+export function backupProblems({ data: coverage, error }: Omit<Loaded<BackupCoverage>, "reload">): Problem[] {
+  // An older node lacks the route, and the connection's banner reports a node that does not respond.
+  if (!coverage && error && error.problem.status >= 500) {
+    return [{ text: `cannot check for backups: ${error.message}`, isSevere: false, link: BACKUPS }];
+  }
+  if (!coverage?.data.length || coverage.last_success_at) return [];
+  const kinds = new Intl.ListFormat("en-GB").format(coverage.data.map((kind) => DATA[kind]));
+  const [lack, link] = coverage.scheduled
+    ? ["its first backup has not been made yet", BACKUPS]
+    : ["no backup is scheduled", { ...BACKUPS, label: "Set up backups" }];
+  return [{ text: `this mesh has ${kinds}, but ${lack}`, isSevere: false, link }];
 }
 
 function describe(warning: string, nodes: Node[], apps: AppSummary[]): Problem {
@@ -42,6 +60,10 @@ function describe(warning: string, nodes: Node[], apps: AppSummary[]): Problem {
   if (warning.startsWith("remote ")) {
     return { text: warning, isSevere: false, link: { href: "/files", label: "View remotes" } };
   }
+  if (warning.startsWith("the scheduled backup ")) return { text: warning, isSevere: false, link: BACKUPS };
+  if (warning.startsWith("the export of ")) {
+    return { text: warning, isSevere: false, link: { href: "/operations/destinations", label: "View destinations" } };
+  }
   if (/^only (two|one always-on) /.test(warning)) {
     return { text: warning, isSevere: false, link: { href: "/nodes", label: "View nodes" } };
   }
@@ -50,11 +72,13 @@ function describe(warning: string, nodes: Node[], apps: AppSummary[]): Problem {
 
 /** Return the screen that explains an alert. */
 export function alertLink({ code, subject }: Alert): Problem["link"] {
-  if (code.startsWith("postgres-")) return { href: "/sql", label: "View PostgreSQL" };
+  if (code.startsWith("postgres-")) return { href: "/operations/postgres", label: "View PostgreSQL" };
   switch (code) {
     case "node-down":
     case "disk-full":
       return nodeLink(subject);
+    case "backup-failed":
+      return BACKUPS;
     case "no-quorum":
       return { href: "/nodes", label: "View nodes" };
     case "missing-copies":

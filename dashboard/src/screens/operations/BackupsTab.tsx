@@ -1,0 +1,214 @@
+import { DatabaseBackup, Play } from "lucide-react";
+import { type ReactNode, useEffect, useRef, useState } from "react";
+import { toast } from "sonner";
+
+import { api, call } from "@/api/client";
+import { useQuery } from "@/api/hooks";
+import type { BackupSchedule } from "@/api/schema";
+import { ActionButton } from "@/components/actions";
+import { Command } from "@/components/Command";
+import { Facts } from "@/components/Page";
+import { Empty, Loadable } from "@/components/states";
+import { Sentence, Time } from "@/components/text";
+import { Alert } from "@/components/ui/alert";
+import { Badge } from "@/components/ui/badge";
+import { Card, CardContent, CardHeader } from "@/components/ui/card";
+import { Progress } from "@/components/ui/progress";
+import { command } from "@/lib/command";
+import { formatBytes, formatDuration, plural } from "@/lib/format";
+import { ArchivesCard, BackUpDialog } from "@/screens/operations/Archives";
+import { describeTiming, isActive, outcomeOf, stateOf } from "@/screens/operations/backups";
+import { ExactTime } from "@/screens/operations/ExactTime";
+
+const REFRESH_MS = 1000;
+const SET = ["backup", "schedule", "set"];
+
+export function BackupsTab() {
+  const state = useQuery("backup-schedule", (signal) => call(api.GET("/v1/backup/schedule", { signal })), {
+    refreshMs: REFRESH_MS,
+  });
+  return (
+    <Loadable state={state} rows={6}>
+      {({ schedule }) =>
+        schedule ? (
+          <>
+            <ScheduleCard schedule={schedule} reload={state.reload} />
+            <ArchivesCard schedule={schedule} />
+          </>
+        ) : (
+          <NoSchedule />
+        )
+      }
+    </Loadable>
+  );
+}
+
+function NoSchedule() {
+  return (
+    <Card>
+      <Empty
+        icon={DatabaseBackup}
+        title="No backups are scheduled"
+        description="A backup holds all data and secrets, so its destination and passphrase are set only on a node's machine. Run one of these there, for a folder or for an S3 bucket."
+      >
+        <Command className="w-full" text={command(...SET, "/mnt/backups", "--every", "24h")} />
+        <Command className="w-full" text={command(...SET, "s3://BUCKET/PREFIX/", "--every", "24h")} />
+      </Empty>
+    </Card>
+  );
+}
+
+function ScheduleCard({ schedule, reload }: { schedule: BackupSchedule; reload: () => void }) {
+  const [isAsking, setAsking] = useState(false);
+  const watch = useOutcomeToast(schedule);
+  const [label, tone] = stateOf(schedule);
+  const onStarted = (started: BackupSchedule) => {
+    watch(started);
+    reload();
+  };
+  return (
+    <Card>
+      <CardHeader title="Scheduled backups" description="One encrypted archive with the apps, secrets and all data.">
+        <Badge tone={tone} dot>
+          {label}
+        </Badge>
+        <ActionButton
+          scope="admin"
+          size="sm"
+          blockedBy={isActive(schedule) ? "A backup is already running." : undefined}
+          onClick={() => setAsking(true)}
+        >
+          <Play /> Back up now
+        </ActionButton>
+      </CardHeader>
+      <CardContent className="grid grid-cols-1 gap-4">
+        {isActive(schedule) && <Activity schedule={schedule} />}
+        <Problems schedule={schedule} />
+        <div className="grid grid-cols-1 gap-3 sm:grid-cols-3">
+          <LastSuccess schedule={schedule} />
+          <NextRun schedule={schedule} />
+          <Timing schedule={schedule} />
+        </div>
+        <Facts
+          items={[
+            ["Destination", schedule.location + (schedule.endpoint ? ` at ${schedule.endpoint}` : "")],
+            ["Written by", schedule.node ?? "Any always-on node"],
+            ["Last failure", <LastFailure key="failure" schedule={schedule} />],
+          ]}
+        />
+      </CardContent>
+      <p className="border-t px-4 py-3 text-[13px] text-muted-foreground">
+        <Sentence text="To change the destination, the passphrase or the timing, run `freecloud backup schedule set` on a node's machine." />
+      </p>
+      {isAsking && <BackUpDialog schedule={schedule} onStarted={onStarted} onClose={() => setAsking(false)} />}
+    </Card>
+  );
+}
+
+/** Return a function that takes the schedule at the start of a run, and announces the end of that run. */
+function useOutcomeToast(schedule: BackupSchedule): (started: BackupSchedule) => void {
+  const before = useRef<BackupSchedule>();
+  useEffect(() => {
+    const outcome = before.current && outcomeOf(before.current, schedule);
+    if (!outcome) return;
+    before.current = undefined;
+    if (outcome === "failed") toast.error("The backup failed");
+    else if (schedule.last_success?.complete) toast.success("The backup succeeded");
+    else toast.warning("The backup is incomplete");
+  }, [schedule]);
+  return (started) => {
+    before.current = started;
+  };
+}
+
+function Activity({ schedule: { running, progress, node, last_success } }: { schedule: BackupSchedule }) {
+  const written = progress?.written_bytes ?? 0;
+  const expected = last_success?.size_bytes;
+  return (
+    <div className="grid grid-cols-1 gap-2 rounded-lg border p-3">
+      <div className="flex flex-wrap justify-between gap-x-4 wrap-anywhere">
+        <p role="status" className="font-medium">
+          {running ? `Backing up on ${running.node}` : `Waiting for ${node ?? "a node"} to start the backup`}
+        </p>
+        {progress && (
+          <p className="text-muted-foreground tabular-nums">
+            {formatBytes(written)} written{expected && written <= expected ? ` of about ${formatBytes(expected)}` : ""}
+          </p>
+        )}
+      </div>
+      {expected && <Progress label="Backup" percent={Math.min(95, (100 * written) / expected)} />}
+      {running && (
+        <p className="text-[13px] wrap-anywhere text-muted-foreground">
+          Started <Time at={running.started_at} />
+          {progress?.step && ` · ${progress.step}`}
+        </p>
+      )}
+    </div>
+  );
+}
+
+function Problems({ schedule: { problem, failures, last_success } }: { schedule: BackupSchedule }) {
+  const warnings = last_success?.warnings ?? [];
+  return (
+    <>
+      {problem && <Alert tone={failures > 0 ? "danger" : "warning"} title={<Sentence text={problem} />} />}
+      {warnings.length > 0 && (
+        <Alert tone="warning" title={`The last backup had ${plural(warnings.length, "warning")}`}>
+          {warnings.map((warning) => (
+            <p key={warning}>
+              <Sentence text={warning} />
+            </p>
+          ))}
+        </Alert>
+      )}
+    </>
+  );
+}
+
+function LastSuccess({ schedule: { last_success: success } }: { schedule: BackupSchedule }) {
+  if (!success) return <Figure name="Last success" value="None yet" />;
+  const seconds = (Date.parse(success.ended_at) - Date.parse(success.started_at)) / 1000;
+  return (
+    <Figure name="Last success" value={<Time at={success.started_at} />}>
+      {formatBytes(success.size_bytes)} in {formatDuration(Math.max(1, seconds))}, on {success.node}
+    </Figure>
+  );
+}
+
+function NextRun({ schedule: { next_at, failures, running } }: { schedule: BackupSchedule }) {
+  const isThisRun = running && Date.parse(next_at) <= Date.parse(running.started_at);
+  return (
+    <Figure name={failures > 0 ? "Next attempt" : "Next run"} value={isThisRun ? "Running now" : <Time at={next_at} />}>
+      <ExactTime at={next_at} />
+    </Figure>
+  );
+}
+
+function Timing({ schedule }: { schedule: BackupSchedule }) {
+  const words = describeTiming(schedule);
+  return (
+    <Figure name="Schedule" value={words ?? <code className="font-mono">{schedule.cron}</code>}>
+      {words ? "Keeps" : "Cron in UTC, keeps"} {plural(schedule.keep, "archive")}
+    </Figure>
+  );
+}
+
+function LastFailure({ schedule: { last_error: error, problem } }: { schedule: BackupSchedule }) {
+  if (!error) return "None";
+  return (
+    <>
+      <Time at={error.at} /> on {error.node}
+      {!problem?.includes(error.message) && <Sentence text={`: ${error.message}`} />}
+    </>
+  );
+}
+
+function Figure({ name, value, children }: { name: string; value: ReactNode; children?: ReactNode }) {
+  return (
+    <div role="group" aria-label={name} className="rounded-lg border px-3 py-2.5 wrap-anywhere">
+      <p className="text-[13px] text-muted-foreground">{name}</p>
+      <p className="text-lg font-semibold tracking-tight">{value}</p>
+      <p className="text-[13px] text-muted-foreground">{children}</p>
+    </div>
+  );
+}

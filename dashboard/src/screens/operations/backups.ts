@@ -1,0 +1,43 @@
+/** How a backup schedule and its state are worded. */
+
+import type { BackupSchedule } from "@/api/schema";
+import type { Tone } from "@/components/ui/badge";
+import { command } from "@/lib/command";
+import { plural } from "@/lib/format";
+
+const UNITS: [name: string, seconds: number][] = [
+  ["day", 86_400],
+  ["hour", 3600],
+  ["minute", 60],
+];
+
+/** Return undefined for a cron expression that is not simply daily. */
+export function describeTiming({ every_s, cron }: Pick<BackupSchedule, "every_s" | "cron">): string | undefined {
+  if (every_s === null) {
+    const [, minute, hour] = /^(\d\d?) (\d\d?) \* \* \*$/.exec(cron ?? "") ?? [];
+    return minute && hour && `Daily at ${hour.padStart(2, "0")}:${minute.padStart(2, "0")} UTC`;
+  }
+  const [unit, seconds] = UNITS.find(([, length]) => every_s % length === 0) ?? ["second", 1];
+  return `Every ${every_s === seconds ? unit : plural(every_s / seconds, unit)}`;
+}
+
+export function isActive(schedule: BackupSchedule): boolean {
+  return Boolean(schedule.running ?? schedule.requested_at);
+}
+
+export function stateOf(schedule: BackupSchedule): [label: string, tone: Tone] {
+  if (isActive(schedule)) return ["Backing up", "accent"];
+  if (schedule.failures > 0) return ["Failing", "danger"];
+  if (schedule.problem) return ["Needs attention", "warning"];
+  return schedule.last_success ? ["Backed up", "success"] : ["No backup yet", "neutral"];
+}
+
+/** Return how the run that began after `before` has ended, or undefined until it has. */
+export function outcomeOf(before: BackupSchedule, now: BackupSchedule): "succeeded" | "failed" | undefined {
+  if (now.last_success && now.last_success.location !== before.last_success?.location) return "succeeded";
+  return now.failures > before.failures ? "failed" : undefined;
+}
+
+export function listCommand({ location, endpoint }: BackupSchedule): string {
+  return command("backup", "list", location, endpoint !== null && "--endpoint", endpoint);
+}

@@ -344,6 +344,7 @@ PRINTED: dict[str, Any] = {
     "storage ls": files.ObjectPage,
     "storage cat": ObjectContent,
     "storage share": files.Share,
+    "storage mv": files.RenameProgress,
     "storage rm": files.ObjectRemoved,
     "storage uploads": uploads.UploadPage,
     "storage versions": files.VersionPage,

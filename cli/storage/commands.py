@@ -65,6 +65,10 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     link = _in_bucket(place, "share", "create a temporary download link", share, "freecloud storage share a.jpg")
     about(link, "key", "object", metavar="KEY", help="key of the object")
     link.add_argument("--expires", default="1d", metavar="TIME", help="lifetime of the link, such as 1h (default: 1d)")
+    link.add_argument("--version", metavar="VERSION", help="version to share (default: whichever is current)")
+    move = _in_bucket(place, "mv", "rename or move objects and folders", move_objects, "freecloud storage mv a.txt old/")
+    about(move, "keys", "object", nargs="+", metavar="KEY", help="object or folder to move")
+    about(move, "target", "object", metavar="TARGET", help="new name, or FOLDER/ to move into it; / is the top")
     remove = _in_bucket(place, "rm", "remove objects", remove_objects, "freecloud storage rm notes.txt")
     about(remove, "keys", "object", nargs="+", metavar="KEY", help="object or folder to remove")
     remove.add_argument("-r", "--recursive", action="store_true", help="remove folders and their contents")
@@ -118,6 +122,12 @@ def sync(options: argparse.Namespace) -> int:
     return run(options)
 
 
+def move_objects(options: argparse.Namespace) -> int:
+    from cli.storage.moving import run
+
+    return run(options)
+
+
 def check(options: argparse.Namespace) -> int:
     from cli.storage.check import run
 
@@ -156,6 +166,8 @@ def cat_object(options: argparse.Namespace) -> int:
 
 def share(options: argparse.Namespace) -> int:
     wanted = {"bucket": options.bucket, "key": options.key, "life_ms": duration_ms(options.expires)}
+    if options.version is not None:
+        wanted["version"] = options.version
     answer: Share = client_of(options).post("/v1/shares", wanted)
     if options.json:
         output.result(answer)

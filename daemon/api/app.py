@@ -38,7 +38,7 @@ from daemon.api.apps import (
 from daemon.api.backup import backup, backup_schedule
 from daemon.api.body import check_query
 from daemon.api.cluster import allowances, groups, hosted, leaving, nodes, recovery, standalone, status, system, wake
-from daemon.api.files import audit, buckets, cdn, remotes, s3_keys, shares, uploads, versions
+from daemon.api.files import audit, buckets, cdn, remotes, renames, s3_keys, shares, uploads, versions
 from daemon.api.git import routes as git
 from daemon.api.large_bodies import LargeBodies
 from daemon.api.monitoring import alerts, events, metrics, telemetry
@@ -106,6 +106,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
     *remotes.OPERATIONS,
     *backup_schedule.OPERATIONS,
     *versions.OPERATIONS,
+    *renames.OPERATIONS,
     *uploads.OPERATIONS,
     *groups.OPERATIONS,
     *shares.OPERATIONS,

@@ -120,6 +120,17 @@ class ObjectRestored(TypedDict):
     version: str  # Id of the version that was restored
 
 
+class RenameProgress(TypedDict):
+    """The progress of renaming an object."""
+
+    bucket: str  # Bucket name
+    key: str  # The old key
+    to: str  # The new key
+    size_bytes: int  # Size of the content
+    copied_bytes: int  # Bytes copied so far
+    done: bool  # True in the last line, when the object has only its new key
+
+
 class ObjectRemoved(TypedDict):
     """The result of removing an object."""
 

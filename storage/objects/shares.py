@@ -12,6 +12,11 @@ from blake3 import blake3
 PURPOSE = "freecloud storage v1: link to an object"
 
 
+def version_subject(key: str, version: str) -> str:
+    """Return what a link to one version signs in place of the key. No object's key contains a NUL."""
+    return f"{key}\0{version}"
+
+
 def proof_of(bucket_key: bytes, key: str, until_ms: int) -> str:
     """What the link to this object carries, in hex.
 

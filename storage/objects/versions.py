@@ -17,6 +17,7 @@ from storage.index.index_entries import (
 from storage.index.index_rules import no_version, number_of, was_removed
 from storage.index.index_tables import KEYS_MAX
 from storage.objects.service import VERSIONS_LEVEL, Files
+from storage.objects.shares import proof_of, version_subject
 
 NUMBER_DIGITS = 19
 """Too many: a column holds fewer."""
@@ -58,6 +59,12 @@ class Versions:
         if not isinstance(past, StoredObject):
             raise error_of(was_removed(key))
         return past
+
+    def share(self, bucket_name: str, key: str, name: str, until_ms: int) -> str:
+        """Return the proof of a link to one version; see `Files.share`. Raises as `find`."""
+        self.find(bucket_name, key, name)
+        link_key = self._files.keyring.for_links(self._files.bucket(bucket_name))
+        return proof_of(link_key, version_subject(key, name), until_ms)
 
     async def restore(self, bucket_name: str, key: str, name: str, *, deadline: float) -> None:
         """Have an object be what it was then. No byte moves; what it is now stays, if its bucket keeps versions.

@@ -1,8 +1,4 @@
-"""CopyObject, and the source of a copy, which UploadPartCopy shares.
-
-A copy reads and stores the bytes again, because a reference that moves between objects could escape the garbage
-collector's scan. Equal chunks of one bucket are still stored once.
-"""
+"""CopyObject, and the source of a copy, which UploadPartCopy shares."""
 
 from __future__ import annotations
 
@@ -17,6 +13,7 @@ from consensus.proposals.refusal_texts import error_of
 from mesh.dataclass import dataclass
 from storage.index.index_entries import Fields, StoredObject
 from storage.index.index_rules import unmet_condition
+from storage.objects.copying import stream_object
 from storage.objects.incoming import Upload
 from storage.objects.metadata import visible_fields
 from storage.objects.service import Put
@@ -52,24 +49,11 @@ class Source:
         self, consume: Callable[[AsyncIterable[bytes]], Awaitable[T]], first: int = 0, end: int | None = None
     ) -> T:
         """Call `consume` with the bytes from `first` to before `end`. They end only if all could be read."""
-        sender, receiver = trio.open_memory_channel[bytes](0)
-
-        async def emit(piece: bytes | memoryview) -> None:
-            await sender.send(bytes(piece))  # a view's buffer is reused once this returns
-
-        async def read() -> None:
-            await self.request.context.files.read(self.bucket, self.stored, emit, first=first, end=end)
-            self.request.check_key()
-            sender.close()  # not after a failure, or the consumer could store a truncated copy
-
+        files, check = self.request.context.files, self.request.check_key
         try:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(read)
-                result = await consume(receiver)
-                nursery.cancel_scope.cancel()
+            return await stream_object(files, self.bucket, self.stored, consume, first=first, end=end, check=check)
         except ExceptionGroup as group:
             raise expected_error(group) from None
-        return result
 
 
 async def copy_source(request: S3Request) -> Source:

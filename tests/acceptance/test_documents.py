@@ -136,7 +136,8 @@ COMMANDS = (
     "storage expire files --keep 3",
     "storage versions",
     "storage restore app.yaml --version null",
-    "storage rm app.yaml",
+    "storage mv app.yaml moved.yaml",
+    "storage rm moved.yaml",
     "storage status",
     "storage mb other --quota 1Gi",
     "storage quota other 2Gi",
@@ -675,9 +676,9 @@ def _files(ask: Asker) -> None:
     assert ask("GET", "/v1/buckets/photos?prefix=one")["objects"]
     ask("GET", "/v1/files")
     assert ask("GET", "/v1/groups")["groups"]
-    ask("DELETE", "/v1/buckets/photos/one.json")
+    assert ask("POST", "/v1/renames/photos", {"key": "one.json", "to": "two.json"})["done"]
     for each in ask("GET", "/v1/versions/photos")["versions"]:
-        ask("DELETE", f"/v1/buckets/photos/one.json?version={each['version']}")
+        ask("DELETE", f"/v1/buckets/photos/{each['key']}?version={each['version']}")
     ask("DELETE", "/v1/buckets/photos")
 
 

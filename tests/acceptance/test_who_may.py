@@ -440,6 +440,8 @@ BAD_BODIES: tuple[tuple[str, str, Any, int], ...] = (
     ("POST", "/v1/telemetry/%FF%00/test", None, 404),
     ("DELETE", "/v1/telemetry/%FF%00", None, 404),
     ("PATCH", "/v1/buckets/nothing/key", None, 400),
+    ("POST", "/v1/renames/nothing", {"key": "a"}, 400),
+    ("POST", "/v1/renames/nothing", {"key": "a", "to": HALF}, 400),
     ("GET", "/v1/uploads/nothing?limit=" + "9" * 5000, None, 400),
     ("GET", "/v1/uploads/%FF%00", None, 404),
     ("DELETE", "/v1/uploads/nothing?key=%FF%00&id=%FF%00", None, 404),

@@ -16,11 +16,12 @@ from daemon.web.answers import CONTENT, Content
 from daemon.web.auth import LINK
 from daemon.web.validation import schema
 from mesh.errors import RefusedError, UnavailableError, UsageError
+from storage.objects.shares import version_subject
 
 LINKS = "/v1/shared/"
 
-SHARE = schema(("bucket", "key", "life_ms"), bucket="string", key="string", life_ms="integer")
-PROOF = schema((), until="integer", proof="string", download="boolean")
+SHARE = schema(("bucket", "key", "life_ms"), bucket="string", key="string", life_ms="integer", version="string")
+PROOF = schema((), until="integer", proof="string", version="string", download="boolean")
 
 TIMELESS = ("public", "private", "no-cache", "no-store", "no-transform")
 """What of a Cache-Control lets no cache keep anything for longer."""
@@ -39,8 +40,12 @@ async def make_share(call: Call) -> Share:
     files = call.services.files
     keys_age_s = await files.indexes.refresh_ledger()  # or a key might prove it that was retired since
     call.note_age(max(keys_age_s, await files.refresh(wanted["bucket"], or_old=True)))
-    proof = files.share(wanted["bucket"], wanted["key"], until_ms)
-    path = f"{LINKS}{quote(wanted['bucket'])}/{_in_path(wanted['key'])}?until={until_ms}&proof={proof}"
+    bucket, key, version = wanted["bucket"], wanted["key"], wanted.get("version")
+    if version is None:
+        query = f"proof={files.share(bucket, key, until_ms)}"
+    else:
+        query = f"version={quote(version)}&proof={call.services.versions.share(bucket, key, version, until_ms)}"
+    path = f"{LINKS}{quote(bucket)}/{_in_path(key)}?until={until_ms}&{query}"
     origin = api_origin(call.services.config, call.services.addresses, call.headers.get("host", ""))
     return {"url": origin + path, "expires_at": when(until_ms)}
 
@@ -57,20 +62,22 @@ def _in_path(key: str) -> str:
 
 
 async def open_share(call: Call) -> Content:
-    """What the link leads to, as it is now."""
+    """Serve the version that the link names, or else the object's current content."""
     bucket, key, until = call.path("bucket"), call.path("key"), call.query("until", "0")
     until_ms = int(until) if until.isascii() and until.isdigit() and len(until) < 17 else 0
     files, proof = call.services.files, call.query("proof")
+    version = call.request.query_params.get("version")
+    subject = key if version is None else version_subject(key, version)
     try:
-        files.check_share(bucket, key, until_ms, proof)
+        files.check_share(bucket, subject, until_ms, proof)
     except (RefusedError, UnavailableError):  # the bucket, or its key, may be newer than this node's copies
         await files.indexes.refresh_for_stranger(bucket)
-        files.check_share(bucket, key, until_ms, proof)
+        files.check_share(bucket, subject, until_ms, proof)
     left_ms = until_ms - await call.services.leaders_clock.now_ms()
     if left_ms <= 0:
         why = f"it was valid until {when(until_ms)}"
         raise RefusedError("this link has expired", why=why, hint="ask for a new link", code="share.expired")
-    answer = await contents(call, bucket, key, public=True)
+    answer = await contents(call, bucket, key, version, public=True)
     answer.headers["Cache-Control"] = _no_longer_than(left_ms // 1000, answer.headers["Cache-Control"])
     return answer
 

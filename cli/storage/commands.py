@@ -66,7 +66,9 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     about(link, "key", "object", metavar="KEY", help="key of the object")
     link.add_argument("--expires", default="1d", metavar="TIME", help="lifetime of the link, such as 1h (default: 1d)")
     link.add_argument("--version", metavar="VERSION", help="version to share (default: whichever is current)")
-    move = _in_bucket(place, "mv", "rename or move objects and folders", move_objects, "freecloud storage mv a.txt old/")
+    move = _in_bucket(
+        place, "mv", "rename or move objects and folders", move_objects, "freecloud storage mv a.txt old/"
+    )
     about(move, "keys", "object", nargs="+", metavar="KEY", help="object or folder to move")
     about(move, "target", "object", metavar="TARGET", help="new name, or FOLDER/ to move into it; / is the top")
     remove = _in_bucket(place, "rm", "remove objects", remove_objects, "freecloud storage rm notes.txt")

@@ -9,13 +9,13 @@ import { AppScreen } from "@/screens/apps/AppScreen";
 import { AppsScreen } from "@/screens/apps/AppsScreen";
 import { CredentialsScreen } from "@/screens/credentials/CredentialsScreen";
 import { DeployScreen } from "@/screens/deploy/DeployScreen";
-import { FilesScreen } from "@/screens/files/FilesScreen";
 import { LogsScreen } from "@/screens/logs/LogsScreen";
 import { EventsScreen } from "@/screens/events/EventsScreen";
 import { NodeScreen } from "@/screens/nodes/NodeScreen";
 import { NodesScreen } from "@/screens/nodes/NodesScreen";
 import { OverviewScreen } from "@/screens/overview/OverviewScreen";
 
+const FilesScreen = onDemand(async () => (await import("@/screens/files/FilesScreen")).FilesScreen);
 const SqlScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).SqlScreen);
 const ShardsScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).ShardsScreen);
 const InstancesScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).InstancesScreen);

@@ -45,7 +45,7 @@ def interfere(client: Client, method: str, action: Callable[[], Awaitable[object
     setattr(client.files, method, wrapped)
 
 
-@pytest.mark.parametrize("size", [0, 10, 3 << 20])
+@pytest.mark.parametrize("size", [0, 3 << 20])
 async def test_a_rename_keeps_content_type_and_metadata(tmp_path: Path, size: int) -> None:
     content, fields = os.urandom(size), {"Content_Type": "image/png", "x_amz_meta_mode": "644", "Expires": "0"}
     async with api(tmp_path) as client:

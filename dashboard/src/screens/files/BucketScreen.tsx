@@ -1,4 +1,4 @@
-import { Archive, FolderPlus, FolderUp, Globe, Upload } from "lucide-react";
+import { Archive, FolderPlus, FolderUp, Globe, History, Upload } from "lucide-react";
 import { type ChangeEvent, useRef, useState } from "react";
 import { Link } from "wouter";
 
@@ -15,7 +15,7 @@ import { formatBytes, plural } from "@/lib/format";
 import { MissingScope } from "@/screens/credentials/MissingScope";
 import { DropOverlay } from "@/screens/files/DropOverlay";
 import { FolderCard } from "@/screens/files/FolderCard";
-import { NewFolderDialog } from "@/screens/files/ObjectDialogs";
+import { NewFolderDialog, VersioningDialog } from "@/screens/files/ObjectDialogs";
 import { fromChooser, fromDrop, type PickedFile } from "@/screens/files/picked";
 import { PublicBadge, PublicCard, PublicDialog } from "@/screens/files/PublicAccess";
 import { usePublicBuckets } from "@/screens/files/publicBuckets";
@@ -40,6 +40,7 @@ export function BucketScreen({ bucket }: { bucket: string }) {
   const [error, setError] = useState<ApiError>();
   const [isNamingFolder, setNamingFolder] = useState(false);
   const [isPublishing, setPublishing] = useState(false);
+  const [isSettingVersioning, setSettingVersioning] = useState(false);
   const published = usePublicBuckets();
   const publicSettings = published.find(bucket);
   const fileChooser = useRef<HTMLInputElement>(null);
@@ -67,6 +68,14 @@ export function BucketScreen({ bucket }: { bucket: string }) {
     <>
       <ActionButton scope="data" variant="outline" disabled={!published.data} onClick={() => setPublishing(true)}>
         <Globe /> Public access
+      </ActionButton>
+      <ActionButton
+        scope="data"
+        variant="outline"
+        disabled={isAllowed && !facts}
+        onClick={() => setSettingVersioning(true)}
+      >
+        <History /> Versioning
       </ActionButton>
       <ActionButton scope="data" variant="outline" onClick={() => setNamingFolder(true)}>
         <FolderPlus /> New folder
@@ -126,6 +135,14 @@ export function BucketScreen({ bucket }: { bucket: string }) {
           settings={publicSettings}
           onChanged={published.reload}
           onClose={() => setPublishing(false)}
+        />
+      )}
+      {isSettingVersioning && (
+        <VersioningDialog
+          bucket={bucket}
+          isVersioned={facts?.versioning === "on"}
+          onChanged={found.reload}
+          onClose={() => setSettingVersioning(false)}
         />
       )}
       {isNamingFolder && <NewFolderDialog bucket={bucket} folder={folder} onClose={() => setNamingFolder(false)} />}

@@ -1,4 +1,4 @@
-import { ChevronLeft, ChevronRight, FolderOpen, RefreshCw, SearchX } from "lucide-react";
+import { ChevronLeft, ChevronRight, FolderOpen, RefreshCw, SearchX, Trash2 } from "lucide-react";
 import { useCallback, useEffect, useState } from "react";
 import { Link } from "wouter";
 
@@ -9,6 +9,7 @@ import { Empty, Loadable } from "@/components/states";
 import { Button } from "@/components/ui/button";
 import { Card } from "@/components/ui/card";
 import { Input } from "@/components/ui/input";
+import { DeletedFiles } from "@/screens/files/DeletedFiles";
 import { crumbsOf, folderRoute, storageCommand } from "@/screens/files/keys";
 import { ObjectActions } from "@/screens/files/ObjectActions";
 import { listObjects } from "@/screens/files/objects";
@@ -29,6 +30,9 @@ interface FolderCardProps {
 /** Browse one folder of a bucket, a page at a time. */
 export function FolderCard({ bucket, folder, versioning, onChanged }: FolderCardProps) {
   const [typed, setTyped] = useState("");
+  const [showsDeleted, setShowsDeleted] = useState(false);
+  const [changes, setChanges] = useState(0);
+  const hasVersions = versioning === "on" || versioning === "off";
   // `cursors` has the cursor of each page after the first, up to the one shown.
   const [{ filter, cursors }, setView] = useState({ filter: "", cursors: [] as string[] });
   useEffect(() => {
@@ -46,6 +50,7 @@ export function FolderCard({ bucket, folder, versioning, onChanged }: FolderCard
   const refresh = useCallback(() => {
     reload();
     onChanged();
+    setChanges((count) => count + 1);
   }, [reload, onChanged]);
 
   const next = page.data?.after;
@@ -78,25 +83,47 @@ export function FolderCard({ bucket, folder, versioning, onChanged }: FolderCard
             className="sm:w-56"
             onChange={(event) => setTyped(event.target.value)}
           />
+          {hasVersions && (
+            <Button
+              variant="outline"
+              aria-pressed={showsDeleted}
+              className="ml-1 aria-pressed:bg-accent-soft aria-pressed:text-accent"
+              onClick={() => setShowsDeleted(!showsDeleted)}
+            >
+              <Trash2 className="max-sm:hidden" /> Deleted files
+            </Button>
+          )}
           <Button variant="ghost" size="icon" aria-label="Refresh" onClick={refresh}>
             <RefreshCw />
           </Button>
         </div>
       </div>
-      <ObjectActions bucket={bucket} versioning={versioning} onChanged={refresh}>
-        {(act) => (
-          <Loadable state={page} rows={5}>
-            {(data) =>
-              data.objects.length + data.prefixes.length === 0 ? (
-                empty
-              ) : (
-                <ObjectTable bucket={bucket} folder={folder} page={data} onAct={act} />
-              )
-            }
-          </Loadable>
-        )}
+      <ObjectActions bucket={bucket} folder={folder} versioning={versioning} onChanged={refresh}>
+        {(act) =>
+          showsDeleted ? (
+            <DeletedFiles
+              key={filter}
+              bucket={bucket}
+              folder={folder}
+              filter={filter}
+              changes={changes}
+              onAct={act}
+              onChanged={refresh}
+            />
+          ) : (
+            <Loadable state={page} rows={5}>
+              {(data) =>
+                data.objects.length + data.prefixes.length === 0 ? (
+                  empty
+                ) : (
+                  <ObjectTable bucket={bucket} folder={folder} page={data} hasVersions={hasVersions} onAct={act} />
+                )
+              }
+            </Loadable>
+          )
+        }
       </ObjectActions>
-      {(next || cursors.length > 0) && (
+      {!showsDeleted && (next || cursors.length > 0) && (
         <nav aria-label="Pages" className="flex items-center justify-end gap-3 border-t px-4 py-2.5">
           <span className="text-muted-foreground">Page {cursors.length + 1}</span>
           <Button
@@ -113,7 +140,7 @@ export function FolderCard({ bucket, folder, versioning, onChanged }: FolderCard
         </nav>
       )}
       <div className="grid grid-cols-1 gap-2 border-t p-3 md:grid-cols-2">
-        <Command text={storageCommand("ls", bucket, query.prefix)} />
+        <Command text={storageCommand(showsDeleted ? "versions" : "ls", bucket, query.prefix)} />
         <Command text={upload} />
       </div>
     </Card>

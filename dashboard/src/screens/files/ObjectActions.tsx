@@ -3,23 +3,29 @@ import { toast } from "sonner";
 
 import { asApiError } from "@/api/errors";
 import type { Bucket, StoredObject } from "@/api/schema";
-import { DeleteFolderDialog, DeleteObjectDialog, DetailsDialog } from "@/screens/files/ObjectDialogs";
+import type { Entry } from "@/screens/files/batch";
+import { DeleteManyDialog, MoveDialog, RenameDialog, ZipDialog } from "@/screens/files/BatchDialogs";
+import { DeleteObjectDialog, DetailsDialog } from "@/screens/files/ObjectDialogs";
 import { downloadObject } from "@/screens/files/objects";
 import { ShareDialog } from "@/screens/files/ShareDialog";
+import { VersionsDialog } from "@/screens/files/VersionsDialog";
 
 export type ObjectAction =
   | { kind: "details" | "download" | "share" | "delete"; object: StoredObject }
-  | { kind: "delete-folder"; folder: string };
+  | { kind: "versions"; key: string }
+  | { kind: "rename"; entry: Entry }
+  | { kind: "move" | "zip" | "delete-many"; entries: Entry[] };
 
 interface ObjectActionsProps {
   bucket: string;
+  folder: string;
   versioning: Bucket["versioning"] | undefined;
   onChanged: () => void;
   children: (act: (action: ObjectAction) => void) => ReactNode;
 }
 
 /** Perform the actions of a listing's rows. The dialogs live here, because a row can vanish while one is open. */
-export function ObjectActions({ bucket, versioning, onChanged, children }: ObjectActionsProps) {
+export function ObjectActions({ bucket, folder, versioning, onChanged, children }: ObjectActionsProps) {
   const [open, setOpen] = useState<ObjectAction>();
   const act = (action: ObjectAction) => {
     if (action.kind !== "download") return setOpen(action);
@@ -30,14 +36,18 @@ export function ObjectActions({ bucket, versioning, onChanged, children }: Objec
     });
   };
   const common = { bucket, onClose: () => setOpen(undefined) };
-  const deletion = { ...common, isVersioned: versioning === "on", onChanged };
+  const change = { ...common, folder, isVersioned: versioning === "on", onChanged };
   return (
     <>
       {children(act)}
       {open?.kind === "details" && <DetailsDialog {...common} object={open.object} />}
       {open?.kind === "share" && <ShareDialog {...common} objectKey={open.object.key} />}
-      {open?.kind === "delete" && <DeleteObjectDialog {...deletion} object={open.object} />}
-      {open?.kind === "delete-folder" && <DeleteFolderDialog {...deletion} folder={open.folder} />}
+      {open?.kind === "delete" && <DeleteObjectDialog {...change} object={open.object} />}
+      {open?.kind === "versions" && <VersionsDialog {...change} objectKey={open.key} />}
+      {open?.kind === "rename" && <RenameDialog {...change} entry={open.entry} />}
+      {open?.kind === "move" && <MoveDialog {...change} entries={open.entries} />}
+      {open?.kind === "zip" && <ZipDialog {...change} entries={open.entries} />}
+      {open?.kind === "delete-many" && <DeleteManyDialog {...change} entries={open.entries} />}
     </>
   );
 }

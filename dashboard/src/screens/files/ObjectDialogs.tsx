@@ -1,41 +1,44 @@
-import { useEffect, useRef, useState } from "react";
+import { useState } from "react";
 
-import { ApiError, localError } from "@/api/errors";
+import { api, call } from "@/api/client";
+import { useAction } from "@/api/hooks";
 import type { StoredObject } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
+import { Command } from "@/components/Command";
 import { Facts } from "@/components/Page";
+import { ProblemAlert } from "@/components/states";
 import { Button } from "@/components/ui/button";
+import { Dialog, DialogFooter } from "@/components/ui/dialog";
 import { Field, Input } from "@/components/ui/input";
+import { command } from "@/lib/command";
 import { formatBytes, plural } from "@/lib/format";
-import { folderRoute, keyError, storageCommand } from "@/screens/files/keys";
-import { deleteFolder, deleteObject, downloadObject } from "@/screens/files/objects";
+import { folderRoute, isPlainPath, pathError, storageCommand } from "@/screens/files/keys";
+import { deleteObject, downloadObject } from "@/screens/files/objects";
+import { Preview } from "@/screens/files/Preview";
 import { navigate } from "@/shell/route";
 
-interface DialogProps {
+export interface DialogProps {
   bucket: string;
   onClose: () => void;
 }
 
-interface DeleteProps extends DialogProps {
+export interface ChangeProps extends DialogProps {
   isVersioned: boolean;
   onChanged: () => void;
 }
 
-const KEPT = "This bucket keeps old versions, which freecloud storage restore can bring back.";
+export function afterDeletion(isVersioned: boolean): string {
+  return isVersioned
+    ? "This bucket keeps old versions, which you can restore under Deleted files."
+    : "This cannot be undone.";
+}
 
 export function DetailsDialog({ bucket, object, onClose }: DialogProps & { object: StoredObject }) {
   const { key, size_bytes: size } = object;
-  // `storage download` refuses keys that would not be plain paths.
-  const isPlain = key.split("/").every((part) => !["", ".", ".."].includes(part));
+  const download = useAction(() => downloadObject(bucket, key));
   return (
-    <ActionDialog
-      title={key}
-      description={`A file in ${bucket}.`}
-      command={storageCommand(isPlain ? "download" : "cat", bucket, key)}
-      submitLabel="Download"
-      perform={() => downloadObject(bucket, key)}
-      onClose={onClose}
-    >
+    <Dialog title={key} description={`A file in ${bucket}.`} className="max-w-3xl" onClose={onClose}>
+      <Preview bucket={bucket} object={object} />
       <Facts
         items={[
           ["Size", size < 1024 ? formatBytes(size) : `${formatBytes(size)} (${plural(size, "byte")})`],
@@ -44,29 +47,27 @@ export function DetailsDialog({ bucket, object, onClose }: DialogProps & { objec
           [object.etag.includes("-") ? "ETag" : "MD5", <span className="font-mono text-[13px]">{object.etag}</span>],
         ]}
       />
-    </ActionDialog>
+      <ProblemAlert error={download.error} />
+      <Command text={storageCommand(isPlainPath(key) ? "download" : "cat", bucket, key)} />
+      <DialogFooter>
+        <Button busy={download.busy} onClick={() => void download.run()}>
+          Download
+        </Button>
+      </DialogFooter>
+    </Dialog>
   );
 }
 
-export function DeleteObjectDialog(props: DeleteProps & { object: StoredObject }) {
+export function DeleteObjectDialog(props: ChangeProps & { object: StoredObject }) {
   const { bucket, object } = props;
   const perform = async () => {
-    try {
-      await deleteObject(bucket, object.key, object.etag);
-      return `Deleted ${object.key}`;
-    } catch (error) {
-      if (!(error instanceof ApiError && error.problem.code === "precondition")) throw error;
-      throw localError("precondition", "the file was replaced or deleted after it was listed", {
-        hint: "close this dialog and look at the list again",
-      });
-    } finally {
-      props.onChanged();
-    }
+    await deleteObject(bucket, object.key, object.etag).finally(props.onChanged);
+    return `Deleted ${object.key}`;
   };
   return (
     <ActionDialog
       title={`Delete ${object.key}?`}
-      description={`Its share links stop working. ${props.isVersioned ? KEPT : "This cannot be undone."}`}
+      description={`Its share links stop working. ${afterDeletion(props.isVersioned)}`}
       command={storageCommand("rm", bucket, object.key)}
       submitLabel="Delete file"
       destructive
@@ -76,44 +77,26 @@ export function DeleteObjectDialog(props: DeleteProps & { object: StoredObject }
   );
 }
 
-export function DeleteFolderDialog(props: DeleteProps & { folder: string }) {
-  const { bucket, folder } = props;
-  const [deleted, setDeleted] = useState(0);
-  const [isRunning, setRunning] = useState(false);
-  const controller = useRef<AbortController>();
-  useEffect(() => () => controller.current?.abort(), []);
+export function VersioningDialog({ bucket, isVersioned, onChanged, onClose }: ChangeProps) {
+  const versioning = isVersioned ? "off" : "on";
   const perform = async () => {
-    const { signal } = (controller.current = new AbortController());
-    setRunning(true);
-    try {
-      await deleteFolder(bucket, folder, () => setDeleted((count) => count + 1), signal);
-      return `Deleted ${folder}`;
-    } finally {
-      setRunning(false);
-      props.onChanged();
-    }
+    await call(api.PATCH("/v1/buckets/{bucket}", { params: { path: { bucket } }, body: { versioning } }));
+    onChanged();
+    return `Versioning is ${versioning} for ${bucket}`;
   };
   return (
     <ActionDialog
-      title={`Delete the folder ${folder}?`}
-      description={`This deletes every file in it and in its subfolders. ${props.isVersioned ? KEPT : "This cannot be undone."}`}
-      command={storageCommand("rm", bucket, folder, "--recursive")}
-      submitLabel="Delete folder"
-      destructive
+      title={`Turn ${versioning} versioning?`}
+      description={
+        isVersioned
+          ? "Files that you upload from now on cannot be restored once they are replaced or deleted. Existing versions stay."
+          : "Replaced and deleted files are kept, so that you can restore them. They count towards the bucket's quota."
+      }
+      command={command("storage", "versioning", bucket, versioning)}
+      submitLabel={`Turn ${versioning}`}
       perform={perform}
-      onClose={props.onClose}
-    >
-      {(isRunning || deleted > 0) && (
-        <div className="flex min-h-8 items-center justify-between gap-3">
-          <p role="status">{plural(deleted, "file")} deleted so far.</p>
-          {isRunning && (
-            <Button variant="outline" size="sm" onClick={() => controller.current?.abort()}>
-              Stop
-            </Button>
-          )}
-        </div>
-      )}
-    </ActionDialog>
+      onClose={onClose}
+    />
   );
 }
 
@@ -122,9 +105,7 @@ export function NewFolderDialog({ bucket, folder, onClose }: DialogProps & { fol
   const [typed, setTyped] = useState("");
   const name = typed.trim().replace(/\/$/, "");
   const created = `${folder}${name || "NAME"}/`;
-  const hasOddPart = name !== "" && name.split("/").some((part) => ["", ".", ".."].includes(part));
-  const detail = keyError(created)?.problem.detail;
-  const error = hasOddPart ? "A folder's name cannot be empty, . or .." : detail && `The path is invalid: ${detail}.`;
+  const error = pathError(folder, name);
   return (
     <ActionDialog
       title="New folder"

@@ -49,10 +49,29 @@ export function crumbsOf(folder: string): { name: string; folder: string }[] {
   return names.map((name, index) => ({ name, folder: `${names.slice(0, index + 1).join("/")}/` }));
 }
 
-/** Build a `freecloud storage` command for one key or prefix; none if `key` is empty. */
-export function storageCommand(verb: string, bucket: string, key: string, ...flags: string[]): string {
+/** Return the last part of a key or folder, without a folder's slash. */
+export function nameOf(key: string): string {
+  return key.replace(/\/$/, "").split("/").at(-1) ?? "";
+}
+
+/** Return whether every part of a key can be the name of a local file or folder. */
+export function isPlainPath(key: string): boolean {
+  return key.split("/").every((part) => !["", ".", ".."].includes(part));
+}
+
+/** Return why a path that the user typed cannot be used below `folder`. */
+export function pathError(folder: string, path: string): string | undefined {
+  if (path !== "" && !isPlainPath(path)) return "A name cannot be empty, . or ..";
+  const detail = path && keyError(folder + path)?.problem.detail;
+  return detail ? `The path is invalid: ${detail}.` : undefined;
+}
+
+/** Build a `freecloud storage` command for some keys or one prefix. An empty one is left out. */
+export function storageCommand(verb: string, bucket: string, key: string | string[], ...flags: string[]): string {
+  const keys = [key].flat().filter(Boolean);
   const options = [...(bucket === DEFAULT_BUCKET ? [] : ["--bucket", bucket]), ...flags];
-  return command("storage", verb, ...(key.startsWith("-") ? [...options, "--", key] : [key || null, ...options]));
+  const looksLikeFlag = keys.some((each) => each.startsWith("-"));
+  return command("storage", verb, ...(looksLikeFlag ? [...options, "--", ...keys] : [...keys, ...options]));
 }
 
 /** Point a share link at `origin`. The path is kept as it is, because the link's proof covers the exact key. */

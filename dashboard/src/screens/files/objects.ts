@@ -1,15 +1,15 @@
-/** Calls that list, share, download and delete objects. */
+/** Calls that list, read, share, download, rename and delete objects. */
 
-import { api, call } from "@/api/client";
-import { ApiError } from "@/api/errors";
-import type { ObjectPage, Share } from "@/api/schema";
+import { api, call, lines } from "@/api/client";
+import { ApiError, localError } from "@/api/errors";
+import type { ObjectPage, RenameProgress, Share, StoredObject } from "@/api/schema";
 import { useConnection } from "@/live/connection";
 import { atOrigin, checkKey } from "@/screens/files/keys";
 
 /** A download that has started continues after its link has expired. */
 const DOWNLOAD_LINK_MS = 5 * 60_000;
-const DELETE_PAGE = 200;
-const DELETES_AT_ONCE = 4;
+
+export type OnBytes = (bytes: number) => void;
 
 interface ListQuery {
   prefix: string;
@@ -22,14 +22,14 @@ export function listObjects(bucket: string, query: ListQuery, signal: AbortSigna
   return call(api.GET("/v1/buckets/{bucket}", { params: { path: { bucket }, query }, signal }));
 }
 
-export function createShare(bucket: string, key: string, lifeMs: number): Promise<Share> {
+export function createShare(bucket: string, key: string, lifeMs: number, version?: string): Promise<Share> {
   checkKey(key);
-  return call(api.POST("/v1/shares", { body: { bucket, key, life_ms: lifeMs } }));
+  return call(api.POST("/v1/shares", { body: { bucket, key, life_ms: lifeMs, version } }));
 }
 
 /** Have the browser save an object. It streams from a share link, so the page never holds or renders its content. */
-export async function downloadObject(bucket: string, key: string): Promise<void> {
-  const { url } = await createShare(bucket, key, DOWNLOAD_LINK_MS);
+export async function downloadObject(bucket: string, key: string, version?: string): Promise<void> {
+  const { url } = await createShare(bucket, key, DOWNLOAD_LINK_MS, version);
   // The node's own address may be out of this browser's reach, for example behind an SSH tunnel.
   const { origin } = useConnection.getState();
   const link = Object.assign(document.createElement("a"), { href: `${atOrigin(url, origin)}&download=1` });
@@ -38,30 +38,53 @@ export async function downloadObject(bucket: string, key: string): Promise<void>
   link.click();
 }
 
+/** Read the first `bytesMax` bytes of an object, if it is still the one that was listed. */
+export async function readObject(bucket: string, object: StoredObject, bytesMax: number, signal: AbortSignal) {
+  const { key, etag, size_bytes } = object;
+  checkKey(key);
+  const headers = { "If-Match": `"${etag}"`, ...(size_bytes > bytesMax && { Range: `bytes=0-${bytesMax - 1}` }) };
+  const options = { params: { path: { bucket, key } }, headers, signal, parseAs: "stream" } as const;
+  const reader = (await unlessChanged(call(api.GET("/v1/buckets/{bucket}/{key}", options))))?.getReader();
+  const parts: BlobPart[] = [];
+  // The browser inflates an object that has a Content-Encoding, so its size is no bound.
+  let room = bytesMax;
+  while (reader && room >= 0) {
+    const { done, value } = await reader.read();
+    if (done) break;
+    parts.push(value.slice(0, room));
+    room -= value.length;
+  }
+  await reader?.cancel();
+  return { content: new Blob(parts), isCut: room < 0 || size_bytes > bytesMax };
+}
+
+/** Have the node rename an object, if it is still the one that was listed. It never replaces another. */
+export async function renameObject(bucket: string, { key, etag }: StoredObject, to: string, onCopied: OnBytes) {
+  const options = { params: { path: { bucket } }, body: { key, to, etag }, parseAs: "stream" } as const;
+  for await (const line of lines<RenameProgress>(api.POST("/v1/renames/{bucket}", options))) {
+    if (line.done) return;
+    onCopied(line.copied_bytes);
+  }
+  throw localError("interrupted", "the rename was interrupted", { hint: "look for the file under both names" });
+}
+
 /** Delete an object. With `etag`, the node refuses if the content is no longer the one that was listed. */
 export async function deleteObject(bucket: string, key: string, etag?: string): Promise<void> {
   checkKey(key);
   const headers = etag ? { "If-Match": `"${etag}"` } : {};
-  await call(api.DELETE("/v1/buckets/{bucket}/{key}", { params: { path: { bucket, key } }, headers }));
+  await unlessChanged(call(api.DELETE("/v1/buckets/{bucket}/{key}", { params: { path: { bucket, key } }, headers })));
 }
 
-/** Delete all objects below a folder. Stops at the first failure or when aborted. */
-export async function deleteFolder(bucket: string, folder: string, onDeleted: () => void, signal: AbortSignal) {
-  let after = "";
-  do {
-    const page = await listObjects(bucket, { prefix: folder, after, limit: DELETE_PAGE }, signal);
-    for (let first = 0; first < page.objects.length; first += DELETES_AT_ONCE) {
-      signal.throwIfAborted();
-      const batch = page.objects.slice(first, first + DELETES_AT_ONCE);
-      const outcomes = await Promise.allSettled(batch.map(({ key }) => deleteObject(bucket, key).then(onDeleted)));
-      for (const outcome of outcomes) {
-        if (outcome.status === "rejected" && !isAlreadyGone(outcome.reason)) throw outcome.reason;
-      }
-    }
-    after = page.after;
-  } while (after);
+export function changedError(): ApiError {
+  return localError("precondition", "the file was replaced or deleted after it was listed", {
+    hint: "close this dialog and look at the list again",
+  });
 }
 
-function isAlreadyGone(error: unknown): boolean {
-  return error instanceof ApiError && error.problem.kind === "missing";
+async function unlessChanged<T>(request: Promise<T>): Promise<T> {
+  try {
+    return await request;
+  } catch (error) {
+    throw error instanceof ApiError && error.problem.code === "precondition" ? changedError() : error;
+  }
 }

@@ -14,13 +14,13 @@ from consensus.ledger.ledger import Ledger
 from daemon.base.clock import wall_ms
 from daemon.config.home import Home
 from daemon.local.node_usage import CpuUse, memory_use
-from daemon.monitoring.metrics.fields import BUCKETS, SECONDS, USAGE_SECONDS, Key, node_key
+from daemon.monitoring.metrics.fields import BUCKETS, FINE_BUCKETS, SECONDS, USAGE_SECONDS, Key, node_key
 from daemon.sql.database import Database
 from daemon.sql.replica_secrets import role_of
 from mesh.loop.allocator import memory_in_use
 from scheduler.agent.runner import Runner
 from scheduler.ingress.ingress import Ingress
-from scheduler.ingress.traffic import STATUS_CLASSES
+from scheduler.ingress.traffic import FINE_BOUNDS_S, STATUS_CLASSES
 from scheduler.runtimes.capacity import node_quota
 from scheduler.runtimes.runtime import RunFacts
 from scheduler.runtimes.usage import read_usage
@@ -161,7 +161,8 @@ class Collector:
             for code, count in zip(STATUS_CLASSES, counts.classes, strict=True):
                 if count:
                     yield ("requests", app, replica_id, code), count
-            for bucket, count in zip(BUCKETS, counts.buckets, strict=True):
+            names = FINE_BUCKETS if counts.bounds is FINE_BOUNDS_S else BUCKETS
+            for bucket, count in zip(names, counts.histogram, strict=True):
                 if count:
                     yield ("latency", app, replica_id, bucket), count
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from scheduler.ingress.traffic import LATENCY_BOUNDS_S
+from scheduler.ingress.traffic import FINE_BOUNDS_S, LATENCY_BOUNDS_S
 
 Key = tuple[str, str, str, str]
 """A field, an app, a replica, and a status class or the upper bound of a latency bucket; "" where none applies."""
@@ -12,6 +12,12 @@ Key = tuple[str, str, str, str]
 Values = Mapping[Key, float]
 
 BUCKETS = (*(f"{bound:g}" for bound in LATENCY_BOUNDS_S), "inf")
+
+FINE_BUCKETS = (BUCKETS[0], *(f"{bound:.2e}" for bound in FINE_BOUNDS_S[1:]), "inf")
+"""The exponent tells a fine bucket from a coarse one with the same upper bound. The first and last are not divided.
+
+An older node reads both names as numbers, and so still finds the coarse bucket that a percentile lies in.
+"""
 
 SECONDS = "seconds"
 """The monotonic clock. Its increase is the length of an interval."""

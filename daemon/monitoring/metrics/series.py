@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Iterator, Mapping, Sequence
-from math import inf, isnan
+from math import isnan
 
 from daemon.documents.metrics import MetricName, Series
 from daemon.monitoring.metrics.downsample import NAN
 from daemon.monitoring.metrics.fields import EVENT_FIELDS, SECONDS, Key, node_key
 from daemon.monitoring.metrics.messages import check_size
+from daemon.monitoring.metrics.percentiles import bucket_of, quantile
 from daemon.monitoring.metrics.query import Query
-from scheduler.ingress.traffic import LATENCY_BOUNDS_S
 
 FIELDS: dict[MetricName, tuple[str, ...]] = {
     "node_cpu_percent": ("node_cpu_busy", "node_cpu_total"),
@@ -126,23 +126,8 @@ class Combiner:
         return self._fields.get(field, {}).get(labels, {}).get("", [NAN] * self._steps)
 
     def _quantiles(self, share: float, buckets: Mapping[str, Sequence[float]]) -> list[float]:
-        ordered = sorted((float(bound), rates) for bound, rates in buckets.items())
+        ordered = sorted(((bucket_of(name), rates) for name, rates in buckets.items()), key=lambda each: each[0])
         return [
-            1000 * quantile(share, [(bound, rates[step]) for bound, rates in ordered if rates[step] > 0])
+            1000 * quantile(share, [(bucket, rates[step]) for bucket, rates in ordered if rates[step] > 0])
             for step in range(self._steps)
         ]
-
-
-def quantile(share: float, buckets: Sequence[tuple[float, float]]) -> float:
-    """Estimate a quantile by linear interpolation within its bucket, as Prometheus does; NaN without requests.
-
-    Args:
-        buckets: The upper bound and the weight of each bucket that is not empty, in ascending order.
-    """
-    rank = share * sum(weight for _, weight in buckets)
-    for upper, weight in buckets:
-        if rank <= weight:
-            lower = max((bound for bound in LATENCY_BOUNDS_S if bound < upper), default=0.0)
-            return lower if upper == inf else lower + (upper - lower) * rank / weight
-        rank -= weight
-    return NAN

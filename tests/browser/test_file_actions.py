@@ -89,8 +89,8 @@ def test_previews_are_bounded_and_run_no_script(page, mesh):
 
 def test_files_and_folders_are_renamed_without_replacing_or_losing_any(page, mesh):
     node, dialog = mesh.nodes[0], page.get_by_role("dialog")
-    _bucket(node, "renames", {"a": "a", "taken": "taken", "trip/1": "1", "trip/deep/2": "2", "tripod": "3"})
-    visit(page, "/files/renames")
+    _bucket(node, "renaming", {"a": "a", "taken": "taken", "trip/1": "1", "trip/deep/2": "2", "tripod": "3"})
+    visit(page, "/files/renaming")
     _menu(page, "a", "Rename")
     dialog.get_by_label("New name").fill("taken")
     _click(dialog, "Rename")
@@ -103,17 +103,17 @@ def test_files_and_folders_are_renamed_without_replacing_or_losing_any(page, mes
     dialog.get_by_label("New name").fill("trip/inside")
     expect(dialog).to_contain_text("cannot move into itself")
     dialog.get_by_label("New name").fill("2026")
-    expect(dialog).to_contain_text("freecloud storage mv trip/ 2026 --bucket renames")
+    expect(dialog).to_contain_text("freecloud storage mv trip/ 2026 --bucket renaming")
     _click(dialog, "Rename")
     expect(page.get_by_role("link", name="2026/")).to_be_visible()
 
     _menu(page, "tripod", "Rename")
-    _put(node, "renames", "tripod", "newer")
+    _put(node, "renaming", "tripod", "newer")
     dialog.get_by_label("New name").fill("stand")
     _click(dialog, "Rename")
     expect(dialog.get_by_role("alert")).to_contain_text("replaced after it was listed")
     expected = {AWKWARD: "a", "taken": "taken", "2026/1": "1", "2026/deep/2": "2", "tripod": "newer"}
-    assert _contents(node, "renames") == expected
+    assert _contents(node, "renaming") == expected
 
 
 def test_a_selection_is_downloaded_moved_and_deleted_and_failures_are_named(page, mesh):

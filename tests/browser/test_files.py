@@ -255,6 +255,8 @@ def test_files_and_sql_work_after_a_failover_and_are_readable_without_a_quorum(b
     page = blank_page
     first, second, third = own_mesh.start(3)
     sign_in(page, first)
+    with page.expect_request_finished(lambda request: "/SqlScreen-" in request.url):
+        visit(page, "/sql")  # a screen's code comes only from the first node
     _open_bucket(page, first, "moving")
     first.client.post("/v1/db/query", {"sql": "CREATE TABLE survivor (n int)"})
     first.kill_daemon()

@@ -45,7 +45,7 @@ def quantile(share: float, buckets: Sequence[tuple[Bucket, float]]) -> float:
         elif fine := {bucket.upper: weight for bucket, weight in members if bucket.is_fine}:
             return _among_fine(rank, lower, upper, fine, total - sum(fine.values()))
         else:  # linear interpolation, as in Prometheus
-            return lower if upper == inf else lower + (upper - lower) * rank / total
+            return float(lower if upper == inf else lower + (upper - lower) * rank / total)
     return nan
 
 

@@ -24,10 +24,11 @@ COLOURS = {"red": "31", "green": "32", "yellow": "33", "dim": "2", "bold": "1"}
 STATE_COLOURS = {
     "alive": "green",
     "healthy": "green",
-    "stable": "green",
+    "running": "green",
     "active": "green",
     "suspect": "yellow",
-    "rolling": "yellow",
+    "deploying": "yellow",
+    "degraded": "yellow",
     "starting": "yellow",
     "draining": "yellow",
     "away": "yellow",

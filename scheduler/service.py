@@ -378,9 +378,8 @@ class Scheduler:
         """
         known = self._app(app)
         view = look(trio.current_time(), self._ledger.state, self._sights())
-        lines = [
-            f"{app}: release {known.current} is {known.state.value}" + (f" ({known.reason})" if known.reason else "")
-        ]
+        progress = {"stable": "is deployed", "rolling": "is deploying", "failed": "has failed"}[known.state.value]
+        lines = [f"{app}: release {known.current} {progress}" + (f" ({known.reason})" if known.reason else "")]
         placed = [one for _, one in sorted(view.assignments.items()) if one.app == app]
         if view.is_stopped(app):
             lines.append(f"the app is stopped; start it with `freecloud apps start {app}`")

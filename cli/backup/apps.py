@@ -126,7 +126,7 @@ def _wait_for_apps(context: Context) -> None:
         waiting, now = [app for app in apps if app["healthy"] + app["asleep"] < app["replicas"]], time.monotonic()
         if not waiting or now > min(began + HEALTHY_S, active_at + STALLED_S):
             break
-        context.progress(f"waiting for apps: {len(apps) - len(waiting)} of {len(apps)} are healthy")
+        context.progress(f"waiting for apps: {len(apps) - len(waiting)} of {len(apps)} are running")
         if any(_is_starting(context, app["name"]) for app in waiting):
             active_at = now
         time.sleep(POLL_S)

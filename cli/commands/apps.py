@@ -6,6 +6,7 @@ import argparse
 from typing import TYPE_CHECKING, Any
 
 from cli import output
+from cli.app_states import app_state
 from cli.commands import app_exec, app_packages, app_ports, app_removal, app_settings, app_uses, autoscaling
 from cli.commands.app_urls import usable_urls
 from cli.commands.deploy_progress import follow_rollout
@@ -91,7 +92,7 @@ def list_apps(options: argparse.Namespace) -> int:
     rows = [
         [
             app["name"],
-            _state(app),
+            app_state(app),
             str(app["release"]),
             f"{app['healthy']}/{app['replicas']}{output.asleep(app)}{autoscaling.bounds(app)}",
             _url(options, app),
@@ -105,10 +106,6 @@ def list_apps(options: argparse.Namespace) -> int:
         output.line("")
     sites_apps.print_sites(sites)
     return 0
-
-
-def _state(app: AppSummary) -> str:
-    return "stopped" if app.get("stopped") else "idle" if app.get("idle") else app["state"]
 
 
 def _replicas(app: AppSummary) -> str:
@@ -140,7 +137,7 @@ def show_app(options: argparse.Namespace) -> int:
         {
             "name": app["name"],
             **({"project": app["compose_project"]} if "compose_project" in app else {}),
-            "state": _state(app) + (f" ({app['reason']})" if app["reason"] else ""),
+            "state": app_state(app) + (f" ({app['reason']})" if app["reason"] else ""),
             "release": str(app["release"]),
             **app_settings.source_fields(app),
             **app_settings.image_fields(app),

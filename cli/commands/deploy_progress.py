@@ -85,7 +85,7 @@ def _report(final: DeployLine, streamed: Sequence[str], urls: Sequence[str]) -> 
         for at, log_line in unseen_lines(list(zip(times, final["log"], strict=True)), streamed):
             output.note(f"  | {at[11:19]}{' ' * bool(at)}{log_line}", as_is=True)
         return
-    output.line(f"{final['app']} release {final['release']} is healthy")
+    output.line(f"{final['app']} release {final['release']} is running")
     for url in urls:
         output.line(f"  {url}")
     if published := final.get("published"):

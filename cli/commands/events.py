@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 RAFT_POSITION = re.compile(r" \((?:(?:epoch|term|index) \d+(?:, )?)+\)")
 """The part of an event's text that only --verbose and --json show."""
 
+LIMIT_CODE = re.compile(r"^limit\.\S+(?= was hit [^:]+: )")
+
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     parser.add_argument("-f", "--follow", action="store_true", help="keep printing new events")
@@ -28,6 +30,12 @@ def run(options: argparse.Namespace) -> int:
         if options.json:
             output.result(event)
         else:
-            text = event["text"] if options.verbose else RAFT_POSITION.sub("", event["text"])
-            output.sentence(f"{event['kind'].ljust(18)} {text}", mark=event["at"] or "-")
+            kind, text = (event["kind"], event["text"]) if options.verbose else plain(event)
+            output.sentence(f"{kind.ljust(18)} {text}", mark=event["at"] or "-")
     return 0
+
+
+def plain(event: Event) -> tuple[str, str]:
+    """Return an event's kind and text without Raft positions and codes, as the dashboard shows them."""
+    kind = "app.running" if event["kind"] == "app.stable" else re.sub(r"^ledger\.", "cluster.", event["kind"])
+    return kind, LIMIT_CODE.sub("a limit", RAFT_POSITION.sub("", event["text"]))

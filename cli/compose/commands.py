@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from cli import confirmation, output
+from cli.app_states import app_state, state_name
 from cli.commands.app_ports import print_published_by_app
 from cli.commands.app_removal import removal_lines
 from cli.commands.app_urls import usable_urls
@@ -48,7 +49,7 @@ def list_projects(options: argparse.Namespace) -> int:
     rows = [
         [
             project["name"],
-            project["state"],
+            state_name(project["state"]),
             str(len(project["apps"])),
             f"{project['healthy']}/{project['replicas']}",
             next(iter(usable_urls(options, project["urls"])), "-"),
@@ -65,7 +66,7 @@ def show_project(options: argparse.Namespace) -> int:
     if options.json:
         output.result(project)
         return 0
-    output.fields({"name": project["name"], "state": project["state"]})
+    output.fields({"name": project["name"], "state": state_name(project["state"])})
     rows = [
         [
             app["name"],
@@ -91,9 +92,8 @@ def show_project(options: argparse.Namespace) -> int:
 
 
 def _state(app: ProjectService) -> str:
-    if app["stopped"]:
-        return "stopped"
-    return "completed" if app["completes"] and app["state"] == "stable" else app["state"]
+    has_completed = app["completes"] and app["state"] == "stable" and not app["stopped"]
+    return "completed" if has_completed else app_state(app)
 
 
 def show_logs(options: argparse.Namespace) -> int:

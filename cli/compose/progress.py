@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli import output
+from cli.app_states import state_name
 from cli.commands.app_ports import print_published_by_app
 from cli.commands.app_urls import loopback_warning, usable_urls
 from cli.commands.deploy_progress import OUTPUT_LINES_KEPT, unseen_lines
@@ -118,7 +119,13 @@ def _report(last: ProjectLine) -> None:
     for note in last["notes"]:
         output.note(note)
     rows = [
-        [each["service"], each["app"], each["state"], str(each["release"] or "-"), next(iter(each["urls"]), "-")]
+        [
+            each["service"],
+            each["app"],
+            state_name(each["state"]),
+            str(each["release"] or "-"),
+            next(iter(each["urls"]), "-"),
+        ]
         for each in last["services"]
     ]
     output.table(["service", "app", "state", "release", "url"], rows)

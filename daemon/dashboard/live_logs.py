@@ -18,7 +18,7 @@ from mesh.errors import FreecloudError, MissingError
 from mesh.names import NodeId
 from scheduler.app_logs import CURSORS_MAX, END_OF_TAIL
 from scheduler.log_cursor import Cursor
-from scheduler.runtimes.logs import escape_controls
+from scheduler.runtimes.logs import shown_text
 from scheduler.runtimes.messages import LogLines, LogsRequest
 
 TAIL_SILENT_S_MAX = 2.0
@@ -149,5 +149,5 @@ class _Follower:
 
 
 def _document(line: Line) -> LogLine:
-    text = line.text if line.text.isprintable() else escape_controls(line.text)
+    text = shown_text(line.stream, line.text)
     return {"at": when(line.at_ms), "node": line.node, "replica": line.replica, "stream": line.stream, "text": text}

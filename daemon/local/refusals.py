@@ -28,6 +28,9 @@ if TYPE_CHECKING:
 WATCH_S = 5.0
 TELL_EVERY_S = 60.0
 
+SLOWED = "limit.slow-lane"
+"""Counted among the limits that were hit, but it causes no event, because it only delays a client."""
+
 UNSURE: frozenset[RefusalKind] = frozenset({"stranger", "statement"})
 """The kinds of rejection that a new member's valid traffic causes until this node learns of that member."""
 
@@ -169,8 +172,10 @@ class Refusals:
             if times := self._take_untold(kind, count, now):
                 self._note(f"refused.{kind}", f"refused {times}: {WHAT[kind]}")
         for code, count in self.limits_hit().items():
-            if times := self._take_untold(code, count, now):
-                self._note("limit.hit", f"{code} was hit {times}")
+            if code != SLOWED and (times := self._take_untold(code, count, now)):
+                from daemon.local.limit_names import describe_limit
+
+                self._note("limit.hit", f"{code} was hit {times}: {describe_limit(code)}")
 
     def _take_untold(self, what: str, count: int, now: float) -> str:
         """Mark new rejections as reported and return their number, such as "3 times". Return "" if no event is due."""
@@ -236,7 +241,7 @@ def by_http(figures: HttpStatistics) -> Mapping[RefusalKind, int]:
 
 def _limits_of_http(figures: HttpStatistics) -> Mapping[str, int]:
     found = {code: count for code, count in _by_code(figures).items() if code.startswith(LIMIT)}
-    return found | {"limit.slow-lane": figures.slowed}
+    return found | {SLOWED: figures.slowed}
 
 
 def _by_code(figures: HttpStatistics) -> Mapping[str, int]:

@@ -157,7 +157,7 @@ class LocalReplicas:
         port = self._local_port(replica_id, assignment_index)
         if port is None:
             raise RefusedError(
-                f"replica {replica_id} (assignment {assignment_index}) is not running on this node",
+                f"replica {replica_id} is not running on this node",
                 hint="the requesting node has outdated routes; retry with another replica",
                 code="tunnel.stale",
             )

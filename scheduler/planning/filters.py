@@ -113,7 +113,7 @@ def removed(room: NodeAllocation, wish: PlacementRequest) -> str | None:
 
 
 def out(room: NodeAllocation, wish: PlacementRequest) -> str | None:
-    return f"is marked out ({room.out.reason})" if room.out is not None else None
+    return f"is out of service ({room.out.reason})" if room.out is not None else None
 
 
 def draining(room: NodeAllocation, wish: PlacementRequest) -> str | None:

@@ -381,7 +381,9 @@ class _AppPlan:
         for replica in unassigned:
             out = self._view.outs.get(replica.assignment.node)
             reason = (
-                f"its node is marked out ({out.reason})" if out is not None else "its node was removed from the mesh"
+                f"its node is out of service ({out.reason})"
+                if out is not None
+                else "its node was removed from the mesh"
             )
             self._draft.unassign(replica.assignment, reason)
         self._unassign_first(len(unassigned))
@@ -430,5 +432,5 @@ def _verdict_text(before: App, after: App) -> str:
     if after.current != before.current:
         return f"roll back to release {after.current}: {after.reason}"
     if after.state is ReleaseState.STABLE:
-        return f"release {after.current} is stable"
+        return f"release {after.current} is running"
     return after.reason

@@ -7,6 +7,7 @@ for a day after the replica is removed.
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -60,8 +61,18 @@ def log_path(folder: Path, app: str, replica_id: str) -> Path:
 
 
 def first_note(release: int, assignment_index: int) -> str:
-    """Return the note that begins a replica's log. Earlier lines are from a removed app of the same name."""
+    """Return the note that begins a replica's log. Earlier lines are from a removed app of the same name.
+
+    Nodes of every version search each other's logs for this exact text. `shown_text` hides the index from people.
+    """
     return f"preparing release {release} (assignment {assignment_index})"
+
+
+def shown_text(stream: str, text: str) -> str:
+    """Return a line as people read it: with control characters escaped, and a first note without its index."""
+    if stream == "freecloud" and (note := re.fullmatch(r"(preparing release \d+) \(assignment \d+\)", text)):
+        return note[1]
+    return text if text.isprintable() else escape_controls(text)
 
 
 def append_note(path: Path, text: str) -> None:

@@ -460,4 +460,5 @@ class Shim:
 def _describe(facts: dict[str, Any]) -> str:
     how = f"signal {facts['signal']}" if facts.get("signal") is not None else f"exit status {facts.get('code')}"
     left = f", killed {facts['leftovers']} leftover processes" if facts.get("leftovers") else ""
-    return f"{how} ({facts.get('reason')}){left}"
+    why = "" if facts.get("reason") == "exited" else f" ({facts.get('reason')})"
+    return f"{how}{why}{left}"

@@ -167,7 +167,7 @@ def test_deploys_and_rollbacks_of_an_idle_app(node: Daemon, tmp_path: Path) -> N
 
     assert "rolled back to release 2" in app.deploy(1, autoscale=idle, command="exit 3")
     app.wait_for(0)
-    assert "release 4 is healthy" in app.deploy(autoscale=idle, release_command="true")
+    assert "release 4 is running" in app.deploy(autoscale=idle, release_command="true")
     app.wait_for(0)
     app.apps("rollback", "--to", "1")
     app.wait_for(3)
@@ -209,7 +209,7 @@ def test_a_deploy_succeeds_while_the_app_wants_more_replicas_than_fit(tmp_path: 
         results: Counter[bool] = Counter()
         with clients(app, 10, results):
             wait_until("the node is full", lambda: (seen := app.show())["replicas"] > seen["healthy"] == 3, PATIENCE_S)
-            assert "release 2 is healthy" in app.deploy(**keys, release_command="true", rollout={"deadline": "60s"})
+            assert "release 2 is running" in app.deploy(**keys, release_command="true", rollout={"deadline": "60s"})
             wait_until("it has grown again", lambda: app.show()["healthy"] == 3, PATIENCE_S)
         assert results[False] == 0
         assert (2, "the mesh is full, and the rollout of release 2 needs room") in [each[1:] for each in app.changes()]

@@ -84,7 +84,7 @@ def test_a_deploy_from_another_machine_prints_urls_that_work_there(mesh: Network
     ]
     laptop.environment = {"FREECLOUD_TOKEN": token}
     done = laptop.run(*deploy)
-    assert (done.status, done.out) == (0, "site release 1 is healthy\n"), done.err
+    assert (done.status, done.out) == (0, "site release 1 is running\n"), done.err
     assert "listens only on loopback" in done.err and "--ingress 0.0.0.0:8080" in done.err
     assert "(only on the node)" in laptop.run("apps", "list", *deploy[2:]).out
 

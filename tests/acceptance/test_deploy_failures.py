@@ -226,7 +226,7 @@ def test_a_killed_child_process_is_reported_although_the_app_is_healthy(
 
 def test_a_worker_has_no_port_is_restarted_and_stops_gracefully(site: Site, slow: dict[str, Future[Done]]) -> None:
     done = slow["worker"].result()
-    assert (done.status, done.out) == (0, "worker release 1 is healthy\n"), done.err
+    assert (done.status, done.out) == (0, "worker release 1 is running\n"), done.err
     assert site.mesh.nodes[1].get("worker")[0] == 404
     assert "working, PORT is None" in site.run("apps", "logs", "worker")
     site.run("apps", "exec", "worker", "--", "touch", "quit")

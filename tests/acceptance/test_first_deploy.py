@@ -74,7 +74,7 @@ def test_an_env_file_becomes_secrets_of_one_app_and_later_deploys_keep_them(node
     assert own_secrets(node, "my-shop") == []
 
     done = run_in(shop, node, "deploy", "--env-file", ".env")
-    assert done.out.startswith("my-shop release 1 is healthy\n")
+    assert done.out.startswith("my-shop release 1 is running\n")
     for said in ("command: python app.py  # web in Procfile", "PORT is skipped", "--process clock", "/apps/my-shop/"):
         assert said in done.err
     run_in(tmp_path, node, "deploy", "blog", "--name", "blog", "--env-file", "blog/.env")

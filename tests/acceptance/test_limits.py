@@ -29,5 +29,5 @@ def test_a_node_short_of_memory_refuses_outsiders_and_nobody_else(tmp_path: Path
         wait_until("both vote", lambda: len(other.status()["quorum"]["voters"]) == 2)
         assert short.run("secrets", "set", "KEY", stdin="value").status == 0
         events = short.run("events").out
-        assert "limit.memory" in events
+        assert "the daemon's memory" in events
         assert "duty.refused" not in events

@@ -202,7 +202,7 @@ def test_a_failure_rolls_back_and_leaves_later_services_alone(node: Daemon, tmp_
     done = node.run("deploy", str(chain), "--compose", "--env-file", str(values))
     print(done.err, done.out)
     rows = [line.split()[:3:2] for line in done.out.splitlines()[1:4]]
-    assert (done.status, rows) == (1, [["first", "healthy"], ["middle", "rolled-back"], ["last", "skipped"]])
+    assert (done.status, rows) == (1, [["first", "running"], ["middle", "rolled-back"], ["last", "skipped"]])
     assert "broken" in done.err
     succeeded(node.run("apps", "restart", "chain-middle"))  # the old release still has its old value
     assert [page(node, f"chain-{name}") for name in ("first", "middle", "last")] == ["2\n", "1\n", "1\n"]

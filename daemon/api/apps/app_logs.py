@@ -19,7 +19,7 @@ from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
 from mesh.errors import MissingError, UsageError
 from mesh.names import NodeId
-from scheduler.runtimes.logs import escape_controls, first_note
+from scheduler.runtimes.logs import escape_controls, first_note, shown_text
 from scheduler.runtimes.messages import LogLine, LogsRequest
 from scheduler.untrusted_output import may_have_logs
 
@@ -81,7 +81,7 @@ async def stream_logs(services: Services, request: LogsRequest, emit: Emit[LogLi
             for line in piece.lines.lines if piece.lines else ():
                 found = True
                 replica_id = piece.lines.replica_id if piece.lines else None
-                at, text = when(line.at_ms), escape_controls(line.text)
+                at, text = when(line.at_ms), shown_text(line.stream, line.text)
                 await emit({"at": at, "node": node, "replica": replica_id, "stream": line.stream, "text": text})
     if not found and app:
         hint = f"see `freecloud apps show {request.app}`"

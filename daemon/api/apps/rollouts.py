@@ -229,7 +229,7 @@ class _Rollout:
                 warnings += await wait_for_buckets(
                     services, app.name, lambda text: self._emit(deploy_line(app.name, release, text))
                 )
-            text = f"release {release} is healthy"
+            text = f"release {release} is running"
             line = deploy_line(app.name, release, text, "healthy", urls=told["urls"], debts=warnings)
             if "service" in told:
                 line["service"] = told["service"]

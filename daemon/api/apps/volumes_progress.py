@@ -167,7 +167,7 @@ class Progress:
                     break
                 self._show("starting", f"starting {app} on {self.line['node']}")
                 await services.pulse.wait_after(seen)
-        self.line["warnings"].append(f"{app} is not healthy yet; see `freecloud apps why {app}`")
+        self.line["warnings"].append(f"{app} is not running yet; see `freecloud apps why {app}`")
         return False
 
 

@@ -195,7 +195,7 @@ class _ProjectDeploy:
             if state == "stopped":
                 warnings.append(f"it is stopped; start it with `freecloud apps start {app}`")
             elif state == "unchanged" and summary["healthy"] < summary["replicas"]:
-                warnings.append(f"it is unchanged, but not healthy; see `freecloud apps why {app}`")
+                warnings.append(f"it is unchanged, but has too few healthy replicas; see `freecloud apps why {app}`")
         return result
 
     def _line(self, text: str, service: str | None = None, deploy: DeployLine | None = None) -> ProjectLine:

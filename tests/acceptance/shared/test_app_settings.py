@@ -38,7 +38,7 @@ def test_settings_are_shown_changed_kept_and_listed(app: App, mesh: Cluster, tmp
     mesh.wait_applied()
     lacking = next(node for node in mesh.nodes if node.name not in app.show()["holders"])
     done = app.apps("set", "env.COLOUR=deep blue", "http.timeout=2m", node=lacking)
-    assert "release 2 is healthy" in worked(done) and "env.COLOUR: (not set) -> deep blue" in done.err
+    assert "release 2 is running" in worked(done) and "env.COLOUR: (not set) -> deep blue" in done.err
     app.until_answered("deep blue", "/COLOUR")
 
     changes = ("env.MODE: first -> second", "database: true -> (not set)")
@@ -132,7 +132,7 @@ def test_a_stopped_app_stays_stopped_until_it_is_started(app: App, mesh: Cluster
     assert status["apps"]["stopped"] == 1 and not [text for text in status["warnings"] if app.name in text]
     assert "it is stopped" in app.apps("restart").err
     assert f"apps start {app.name}" in worked(app.apps("set", "env.MODE=second")) and app.placed() == []
-    assert "release 2 is healthy" in worked(app.apps("start"))
+    assert "release 2 is running" in worked(app.apps("start"))
     app.until_settled(2, 2)
     worked(app.apps("stop"))
     worked(app.apps("start"))

@@ -86,10 +86,9 @@ async def test_limits_are_counted_by_their_codes_and_each_is_named_once_a_minute
     }
     assert {kind: count for kind, count in refusals.counts().items() if count} == {"http": 9, "streams": 2}
     assert told[2:] == [
-        "limit.hit: limit.connections was hit 5 times",
-        "limit.hit: limit.head-time was hit 3 times",
-        "limit.hit: limit.slow-lane was hit 7 times",
-        "limit.hit: limit.streams was hit once",
+        "limit.hit: limit.connections was hit 5 times: open HTTP connections",
+        "limit.hit: limit.head-time was hit 3 times: time to send a request's headers",
+        "limit.hit: limit.streams was hit once: open streams of one token or share link",
     ]
 
 

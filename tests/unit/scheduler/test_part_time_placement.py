@@ -157,7 +157,7 @@ def test_a_deploy_that_fits_nowhere_else_does_not_wait_for_a_sleeping_part_time_
     cluster, _, laptop = mesh()
     cluster.out(laptop)
     deployed(cluster, replace(WEB, resources=Resources(memory_bytes=16 * GIB)))
-    assert cluster.state("web") is ReleaseState.FAILED and "n2 is marked out" in cluster.facts.apps["web"].reason
+    assert cluster.state("web") is ReleaseState.FAILED and "n2 is out of service" in cluster.facts.apps["web"].reason
 
 
 def test_volumes_move_to_a_part_time_node_only_on_request_or_as_a_last_resort() -> None:

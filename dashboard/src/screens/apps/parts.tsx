@@ -5,27 +5,17 @@ import { Link } from "wouter";
 import type { AppSummary, Replica } from "@/api/schema";
 import { ExternalLink } from "@/components/text";
 import { Badge, type Tone } from "@/components/ui/badge";
+import { appState } from "@/lib/appState";
 import { useConnection } from "@/live/connection";
 import { type AppUrl, browserUrls } from "@/screens/apps/urls";
 
 export function AppStateBadge({ app }: { app: AppSummary }) {
-  const [label, tone] = stateOf(app);
+  const { label, tone } = appState(app);
   return (
     <Badge dot tone={tone} data-app-state={label}>
       {label}
     </Badge>
   );
-}
-
-function stateOf({ state, healthy, asleep, replicas, idle, stopped }: AppSummary): [string, Tone] {
-  if (stopped) return ["Stopped", "neutral"];
-  if (state === "failed") return ["Failed", "danger"];
-  if (state === "rolling") return ["Rolling out", "accent"];
-  if (idle) return ["Idle", "accent"];
-  if (replicas === 0) return ["Stopped", "neutral"];
-  if (asleep > 0 && healthy + asleep >= replicas) return healthy > 0 ? ["Running", "success"] : ["Asleep", "accent"];
-  if (healthy === 0 && !asleep) return ["Down", "danger"];
-  return healthy < replicas ? ["Degraded", "warning"] : ["Running", "success"];
 }
 
 const HEALTH: Record<Replica["health"], [string, Tone]> = {

@@ -15,7 +15,7 @@ import { command } from "@/lib/command";
 import { plural } from "@/lib/format";
 import { useConnection } from "@/live/connection";
 import { useEvents } from "@/live/events";
-import { type EventFilter, selectEvents, subjectOf, textOf, toneOf } from "@/screens/events/kinds";
+import { type EventFilter, kindOf, selectEvents, subjectOf, textOf, toneOf } from "@/screens/events/kinds";
 
 const NO_FILTER: EventFilter = { search: "", subject: "", onlyProblems: false };
 const CLOCK = new Intl.DateTimeFormat(undefined, {
@@ -162,7 +162,7 @@ const EventRow = memo(function EventRow({ event }: { event: Event }) {
       </time>
       <span className="flex min-w-0 max-md:flex-1 md:w-40">
         <Badge tone={toneOf(event)} title={event.kind}>
-          {event.kind}
+          {kindOf(event)}
         </Badge>
       </span>
       <p className="min-w-0 flex-1 wrap-anywhere max-md:order-2 max-md:basis-full">

@@ -13,18 +13,24 @@ const TONES: [RegExp, Tone][] = [
   [/^app\./, "accent"],
 ];
 const RAFT_POSITION = / \((?:(?:epoch|term|index) \d+(?:, )?)+\)/g;
+const LIMIT_CODE = /^limit\.\S+(?= was hit [^:]+: )/;
 
 export function toneOf(event: Event): Tone {
   return TONES.find(([pattern]) => pattern.test(event.kind))?.[1] ?? "neutral";
 }
 
-/** Return an event's text without Raft positions, as `freecloud events` prints it. */
+/** Return an event's kind as `freecloud events` prints it. */
+export function kindOf(event: Event): string {
+  return event.kind === "app.stable" ? "app.running" : event.kind.replace(/^ledger\./, "cluster.");
+}
+
+/** Return an event's text without Raft positions and codes, as `freecloud events` prints it. */
 export function textOf(event: Event): string {
-  return event.text.replace(RAFT_POSITION, "");
+  return event.text.replace(RAFT_POSITION, "").replace(LIMIT_CODE, "a limit");
 }
 
 export function subjectOf(event: Event): string {
-  return event.kind.split(".", 1)[0] ?? "";
+  return kindOf(event).split(".", 1)[0] ?? "";
 }
 
 export interface EventFilter {
@@ -38,7 +44,7 @@ export interface EventFilter {
 export function selectEvents(events: Event[], { search, subject, onlyProblems }: EventFilter): Event[] {
   const words = search.toLowerCase().split(/\s+/).filter(Boolean);
   const matches = (event: Event) => {
-    const text = `${event.kind} ${textOf(event)}`.toLowerCase();
+    const text = `${kindOf(event)} ${textOf(event)}`.toLowerCase();
     return words.every((word) => text.includes(word));
   };
   return events

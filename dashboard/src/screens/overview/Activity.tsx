@@ -8,9 +8,9 @@ import { Empty, Loadable } from "@/components/states";
 import { Sentence, Time } from "@/components/text";
 import { Badge } from "@/components/ui/badge";
 import { Card, CardHeader } from "@/components/ui/card";
+import { appState } from "@/lib/appState";
 import { useEvents } from "@/live/events";
-import { textOf, toneOf } from "@/screens/events/kinds";
-import { appHealth } from "@/screens/overview/summaries";
+import { kindOf, textOf, toneOf } from "@/screens/events/kinds";
 
 const APPS_MAX = 6;
 const EVENTS_MAX = 8;
@@ -26,7 +26,7 @@ function SeeAll({ href, label }: { href: string; label: string }) {
 
 /** The apps and their current releases; those with a problem come first. */
 export function AppReleases({ apps }: { apps: AppSummary[] }) {
-  const urgency = (app: AppSummary) => URGENCY.indexOf(appHealth(app).tone);
+  const urgency = (app: AppSummary) => URGENCY.indexOf(appState(app).tone);
   const shown = [...apps].sort((a, b) => urgency(a) - urgency(b)).slice(0, APPS_MAX);
   return (
     <Card>
@@ -48,7 +48,7 @@ export function AppReleases({ apps }: { apps: AppSummary[] }) {
 
 function AppRow({ app }: { app: AppSummary }) {
   const { name } = app;
-  const { label, tone } = appHealth(app);
+  const { label, tone } = appState(app);
   const details = useQuery(`${name} ${app.release}`, (signal) =>
     call(api.GET("/v1/apps/{name}", { params: { path: { name } }, signal })),
   );
@@ -96,7 +96,7 @@ export function RecentEvents() {
               {recent.map((event) => (
                 <li key={event.sequence} className="flex items-center gap-2 border-t px-4 py-2">
                   <Badge tone={toneOf(event)} className="max-w-32 shrink-0">
-                    {event.kind}
+                    {kindOf(event)}
                   </Badge>
                   <p className="min-w-0 flex-1 truncate" title={textOf(event)}>
                     <Sentence text={textOf(event)} />

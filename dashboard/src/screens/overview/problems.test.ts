@@ -1,8 +1,9 @@
 import { expect, it } from "vitest";
 
 import type { Alert, AppSummary, BackupCoverage, Node, Status } from "@/api/schema";
+import { appState } from "@/lib/appState";
 import { alertLink, backupProblems, findProblems } from "@/screens/overview/problems";
-import { appHealth, appsSummary } from "@/screens/overview/summaries";
+import { appsSummary } from "@/screens/overview/summaries";
 
 const app = (name: string, more: Partial<AppSummary>) => ({ name, state: "stable", reason: "", ...more }) as AppSummary;
 
@@ -69,6 +70,6 @@ it.each([
 it("tells an app that has scaled to zero from a stopped one", () => {
   const none = { replicas: 0, healthy: 0, asleep: 0 };
   const apps = [app("a", { ...none, idle: true }), app("b", none)];
-  expect(apps.map((each) => appHealth(each).label)).toEqual(["idle", "stopped"]);
+  expect(apps.map((each) => appState(each).label)).toEqual(["Idle", "Stopped"]);
   expect(appsSummary(apps).detail).toContain("1 app idle");
 });

@@ -2,6 +2,7 @@
 
 import type { AppSummary, FilesStatus, Node, NodeCounts, Quorum } from "@/api/schema";
 import type { Tone } from "@/components/ui/badge";
+import { appState } from "@/lib/appState";
 import { formatBytes, formatDuration, plural } from "@/lib/format";
 import { listNames } from "@/screens/nodes/describe";
 
@@ -51,25 +52,12 @@ export function appsSummary(apps: AppSummary[]): Summary {
   const asleep = apps.reduce((sum, app) => sum + app.asleep, 0);
   const idle = apps.filter((app) => app.idle).length;
   const resting = (asleep > 0 ? ` · ${asleep} asleep` : "") + (idle > 0 ? ` · ${plural(idle, "app")} idle` : "");
-  const tones = apps.map((app) => appHealth(app).tone);
+  const tones = apps.map((app) => appState(app).tone);
   return {
     value: plural(apps.length, "app"),
     detail: `${healthy} of ${plural(wanted, "replica")} healthy${resting}`,
     tone: (["danger", "warning", "accent"] as const).find((tone) => tones.includes(tone)) ?? "success",
   };
-}
-
-export function appHealth(app: AppSummary): { label: string; tone: Tone } {
-  if (app.stopped) return { label: "stopped", tone: "neutral" };
-  if (app.state === "failed") return { label: "failed", tone: "danger" };
-  if (app.state === "rolling") return { label: "deploying", tone: "accent" };
-  if (app.idle) return { label: "idle", tone: "accent" };
-  if (app.replicas === 0) return { label: "stopped", tone: "neutral" };
-  if (app.asleep > 0 && app.healthy + app.asleep >= app.replicas) {
-    return app.healthy > 0 ? { label: "healthy", tone: "success" } : { label: "asleep", tone: "accent" };
-  }
-  if (app.healthy === 0 && !app.asleep) return { label: "down", tone: "danger" };
-  return app.healthy < app.replicas ? { label: "degraded", tone: "warning" } : { label: "healthy", tone: "success" };
 }
 
 /** `absent` names the nodes that are down now, which may be newer than `files`. */

@@ -219,7 +219,7 @@ def test_a_failed_deploy_shows_the_reason_and_can_be_fixed(wizard, mesh, tmp_pat
     visit(page, "/apps")
     expect(page.get_by_text("wizard-broken is deployed")).to_be_visible()
     visit(page, "/deploy")
-    expect(page.get_by_text("Release 2 is healthy")).to_be_visible()
+    expect(page.get_by_text("Release 2 is running")).to_be_visible()
     assert "server.py" in answer_of(mesh.nodes[0], "wizard-broken")["files"]
 
 
@@ -236,7 +236,7 @@ def test_another_project_replaces_an_app_only_when_asked_and_keeps_its_scale(wiz
     check_screen(page, "deploy-replace")
     page.get_by_label("Replace wizard-site with this project").check()
     click(page, "Replace wizard-site")
-    expect(page.get_by_text("Release 2 is healthy")).to_be_visible()
+    expect(page.get_by_text("Release 2 is running")).to_be_visible()
     assert node.client.get("/v1/apps/wizard-site")["replicas"] == 2
 
     visit(page, "/deploy?app=wizard-site")
@@ -345,6 +345,6 @@ def test_a_deploy_is_followed_through_another_node_when_its_node_dies(blank_page
     check_screen(page, "deploy-running")
     first.kill_daemon()
     expect(page.get_by_text("The connection to n1 was lost during the deploy")).to_be_visible()
-    expect(page.get_by_text("Release 1 is healthy")).to_be_visible()
+    expect(page.get_by_text("Release 1 is running")).to_be_visible()
     check_screen(page, "deploy-failover")
     assert "server.py" in answer_of(second, "slow")["files"]

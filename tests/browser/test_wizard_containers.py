@@ -82,7 +82,7 @@ def test_an_image_a_dockerfile_and_a_compose_file_are_deployed(blank_page, own_m
         check_screen(page, "wizard-compose-plan")
         click(page, "Deploy shop")
         expect(page.get_by_text("shop is deployed")).to_be_visible(timeout=DEPLOY_MS)
-        expect(page.get_by_role("list", name="Services").get_by_text("healthy")).to_have_count(2)
+        expect(page.get_by_role("list", name="Services").get_by_text("running")).to_have_count(2)
         check_screen(page, "wizard-compose-done")
         assert page_of(node, "shop-web") == "imported"
         assert node.run("apps", "exec", "shop-web", "--", "/busybox", "cat", "/run/secrets/password").out == "hunter2"

@@ -104,7 +104,7 @@ def test_settings_and_secrets_change_in_one_release_that_can_be_previewed(app: A
     assert "removed when a deploy succeeds" in worked(app.other.run("secrets", "list", "--app", app.name))
     assert app.apps("exec", "--", "sh", "-c", "echo $OLD/$NEW").out == "old-value/\n"
 
-    assert "release 3 is healthy" in worked(app.apps("set", *words))
+    assert "release 3 is running" in worked(app.apps("set", *words))
     app.until_settled(1, 3)
     assert app.apps("exec", "--", "sh", "-c", "echo $OLD/$GONE/$NEW/$KEPT").out == "//new-value/kept\n"
     listed = app.other.run("secrets", "list", "--app", app.name, "--json").json

@@ -43,7 +43,7 @@ export function ReleasesTab({ app }: { app: App }) {
                   {release === app.release ? (
                     <Badge tone={app.state === "failed" ? "danger" : "success"}>Current</Badge>
                   ) : (
-                    release === app.previous_stable && <Badge>Last stable</Badge>
+                    release === app.previous_stable && <Badge>Last working</Badge>
                   )}
                 </TableCell>
                 <TableCell className="text-muted-foreground max-sm:hidden">

@@ -141,7 +141,7 @@ export function DiscardPendingDialog({
   return (
     <ActionDialog
       title={`Discard the pending value of ${name}?`}
-      description={`The next deploy of ${owner} will not get it. If the stable release has an earlier value, that one stays.`}
+      description={`The next deploy of ${owner} will not get it. If the running release has an earlier value, that one stays.`}
       command={command("secrets", "discard", name, "--app", owner)}
       submitLabel="Discard value"
       destructive

@@ -94,7 +94,7 @@ export function withApp(run: Run, app: App, submitted: Submitted): Run {
   if (app.stopped)
     return end("stopped", `the app is stopped, so the release waits for \`freecloud apps start ${app.name}\``);
   const { urls, warnings } = app;
-  if (app.state === "stable") return end("healthy", `release ${release} is healthy`, { urls, warnings });
+  if (app.state === "stable") return end("healthy", `release ${release} is running`, { urls, warnings });
   const healthy = app.placed.filter((replica) => replica.release === release && replica.health === "healthy");
   return { ...run, release, status: `${healthy.length} of ${app.replicas} replicas healthy` };
 }

@@ -204,7 +204,7 @@ function Service({ row, status }: { row: PlannedService | ServiceResult; status:
       ) : (
         <span className="font-medium">{row.app}</span>
       )}
-      {result && <Badge tone={TONES[result.state]}>{result.state}</Badge>}
+      {result && <Badge tone={TONES[result.state]}>{result.state === "healthy" ? "running" : result.state}</Badge>}
       {url && <AppLink url={url} />}
       <span className="text-[13px] text-muted-foreground">
         <Sentence text={result ? result.detail : (status ?? "waiting")} />

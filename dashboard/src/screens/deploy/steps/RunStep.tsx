@@ -157,7 +157,7 @@ function Success({ name, run, result }: OutcomeProps) {
             </p>
           ) : (
             <p>
-              Release {run.release} is healthy.{!url && " It has no URL; its output is in the logs."}
+              Release {run.release} is running.{!url && " It has no URL; its output is in the logs."}
             </p>
           )}
         </Alert>

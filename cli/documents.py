@@ -215,22 +215,6 @@ class BackupArchives(TypedDict):
     archives: list[BackupArchive]  # Oldest first
 
 
-class ImportedColumn(TypedDict):
-    """A column that was filled from a CSV file."""
-
-    name: str  # its name in the table
-    type: str  # its SQL type
-
-
-class Imported(TypedDict):
-    """A CSV file that was loaded into a table."""
-
-    table: str  # name of the table, as SQL writes it
-    created: bool  # whether the table is new
-    rows: int  # number of rows that were added
-    columns: list[ImportedColumn]  # in the order of the file
-
-
 class MigrationStep(TypedDict):
     """One SQL migration file that was applied, or that a dry run would apply."""
 
@@ -377,7 +361,7 @@ PRINTED: dict[str, Any] = {
     "db migrate": MigrationStep,
     "db backup": Backup,
     "db restore": Backup,
-    "db import": Imported,
+    "db import": database.Imported,
     "db shell": database.QueryResult,
     "db attach": db_instances.InstanceAttached,
     "db attach --allow-direct": db_instances.DirectAccess,

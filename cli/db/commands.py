@@ -37,10 +37,6 @@ URL_EXAMPLE = 'psql "$(freecloud db url)"'
 IMPORT_EXAMPLE = "freecloud db import guests.csv"
 MIGRATE_EXAMPLE = "freecloud db migrate ./migrations"
 
-OWN_PASSWORD = """\
-SET freecloud.read_level = local;
-SELECT 1 FROM pg_catalog.pg_authid WHERE rolname = session_user AND rolpassword IS NOT NULL"""
-
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     place = verbs(parser, QUERY_EXAMPLE)
@@ -192,6 +188,8 @@ def _with_database(url: str, database: str) -> str:
 
 def _has_own_password(client: Client) -> bool:
     """Then the node's is not valid, and a client that is told of its file asks for no other."""
+    from daemon.sql.sql_access import OWN_PASSWORD
+
     with suppress(FreecloudError):  # the address is of use while the database is not
         return any(part["rows"] for part in list(client.lines("POST", "/v1/db/query", body={"sql": OWN_PASSWORD})))
     return False

@@ -47,9 +47,11 @@ from daemon.api.projects import routes as projects
 from daemon.api.providers import node_services, provider_tasks, providers, sites, vault
 from daemon.api.services import Services
 from daemon.api.sql import (
+    csv_import,
     database,
     database_moves,
     db_instances,
+    logins,
     postgres,
     postgres_databases,
     postgres_dumps,
@@ -113,6 +115,8 @@ OPERATIONS: tuple[Operation[Any], ...] = (
     *cdn.OPERATIONS,
     *s3_keys.OPERATIONS,
     *database.OPERATIONS,
+    *logins.OPERATIONS,
+    *csv_import.OPERATIONS,
     *db_instances.OPERATIONS,
     *database_moves.OPERATIONS,
     *postgres.OPERATIONS,

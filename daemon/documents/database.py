@@ -26,3 +26,48 @@ class DatabaseUrl(TypedDict):
 
     url: str  # Unix socket URL for the local owner; needs no password
     tcp: str  # TCP URL; refers to a password file that only the owner can read
+
+
+class AppLogin(TypedDict):
+    """The role and the database in an app's DATABASE_URL."""
+
+    app: str  # Name of the app
+    role: str  # Role that it logs in as; apps that share a database have the same one
+    database: str  # Database that it connects to
+
+
+class DatabaseLogins(TypedDict):
+    """Where this node serves SQL over TCP, and how the apps log in."""
+
+    host: str  # Host name or IP address, without brackets
+    port: int  # TCP port
+    loopback: bool  # Whether only programs on this node's machine can connect
+    apps: list[AppLogin]  # Apps that have a database, by name
+
+
+class DatabasePassword(TypedDict):
+    """The generated password of a role."""
+
+    password: str  # An app's is valid at every node, and the superuser's only at this one
+
+
+class ImportedColumn(TypedDict):
+    """A column that was filled from a CSV file."""
+
+    name: str  # its name in the table
+    type: str  # its SQL type
+
+
+class Imported(TypedDict):
+    """A CSV file that was loaded into a table."""
+
+    table: str  # name of the table, as SQL writes it
+    created: bool  # whether the table is new
+    rows: int  # number of rows that were added
+    columns: list[ImportedColumn]  # in the order of the file
+
+
+class ImportedUpload(Imported):
+    """An uploaded CSV file that was loaded into a table."""
+
+    notes: list[str]  # Warnings, and decisions about the file's layout and types

@@ -21,6 +21,11 @@ OWNER = "freecloud"
 SQL_TLS = "sql-tls"
 """What the key for clients from other machines is derived for."""
 
+OWN_PASSWORD = """\
+SET freecloud.read_level = local;
+SELECT 1 FROM pg_catalog.pg_authid WHERE rolname = session_user AND rolpassword IS NOT NULL"""
+"""Returns a row if the role was given a password, which replaces the derived one."""
+
 
 def owners_password(identity: Identity) -> str:
     """Of this node's owner, the same at each start."""
@@ -38,6 +43,14 @@ def here(address: str) -> str:
     return f"127.0.0.1:{split_address(address)[1]}" if is_unspecified(address) else address
 
 
+def tcp_address(address: str, advertised: str | None) -> tuple[str, int]:
+    """Return the host and port at which clients reach a database that listens at `address`."""
+    host, port = split_address(address)
+    if is_unspecified(address):
+        host = split_address(advertised)[0] if advertised else "127.0.0.1"
+    return host, port
+
+
 def tcp_url(home: Home, identity: Identity, address: str, advertised: str | None) -> str:
     """The address by TCP. Writes the files that it names: the password, and beyond loopback the certificate, by which
     a client elsewhere knows this node.
@@ -46,9 +59,7 @@ def tcp_url(home: Home, identity: Identity, address: str, advertised: str | None
         address: Where the database listens.
         advertised: Where others reach this node, if its owner has said so.
     """
-    host, port = split_address(address)
-    if is_unspecified(address):
-        host = split_address(advertised)[0] if advertised else "127.0.0.1"
+    host, port = tcp_address(address, advertised)
     password = home.sql / "password"
     _write(password, f"*:*:*:{OWNER}:{owners_password(identity)}\n")
     url = f"postgresql://{OWNER}@{f'[{host}]' if ':' in host else host}:{port}/{OWNER}?passfile={quote(str(password))}"

@@ -223,6 +223,7 @@ ALIASES = {
 NEVER_MET = {
     "AppContainer",
     "AppImage",
+    "AppLogin",
     "BackupFailure",
     "ExtraCopies",
     "ImageRelease",
@@ -401,7 +402,7 @@ def test_every_answer_is_as_the_document_of_the_api_says(
     _sites(ask)
     _vault(ask, first, remote)
     assert ask("POST", "/v1/db/query", {"sql": "SELECT 1"})["rows"] == [[1]]
-    ask("GET", "/v1/db/url")
+    _sql_clients(ask)
     _instances(ask, engine)
     _shards(ask)
     assert ask("GET", "/v1/metrics?current=1")["series"]
@@ -702,6 +703,13 @@ def _public_bucket(ask: Asker, cdn: cloudflare.CloudflareDouble) -> None:
     assert [each["cdn_urls"] for each in ask("GET", "/v1/public")["buckets"]] == [[CLOSED_URL]]
     assert ask("DELETE", "/v1/cdn/site")["method"] == "none"
     assert not ask("DELETE", "/v1/public/site")["public"]
+
+
+def _sql_clients(ask: Asker) -> None:
+    ask("GET", "/v1/db/url")
+    ask("GET", "/v1/db/logins")
+    assert ask("POST", "/v1/db/logins/password", {"role": "freecloud"})["password"]
+    assert ask("POST", "/v1/db/import?name=guests.csv", b"name\nAda\n")["rows"] == 1
 
 
 def _instances(ask: Asker, engine: Engine) -> None:

@@ -23,7 +23,7 @@ from cli.db.restoring import TABLE
 from mesh.errors import FreecloudError, MissingError, UsageError
 
 if TYPE_CHECKING:
-    from cli.documents import Imported, ImportedColumn
+    from daemon.documents.database import Imported, ImportedColumn
     from daemon.sql.sql_session import SqlSession
 
 COLUMNS = """\
@@ -37,15 +37,10 @@ ESCAPES = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
 
 
 def run(options: argparse.Namespace) -> int:
-    table, progress = _table_of(options), output.Progress()
-    delimiter = {"tab": "\t", "\\t": "\t"}.get(options.delimiter, options.delimiter)
-    if delimiter is not None and (len(delimiter) != 1 or delimiter in '"\r\n'):
-        raise UsageError("--delimiter must be one character, or `tab`")
-    if options.header_line is not None and options.header_line < 1:
-        raise UsageError("--header-line must be 1 or more")
-    header_line = 0 if options.no_header else options.header_line
+    table, progress = table_of(options), output.Progress()
+    _layout_of(options)  # a wrong flag is reported before stdin is read
     with _file_of(options.file) as path, closing(session_of(options)) as session:
-        sheet = Sheet(path, options.file, encoding=_encoding_of(options), delimiter=delimiter, header_line=header_line)
+        sheet = open_sheet(path, options)
         try:
             imported = import_sheet(sheet, session, table, options, progress)
         finally:
@@ -58,6 +53,11 @@ def run(options: argparse.Namespace) -> int:
     else:
         output.note(f"added {output.count(imported['rows'], 'row')} to the table {imported['table']}")
     return 0
+
+
+def open_sheet(path: Path, options: argparse.Namespace) -> Sheet:
+    delimiter, header_line = _layout_of(options)
+    return Sheet(path, options.file, encoding=_encoding_of(options), delimiter=delimiter, header_line=header_line)
 
 
 def import_sheet(
@@ -91,7 +91,17 @@ def import_sheet(
     return {"table": shown, "created": not known, "rows": count, "columns": listed}
 
 
-def _table_of(options: argparse.Namespace) -> str:
+def _layout_of(options: argparse.Namespace) -> tuple[str | None, int | None]:
+    """Return the delimiter and the header's line. None means that it is detected."""
+    delimiter = {"tab": "\t", "\\t": "\t"}.get(options.delimiter, options.delimiter)
+    if delimiter is not None and (len(delimiter) != 1 or delimiter in '"\r\n'):
+        raise UsageError("--delimiter must be one character, or `tab`")
+    if options.header_line is not None and options.header_line < 1:
+        raise UsageError("--header-line must be 1 or more")
+    return delimiter, 0 if options.no_header else options.header_line
+
+
+def table_of(options: argparse.Namespace) -> str:
     if options.table is not None:
         if not TABLE.fullmatch(options.table) or re.search(r"[^\w.$]", re.sub(r'"[^"]*"', "", options.table)):
             raise UsageError(f"invalid table name {options.table!r}", hint="write it as in SQL, in double quotes")

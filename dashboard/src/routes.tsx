@@ -17,6 +17,7 @@ import { OverviewScreen } from "@/screens/overview/OverviewScreen";
 
 const FilesScreen = onDemand(async () => (await import("@/screens/files/FilesScreen")).FilesScreen);
 const SqlScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).SqlScreen);
+const TablesScreen = onDemand(async () => (await import("@/screens/sql/tables/TablesScreen")).TablesScreen);
 const ShardsScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).ShardsScreen);
 const InstancesScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).InstancesScreen);
 const OperationsScreen = onDemand(async () => (await import("@/screens/operations/OperationsScreen")).OperationsScreen);
@@ -30,6 +31,7 @@ export function Routes() {
       <Route path="/logs" component={LogsScreen} />
       <Route path="/files/:bucket?" component={FilesScreen} />
       <Route path="/sql" component={SqlScreen} />
+      <Route path="/sql/tables" component={TablesScreen} />
       <Route path="/sql/shards" component={ShardsScreen} />
       <Route path="/sql/instances" component={InstancesScreen} />
       <Route path="/operations/:tab?" component={OperationsScreen} />

@@ -8,6 +8,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.e2e.browser import check_screen, sign_in, visit
+from tests.e2e.cluster import wait_until
 
 HTML = "<img src=x onerror=alert(1)>"
 
@@ -59,6 +60,55 @@ def test_results_are_exact_and_html_stays_text(page):
     error = page.get_by_role("alert")
     expect(error).to_contain_text("Line 2, column 13")
     expect(error.locator("mark")).to_have_text("nope")
+    page.get_by_role("button", name="Go to error").click()
+    page.keyboard.type("_")
+    expect(page.get_by_label("SQL statements")).to_contain_text("_nope")
+
+
+@pytest.mark.soak
+def test_the_editor_completes_names_and_lets_the_focus_go(page, mesh):
+    _rows(mesh.nodes[0], 'CREATE TABLE zebras (id int, "Stripe Count" int); INSERT INTO zebras VALUES (1, 77)')
+    visit(page, "/sql")
+    editor = page.get_by_label("SQL statements")
+
+    def names_are_loaded():
+        editor.fill("")
+        editor.press_sequentially("zebr")
+        expect(page.get_by_role("option", name="zebras")).to_be_visible(timeout=1000)
+        return True
+
+    wait_until("the editor knows the table", names_are_loaded)
+    editor.fill("")
+    for typed, offered in (("selec", "SELECT"), (" id FROM zebr", "zebras"), (" WHERE stripe", "Stripe Count")):
+        editor.press_sequentially(typed)
+        option = page.get_by_role("listbox").get_by_role("option").first
+        expect(option).to_contain_text(offered)
+        if offered == "Stripe Count":
+            check_screen(page, "sql-completion")
+        option.click()
+    expect(editor).to_have_text('SELECT id FROM zebras WHERE "Stripe Count"')
+    editor.press("Tab")
+    expect(page.get_by_role("button", name="Run", exact=True)).to_be_focused()
+
+
+def test_a_destructive_statement_runs_only_after_a_question(page, mesh):
+    node = mesh.nodes[0]
+    _rows(node, "CREATE TABLE doomed (n int); INSERT INTO doomed VALUES (1), (2)")
+    visit(page, "/sql")
+    _run(page, "DELETE FROM doomed WHERE n = 1 -- ; DROP TABLE doomed")
+    expect(page.get_by_text("DELETE 1", exact=True)).to_be_visible()
+    _run(page, "WITH kept AS (SELECT 1 WHERE true) DELETE FROM doomed -- WHERE n = 3")
+    expect(page.get_by_label("Destructive statements")).to_contain_text("DELETE without WHERE")
+    expect(page.get_by_role("button", name="Cancel")).to_be_focused()
+    page.keyboard.press("Enter")
+    expect(page.get_by_label("SQL statements")).to_be_focused()
+    assert _rows(node, "SELECT n FROM doomed") == [[2]]
+    _run(page, "TRUNCATE doomed; DROP TABLE doomed")
+    expect(page.get_by_role("heading", name="Run 2 destructive statements?")).to_be_visible()
+    check_screen(page, "sql-question")
+    page.get_by_role("button", name="Run anyway").click()
+    expect(page.get_by_text("Ran 2 statements")).to_be_visible()
+    assert _rows(node, "SELECT to_regclass('doomed')") == [[None]]
 
 
 @pytest.mark.soak
@@ -74,6 +124,7 @@ def test_changes_that_were_rolled_back_are_marked(page, mesh):
 
     insert = "INSERT INTO ledger_lines VALUES"
     _run(page, f"{insert} (1); COMMIT; {insert} (2);\nDROP TABLE IF EXISTS absent; SELECT lower(1)")
+    page.get_by_role("button", name="Run anyway").click()
     expect(page.get_by_role("alert")).to_contain_text("Statement 2 committed. Nothing after it was saved.")
     expect(page.get_by_role("alert")).to_contain_text("Hint:")
     expect(page.get_by_label("Result 1", exact=True)).not_to_contain_text("Rolled back")
@@ -137,7 +188,7 @@ def test_a_selection_runs_in_the_chosen_database_and_is_remembered(page):
     page.get_by_role("button", name="Recent").click()
     expect(page.get_by_role("menuitem")).to_have_count(3)
     page.get_by_role("menuitem", name="SELECT current_database()").click()
-    expect(editor).to_have_value("SELECT current_database()")
+    expect(editor).to_have_text("SELECT current_database()")
     expect(page.get_by_role("combobox", name="Database")).to_have_value("second one")
 
 

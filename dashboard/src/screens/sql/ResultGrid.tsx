@@ -1,5 +1,6 @@
 import { useVirtualizer } from "@tanstack/react-virtual";
-import { memo, useMemo, useRef, useState } from "react";
+import { ArrowDown, ArrowUp } from "lucide-react";
+import { memo, useCallback, useEffect, useMemo, useRef, useState } from "react";
 
 import type { QueryColumn } from "@/api/schema";
 import { CopyButton } from "@/components/Command";
@@ -7,17 +8,36 @@ import { Dialog } from "@/components/ui/dialog";
 import { cn } from "@/lib/cn";
 import { plural } from "@/lib/format";
 import type { Row } from "@/screens/sql/results";
+import type { Sort } from "@/screens/sql/tables/statements";
 
 const ROW_PX = 32;
 const SAMPLE_ROWS = 200;
-const CELL_CHARS_MAX = 200;
-const DIALOG_CHARS_MAX = 20_000;
+export const CELL_CHARS_MAX = 200;
+export const DIALOG_CHARS_MAX = 20_000;
 const NUMBER_TYPES = new Set(["int2", "int4", "int8", "float4", "float8", "numeric", "oid"]);
 
+/** What the grid needs to show one page of a table, whose long values are incomplete. */
+interface Browsing {
+  offset: number;
+  /** The grid scrolls to the top when this changes. */
+  pageId: string;
+  sort: Sort | undefined;
+  onSort: (column: string) => void;
+  onEdit: ((index: number, column?: string) => void) | undefined;
+}
+
+interface ResultGridProps {
+  label: string;
+  columns: QueryColumn[];
+  rows: Row[];
+  browsing?: Browsing;
+}
+
 /** A table that renders only the rows in view. A row's number opens its whole values. */
-export function ResultGrid({ label, columns, rows }: { label: string; columns: QueryColumn[]; rows: Row[] }) {
+export function ResultGrid({ label, columns, rows, browsing }: ResultGridProps) {
   const scroller = useRef<HTMLDivElement>(null);
   const [opened, setOpened] = useState<number>();
+  const open = useCallback((index: number) => setOpened(index), []);
   const widths = useMemo(() => columns.map((column, index) => widthOf(column, index, rows)), [columns, rows]);
   const virtualizer = useVirtualizer({
     count: rows.length,
@@ -26,7 +46,9 @@ export function ResultGrid({ label, columns, rows }: { label: string; columns: Q
     overscan: 12,
   });
   const items = virtualizer.getVirtualItems();
-  const numberWidth = String(rows.length).length + 4;
+  const offset = browsing?.offset ?? 0;
+  useEffect(() => void scroller.current?.scrollTo({ top: 0 }), [browsing?.pageId]);
+  const numberWidth = String(offset + rows.length).length + 4;
   const openedRow = opened === undefined ? undefined : rows[opened];
   return (
     <div
@@ -34,7 +56,10 @@ export function ResultGrid({ label, columns, rows }: { label: string; columns: Q
       role="group"
       aria-label={label}
       tabIndex={0}
-      className="relative max-h-[28rem] overflow-auto border-t font-mono text-[13px] -outline-offset-2 [overflow-anchor:none]"
+      className={cn(
+        "relative max-h-[28rem] overflow-auto border-t font-mono text-[13px] -outline-offset-2 [overflow-anchor:none]",
+        browsing && "max-h-[max(20rem,100dvh-27rem)]",
+      )}
     >
       <table
         aria-label={label}
@@ -48,16 +73,7 @@ export function ResultGrid({ label, columns, rows }: { label: string; columns: Q
               <span className="sr-only">Row</span>
             </th>
             {columns.map((column, index) => (
-              <th
-                key={index}
-                scope="col"
-                title={column.name}
-                style={{ width: `${widths[index]}ch` }}
-                className={cn("px-3 py-1.5 font-medium", NUMBER_TYPES.has(column.type) && "text-right")}
-              >
-                <div className="truncate">{column.name}</div>
-                <div className="truncate text-xs font-normal text-muted-foreground">{typeName(column)}</div>
-              </th>
+              <ColumnHeader key={index} column={column} width={widths[index]} browsing={browsing} />
             ))}
             <td aria-hidden />
           </tr>
@@ -65,37 +81,93 @@ export function ResultGrid({ label, columns, rows }: { label: string; columns: Q
         <tbody>
           <tr aria-hidden style={{ height: items[0]?.start ?? 0 }} />
           {items.map(({ index }) => (
-            <GridRow key={index} index={index} row={rows[index] ?? []} columns={columns} onOpen={setOpened} />
+            <GridRow
+              key={index}
+              index={index}
+              number={offset + index + 1}
+              row={rows[index] ?? []}
+              columns={columns}
+              isEditable={!!browsing?.onEdit}
+              onOpen={browsing?.onEdit ?? open}
+            />
           ))}
           <tr aria-hidden style={{ height: virtualizer.getTotalSize() - (items.at(-1)?.end ?? 0) }} />
         </tbody>
       </table>
       {openedRow && (
-        <RowDialog number={(opened ?? 0) + 1} row={openedRow} columns={columns} onClose={() => setOpened(undefined)} />
+        <RowDialog
+          number={offset + (opened ?? 0) + 1}
+          isWhole={!browsing}
+          row={openedRow}
+          columns={columns}
+          onClose={() => setOpened(undefined)}
+        />
       )}
     </div>
   );
 }
 
-interface GridRowProps {
-  index: number;
-  row: Row;
-  columns: QueryColumn[];
-  onOpen: (index: number) => void;
+function ColumnHeader({ column, width, browsing }: { column: QueryColumn; width?: number; browsing?: Browsing }) {
+  const sort = browsing?.sort?.column === column.name ? browsing.sort : undefined;
+  const isNumber = NUMBER_TYPES.has(column.type);
+  const Arrow = sort?.isDescending ? ArrowDown : ArrowUp;
+  const classes = cn("block w-full px-3 py-1.5", isNumber ? "text-right" : "text-left");
+  const content = (
+    <>
+      <span className="block truncate">{column.name}</span>
+      <span className="block truncate text-xs font-normal text-muted-foreground">
+        {typeName(column)}
+        {sort && <Arrow className="ml-1 inline size-3 text-accent" aria-hidden />}
+      </span>
+    </>
+  );
+  return (
+    <th
+      scope="col"
+      title={column.name}
+      aria-sort={sort && (sort.isDescending ? "descending" : "ascending")}
+      style={{ width: `${width}ch` }}
+      className="p-0 font-medium"
+    >
+      {browsing ? (
+        <button
+          type="button"
+          aria-description="Sort by this column"
+          className={cn(classes, "-outline-offset-2 hover:text-accent")}
+          onClick={() => browsing.onSort(column.name)}
+        >
+          {content}
+        </button>
+      ) : (
+        <div className={classes}>{content}</div>
+      )}
+    </th>
+  );
 }
 
-const GridRow = memo(function GridRow({ index, row, columns, onOpen }: GridRowProps) {
+interface GridRowProps {
+  index: number;
+  number: number;
+  row: Row;
+  columns: QueryColumn[];
+  isEditable: boolean;
+  onOpen: (index: number, column?: string) => void;
+}
+
+const GridRow = memo(function GridRow({ index, number, row, columns, isEditable, onOpen }: GridRowProps) {
+  // A click that ends a selection is for copying.
+  const edit = (column: string) => getSelection()?.isCollapsed !== false && onOpen(index, column);
   return (
     <tr aria-rowindex={index + 2} style={{ height: ROW_PX }} className="*:border-t hover:bg-muted/50">
       <th scope="row" className="p-0 font-normal">
         <button
           type="button"
-          aria-label={`Open row ${index + 1}`}
-          title="Show the whole row"
+          aria-label={`${isEditable ? "Edit" : "Open"} row ${number}`}
+          title={isEditable ? "Edit or delete the row" : "Show the whole row"}
           className="block h-7 w-full pr-2 text-right text-xs text-accent -outline-offset-2 hover:underline"
           onClick={() => onOpen(index)}
         >
-          {index + 1}
+          {number}
         </button>
       </th>
       {columns.map((column, place) => (
@@ -104,7 +176,9 @@ const GridRow = memo(function GridRow({ index, row, columns, onOpen }: GridRowPr
           className={cn(
             "overflow-hidden px-3 text-ellipsis whitespace-pre",
             NUMBER_TYPES.has(column.type) && "text-right",
+            isEditable && "cursor-pointer",
           )}
+          onClick={isEditable ? () => edit(column.name) : undefined}
         >
           <Value column={column} value={row[place]?.slice(0, CELL_CHARS_MAX).replace(/\r\n|[\r\n]/g, "↵") ?? null} />
         </td>
@@ -125,8 +199,8 @@ function Value({ column, value }: { column: QueryColumn; value: string | null })
   return column.type === "bool" ? String(value === "t") : value;
 }
 
-function RowDialog(props: { number: number; row: Row; columns: QueryColumn[]; onClose: () => void }) {
-  const { number, row, columns, onClose } = props;
+function RowDialog(props: { number: number; isWhole: boolean; row: Row; columns: QueryColumn[]; onClose: () => void }) {
+  const { number, isWhole, row, columns, onClose } = props;
   return (
     <Dialog
       title={`Row ${number}`}
@@ -137,6 +211,7 @@ function RowDialog(props: { number: number; row: Row; columns: QueryColumn[]; on
       <dl className="grid grid-cols-1 gap-2">
         {columns.map((column, index) => {
           const value = row[index] ?? null;
+          const isLong = !!value && value.length > DIALOG_CHARS_MAX;
           return (
             <div key={index} className="border-t pt-2">
               <dt className="font-medium wrap-anywhere">
@@ -147,10 +222,10 @@ function RowDialog(props: { number: number; row: Row; columns: QueryColumn[]; on
                   <Value column={column} value={value?.slice(0, DIALOG_CHARS_MAX) ?? null} />
                   <span className="font-sans text-xs text-muted-foreground">
                     {value === "" && "Empty text"}
-                    {value && value.length > DIALOG_CHARS_MAX && " … Copy the value to get all of it."}
+                    {isLong && ` … ${isWhole ? "Copy" : "Query"} the value to get all of it.`}
                   </span>
                 </div>
-                {value && <CopyButton text={value} label={`Copy ${column.name}`} />}
+                {value && (isWhole || !isLong) && <CopyButton text={value} label={`Copy ${column.name}`} />}
               </dd>
             </div>
           );

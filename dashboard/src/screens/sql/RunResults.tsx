@@ -1,5 +1,5 @@
 import { Download, SquareTerminal } from "lucide-react";
-import { memo, type RefObject } from "react";
+import { memo } from "react";
 
 import type { ApiError } from "@/api/errors";
 import type { QueryColumn } from "@/api/schema";
@@ -13,12 +13,12 @@ import { DropdownMenu, DropdownMenuItem } from "@/components/ui/dropdown-menu";
 import { cn } from "@/lib/cn";
 import { saveText } from "@/lib/download";
 import { formatNumber, plural } from "@/lib/format";
+import type { EditorRef } from "@/screens/sql/editor/CodeEditor";
 import { ResultGrid } from "@/screens/sql/ResultGrid";
 import { isChange, type Row, type StatementResult, wasRolledBack } from "@/screens/sql/results";
 import { type Run, useSql } from "@/screens/sql/store";
 import { locate, toCsv } from "@/screens/sql/text";
 
-type EditorRef = RefObject<HTMLTextAreaElement>;
 type Fate = "Rolled back" | "Outcome unknown" | "Not committed yet";
 
 export function RunResults({ editor }: { editor: EditorRef }) {
@@ -88,7 +88,7 @@ function RunError({ run, error, editor }: { run: Run; error: ApiError; editor: E
       size="sm"
       onClick={() => {
         // This selects nothing, because the next run would then be of the selection alone.
-        editor.current?.setSelectionRange(place.index, place.index);
+        editor.current?.dispatch({ selection: { anchor: place.index }, scrollIntoView: true });
         editor.current?.focus();
       }}
     >

@@ -1,5 +1,6 @@
 import { ChevronRight, Eye, KeyRound, Play, RefreshCw, Table2 } from "lucide-react";
 import { useState } from "react";
+import { Link } from "wouter";
 
 import { useQuery } from "@/api/hooks";
 import { Command } from "@/components/Command";
@@ -12,43 +13,50 @@ import { cn } from "@/lib/cn";
 import { command } from "@/lib/command";
 import { plural } from "@/lib/format";
 import { type Catalog, listColumns, listTables, type TableInfo, TABLES_MAX } from "@/screens/sql/database";
-import { openQuery, runQuery, useSql } from "@/screens/sql/store";
-import { DEFAULT_DATABASE, previewQuery } from "@/screens/sql/text";
+import { openQuery, refreshCatalog, runQuery, useSql } from "@/screens/sql/store";
+import { previewQuery, tablesRoute, targetFlags } from "@/screens/sql/text";
 import { useCatalogChange } from "@/screens/sql/useCatalogChange";
 
 const SHOWN_MAX = 300;
 const FILTER_FROM = 8;
 
-export function TableList({ catalog }: { catalog: Catalog }) {
-  const { database } = catalog;
+interface TableListProps {
+  catalog: Catalog;
+  /** Makes each table a link to its rows, instead of a list of its columns. */
+  links?: { current: Pick<TableInfo, "schema" | "name"> | undefined };
+}
+
+export function TableList({ catalog, links }: TableListProps) {
   const tables = useQuery(JSON.stringify(catalog), (signal) => listTables(catalog, signal));
   useCatalogChange(tables.reload);
-  const refresh = () => useSql.setState((state) => ({ catalogVersion: state.catalogVersion + 1 }));
   return (
     <Card>
       <CardHeader title="Tables">
-        <Button variant="ghost" size="icon" aria-label="Refresh tables" className="-my-1 -mr-2" onClick={refresh}>
+        <Button
+          variant="ghost"
+          size="icon"
+          aria-label="Refresh tables"
+          className="-my-1 -mr-2"
+          onClick={refreshCatalog}
+        >
           <RefreshCw />
         </Button>
       </CardHeader>
       <Loadable state={tables}>
         {(data) =>
           data.length > 0 ? (
-            <Tables tables={data} catalog={catalog} />
+            <Tables tables={data} catalog={catalog} links={links} />
           ) : (
-            <Empty icon={Table2} title="No tables yet" description="Run CREATE TABLE to add one." />
+            <Empty icon={Table2} title="No tables yet" description="Run CREATE TABLE, or import a CSV file." />
           )
         }
       </Loadable>
-      <Command
-        text={command("db", "tables", database !== DEFAULT_DATABASE && `--database=${database}`)}
-        className="m-2"
-      />
+      <Command text={command("db", "tables", ...targetFlags(catalog))} className="m-2" />
     </Card>
   );
 }
 
-function Tables({ tables, catalog }: { tables: TableInfo[]; catalog: Catalog }) {
+function Tables({ tables, catalog, links }: TableListProps & { tables: TableInfo[] }) {
   const [filter, setFilter] = useState("");
   const wanted = filter.trim().toLowerCase();
   const matches = tables.filter((table) => `${table.schema}.${table.name}`.toLowerCase().includes(wanted));
@@ -72,7 +80,11 @@ function Tables({ tables, catalog }: { tables: TableInfo[]; catalog: Catalog }) 
             {table.schema !== shown[index - 1]?.schema && (
               <h3 className="truncate px-2 py-1 text-xs font-medium text-muted-foreground">{table.schema}</h3>
             )}
-            <TableItem table={table} catalog={catalog} />
+            {links ? (
+              <TableLink table={table} catalog={catalog} links={links} />
+            ) : (
+              <TableItem table={table} catalog={catalog} />
+            )}
           </li>
         ))}
       </ul>
@@ -85,13 +97,36 @@ function Tables({ tables, catalog }: { tables: TableInfo[]; catalog: Catalog }) 
   );
 }
 
+function TableLink({ table, catalog, links }: TableListProps & { table: TableInfo }) {
+  const Icon = table.isView ? Eye : Table2;
+  const isCurrent = links?.current?.schema === table.schema && links.current.name === table.name;
+  return (
+    <Link
+      href={tablesRoute(catalog, table)}
+      title={table.name}
+      aria-current={isCurrent || undefined}
+      className={cn(
+        "flex h-8 items-center gap-2 rounded-md px-2 -outline-offset-2",
+        isCurrent ? "bg-accent-soft font-medium text-accent" : "hover:bg-muted",
+      )}
+    >
+      <Icon className={cn("size-4 shrink-0", !isCurrent && "text-muted-foreground")} aria-hidden />
+      <span className="truncate">{table.name}</span>
+    </Link>
+  );
+}
+
 function TableItem({ table, catalog }: { table: TableInfo; catalog: Catalog }) {
   const [isOpen, setOpen] = useState(false);
   const isRunning = useSql((state) => state.run?.state === "running");
   const Icon = table.isView ? Eye : Table2;
   const preview = () => {
     const setting = catalog.isLocal ? "SET freecloud.read_level = 'local';\n" : "";
-    openQuery({ sql: setting + previewQuery(table.schema, table.name), database: catalog.database });
+    openQuery({
+      sql: setting + previewQuery(table.schema, table.name),
+      database: catalog.database,
+      role: catalog.role,
+    });
     void runQuery();
     scrollTo(0, 0); // on a phone, the list is below the results
   };

@@ -1,22 +1,23 @@
 /** Recent queries. They are kept in sessionStorage, so they survive a reload and end with the tab. */
 
-import { hasPassword } from "@/screens/sql/text";
+import { hasPassword, type Target } from "@/screens/sql/text";
 
 export const HISTORY_MAX = 20;
 const SQL_CHARS_MAX = 20_000;
 const STORAGE_KEY = "freecloud-sql-history";
 
-export interface RecentQuery {
+export interface RecentQuery extends Target {
   sql: string;
-  database: string;
 }
 
 /** Put a query first, unless it is blank, very long or sets a password. */
 export function withQuery(history: RecentQuery[], query: RecentQuery): RecentQuery[] {
   const sql = query.sql.trim();
   if (!sql || sql.length > SQL_CHARS_MAX || hasPassword(sql)) return history;
-  const others = history.filter((each) => each.sql !== sql || each.database !== query.database);
-  return [{ sql, database: query.database }, ...others].slice(0, HISTORY_MAX);
+  const others = history.filter(
+    (each) => each.sql !== sql || each.database !== query.database || each.role !== query.role,
+  );
+  return [{ ...query, sql }, ...others].slice(0, HISTORY_MAX);
 }
 
 export function loadHistory(): RecentQuery[] {

@@ -4,14 +4,14 @@ import { localError } from "@/api/errors";
 import type { QueryResult } from "@/api/schema";
 import { execute } from "@/screens/sql/database";
 import { HISTORY_MAX, loadHistory } from "@/screens/sql/history";
-import { cancelQuery, openQuery, runQuery, useSql } from "@/screens/sql/store";
+import { cancelQuery, openQuery, runQuery, setTarget, useSql } from "@/screens/sql/store";
 import { useSession } from "@/session/session";
 
 vi.mock("@/screens/sql/database", () => ({ execute: vi.fn() }));
 
 /** Make the database's double finish these statements, and then succeed, fail or wait to be cancelled. */
 function respond(tags: string[], ending?: Error | "wait") {
-  vi.mocked(execute).mockImplementation(async function* (_sql, _database, signal) {
+  vi.mocked(execute).mockImplementation(async function* (_sql, _target, signal = new AbortController().signal) {
     for (const tag of tags) yield { columns: null, rows: [], tag, notices: [] } satisfies QueryResult;
     if (ending === "wait" && !signal.aborted) await new Promise((resolve) => signal.addEventListener("abort", resolve));
     signal.throwIfAborted();
@@ -78,4 +78,15 @@ test("signing out cancels the run and forgets everything", async () => {
   await running;
   expect(useSql.getState()).toMatchObject({ text: "", run: undefined, history: [] });
   expect(loadHistory()).toEqual([]);
+});
+
+test("a run uses the chosen role, and a recent query brings its role back", async () => {
+  respond([]);
+  const target = { database: "shop", role: "app_shop" };
+  setTarget(target);
+  await run("SELECT 1");
+  expect(execute).toHaveBeenCalledWith("SELECT 1", target, expect.anything());
+  setTarget({ database: "freecloud" });
+  loadHistory().forEach(openQuery);
+  expect(useSql.getState()).toMatchObject(target);
 });

@@ -1,12 +1,13 @@
 /** The SQL screen's state. It lives outside the screen, so the text and a running query survive a change of screen. */
 
 import { create } from "zustand";
+import { useShallow } from "zustand/react/shallow";
 
 import { type ApiError, asApiError } from "@/api/errors";
 import { execute } from "@/screens/sql/database";
 import { loadHistory, type RecentQuery, saveHistory, withQuery } from "@/screens/sql/history";
 import { Collector, type StatementResult } from "@/screens/sql/results";
-import { DEFAULT_DATABASE } from "@/screens/sql/text";
+import { DEFAULT_DATABASE, type Target } from "@/screens/sql/text";
 import { onScopeLost } from "@/session/session";
 
 const REDRAW_MS = 200;
@@ -28,22 +29,43 @@ export interface Run {
 interface SqlState {
   text: string;
   database: string;
+  role: string | undefined;
   run: Run | undefined;
   history: RecentQuery[];
   /** Rises after each run that may have changed the tables. */
   catalogVersion: number;
 }
 
-const INITIAL: SqlState = { text: "", database: DEFAULT_DATABASE, run: undefined, history: [], catalogVersion: 0 };
+const INITIAL: SqlState = {
+  text: "",
+  database: DEFAULT_DATABASE,
+  role: undefined,
+  run: undefined,
+  history: [],
+  catalogVersion: 0,
+};
 
 export const useSql = create<SqlState>(() => ({ ...INITIAL, history: loadHistory() }));
+
+export function useTarget(): Target {
+  return useSql(useShallow(({ database, role }) => ({ database, role })));
+}
+
+export function setTarget({ database, role }: Target): void {
+  useSql.setState({ database, role });
+}
+
+/** Reload everything that shows tables. */
+export function refreshCatalog(): void {
+  useSql.setState((state) => ({ catalogVersion: state.catalogVersion + 1 }));
+}
 
 let controller: AbortController | undefined;
 let lastId = 0;
 
 /** Run the editor's text, or the selected part of it. Does nothing while another run is in progress. */
 export async function runQuery(start = 0, end = start): Promise<void> {
-  const { text, database, run: previous } = useSql.getState();
+  const { text, database, role, run: previous } = useSql.getState();
   const sql = end > start ? text.slice(start, end) : text;
   if (previous?.state === "running" || !sql.trim()) return;
   const { signal } = (controller = new AbortController());
@@ -58,12 +80,12 @@ export async function runQuery(start = 0, end = start): Promise<void> {
       run: { ...fixed, state, error, elapsedMs, lastCommit, results: collector.snapshot() },
     });
   };
-  remember({ sql, database });
+  remember({ sql, database, role });
   show("running");
   const timer = setInterval(() => show("running"), REDRAW_MS);
   try {
     // Rows beyond the bound are read and counted. To hang up instead would roll back the run's changes.
-    for await (const part of execute(sql, database, signal)) collector.add(part);
+    for await (const part of execute(sql, { database, role }, signal)) collector.add(part);
     show("done");
   } catch (error) {
     if (signal.aborted) show("cancelled");
@@ -71,7 +93,7 @@ export async function runQuery(start = 0, end = start): Promise<void> {
   } finally {
     clearInterval(timer);
   }
-  if (collector.hasChanges) useSql.setState((state) => ({ catalogVersion: state.catalogVersion + 1 }));
+  if (collector.hasChanges) refreshCatalog();
 }
 
 /** Close the request, which makes the node cancel the statement. */
@@ -80,12 +102,12 @@ export function cancelQuery(): void {
 }
 
 /** Replace the editor's text. Text that was never run goes to the recent queries, so that it is not lost. */
-export function openQuery({ sql, database }: RecentQuery): void {
+export function openQuery({ sql, database, role }: RecentQuery): void {
   const state = useSql.getState();
   if (!state.history.some((each) => each.sql === state.text.trim())) {
-    remember({ sql: state.text, database: state.database });
+    remember({ sql: state.text, database: state.database, role: state.role });
   }
-  useSql.setState({ text: sql, database });
+  useSql.setState({ text: sql, database, role });
 }
 
 export function clearHistory(): void {

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { locate, previewQuery, queryCommand, toCsv } from "@/screens/sql/text";
+import { connectionUrl, locate, previewQuery, queryCommand, toCsv } from "@/screens/sql/text";
 
 const columns = [{ name: "a,b", type: "text" }];
 
@@ -34,8 +34,20 @@ test("CSV for a spreadsheet escapes formulas but not negative numbers", () => {
 });
 
 test("the command quotes short SQL, and reads long SQL and passwords from a file", () => {
-  expect(queryCommand("SELECT '$x'", "my db")).toBe("freecloud db query 'SELECT '\\''$x'\\''' '--database=my db'");
+  expect(queryCommand("SELECT '$x'", { database: "my db" })).toBe(
+    "freecloud db query 'SELECT '\\''$x'\\''' '--database=my db'",
+  );
   for (const sql of ["SELECT 1;\nSELECT 2", "--x", "ALTER ROLE ada PASSWORD 'p'"]) {
-    expect(queryCommand(sql, "freecloud")).toBe("freecloud db query - < query.sql");
+    expect(queryCommand(sql, { database: "freecloud" })).toBe("freecloud db query - < query.sql");
   }
+});
+
+test("a URL escapes its parts, and has the password only if one is given", () => {
+  const target = { database: "a/b c", role: "app_shop" };
+  expect(connectionUrl({ host: "::1", port: 6754, loopback: true }, target)).toBe(
+    "postgresql://app_shop@[::1]:6754/a%2Fb%20c",
+  );
+  expect(connectionUrl({ host: "db.test", port: 1, loopback: false }, { database: "x" }, "p@ss")).toBe(
+    "postgresql://freecloud:p%40ss@db.test:1/x?sslmode=require",
+  );
 });

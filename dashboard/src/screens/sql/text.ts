@@ -1,11 +1,35 @@
 /** Text that the SQL screen builds or takes apart. */
 
-import type { QueryColumn } from "@/api/schema";
+import type { DatabaseLogins, QueryColumn } from "@/api/schema";
 import { command } from "@/lib/command";
 import type { Row } from "@/screens/sql/results";
 
 export const DEFAULT_DATABASE = "freecloud";
+export const SUPERUSER = "freecloud";
 const CONTEXT_CHARS = 60;
+
+/** Where statements run. Without a role, they run as the superuser. */
+export interface Target {
+  database: string;
+  role?: string;
+}
+
+export function targetFlags({ database, role }: Target): string[] {
+  return [...(database === DEFAULT_DATABASE ? [] : [`--database=${database}`]), ...(role ? [`--role=${role}`] : [])];
+}
+
+/** Build the route of the Tables tab, with a table open if one is given. */
+export function tablesRoute({ database, role }: Target, table?: { schema: string; name: string }): string {
+  const query = { database, ...(role && { role }), ...(table && { schema: table.schema, table: table.name }) };
+  return `/sql/tables?${new URLSearchParams(query)}`;
+}
+
+export function connectionUrl(address: Omit<DatabaseLogins, "apps">, target: Target, password?: string): string {
+  const user = [target.role ?? SUPERUSER, ...(password ? [password] : [])].map(encodeURIComponent).join(":");
+  const host = address.host.includes(":") ? `[${address.host}]` : address.host;
+  const options = address.loopback ? "" : "?sslmode=require";
+  return `postgresql://${user}@${host}:${address.port}/${encodeURIComponent(target.database)}${options}`;
+}
 
 export function quoteIdentifier(name: string): string {
   return `"${name.replaceAll('"', '""')}"`;
@@ -21,9 +45,9 @@ export function hasPassword(sql: string): boolean {
 }
 
 /** Build the CLI command for a run. Long SQL is read from a file instead. */
-export function queryCommand(sql: string, database: string, ...flags: string[]): string {
+export function queryCommand(sql: string, target: Target): string {
   const text = sql.trim();
-  const options = [...flags, ...(database === DEFAULT_DATABASE ? [] : [`--database=${database}`])];
+  const options = targetFlags(target);
   if (text.length > 240 || text.includes("\n") || text.startsWith("-") || hasPassword(text)) {
     return `${command("db", "query", "-", ...options)} < query.sql`;
   }

@@ -1,0 +1,183 @@
+import { type ChangeEvent, useRef, useState } from "react";
+import { Link } from "wouter";
+
+import { upload } from "@/api/client";
+import { asApiError, localError } from "@/api/errors";
+import { useQuery } from "@/api/hooks";
+import type { ImportedUpload } from "@/api/schema";
+import { Facts } from "@/components/Page";
+import { ProblemAlert } from "@/components/states";
+import { Code } from "@/components/text";
+import { Alert } from "@/components/ui/alert";
+import { Button } from "@/components/ui/button";
+import { Dialog, DialogFooter } from "@/components/ui/dialog";
+import { Field, Input, Select } from "@/components/ui/input";
+import { command } from "@/lib/command";
+import { plural } from "@/lib/format";
+import { RevealDialog } from "@/screens/credentials/RevealDialog";
+import { runStatement } from "@/screens/sql/database";
+import { refreshCatalog } from "@/screens/sql/store";
+import { tablesRoute, type Target, targetFlags } from "@/screens/sql/text";
+
+/** The node's limit. It is checked here too, because a browser reports a refused upload as a lost connection. */
+const FILE_MIB_MAX = 100;
+const DETECT = { table: "", delimiter: "", encoding: "", decimal: "", dates: "", header_line: "", text: "" };
+const FIND_TABLE = `
+  SELECT n.nspname, c.relname FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+  WHERE c.oid = pg_catalog.to_regclass($1::text)`;
+
+type Options = typeof DETECT;
+
+/** List the options that are set, under the API's names. */
+function entriesOf({ text, ...single }: Options): [string, string][] {
+  const texts = text.split(",").map((name): [string, string] => ["text", name.trim()]);
+  return [...Object.entries(single), ...texts].filter(([, value]) => value !== "");
+}
+
+function flagOf([name, value]: [string, string]): string {
+  return name === "header_line" && value === "0" ? "--no-header" : `--${name.replace("_", "-")}=${value}`;
+}
+
+export function ImportDialog({ target, owner, onClose }: { target: Target; owner: string; onClose: () => void }) {
+  const [file, setFile] = useState<File>();
+  const [options, setOptions] = useState(DETECT);
+  const [sentBytes, setSentBytes] = useState<number>();
+  const format = useRef<HTMLDetailsElement>(null);
+  const entries = entriesOf({ ...options, table: options.table.trim() });
+  const isTooLarge = !!file && file.size > FILE_MIB_MAX * 2 ** 20;
+  const bind = (name: keyof Options) => ({
+    value: options[name],
+    onChange: (event: ChangeEvent<HTMLInputElement | HTMLSelectElement>) =>
+      setOptions({ ...options, [name]: event.target.value }),
+  });
+  const send = async () => {
+    if (!file) throw localError("page", "no file is chosen");
+    const query = new URLSearchParams([["name", file.name], ["database", target.database], ...entries]);
+    if (target.role) query.set("role", target.role);
+    try {
+      await file.slice(0, 1).arrayBuffer();
+    } catch {
+      throw localError("page", `cannot read ${file.name}`, { hint: "if you have changed it, choose it again" });
+    }
+    try {
+      return await upload<ImportedUpload>("POST", `/v1/db/import?${query}`, file, { onProgress: setSentBytes });
+    } catch (error) {
+      if (format.current && asApiError(error).problem.hint?.includes("--")) format.current.open = true;
+      throw error;
+    } finally {
+      setSentBytes(undefined);
+      refreshCatalog();
+    }
+  };
+  return (
+    <RevealDialog
+      title="Import a CSV file"
+      description={`Create a table in ${target.database} as ${owner}, or add rows to one. Either all rows are imported, or none.`}
+      command={command("db", "import", file?.name ?? "FILE", ...entries.map(flagOf), ...targetFlags(target))}
+      submitLabel="Import"
+      canSubmit={!!file && !isTooLarge}
+      create={send}
+      reveal={(imported) => <ImportedDialog imported={imported} target={target} onClose={onClose} />}
+      onClose={onClose}
+    >
+      <Field label="File" error={isTooLarge && `Above ${FILE_MIB_MAX} MiB, run the command below on a node.`}>
+        <Input
+          type="file"
+          accept=".csv,.tsv,.txt,text/csv"
+          className="py-1.5 file:mr-3 file:font-medium file:text-accent"
+          onClick={(event) => {
+            event.currentTarget.value = ""; // choosing the same file again, after a correction, must be a change
+            setFile(undefined);
+          }}
+          onChange={(event) => setFile(event.target.files?.[0])}
+        />
+      </Field>
+      <Field label="Table" hint="A new or existing table, as you would write it in SQL.">
+        <Input placeholder="Named after the file" {...bind("table")} />
+      </Field>
+      <details ref={format}>
+        <summary className="font-medium">Format options</summary>
+        <div className="mt-3 grid grid-cols-2 gap-3">
+          <Field label="Dates" hint={<Code>--dates</Code>}>
+            <Select {...bind("dates")}>
+              <option value="">Detect</option>
+              <option value="dmy">Day first</option>
+              <option value="mdy">Month first</option>
+            </Select>
+          </Field>
+          <Field label="Decimal separator" hint={<Code>--decimal</Code>}>
+            <Select {...bind("decimal")}>
+              <option value="">Detect</option>
+              <option value=".">Point</option>
+              <option value=",">Comma</option>
+            </Select>
+          </Field>
+          <Field label="Delimiter" hint="One character, or tab.">
+            <Input placeholder="Detect" {...bind("delimiter")} />
+          </Field>
+          <Field label="Encoding" hint="Such as cp1250.">
+            <Input placeholder="Detect" {...bind("encoding")} />
+          </Field>
+          <Field label="Header line" hint="0 if there is no header.">
+            <Input inputMode="numeric" placeholder="Detect" {...bind("header_line")} />
+          </Field>
+          <Field label="Keep as text" hint="Columns, with commas between.">
+            <Input {...bind("text")} />
+          </Field>
+        </div>
+      </details>
+      <p role="status" className="text-[13px] text-muted-foreground empty:hidden">
+        {file &&
+          sentBytes !== undefined &&
+          (sentBytes < file.size ? `Uploaded ${Math.floor((100 * sentBytes) / file.size)}%` : "Importing the rows…")}
+      </p>
+    </RevealDialog>
+  );
+}
+
+function ImportedDialog({
+  imported,
+  target,
+  onClose,
+}: {
+  imported: ImportedUpload;
+  target: Target;
+  onClose: () => void;
+}) {
+  const { table, created, rows, columns, notes } = imported;
+  const found = useQuery(table, (signal) => runStatement({ sql: FIND_TABLE, parameters: [table] }, target, signal));
+  const [schema, name] = found.data?.rows[0] ?? [];
+  return (
+    <Dialog
+      title={`Imported ${plural(rows, "row")}`}
+      description={created ? `The table ${table} was created with these columns.` : `They were added to ${table}.`}
+      onClose={onClose}
+    >
+      {created && <Facts items={columns.map((column) => [column.name, column.type])} />}
+      {notes.length > 0 && (
+        <Alert tone="warning" title="Check these decisions">
+          {notes.map((note, index) => (
+            <p key={index}>{note}</p>
+          ))}
+        </Alert>
+      )}
+      {created && (
+        <p className="text-[13px] text-muted-foreground">
+          To edit its rows on this page, give it a primary key:{" "}
+          <Code>ALTER TABLE {table} ADD PRIMARY KEY (column)</Code>
+        </p>
+      )}
+      <ProblemAlert error={found.error} onRetry={found.reload} />
+      <DialogFooter>
+        <Button variant="outline" onClick={onClose}>
+          Done
+        </Button>
+        {schema && name && (
+          <Button asChild onClick={onClose}>
+            <Link href={tablesRoute(target, { schema, name })}>Open table</Link>
+          </Button>
+        )}
+      </DialogFooter>
+    </Dialog>
+  );
+}

@@ -1,0 +1,64 @@
+import { expect, test } from "vitest";
+
+import { findDestructive } from "@/screens/sql/editor/destructive";
+
+const ALL = "DELETE without WHERE";
+
+test.each([
+  ["drop table t", "DROP"],
+  ["SELECT 1;/* a /* nested */ comment */DROP\nSCHEMA s", "DROP"],
+  ["-- comment\rTRUNCATE t", "TRUNCATE"],
+  ["SELECT 'a\\'; TRUNCATE t; --'", "TRUNCATE"],
+  ["SELECT E'a\\\\'; TRUNCATE t", "TRUNCATE"],
+  ["SELECT 1 AS a$b$; TRUNCATE t; SELECT 1 AS c$b$", "TRUNCATE"],
+  ["SELECT date'2024-01-01\\'; TRUNCATE t", "TRUNCATE"],
+  ["ALTER TABLE t DROP c", "DROP COLUMN"],
+  ["ALTER TABLE t DROP identity", "DROP COLUMN"],
+  ["ALTER TABLE t DROP CONSTRAINT k, DROP COLUMN c", "DROP COLUMN"],
+  ["DELETE FROM t", ALL],
+  ["DELETE /**/ FROM t -- WHERE id = 1", ALL],
+  ["DELETE FROM t /* WHERE id = 1 */", ALL],
+  ["DELETE FROM t; SELECT 1 WHERE true", ALL],
+  ['DELETE FROM "where"', ALL],
+  ["DELETE FROM s.where", ALL],
+  ["DELETE FROM t RETURNING 'WHERE', $$WHERE$$, 1 AS where", ALL],
+  ["DELETE FROM t USING (SELECT 1 FROM u WHERE x) s", ALL],
+  ["WITH s AS (SELECT 1 WHERE true) DELETE FROM t", ALL],
+  ["WITH d AS (DELETE FROM t) SELECT (1) WHERE true", ALL],
+  ["WITH d AS (DELETE FROM t RETURNING *) DELETE FROM u WHERE x", ALL],
+  ["EXPLAIN (ANALYZE) DELETE FROM t", ALL],
+  ["PREPARE p AS DELETE FROM t", ALL],
+  ["DO $x$ BEGIN IF true THEN DROP TABLE t; END IF; END $x$", "DROP"],
+  ["DO 'BEGIN RAISE NOTICE ''a''; DELETE FROM t; END'", ALL],
+])("%j is destructive", (sql, kind) => {
+  expect(findDestructive(sql).map((found) => found.kind)).toEqual([kind]);
+});
+
+test.each([
+  "",
+  "DELETE FROM t WHERE id = 1",
+  "DELETE FROM t USING (SELECT 1) s WHERE s.x IN (SELECT 2)",
+  "WITH d AS (DELETE FROM t WHERE x RETURNING *) SELECT * FROM d",
+  "-- DROP TABLE t\nSELECT 1",
+  "/* /* */ ; DROP TABLE t */",
+  "SELECT 'it''s; DROP TABLE t', \"a\"\"; DROP TABLE t\"",
+  "SELECT E'\\'; DROP TABLE t'",
+  "SELECT E'a'\n'\\'; DROP TABLE t'",
+  "SELECT $a$ $$; DROP TABLE t; $$ $a$",
+  "SELECT 'unclosed; DROP TABLE t",
+  "SELECT drop, truncate, delete FROM t",
+  "GRANT DELETE, TRUNCATE ON t TO ada",
+  "CREATE TEMP TABLE t (a int REFERENCES u ON DELETE CASCADE) ON COMMIT DROP",
+  "CREATE FUNCTION f() RETURNS void AS $$ DELETE FROM t $$ LANGUAGE sql",
+  "ALTER TABLE t ALTER c DROP DEFAULT, ALTER c DROP NOT NULL, ALTER COLUMN c DROP IDENTITY",
+  "EXPLAIN DELETE FROM t",
+  "DO $$ BEGIN DELETE FROM t WHERE x; RAISE NOTICE 'DROP'; END $$",
+])("%j is not", (sql) => {
+  expect(findDestructive(sql)).toEqual([]);
+});
+
+test("each statement is listed with its start", () => {
+  const found = findDestructive(`SELECT 1;\n-- why\nDROP TABLE\n  a; TRUNCATE ${"b, ".repeat(100)}c`);
+  expect(found.map(({ excerpt }) => excerpt.slice(0, 12))).toEqual(["DROP TABLE a", "TRUNCATE b, "]);
+  expect(found[1]?.excerpt).toHaveLength(161);
+});

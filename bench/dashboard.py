@@ -4,6 +4,8 @@ Three nodes and headless Chromium share the machine. The page is connected to on
 another. The peer is Prometheus scraping every second, until a query returns the request. A first load runs from opening
 a sign-in link in an empty profile to the filled overview. Scrolling reports the 95th percentile of the time between
 frames, beside a static page; the log lines are real, and a double in the browser supplies the 200 nodes.
+
+The part `tables` opens a table of a million rows on each engine: from the click until its first row is drawn.
 """
 
 from __future__ import annotations
@@ -23,13 +25,18 @@ from bench.samples import percentile
 from tests.acceptance.test_metrics import prometheus
 from tests.browser.test_large_mesh import TopicDouble, invent_nodes, serve_links
 from tests.e2e.browser import chromium, new_page, sign_in, sign_in_link, visit
-from tests.e2e.cluster import Cluster
+from tests.e2e.cluster import Cluster, cluster
 from tests.e2e.live import deploy_talker, new_token, say
+from tests.e2e.managed_postgres import connect, wait_for_copies
+from tests.e2e.shards import wait_placed
+from tests.tools.postgres_mirror import FOLDER as POSTGRES_MIRROR
+from tests.tools.postgres_mirror import mirror_environment
 
 APP = "talker"
 TARGET_S = 1.0
 FRAME_TARGET_MS = 34.0  # two frames at 60 Hz
 NODES, LOG_LINES, FRAMES = 200, 20_000, 300
+TABLE_ROWS, BATCH_ROWS = 1_000_000, 20_000
 
 RATE = "[...document.querySelectorAll('[data-chart=Requests] [data-series]')].some(e => e.dataset.value > 0)"
 
@@ -57,10 +64,19 @@ SCROLL = """async ([selector, count]) => {
 
 
 def measure(run: Run) -> None:
-    for program in ("chromium", "prometheus"):
-        if reason := missing_program(program, program):
-            run.skip(reason)
-            return
+    if reason := missing_program("chromium", "chromium"):
+        run.skip(reason)
+        return
+    if "live" in run.parts:
+        live_screens(run)
+    if "tables" in run.parts:
+        large_tables(run)
+
+
+def live_screens(run: Run) -> None:
+    if reason := missing_program("prometheus", "prometheus"):
+        run.skip(reason)
+        return
     with scratch() as folder, mesh(folder, 3) as ours, unmeasured(), chromium() as browser:
         ours.wait_voters()
         deploy_talker(ours.nodes[0], APP, replicas=3)
@@ -158,7 +174,50 @@ def scrolling(run: Run, browser: Browser, ours: Cluster) -> None:
         run.figure(Figure(f"frame time, {name}", value, "ms", f"p95 of {FRAMES}", FRAME_TARGET_MS, static))
 
 
-CLAIM = Claim("dashboard", __doc__ or "", measure, smoke=3, full=15, realtime=False)
+def large_tables(run: Run) -> None:
+    tables = [("built-in", "freecloud", "whole", ""), ("sharded", "freecloud", "sharded", "WITH (shard_key = id)")]
+    with scratch() as folder, unmeasured(), cluster(folder / "mesh") as ours, chromium() as browser:
+        if POSTGRES_MIRROR.exists():
+            ours.environment |= mirror_environment()
+            tables.append(("PostgreSQL", "first", "managed", ""))
+        else:
+            run.skip("a table on PostgreSQL: run `make postgres`")
+        first = ours.start(3)[0]
+        for engine, database, table, options in tables:
+            if engine == "PostgreSQL":
+                first.client.call("POST", "/v1/db/postgres/databases", body={"name": database}, timeout=None)
+                wait_for_copies(ours, 3)
+            run.note(f"loading the {engine} table")
+            fill_table(ours, database, table, options)
+            with new_page(browser) as page:
+                sign_in(page, first)
+                samples = [open_table(page, database, table) for _ in range(run.count)]
+            name = f"open {TABLE_ROWS:,} rows, {engine}"
+            run.medians(name, samples, target=TARGET_S)
+            run.figure(Figure(f"{name}, worst", max(samples), "s", f"worst of {run.count}", TARGET_S))
+
+
+def fill_table(ours: Cluster, database: str, table: str, options: str) -> None:
+    with connect(ours.nodes[0], database) as connection:
+        connection.execute(f"CREATE TABLE {table} (id bigint PRIMARY KEY, name text, total numeric) {options}")
+        if options:
+            wait_placed(ours.nodes[0], ours.nodes)
+        for start in range(1, TABLE_ROWS, BATCH_ROWS):
+            series = f"generate_series({start}, {start + BATCH_ROWS - 1})"
+            connection.execute(f"INSERT INTO {table} SELECT n, 'row ' || n, n * 0.25 FROM {series} n")
+    ours.wait_applied()
+
+
+def open_table(page: Page, database: str, table: str) -> float:
+    visit(page, f"/sql/tables?database={database}")
+    expect(page.get_by_text("Choose a table")).to_be_visible()
+    link = page.get_by_role("link", name=table, exact=True)
+    expect(link).to_be_visible()
+    shown = "document.querySelector('main tbody td:nth-child(3)')?.textContent === 'row 1'"
+    return until_shown(page, shown, lambda: link.dispatch_event("click"))
+
+
+CLAIM = Claim("dashboard", __doc__ or "", measure, smoke=3, full=15, realtime=False, parts=("live", "tables"))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -262,6 +262,23 @@ def test_a_row_that_changed_or_vanished_is_not_overwritten(page, mesh):
 
 
 @pytest.mark.soak
+def test_a_change_in_the_last_column_of_a_wide_table_is_noticed(page, mesh):
+    with _connect(mesh.nodes[1]) as connection:
+        columns = ", ".join(f"c{number} numeric DEFAULT 1" for number in range(300))
+        connection.execute(f"CREATE TABLE wide (id int PRIMARY KEY, {columns})")
+        connection.execute("INSERT INTO wide VALUES (1)")
+        _open(page, "wide")
+        _press(page, "Edit row 1")
+        _field(page, "c0").fill("2")
+        connection.execute("UPDATE wide SET c299 = 3")
+        _press(page, "Save")
+        expect(page.get_by_label("Changed values")).to_have_text("c299: 3")
+        page.get_by_label("Apply my changes to the new version").check()
+        _finish(page, "Save")
+        assert connection.execute("SELECT c0, c299 FROM wide").fetchall() == [(2, 3)]
+
+
+@pytest.mark.soak
 def test_rows_are_paged_sorted_and_filtered(page, mesh):
     with _connect(mesh.nodes[1]) as connection:
         _browsing(page, connection)

@@ -89,7 +89,7 @@ export function CodeEditor(props: CodeEditorProps) {
   }, [editor, tables]);
 
   // Phones zoom in on a focused field whose text is smaller than 16 px.
-  return <div ref={parent} className="isolate text-base sm:text-[13px]" />;
+  return <div ref={parent} className="relative z-15 text-base sm:text-[13px]" />;
 }
 
 function createState(props: { readonly current: CodeEditorProps }): EditorState {

@@ -144,7 +144,7 @@ function Fields({ table, row, changes, focus, onChange }: FieldsProps) {
     onChange(next);
   };
   return (
-    <div className="-m-1 grid max-h-[52dvh] grid-cols-1 gap-3 overflow-y-auto p-1">
+    <div className="-mx-5 grid max-h-[52dvh] grid-cols-1 gap-3 overflow-y-auto border-y px-5 py-3">
       {table.columns.map((column) => {
         const stored = row?.values.get(column.name) ?? null;
         const changed = changes.get(column.name);

@@ -7,6 +7,8 @@ export const PAGE_ROWS = 100;
 /** A longer value would not fit into a request. */
 export const EDIT_CHARS_MAX = 1_000_000;
 const COMMAND_CHARS_MAX = 400;
+/** The built-in engine cannot cast a much wider record to text. */
+const RECORD_FIELDS_MAX = 25;
 
 /** The types whose text is always short and has one line. */
 const SHORT_TYPES = /^(bool|int[248]|float[48]|oid|uuid|date|time(stamp)?(tz)?|interval|inet|cidr)$/;
@@ -69,8 +71,6 @@ export interface RowVersion {
   hash: string;
 }
 
-const HASH = "md5(ROW(t.*)::text)";
-
 export function isShort(column: Column): boolean {
   return SHORT_TYPES.test(column.type);
 }
@@ -102,7 +102,9 @@ export function countRows(table: Table, filters: Filter[]): Statement {
 /** Select a row's hash and its values. */
 export function selectRow(table: Table, key: string[]): Statement {
   const list = table.columns.map((column) => shortened(table, column, EDIT_CHARS_MAX + 1)).join(", ");
-  return build((bind) => `SELECT ${HASH}, ${list} FROM ${nameOf(table)} t WHERE ${byKey(table, key, bind)} LIMIT 2`);
+  return build(
+    (bind) => `SELECT ${hashOf(table)}, ${list} FROM ${nameOf(table)} t WHERE ${byKey(table, key, bind)} LIMIT 2`,
+  );
 }
 
 export function insertRow(table: Table, changes: Changes): Statement {
@@ -174,11 +176,21 @@ function orderBy(table: Table, sort: Sort | undefined): string {
   return terms.length > 0 ? ` ORDER BY ${terms.join(", ")}` : "";
 }
 
+function hashOf({ columns }: Table): string {
+  if (columns.length <= RECORD_FIELDS_MAX) return "md5(ROW(t.*)::text)";
+  const records: string[] = [];
+  for (let start = 0; start < columns.length; start += RECORD_FIELDS_MAX) {
+    const fields = columns.slice(start, start + RECORD_FIELDS_MAX).map((column) => reference(column.name));
+    records.push(`ROW(${fields.join(", ")})::text`);
+  }
+  return `md5(${records.join(" || ")})`;
+}
+
 function byKey(table: Table, key: string[], bind: Bind): string {
   if (table.key.length === 0) throw new Error(`the table ${table.name} has no primary key`);
   return table.key.map((column, at) => `${reference(column.name)} = ${bind(key[at] ?? null)}`).join(" AND ");
 }
 
 function byVersion(table: Table, row: RowVersion, bind: Bind): string {
-  return `${byKey(table, row.key, bind)} AND ${HASH} = ${bind(row.hash)}`;
+  return `${byKey(table, row.key, bind)} AND ${hashOf(table)} = ${bind(row.hash)}`;
 }

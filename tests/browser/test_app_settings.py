@@ -78,7 +78,7 @@ def test_changes_of_two_tabs_become_one_release_that_the_terminal_sees(page, nod
     submit(page, "Add 2 variables")
     check_screen(page, "app-variables")
     button(page, "Review changes").click()
-    expect(dialog.get_by_role("list", name="Changes")).to_contain_text("− 128Mi+ 160Mi")  # noqa: RUF001
+    expect(dialog.get_by_role("list", name="Changes")).to_contain_text("− 128Mi+ 160Mi")
     expect(dialog).to_contain_text("PORT is skipped")
     expect(dialog).to_contain_text(MARKUP)
     assert "s3cret" not in page.content()

@@ -73,7 +73,7 @@ def change_memory_and_a_variable(page) -> None:
 
 def make_a_table_and_edit_its_row(page) -> None:
     page.get_by_role("navigation", name="Main").get_by_role("link", name="SQL").click()
-    page.get_by_label("Run as").select_option(label="shop")
+    page.get_by_role("combobox", name="Run as").select_option("shop")
     run(page, "CREATE TABLE guests (id int PRIMARY KEY, name text); INSERT INTO guests VALUES (1, 'first')")
     expect(page.get_by_text("INSERT 0 1")).to_be_visible()
     visit(page, "/sql/tables?database=freecloud&schema=app_shop&table=guests")

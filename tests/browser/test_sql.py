@@ -13,7 +13,7 @@ from tests.e2e.cluster import wait_until
 HTML = "<img src=x onerror=alert(1)>"
 
 
-def _run(page, sql):
+def run(page, sql):
     editor = page.get_by_label("SQL statements")
     editor.fill(sql)
     editor.press("Control+Enter")
@@ -34,7 +34,7 @@ def test_results_are_exact_and_html_stays_text(page):
     visit(page, "/sql")
     table = 'Odd "<b>table'
     name = '"Odd ""<b>table"'
-    _run(
+    run(
         page,
         f'CREATE TABLE {name} (id bigint PRIMARY KEY, "{HTML}" text, amount numeric NOT NULL);\n'
         f"INSERT INTO {name} VALUES (9007199254740993, '{HTML}', 12345678901234567890.10), (2, '', 0), (3, NULL, 1)",
@@ -56,7 +56,7 @@ def test_results_are_exact_and_html_stays_text(page):
     lines = _download(page, "Exact CSV")[1].splitlines()
     assert sorted(lines[1:]) == ['2,"",0', "3,,1", f"9007199254740993,{HTML},12345678901234567890.10"]
 
-    _run(page, "SELECT '😀';\nSELECT '😀', nope FROM pg_class")
+    run(page, "SELECT '😀';\nSELECT '😀', nope FROM pg_class")
     error = page.get_by_role("alert")
     expect(error).to_contain_text("Line 2, column 13")
     expect(error.locator("mark")).to_have_text("nope")
@@ -95,15 +95,15 @@ def test_a_destructive_statement_runs_only_after_a_question(page, mesh):
     node = mesh.nodes[0]
     _rows(node, "CREATE TABLE doomed (n int); INSERT INTO doomed VALUES (1), (2)")
     visit(page, "/sql")
-    _run(page, "DELETE FROM doomed WHERE n = 1 -- ; DROP TABLE doomed")
+    run(page, "DELETE FROM doomed WHERE n = 1 -- ; DROP TABLE doomed")
     expect(page.get_by_text("DELETE 1", exact=True)).to_be_visible()
-    _run(page, "WITH kept AS (SELECT 1 WHERE true) DELETE FROM doomed -- WHERE n = 3")
+    run(page, "WITH kept AS (SELECT 1 WHERE true) DELETE FROM doomed -- WHERE n = 3")
     expect(page.get_by_label("Destructive statements")).to_contain_text("DELETE without WHERE")
     expect(page.get_by_role("button", name="Cancel")).to_be_focused()
     page.keyboard.press("Enter")
     expect(page.get_by_label("SQL statements")).to_be_focused()
     assert _rows(node, "SELECT n FROM doomed") == [[2]]
-    _run(page, "TRUNCATE doomed; DROP TABLE doomed")
+    run(page, "TRUNCATE doomed; DROP TABLE doomed")
     expect(page.get_by_role("heading", name="Run 2 destructive statements?")).to_be_visible()
     check_screen(page, "sql-question")
     page.get_by_role("button", name="Run anyway").click()
@@ -117,13 +117,13 @@ def test_changes_that_were_rolled_back_are_marked(page, mesh):
     _rows(node, "CREATE TABLE ledger_lines (n int PRIMARY KEY)")
     visit(page, "/sql")
     check_screen(page, "sql-empty")
-    _run(page, "BEGIN; INSERT INTO ledger_lines VALUES (1)")
+    run(page, "BEGIN; INSERT INTO ledger_lines VALUES (1)")
     expect(page.get_by_role("alert")).to_contain_text("the transaction was left open and has been rolled back")
     expect(page.get_by_label("Result 2", exact=True)).to_contain_text("Rolled back")
     assert _rows(node, "SELECT n FROM ledger_lines") == []
 
     insert = "INSERT INTO ledger_lines VALUES"
-    _run(page, f"{insert} (1); COMMIT; {insert} (2);\nDROP TABLE IF EXISTS absent; SELECT lower(1)")
+    run(page, f"{insert} (1); COMMIT; {insert} (2);\nDROP TABLE IF EXISTS absent; SELECT lower(1)")
     page.get_by_role("button", name="Run anyway").click()
     expect(page.get_by_role("alert")).to_contain_text("Statement 2 committed. Nothing after it was saved.")
     expect(page.get_by_role("alert")).to_contain_text("Hint:")
@@ -133,7 +133,7 @@ def test_changes_that_were_rolled_back_are_marked(page, mesh):
     assert _rows(node, "SELECT n FROM ledger_lines") == [[1]]
     check_screen(page, "sql-error")
 
-    _run(page, "CREATE DATABASE undone; SELECT 1 / 0")
+    run(page, "CREATE DATABASE undone; SELECT 1 / 0")
     expect(page.get_by_role("alert")).to_contain_text("Nothing in this run was saved.")
     assert _rows(node, "SELECT 1 FROM pg_database WHERE datname = 'undone'") == []
 
@@ -145,21 +145,21 @@ def test_a_cancelled_run_stops_and_saves_nothing(page, mesh):
     visit(page, "/sql")
     # The page gives up on a node that sends no headers, so they must not wait for the first result.
     with page.expect_response(lambda response: "pg_sleep" in (response.request.post_data or "")):
-        _run(page, "WITH added AS (INSERT INTO cancelled VALUES (1) RETURNING n) SELECT pg_sleep(3600) FROM added")
+        run(page, "WITH added AS (INSERT INTO cancelled VALUES (1) RETURNING n) SELECT pg_sleep(3600) FROM added")
     visit(page, "/files")
     visit(page, "/sql")
     expect(page.get_by_text(re.compile("Running for [1-9]"))).to_be_visible()
     page.get_by_role("button", name="Cancel", exact=True).click()
     expect(page.get_by_text("The run was cancelled")).to_be_visible()
     # This would wait for the key's lock if the first run went on, and fail if it had committed.
-    _run(page, "INSERT INTO cancelled VALUES (1)")
+    run(page, "INSERT INTO cancelled VALUES (1)")
     expect(page.get_by_text("Ran 1 statement")).to_be_visible()
 
 
 @pytest.mark.soak
 def test_a_large_result_is_counted_but_only_its_first_rows_are_kept(page):
     visit(page, "/sql")
-    _run(page, "SELECT n, md5(n::text), n % 2 = 0 AS even, now(), ARRAY[n, 1] FROM generate_series(1, 25000) n")
+    run(page, "SELECT n, md5(n::text), n % 2 = 0 AS even, now(), ARRAY[n, 1] FROM generate_series(1, 25000) n")
     expect(page.get_by_text("Ran 1 statement")).to_be_visible()
     expect(page.get_by_text("25,000 rows", exact=True)).to_be_visible()
     page.get_by_role("group", name="Rows of result 1").press("End")
@@ -175,7 +175,7 @@ def test_a_large_result_is_counted_but_only_its_first_rows_are_kept(page):
 @pytest.mark.soak
 def test_a_selection_runs_in_the_chosen_database_and_is_remembered(page):
     visit(page, "/sql")
-    _run(page, 'CREATE DATABASE "second one"')
+    run(page, 'CREATE DATABASE "second one"')
     page.get_by_role("combobox", name="Database").select_option("second one")
     expect(page.get_by_text("No tables yet")).to_be_visible()
     editor = page.get_by_label("SQL statements")

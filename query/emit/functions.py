@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from hashlib import blake2b
 
 from mesh.dataclass import dataclass
 from query.bound.routine_calls import ROWS_CALL
@@ -55,10 +56,17 @@ ROUTINE = Scalar(_without_session, strict=False, constant=False)
 """Stands for any user-defined function. A session's connection calls its host instead."""
 
 
+TYPES_IN_NAME_MAX = 12
+"""More argument types are replaced by their hash, because SQLite refuses a function name of over 255 bytes."""
+
+
 def sql_name(function: str, types: tuple[int, ...] = ()) -> str:
     """What a function of the library is called in SQLite: `sum(int4)` has letters that a name cannot have."""
     plain = "".join(letter if letter.isalnum() else "_" for letter in function)
-    return "_".join(("pg", plain, *map(str, types)))
+    suffixes = list(map(str, types))
+    if len(types) > TYPES_IN_NAME_MAX:
+        suffixes = [blake2b(" ".join(suffixes).encode(), digest_size=16).hexdigest()]
+    return "_".join(("pg", plain, *suffixes))
 
 
 def calls_volatile(text: str) -> bool:

@@ -123,3 +123,9 @@ async def test_a_view_with_contradicting_column_types_restores(tmp_path: Path) -
     with pytest.raises(SqlError, match="column definition list"):
         await rows_of(session, query)
     await session.close()
+
+
+async def test_a_view_of_a_wide_row_gives_all_its_fields(tmp_path: Path) -> None:
+    fields = ", ".join(f"{number} AS c{number}" for number in range(200))
+    session = await session_with_view(tmp_path, f"SELECT wide::text FROM (SELECT {fields}) wide")
+    assert await rows_of(session, "table v") == [f"({','.join(map(str, range(200)))})"]

@@ -89,6 +89,9 @@ def test_changes_of_two_tabs_become_one_release_that_the_terminal_sees(page, nod
     assert json.loads(now["cron"])[0]["command"] == 'echo "a, b" # {}'
     assert node.client.get("/v1/apps/tuned")["release"] == before + 1
 
+    open_tab(page, "Releases")
+    expect(page.get_by_role("table", name="Releases")).to_contain_text("resources.memory: 128Mi -> 160Mi")
+
     wait_until("the old replica is gone", lambda: len(node.client.get("/v1/apps/tuned")["placed"]) == 1)
     open_terminal(page)
     type_line(page, 'echo "<$API_KEY>" "$MODE"', f"<s3cret ü> {MARKUP}")

@@ -14,6 +14,8 @@ import { command } from "@/lib/command";
 import { FollowCard } from "@/screens/apps/FollowCard";
 import { CronCard, RunsCard } from "@/screens/apps/runs";
 
+const CHANGES_SHOWN = 5;
+
 export function ReleasesTab({ app }: { app: App }) {
   const [target, setTarget] = useState<number>();
   const details = useQuery(`releases ${app.name} ${app.releases.map((each) => each.release).join()}`, (signal) =>
@@ -29,7 +31,7 @@ export function ReleasesTab({ app }: { app: App }) {
           <TableHeader>
             <TableHead>Release</TableHead>
             <TableHead className="max-sm:hidden">Deployed</TableHead>
-            <TableHead>Source</TableHead>
+            <TableHead>Source and changes</TableHead>
             <TableHead className="max-sm:hidden">Replicas</TableHead>
             <TableHead>
               <span className="sr-only">Actions</span>
@@ -80,9 +82,9 @@ export function ReleasesTab({ app }: { app: App }) {
   );
 }
 
-/** Show a release's commit, or else the hash of its source. */
+/** Show a release's commit, or else the hash of its source, and the settings that it changed. */
 function Source({ bundle, details }: { bundle: string; details: ReleaseDetails | undefined }) {
-  const { commit, dirty, commit_details: described } = details ?? {};
+  const { commit, dirty, commit_details: described, changes } = details ?? {};
   return (
     <>
       {described && <p className="wrap-anywhere">{described.subject}</p>}
@@ -93,6 +95,12 @@ function Source({ bundle, details }: { bundle: string; details: ReleaseDetails |
         {described?.author && ` by ${described.author}`}
         {dirty && ", with local changes"}
       </p>
+      {changes?.slice(0, CHANGES_SHOWN).map(({ key, text }) => (
+        <p key={key} className="line-clamp-2 font-mono text-xs wrap-anywhere">
+          {text}
+        </p>
+      ))}
+      {changes && changes.length > CHANGES_SHOWN && <p className="text-xs">and {changes.length - CHANGES_SHOWN} more</p>}
     </>
   );
 }

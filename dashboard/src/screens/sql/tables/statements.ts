@@ -7,7 +7,7 @@ export const PAGE_ROWS = 100;
 /** A longer value would not fit into a request. */
 export const EDIT_CHARS_MAX = 1_000_000;
 const COMMAND_CHARS_MAX = 400;
-/** The built-in engine cannot cast a much wider record to text. */
+/** Wider rows are hashed in parts, because the built-in engine limits the fields of a record. */
 const RECORD_FIELDS_MAX = 25;
 
 /** The types whose text is always short and has one line. */

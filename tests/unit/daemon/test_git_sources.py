@@ -1,6 +1,7 @@
 """The URLs, refs and paths of deploys from Git, and the record of a followed branch."""
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -79,6 +80,16 @@ def test_links_that_leave_the_checkout_at_any_step_are_removed(tmp_path):
     assert stays_inside(top, "sub/up/sub") and not stays_inside(top, "sub/up/..")
     assert {str(path) for path in remove_escaping_links(top)} == set(escaping)
     assert all((top / name).is_symlink() for name in links)
+
+
+def test_a_link_whose_absolute_path_is_too_long_to_examine_counts_as_outside(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (deep := Path(*["d" * 200] * 20)).mkdir(parents=True)
+    (hidden := deep / ("l" * 70)).symlink_to("/etc")
+    Path("source").symlink_to(hidden)
+    assert not stays_inside(tmp_path, "source")
+    with pytest.raises(OSError, match="too long"):
+        remove_escaping_links(tmp_path)
 
 
 def test_a_failure_is_a_problem_until_a_later_release_is_stable():

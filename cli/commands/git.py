@@ -123,6 +123,9 @@ def _change(options: argparse.Namespace, *, paused: bool) -> int:
         output.line(f"{options.app} deploys no new commits until `freecloud git resume {options.app}`")
     else:
         output.line(f"{options.app} deploys the new commits of {branch['branch']}")
+        output.note(
+            f"a commit that was rolled back is not deployed again; run `freecloud git deploy {options.app}` for that"
+        )
     return 0
 
 

@@ -24,13 +24,16 @@ def access_of(manifest: Manifest) -> set[str]:
         },
     )
     loopback = () if manifest.container is None else manifest.container.loopback_ports
+    # With an engine, the app's password does not lead to its own database.
+    secrets = [name for name in manifest.secrets if not (manifest.engine and name == DATABASE + manifest.name)]
     return {
         *(text for text, is_on in switches.items() if is_on),
-        *filter(None, (_describe_secret(name, manifest.name) for name in manifest.secrets)),
+        *filter(None, (_describe_secret(name, manifest.name) for name in secrets)),
         *(f"the extension {name}" for name in manifest.extensions),
         *(f"the volume {volume.name}" for volume in manifest.volumes),
         *(f"the service {app}" for _, app in network.uses),
-        *(f"the port {port} for its port {own}{' on loopback' * (port in loopback)}" for port, own in network.publish),
+        *(f"the port {port}" for port, _ in network.publish),
+        *(f"the port {port} beyond loopback" for port, _ in network.publish if port not in loopback),
         *map(domain_access, manifest.domains),
         *_container_access(manifest),
     }

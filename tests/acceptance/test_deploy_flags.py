@@ -110,6 +110,10 @@ def test_a_token_for_one_app_uses_a_registry_login_only_for_its_own_image(tmp_pa
             (app / "Dockerfile").write_text(f"ARG BASE={private.host}/team/{name}\nFROM $BASE\n")
             done = freecloud("deploy", str(app), extra=remote)
             assert (done.status, "the registry login for" in done.err) == (status, status > 0), done.err
+        assert (
+            own.run("apps", "set", "web", "--remove", "dockerfile", f"image={private.host}/team/payroll:1").status == 0
+        )
+        assert "the registry login for" in freecloud("apps", "rollback", "web", extra=remote).err
 
 
 def test_an_archive_deploys_alone_or_with_a_manifest(node: Daemon, hub: registry.Registry, tmp_path: Path) -> None:

@@ -358,3 +358,38 @@ def test_a_token_for_one_app_deploys_it_and_nothing_more(node, server, tmp_path)
         assert (done.status, cause in done.err) == (4, True), done.err
     assert "revoked API token docs" in ok(node, "apps", "remove", "docs")
     assert "a valid API token is required" in as_token("apps", "list").err
+
+
+@pytest.mark.soak
+def test_a_token_cannot_get_back_access_through_a_rollback(node, server):
+    old, new = server.repository("old"), server.repository("new")
+    old.commit(site("kept"))
+    new.commit(site("kept", "domains: [kept.test]\n"))
+    ok(node, "deploy", old.url)
+    ok(node, "deploy", new.url)
+    token = ok(node, "auth", "tokens", "create", "--app", "kept").strip()
+
+    def as_token(*words):
+        return freecloud(*words, extra={"FREECLOUD_TOKEN": token, "FREECLOUD_NODE": f"http://{node.addresses['http']}"})
+
+    assert f"would give kept the repository {old.url}" in as_token("apps", "rollback", "kept").err
+    assert "cannot detect a process" in as_token("deploy", new.url, "--process", "worker").err
+    assert as_token("apps", "stop", "kept").status == 0
+    ok(node, "apps", "unset", "kept", "domains")
+    assert as_token("apps", "set", "kept", "build=false").status == 0
+    assert "release 2" in as_token("apps", "start", "kept").err
+    assert node.client.get("/v1/apps/kept")["release"] == 2
+    for words in (("deploy", new.url), ("apps", "set", "kept", "env.A=1")):
+        assert "would give kept the domain kept.test" in as_token(*words).err
+
+
+@pytest.mark.soak
+def test_a_commit_that_failed_while_following_was_paused_is_reported_as_failed(node, server):
+    repository = server.repository("manual")
+    repository.commit(site("manual"))
+    ok(node, "deploy", repository.url, "--follow", "--every", "1h")
+    ok(node, "git", "pause", "manual")
+    broken = repository.commit(site("manual", "build: 'false'\nrollout: {rollback: false}\n"))
+    refused(node, "deploy", repository.url)
+    ok(node, "git", "resume", "manual")
+    assert "failed" in handled(node, "manual", broken, "failed")["message"]

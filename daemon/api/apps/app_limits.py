@@ -1,4 +1,8 @@
-"""Keeps a token for one app, and a followed repository, from giving their app more than its current release has."""
+"""Keeps a token for one app, and a followed repository, from giving their app more than it has been given.
+
+That is what both its current and its newest release have. The two differ after a rollback, which the token can cause
+by making a release fail, and which must not bring back what the owner has taken away.
+"""
 
 from __future__ import annotations
 
@@ -11,19 +15,20 @@ from typing import TYPE_CHECKING
 import trio
 
 from daemon.api.access.app_tokens import require_own_app
-from daemon.apps.domains.ownership import custom_domains
+from daemon.apps.git.source import parse_remote
 from daemon.apps.images.building_context import read_script
 from daemon.apps.images.building_stages import plan_build
 from daemon.base.clock import deadline_in
 from daemon.secrets.registry_logins import RegistryLogins
 from mesh.errors import RefusedError, UsageError
 from scheduler.agent.closed_folders import remove_tree
-from scheduler.images.reference import parse_reference
+from scheduler.images.reference import DOCKER_HUB, parse_reference
 from scheduler.manifest.access import POSTGRES_DATABASE, access_of, domain_access
 from scheduler.manifest.container_spec import ARCHITECTURES, Dockerfile
-from scheduler.manifest.manifest import Manifest
+from scheduler.manifest.manifest import Manifest, decode_manifest
 
 if TYPE_CHECKING:
+    from consensus.ledger.records import Release
     from daemon.api.operations import Call
     from daemon.api.services import Services
 
@@ -32,27 +37,58 @@ NAMED_MAX = 5
 
 
 def check_access(call: Call, manifest: Manifest) -> None:
-    """Refuse a release of another app, or one with access or exposure that the current release lacks."""
+    """Refuse a release of another app, or one with access or exposure that the app has not been given."""
     require_own_app(call.principal, manifest.name)
     state, name = call.services.ledger.state, manifest.name
-    given = access_of(call.services.scheduler.manifest_of(name))
-    given |= {domain_access(domain) for domain, owner in custom_domains(state).items() if owner == name}
+    given = set.intersection(*(access_of(decode_manifest(each.manifest)) for each in _granting(call.services, name)))
+    given |= {
+        domain_access(each.name) for each in state.domains.records.values() if each.app == name and each.by_command
+    }
     if state.postgres.database_of(name) is not None:  # `db move` gives it one without a release
         given.add(POSTGRES_DATABASE)
     _refuse(call, access_of(manifest) - given)
 
 
 async def check_images(call: Call, manifest: Manifest, bundle: str | None, stored: Sequence[str]) -> None:
-    """Refuse stored images, and a registry login for an image that the current release does not use."""
-    services, state = call.services, call.services.ledger.state
+    """Refuse stored images, and a registry login for an image that the app has not been given."""
+    services = call.services
     if stored:
         _refuse(call, {"an image from the mesh's store"})
-    hosts = RegistryLogins(services.ledger, services.keys).hosts()
+    hosts = set(RegistryLogins(services.ledger, services.keys).hosts())
+    if services.config.network.registries.hub_mirror.partition("/")[0] in hosts:
+        hosts.add(DOCKER_HUB)  # its images are pulled with the mirror's login
     if hosts and (wanted := await _private_images(services, manifest, bundle, hosts)):
-        current = services.scheduler.manifest_of(manifest.name)  # raises if the app was removed meanwhile
-        release = state.releases[manifest.name, state.apps[manifest.name].current]
-        given = await _private_images(services, current, release.bundle, hosts)
-        _refuse(call, {f"the registry login for {name}" for name in wanted - given})
+        for release in _granting(services, manifest.name):
+            given = await _private_images(services, decode_manifest(release.manifest), release.bundle, hosts)
+            _refuse(call, {f"the registry login for {name}" for name in wanted - given})
+
+
+async def check_return_to(call: Call, target: Release) -> None:
+    """Refuse a rollback to a release that has something which the owner has taken away since."""
+    manifest = decode_manifest(target.manifest)
+    check_access(call, manifest)
+    await check_images(call, manifest, target.bundle, ())
+    if has_left_repository(call.services, target):
+        _refuse(call, {f"the repository {manifest.commit.repository}"})
+
+
+def has_left_repository(services: Services, release: Release) -> bool:
+    """Return whether a release came from a repository, and a later one from another."""
+    later = [
+        each
+        for (app, number), each in services.ledger.state.releases.items()
+        if app == release.app and number > release.number
+    ]
+    own, *others = (decode_manifest(each.manifest).commit.repository for each in (release, *later))
+    return bool(own) and any(parse_remote(url).identity != parse_remote(own).identity for url in others if url)
+
+
+def _granting(services: Services, name: str) -> list[Release]:
+    """Return the app's current release, and its newest if that is another."""
+    services.scheduler.manifest_of(name)  # raises if the app was removed meanwhile
+    state = services.ledger.state
+    numbers = {state.apps[name].current, max(number for app, number in state.releases if app == name)}
+    return [state.releases[name, number] for number in numbers]
 
 
 async def _private_images(

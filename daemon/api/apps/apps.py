@@ -181,9 +181,9 @@ async def rollback_app(call: Call) -> RolledBack:
     app, number = state.apps.get(name), wanted.get("to")
     target = app and state.releases.get((name, app.previous_stable if number is None else number))
     if target and call.principal.app:
-        from daemon.api.apps.app_limits import check_access
+        from daemon.api.apps.app_limits import check_return_to
 
-        check_access(call, decode_manifest(target.manifest))  # the owner may have taken something away since
+        await check_return_to(call, target)
     if target and decode_manifest(target.manifest).container is not None:
         from daemon.api.apps.image_store_handlers import check_rollback
 

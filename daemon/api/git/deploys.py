@@ -8,6 +8,7 @@ from dataclasses import field, replace
 from typing import TYPE_CHECKING
 
 from daemon.api.access.app_tokens import for_app, require_own_app
+from daemon.api.apps.app_limits import has_left_repository
 from daemon.api.apps.deploys import Deployment, deploy, described_commit, first_draft, follow_release
 from daemon.api.apps.rollouts import deploy_line
 from daemon.api.body import json_of
@@ -66,9 +67,14 @@ def _check_own_repository(call: Call, request: _Request) -> None:
     principal, services = call.principal, call.services
     require_own_app(principal, request.name)
     follow = read_follow(services, request.name)
-    given = [services.scheduler.manifest_of(request.name).commit.repository, follow and follow.source.url]
+    current, state = services.scheduler.manifest_of(request.name).commit.repository, services.ledger.state
+    if has_left_repository(services, state.releases[request.name, state.apps[request.name].current]):
+        current = ""
+    given = [current, follow and follow.source.url]
     if request.follow:
         why = "only the owner, or a token with the scope deploy, can follow a branch"
+    elif request.source.process:  # detecting it reads the app of the project's main process
+        why = "a token for one app cannot detect a process; give that process an app.yaml"
     elif parse_remote(request.source.url).identity not in [parse_remote(url).identity for url in given if url]:
         why = f"the current release of {request.name} is not from that repository"
     else:

@@ -171,7 +171,7 @@ class _Branch:
         if not release and commit not in follow.claimed:
             return False
         if release and self._current_commit() == commit:
-            await self._record(commit, "deployed")
+            await self._finish(commit, partial(self._deployer.watch, self._app, state.apps[self._app].current))
         else:
             command = f"freecloud git deploy {self._app}"
             why = "the branch is at a commit that was deployed or tried before"

@@ -26,7 +26,9 @@ MOUNT = IMAGE + "mounts: {/data: 'files/data%s'}"
         (PROCESS + "bucket: mine", PROCESS + "bucket: theirs"),
         (PROCESS, PROCESS + "volumes: {data: {path: data}}"),
         (PROCESS + "uses: {cache: mine}", PROCESS + "uses: {cache: theirs}"),
-        (IMAGE + "publish: {18080: 80}", IMAGE + "publish: {18080: 22}"),
+        (PROCESS + "database: {engine: neon}", PROCESS + "database: true"),
+        (IMAGE + "publish: {18080: 80}", IMAGE + "publish: {18081: 80}"),
+        (IMAGE + "publish: {'127.0.0.1:18080': 80}", IMAGE + "publish: {18080: 80}"),
         (PROCESS, PROCESS + "domains: [shop.example.com]"),
         (PROCESS, PROCESS + "public: true"),
         (PROCESS, PROCESS + "untrusted: true"),
@@ -43,6 +45,10 @@ def test_more_access_is_noticed(before, after):
 def test_other_changes_and_the_apps_own_variables_need_no_access():
     changed = parse(PROCESS + "replicas: 3\nenv: {A: b}\ngenerated_secrets: [KEY]\nresources: {memory: 1Gi}")
     assert access_of(with_pending_secrets(changed, ["env:shop", "env:shop:2"])) == access_of(parse(PROCESS))
+
+
+def test_a_published_port_is_the_same_before_the_image_has_named_its_own():
+    assert access_of(parse(IMAGE + "publish: [18080]")) == access_of(parse(IMAGE + "publish: {18080: 80}"))
 
 
 def test_every_field_of_a_manifest_has_been_classified():

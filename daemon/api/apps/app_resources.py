@@ -39,7 +39,11 @@ async def open_resources(services: Services, manifest: Manifest, manifest_text: 
     secrets = app_secrets_of(services)
     await secrets.promote(name, deadline=deadline)
     if not manifest.untrusted and (pending := secrets.pending(name)):
-        notices.append(f"the release gets new values for {', '.join(pending)}")
+        kept = secrets.read(name)
+        if changed := [each for each in pending if each in kept]:
+            notices.append(f"the release gets new values for {', '.join(changed)}")
+        if removed := [each for each in pending if each not in kept]:
+            notices.append(f"the release no longer gets {', '.join(removed)}")
     if missing := [each for each in manifest.generated_secrets if each not in secrets.read(name)]:
         # The serving release must not get them, because they would override its `env`.
         store = secrets.stage if name in services.ledger.state.apps else secrets.update

@@ -246,7 +246,7 @@ class _Rollout:
         why = with_full_cause(app.reason, log) or f"release {release} did not become healthy"
         if _UNEXPLAINED.search(why) and (error := error_line(log)) and error[-40:] not in why:
             why += f"; last error: {error}"
-        warnings = [*_pending_warnings(services, app.name), *uses_warnings(services, self._manifest)]
+        warnings = [*pending_warnings(services, app.name), *uses_warnings(services, self._manifest)]
         warnings += self._database_advice(log)
         if app.current != release:
             is_held = self._release_run() is not None and not self._tried
@@ -278,7 +278,7 @@ async def _promote_secrets(services: Services, name: str) -> list[str]:
     return []
 
 
-def _pending_warnings(services: Services, name: str) -> list[str]:
+def pending_warnings(services: Services, name: str) -> list[str]:
     names = ", ".join(app_secrets_of(services).pending(name))
     cure = f"`freecloud secrets discard --app {name}` removes them"
     return [f"the new values of {names} stay pending for the next deploy; {cure}"] if names else []

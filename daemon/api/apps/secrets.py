@@ -55,9 +55,9 @@ async def list_secrets(call: Call) -> Secrets:
             for name, variable in sorted(store.read(app).items())
         ],
     }
-    for app, names in pending.items():
-        for name in sorted(names.difference(store.read(app)) if names else ()):
-            listed.setdefault("pending_removals", []).append({"app": app, "name": name})
+    for owner, names in pending.items():
+        for name in sorted(names.difference(store.read(owner)) if names else ()):
+            listed.setdefault("pending_removals", []).append({"app": owner, "name": name})
     return listed
 
 

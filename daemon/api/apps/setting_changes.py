@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Literal
 
@@ -15,6 +16,7 @@ from daemon.api.apps.deploys import (
     require_mounts,
     volume_notices,
 )
+from daemon.api.apps.rollouts import pending_warnings
 from daemon.api.apps.secrets import app_secrets_of, check_names, check_supported, secret_conflicts, why_unusable
 from daemon.api.body import json_of
 from daemon.api.operations import Call
@@ -23,9 +25,10 @@ from daemon.documents.apps import DeployLine, SettingChange, SettingsPlan
 from daemon.web.answers import Emit, Lines
 from daemon.web.validation import strings_of
 from mesh.dataclass import dataclass
-from mesh.errors import ConflictError, MissingError, UpgradeNeeded, UsageError
+from mesh.errors import ConflictError, FreecloudError, MissingError, OutcomeUnknown, UpgradeNeeded, UsageError
 from scheduler.manifest.container_spec import CONTAINERS_LEVEL
 from scheduler.manifest.manifest import decode_manifest
+from scheduler.manifest.settings import VARIABLE
 
 if TYPE_CHECKING:
     from scheduler.manifest.drafts import Draft
@@ -45,14 +48,39 @@ async def change_settings(call: Call) -> Lines[DeployLine]:
     request = await _read(call)
     first = await _first_draft(call, request)  # a mistake is a plain 400, not a line in a stream
 
-    async def release(emit: Emit[DeployLine]) -> None:
-        if request.secrets or request.remove_secrets:
-            values, deadline = _usable_secrets(request, first), change_deadline(call.services)
-            store = app_secrets_of(call.services)
-            await store.stage(first.manifest.name, values, removed=request.remove_secrets, deadline=deadline)
-        await create_release(call, first, lambda: _draft(call, request), emit)
+    if request.secrets or request.remove_secrets:
+        return Lines(lambda emit: _release_with_secrets(call, request, first, emit))
+    return Lines(lambda emit: create_release(call, first, lambda: _draft(call, request), emit))
 
-    return Lines(release)
+
+async def _release_with_secrets(call: Call, request: _Request, first: Draft, emit: Emit[DeployLine]) -> None:
+    """Create the release with its secrets. If it fails, drop them, so that no later deploy applies half the change."""
+    services, name, values = call.services, first.manifest.name, _usable_secrets(request, first)
+    store, is_created = app_secrets_of(services), False
+
+    async def discard() -> None:
+        for each in {*values, *request.remove_secrets}.intersection(store.pending(name)):
+            await store.discard(name, each, deadline=change_deadline(services))
+
+    async def relay(line: DeployLine) -> None:
+        nonlocal is_created
+        is_created = is_created or line["release"] is not None
+        if line["outcome"] == "rolled-back":
+            outdated = pending_warnings(services, name)
+            with suppress(FreecloudError):  # the warning then still names them
+                await discard()
+            others = [text for text in line["warnings"] if text not in outdated]
+            line["warnings"] = line["debts"] = [*pending_warnings(services, name), *others]
+        await emit(line)
+
+    await store.stage(name, values, removed=request.remove_secrets, deadline=change_deadline(services))
+    try:
+        await create_release(call, first, lambda: _draft(call, request), relay)
+    except FreecloudError as error:
+        if not is_created and not isinstance(error, OutcomeUnknown):
+            with suppress(FreecloudError):  # the first error matters more, and `secrets list` shows them as pending
+                await discard()
+        raise
 
 
 async def plan_settings(call: Call) -> SettingsPlan:
@@ -148,9 +176,10 @@ def _checked_against_secrets(call: Call, request: _Request, draft: Draft) -> Dra
             why="the app has its own secret DATABASE_URL",
             hint=f"to switch, run `freecloud secrets rm DATABASE_URL --app {manifest.name}` first",
         )
-    skipped = [
-        f"{name} is skipped, because {why}"
-        for name, value in request.secrets.items()
-        if (why := why_unusable(name, value, manifest))
-    ]
+    skipped = []
+    for name, value in request.secrets.items():
+        if why := why_unusable(name, value, manifest):
+            if VARIABLE + name in request.remove:
+                raise UsageError(f"the secret {name} cannot replace the variable of that name", why=why)
+            skipped.append(f"{name} is skipped, because {why}")
     return replace(draft, notices=(*draft.notices, *skipped, *secret_conflicts(manifest.name, own, manifest)))

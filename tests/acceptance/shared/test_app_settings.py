@@ -100,8 +100,10 @@ def test_settings_and_secrets_change_in_one_release_that_can_be_previewed(app: A
     assert app.show()["release"] == 1 and "NEW" not in worked(app.other.run("secrets", "list", "--app", app.name))
 
     failed = app.apps("set", *words, "env.MODE=crash")
-    assert failed.status == 1 and "NEW, OLD stay pending" in failed.err
-    assert "removed when a deploy succeeds" in worked(app.other.run("secrets", "list", "--app", app.name))
+    assert failed.status == 1 and "rolled back" in failed.err and "pending" not in failed.err
+    assert "is not set" in app.apps("set", *words, "secrets=UNKNOWN").err  # it fails before the release is made
+    listed = app.other.run("secrets", "list", "--app", app.name, "--json").json
+    assert [each["name"] for each in listed["app_secrets"]] == ["KEPT", "OLD"] and "pending_removals" not in listed
     assert app.apps("exec", "--", "sh", "-c", "echo $OLD/$NEW").out == "old-value/\n"
 
     assert "release 3 is running" in worked(app.apps("set", *words))
@@ -112,6 +114,10 @@ def test_settings_and_secrets_change_in_one_release_that_can_be_previewed(app: A
     with pytest.raises(ConflictError, match="changed meanwhile"):
         app.other.client.post(f"/v1/apps/{app.name}/settings", {"set": {"env.A": "1"}, "base": 1})
     assert "has no secret 'OLD'" in app.apps("set", "--remove-secret", "OLD").err
+    assert "cannot replace the variable" in app.apps("set", "--env-file", str(new), "--remove", "env.PORT").err
+    worked(app.apps("stop"))
+    worked(app.apps("set", "--remove-secret", "KEPT"))
+    assert "removed when a deploy succeeds" in worked(app.other.run("secrets", "list", "--app", app.name))
 
 
 @pytest.mark.soak

@@ -100,7 +100,9 @@ function Source({ bundle, details }: { bundle: string; details: ReleaseDetails |
           {text}
         </p>
       ))}
-      {changes && changes.length > CHANGES_SHOWN && <p className="text-xs">and {changes.length - CHANGES_SHOWN} more</p>}
+      {changes && changes.length > CHANGES_SHOWN && (
+        <p className="text-xs">and {changes.length - CHANGES_SHOWN} more</p>
+      )}
     </>
   );
 }

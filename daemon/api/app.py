@@ -237,7 +237,7 @@ class Api:
         """The answer; what it needs until its last byte is sent is put into `held`."""
         scope = request.scope
         is_link = scope["path"].startswith(shares.LINKS)
-        if scope["path"].startswith((sign_in_api.PREFIX, git.HOOKS)):
+        if scope["path"].startswith((sign_in_api.PREFIX, git.HOOKS, certificate.PROOFS)):
             principal, scope[AGE] = VISITOR, 0.0
         else:
             principal = BEARER if is_link else await self._principal(request)

@@ -14,3 +14,9 @@ class ApiCertificate(TypedDict):
     expires_at: str | None  # End of its validity (ISO 8601, UTC)
     path: str | None  # Its file on the node
     warnings: list[str]  # Problems with it, one sentence each
+
+
+class CertificateProof(TypedDict):
+    """Lets a client trust a node other than the one that its API token pins, before it sends the token."""
+
+    proof: str  # HMAC-SHA256 in hex of the node's pin under the hash of the token's secret; arbitrary for an unknown id

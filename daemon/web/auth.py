@@ -16,6 +16,7 @@ from functools import lru_cache
 
 from consensus.ledger.records import ApiToken
 from daemon.documents.credentials import Scope
+from daemon.web.sign_ins import is_browser
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, RefusedError
 from mesh.security.auth_throttle import AuthThrottle
@@ -55,8 +56,10 @@ class Principal:
 LINK = "link"
 """The scope of what a link opens, and no token."""
 
+_UNKNOWN_TOKEN_KEY = secrets.token_bytes(32)
+
 ANONYMOUS = "none"
-"""The scope of the operations that sign a browser in. They need no token, but Host and Origin are checked."""
+"""The scope of the operations that need no token, such as those that sign a browser in."""
 
 VISITOR = Principal("an anonymous caller", frozenset({ANONYMOUS}))
 
@@ -108,6 +111,19 @@ def make_token(certificate: bytes) -> tuple[str, str, bytes]:
 
 def hash_secret(secret: str) -> bytes:
     return hashlib.blake2b(secret.encode(), digest_size=32, person=b"freecloud-token").digest()
+
+
+def prove_certificate(certificate: bytes, token_id: str, tokens: Mapping[str, ApiToken]) -> str:
+    """Bind a node's certificate to the stored hash of a token, which only trusted nodes and the token's holder know.
+
+    An unknown id gets a stable answer under another key, so that the answer does not reveal which ids exist. So does
+    a browser's sign-in, whose hash is that of a public key.
+    """
+    token = None if is_browser(token_id) else tokens.get(token_id)
+    key = hmac.digest(_UNKNOWN_TOKEN_KEY, token_id.encode(), "sha256") if token is None else token.secret_hash
+    return hmac.digest(
+        key, b"freecloud certificate\n" + hashlib.sha256(certificate).hexdigest().encode(), "sha256"
+    ).hex()
 
 
 def principal_of_token(header: str, tokens: Mapping[str, ApiToken], now_ms: int) -> Principal:

@@ -423,6 +423,7 @@ def _members(ask: Asker, second: Daemon) -> None:
     ask("GET", "/v1/nodes/n2")
     ask("GET", "/v1/links")
     ask("GET", "/v1/certificate")
+    ask("GET", "/v1/certificate-proofs/00000000")
     ask("GET", "/v1/containers/support")
     ask("POST", "/v1/nodes/n2/labels", {"labels": ["disk=ssd"]})
     ask("POST", "/v1/nodes/n2/reach", {"address": second.addresses["mesh"]})

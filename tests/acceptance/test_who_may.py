@@ -135,7 +135,7 @@ def test_an_operation_is_for_those_whose_token_has_its_scope(number: int, node: 
         assert (nobody.status, nobody.problem["code"]) == (403, "git.signature")
         return
     if operation.scope == ANONYMOUS:  # tests/browser/test_signin_api.py covers the proofs that these take
-        assert nobody.status == (200 if path == "/v1/sign-in/nonce" else 400)
+        assert nobody.status == (200 if path.startswith(("/v1/sign-in/nonce", "/v1/certificate-proofs/")) else 400)
         return
     assert (nobody.status, nobody.problem["code"]) == (401, "token")
     assert nobody.headers["www-authenticate"] == "Bearer"

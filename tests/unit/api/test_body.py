@@ -82,7 +82,7 @@ def test_any_object_fits_an_operation_or_is_told_why_not(wanted: dict[str, Any],
 def test_every_operation_has_a_known_scope_and_what_changes_something_needs_more_than_reading() -> None:
     for operation in OPERATIONS:
         assert operation.scope in (*SCOPES, LINK, ANONYMOUS), operation.path
-        proves_itself = operation.path.startswith("/v1/sign-in/") or operation.path == "/v1/hooks/git/{name}"
+        proves_itself = operation.path.startswith(("/v1/sign-in/", "/v1/hooks/git/", "/v1/certificate-proofs/"))
         assert (operation.scope == ANONYMOUS) == proves_itself, operation.path
         if operation.method != "GET" and operation.path != "/v1/session":  # any browser may sign itself out
             assert operation.scope != "read", f"{operation.method} {operation.path}"

@@ -180,6 +180,7 @@ COMMANDS = (
     "apps logs web",
     "apps runs web",
     "apps restart web",
+    "apps set web env.MODE=live --plan",
     "apps set web env.MODE=live",
     "apps unset web env.MODE",
     "apps releases web",
@@ -595,13 +596,15 @@ def _apps(ask: Asker, first: Daemon, folder: Path) -> None:
     ask("POST", "/v1/apps/plan", {"manifest": MANIFEST})
     bundle = ask("POST", "/v1/bundles", source.getvalue())["bundle"]
     assert ask("POST", "/v1/apps/detect", {"folder": "site", "files": ["index.html"]})["manifest"]
-    ask("POST", "/v1/apps/web/secrets", {"values": {"A": "1"}})
+    ask("POST", "/v1/apps/web/secrets", {"values": {"A": "1", "OLD": "1"}})
     for manifest in (MANIFEST, WITH_RUNS):
         assert ask("POST", "/v1/apps", {"manifest": manifest, "bundle": bundle})["outcome"] == "healthy"
     ask("POST", "/v1/apps/web/restart")
     ask("POST", "/v1/apps/web/stop")
     assert ask("POST", "/v1/apps/web/settings/plan", {"set": {"env.MODE": "live"}, "secrets": {"B": "2"}})["changes"]
-    assert ask("POST", "/v1/apps/web/settings", {"set": {"env.MODE": "live"}})["outcome"] == "stopped"
+    change = {"set": {"env.MODE": "live"}, "remove_secrets": ["OLD"]}
+    assert ask("POST", "/v1/apps/web/settings", change)["outcome"] == "stopped"
+    assert ask("GET", "/v1/secrets")["pending_removals"]
     ask("GET", "/v1/apps/web")
     assert ask("POST", "/v1/apps/web/start")["outcome"] == "healthy"
     assert ask("GET", "/v1/apps/web/packages")["locks"] == []

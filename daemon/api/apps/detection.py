@@ -35,6 +35,7 @@ DETECT = schema(
     source="string",
     dockerfile="string",
     image="string",
+    secrets="string[]",
 )
 
 COUNT_S = 30.0
@@ -63,6 +64,7 @@ async def detect_app(call: Call) -> Detection:
         name=name,
         process=process,
         rules=rules_of(app, newest),
+        secrets=request.get("secrets") or (),
         stored=stored_settings(app if is_own else None),
         newest_rules=newest,
         database=request.get("database") is not False,

@@ -22,8 +22,9 @@ from mesh.http.messages import PeerGone
 if TYPE_CHECKING:
     from daemon.sql.query_parts import Readers
 
-QUERY = schema(("sql",), sql="string", role="string", database="string", as_text="boolean")
+QUERY = schema(("sql",), sql="string", role="string", database="string", as_text="boolean", read_only="boolean")
 QUERY["properties"]["as_text"]["description"] = "Return numbers and booleans as PostgreSQL text in JSON results"
+QUERY["properties"]["read_only"]["description"] = "Run one statement in a read-only transaction"
 QUERY["properties"]["parameters"] = {"type": "array", "items": {"type": ["string", "number", "boolean", "null"]}}
 
 JSON, CSV, ARROW = "application/json", "text/csv", "application/vnd.apache.arrow.stream"
@@ -42,8 +43,10 @@ async def query(call: Call) -> Lines[QueryResult] | Content:
             raise UsageError(f"field {name!r} contains a NUL character")
     given = wanted.get("parameters")
     is_whole = accept != LINES
-    parameters = None if given is None and not is_whole else tuple(map(_text_of, given or ()))
-    asked = Query(wanted["sql"], parameters, wanted.get("role") or OWNER, wanted.get("database") or OWNER)
+    # A read-only request has a single statement, because a second one could follow a SET that allows writes.
+    settings = (("default_transaction_read_only", "on"),) if wanted.get("read_only") else ()
+    parameters = None if given is None and not is_whole and not settings else tuple(map(_text_of, given or ()))
+    asked = Query(wanted["sql"], parameters, wanted.get("role") or OWNER, wanted.get("database") or OWNER, settings)
     socket = call.services.home.sql_socket
     if accept == ARROW:
         from daemon.sql.arrow_answers import answer_in_arrow

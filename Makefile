@@ -113,6 +113,7 @@ python-lint: setup
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check --quiet .
 	$(BIN)/mypy
+	$(BIN)/mypy --cache-dir .mypy_cache/sdk sdk/python/src
 	$(BIN)/lint-imports --no-cache
 
 docs: setup ## rewrite the generated parts of docs/

@@ -1,4 +1,4 @@
-"""Generates the reference sections of docs/, and the index of SQL functions that the program reads.
+"""Generates the reference sections of docs/, the index of SQL functions, and parts of the Python SDK.
 
 `make docs` runs it, and `tests/unit/test_docs.py` fails when a section is out of date.
 """
@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 from query.functions import all as functions
+from tests.tools import python_sdk
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = ("mesh", "gossip", "consensus", "scheduler", "storage", "query", "daemon", "cli")
@@ -103,6 +104,7 @@ def main() -> int:
     for page in GENERATED:
         (ROOT / page).write_text(rewritten(page))
     (ROOT / FUNCTIONS).write_text(functions.index())
+    python_sdk.write()
     return 0
 
 

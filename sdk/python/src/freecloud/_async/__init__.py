@@ -1,0 +1,1 @@
+"""The asynchronous client. `make docs` generates `freecloud._sync` from these modules."""

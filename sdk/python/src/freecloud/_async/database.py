@@ -1,0 +1,153 @@
+"""SQL on the built-in engine and the managed PostgreSQL server."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from typing import Any
+
+from freecloud._async.responses import AsyncResponse, AsyncStream
+from freecloud._async.session import AsyncSession
+from freecloud._request import Request
+from freecloud.documents.database import QueryResult
+from freecloud.results import Result, Row, RowReader
+from freecloud.values import encode
+
+STATEMENT_S = 600.0
+NOTICES_MAX = 1000
+
+
+class AsyncRows(AsyncStream[Row]):
+    """The rows of a running statement.
+
+    Closing it early cancels a read-only statement. Any other statement is read to its end, because it may be a write.
+
+    Attributes:
+        columns: The name and the PostgreSQL type of each column.
+        tag: The command tag; None until the statement has finished.
+        notices: The database's latest notices and warnings.
+    """
+
+    def __init__(self, response: AsyncResponse, first: QueryResult) -> None:
+        super().__init__(response)
+        self._reader = RowReader(first)
+        self._rows = deque(self._reader.rows(first))
+        self.columns, self.tag, self.notices = self._reader.columns, first["tag"], first["notices"]
+
+    async def _next(self) -> Row | None:
+        while not self._rows:
+            if (part := await self._next_part()) is None:
+                return None
+            self._rows.extend(self._reader.rows(part))
+        return self._rows.popleft()
+
+    async def _next_part(self) -> QueryResult | None:
+        if self.tag is not None:
+            return None
+        part = await _part(self._response)
+        self.tag, self.notices = part["tag"], (self.notices + part["notices"])[-NOTICES_MAX:]
+        if self.tag is not None:
+            await self._response.line()  # the end of the response frees the connection for reuse
+        return part
+
+    async def __aexit__(self, *details: object) -> None:
+        if details[0] is None:
+            await self.aclose()
+        else:
+            await super().aclose()
+
+    async def aclose(self) -> None:
+        try:
+            while self._failure is None and not self._response.request.is_read and await self._next_part():
+                continue
+        finally:
+            await super().aclose()
+
+
+class AsyncDatabase:
+    """Runs SQL. Each call is a session of its own."""
+
+    def __init__(self, session: AsyncSession) -> None:
+        self._session = session
+
+    async def query(
+        self,
+        sql: str,
+        *parameters: object,
+        database: str | None = None,
+        role: str | None = None,
+        read_only: bool = False,
+        timeout: float = STATEMENT_S,
+    ) -> Result:
+        """Run a statement, and return all of its rows, up to 64 MiB.
+
+        Without parameters and `read_only`, `sql` may hold several statements; the result is that of the last.
+
+        Args:
+            parameters: The values of $1, $2 and so on.
+            read_only: Let the node refuse writes, so that the statement can be repeated at another node.
+            timeout: Seconds to wait for each part of the result.
+        """
+        request = _request(sql, parameters or None, database, role, read_only, timeout)
+        return await self._session.fetch(request, _result)
+
+    async def stream(
+        self,
+        sql: str,
+        *parameters: object,
+        database: str | None = None,
+        role: str | None = None,
+        read_only: bool = False,
+        timeout: float = STATEMENT_S,
+    ) -> AsyncRows:
+        """Start one statement, and return an iterator over its rows. The arguments are those of `query`."""
+        return await self._session.open(_request(sql, parameters, database, role, read_only, timeout), _rows)
+
+
+def _request(
+    sql: str,
+    parameters: Sequence[object] | None,
+    database: str | None,
+    role: str | None,
+    read_only: bool,
+    timeout: float,
+) -> Request:
+    body: dict[str, Any] = {"sql": sql, "database": database, "role": role, "as_text": True}
+    if parameters is not None:
+        body["parameters"] = [encode(value) for value in parameters]
+    if read_only:  # an older node refuses the field
+        body["read_only"] = True
+    return Request("POST", "/v1/db/query", body=body, repeatable=read_only, timeout=timeout)
+
+
+async def _part(response: AsyncResponse) -> QueryResult:
+    part: QueryResult | None = await response.line()
+    if part is None:
+        raise response.cut("the statement did not finish")
+    return part
+
+
+async def _rows(response: AsyncResponse) -> AsyncRows:
+    first = await _part(response)
+    if first["tag"] is not None:
+        await response.line()  # frees the connection, even if the caller ignores the rows
+    return AsyncRows(response, first)
+
+
+async def _result(response: AsyncResponse) -> Result:
+    result, reader = Result(), None
+    part: QueryResult | None = await _part(response)
+    while part is not None:
+        response.check_size()
+        if reader is None:
+            reader = RowReader(part)
+            result.clear()
+            result.columns = reader.columns
+        result += reader.rows(part)
+        result.notices += part["notices"]
+        if part["tag"] is None:
+            part = await _part(response)
+        else:
+            result.tag, reader = part["tag"], None
+            part = await response.line()
+    return result

@@ -1,0 +1,39 @@
+# Generated from cli/project/deployed_app.py by `make docs`. Do not edit.
+"""Looks up a deployed app, so that a deploy neither overwrites another project's app nor switches its database."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from freecloud._shared.stored_settings import stored_settings
+
+if TYPE_CHECKING:
+    from freecloud.documents.apps import App
+
+URL = "DATABASE_URL"
+_EXTERNAL = re.compile(r"(?!sqlite)[^/]*://(?!(?:[^/]*@)?(?:localhost|127\.0\.0\.1|\[::1\])(?:[:/]|$))")
+
+
+def stored_variables(app: App | None) -> list[str]:
+    """Return the names of the variables that `apps set` gave an app."""
+    keys = (key for key, value in stored_settings(app).items() if value is not None)
+    return [key.removeprefix("env.") for key in keys if key.startswith("env.")]
+
+
+def names_external_database(values: Mapping[str, str]) -> bool:
+    """Return whether the variables have a DATABASE_URL that a deployed app could reach."""
+    return _EXTERNAL.match(values.get(URL, "")) is not None
+
+
+def foreign_origin(app: App | None, folder: Path) -> str:
+    """Say where an app came from, unless it is absent or was detected in this project."""
+    from freecloud._shared.identity import project_ids
+
+    if app is None or app.get("project") in project_ids(folder):
+        return ""
+    if "project" not in app.keys():  # noqa: SIM118 (mypy assumes that the key is always there)
+        return "this node is too old to tell which project it was deployed from"
+    return f"it was deployed from {'another project' if app['project'] else 'a manifest'}"

@@ -1,0 +1,51 @@
+# Generated from cli/project/manifest_file.py by `make docs`. Do not edit.
+"""Finds a project's app.yaml, changes the app name in it, and inspects its `database:` and `install:` keys."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+
+from freecloud.errors import UsageError
+
+NAMES = ("app.yaml", "app.yml")
+
+
+def find_manifest(folder: Path) -> Path | None:
+    """Return the folder's manifest, if it has one."""
+    found = [folder / name for name in NAMES if os.path.lexists(folder / name)]
+    if len(found) > 1:
+        raise UsageError(f"both {found[0]} and {found[1]} exist", hint="remove one, or choose one with --manifest")
+    return found[0] if found else None
+
+
+def renamed(text: str, name: str) -> str:
+    return with_value(text, "name", name)
+
+
+def with_value(text: str, wanted: str, new: str) -> str:
+    """Replace the value of a top-level key that the manifest has, leaving every other line where it is.
+
+    The text must be a valid manifest, so PyYAML is given nothing that the node's parser would refuse.
+    """
+    import yaml
+
+    text = text.removeprefix("\ufeff")
+    top = yaml.compose(text, yaml.BaseLoader)
+    assert top is not None
+    value = next(value for key, value in top.value if key.value == wanted)
+    start, end = value.start_mark.index, value.end_mark.index
+    return text[:start] + json.dumps(new) + "\n" * text.count("\n", start, end) + text[end:]
+
+
+def asks_for_database(text: str) -> bool:
+    """Return whether a valid manifest has `database: true`, names an engine or shares another app's database."""
+    if "database" not in text:
+        return False
+    import yaml
+
+    top = yaml.compose(text.removeprefix("\ufeff"), yaml.BaseLoader)
+    assert top is not None
+    values = [str(value.value) for key, value in top.value if key.value == "database"]
+    return any(value.lower() not in ("false", "no", "off", "null", "~", "") for value in values)

@@ -1,0 +1,29 @@
+# Generated from mesh/text_files.py by `make docs`. Do not edit.
+"""Decoding of the text files that users write, in the encodings that editors and shells save."""
+
+from __future__ import annotations
+
+import codecs
+
+_ADVICE = "save the file as UTF-8"
+
+
+def decode_text(content: bytes) -> str:
+    """Decode UTF-8, with or without a byte order mark, or UTF-16 with one. Drop the mark and keep line endings.
+
+    Raises:
+        ValueError: The content is in another encoding. The message never quotes the content, which may be secret.
+    """
+    if content.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
+        raise ValueError(f"UTF-32 is not supported; {_ADVICE}")
+    utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    encoding = "UTF-16" if utf16 else "UTF-8"
+    if not utf16:
+        content = content.removeprefix(codecs.BOM_UTF8)
+        if b"\0" in content[:2]:  # an ASCII character in UTF-16, which would pass for valid UTF-8
+            raise ValueError(f"the content is binary, or UTF-16 without a byte order mark; {_ADVICE}")
+    try:
+        return content.decode(encoding)
+    except UnicodeDecodeError as error:
+        line = content[: error.start].decode(encoding, "replace").count("\n") + 1
+        raise ValueError(f"line {line} is not valid {encoding}; {_ADVICE}") from None

@@ -1,0 +1,17 @@
+# Generated from daemon/apps/detection/stored_settings.py by `make docs`. Do not edit.
+"""Carries an app's stored settings into a manifest that will be saved, because a deploy drops those that it names."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from freecloud.documents.apps import App
+
+
+def stored_settings(app: App | None) -> dict[str, str | None]:
+    """Return an app's stored settings, with None for a removed key. An older node has none."""
+    if app is None:
+        return {}
+    values = {each["key"]: each["value"] or "" for each in app.get("settings", ()) if each["origin"] == "stored"}
+    return {**dict.fromkeys(app.get("removed_settings", ())), **values}

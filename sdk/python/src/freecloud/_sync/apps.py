@@ -1,0 +1,165 @@
+# Generated from freecloud/_async/apps.py by `make docs`. Do not edit.
+"""Apps, their settings and their logs."""
+
+from __future__ import annotations
+
+import builtins
+import json
+import os
+import re
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import cast
+
+from freecloud._addresses import route
+from freecloud._request import OPERATION_S, Request
+from freecloud._sync.deploys import Deploy, Progress, roll_out
+from freecloud._sync.session import Session
+from freecloud._sync.streams import Logs, opened, run_operation
+from freecloud.documents.apps import (
+    App,
+    AppRemoved,
+    AppStopped,
+    AppSummary,
+    DeployLine,
+    ReleaseDetails,
+    RestartLine,
+    RolledBack,
+    Scaled,
+    Setting,
+)
+from freecloud.errors import FailedError, UsageError
+
+_GIT_URL = re.compile(r"[A-Za-z][\w+.-]+://|[^/\s]+@[^/\s]+:")
+
+
+class Apps:
+    """Deploys and manages apps."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+
+    def list(self) -> builtins.list[AppSummary]:
+        return cast("list[AppSummary]", (self._session.get("/v1/apps"))["apps"])
+
+    def get(self, name: str) -> App:
+        return cast("App", self._session.get(route("/v1/apps/{}", name)))
+
+    def deploy(
+        self,
+        source: str | os.PathLike[str] | None = None,
+        *,
+        image: str | None = None,
+        name: str | None = None,
+        secrets: Mapping[str, str] | None = None,
+        dockerfile: str | None = None,
+        port: int | None = None,
+        ref: str | None = None,
+        path: str | None = None,
+        follow: bool = False,
+        on_progress: Progress | None = None,
+    ) -> DeployLine:
+        """Deploy an app, wait until it is healthy, and return the last line of the progress, which has its `urls`.
+
+        Args:
+            source: A folder, a manifest, or the URL of a Git repository. A folder without app.yaml is detected.
+            image: A container image, in place of `source`.
+            name: The app's name, in place of the manifest's, the folder's or the image's.
+            secrets: Variables to store as secrets of the app.
+            dockerfile: The Dockerfile to build a project without a manifest from.
+            port: With an image, the port on which it listens.
+            ref: With a URL, the branch, tag or commit.
+            path: With a URL, the app's folder or manifest in the repository.
+            follow: With a URL, also deploy each new commit.
+
+        Raises:
+            DeployError: The release did not become healthy. It has the cause and the log.
+        """
+        if "" in (source, image, name, dockerfile, ref, path):
+            raise UsageError("an argument of the deploy is empty", hint="give a value, or omit it")
+        if (source is None) == (image is None):
+            raise UsageError("a deploy needs either a source or an image")
+        if (port is not None and image is None) or (dockerfile and image):
+            raise UsageError("`port` needs an image, and `dockerfile` needs a source")
+        if _is_git_url(source):
+            body = {"url": source, "ref": ref, "path": path, "name": name, "dockerfile": dockerfile, "follow": follow}
+            return roll_out(self._session, "/v1/git/deploys", body | {"secrets": dict(secrets or {})}, on_progress)
+        if ref or path or follow:
+            raise UsageError("`ref`, `path` and `follow` need the URL of a Git repository")
+        deploy = Deploy(self._session, name, secrets or {}, on_progress)
+        return deploy.image(image or "", port) if source is None else deploy.folder(Path(source), dockerfile)
+
+    def settings(self, name: str) -> builtins.list[Setting]:
+        return (self.get(name)).get("settings", [])
+
+    def set(
+        self,
+        name: str,
+        values: Mapping[str, object] | None = None,
+        *,
+        unset: Sequence[str] = (),
+        remove: Sequence[str] = (),
+        secrets: Mapping[str, str] | None = None,
+        remove_secrets: Sequence[str] = (),
+        on_progress: Progress | None = None,
+    ) -> DeployLine:
+        """Change settings such as `memory` or `env.MODE` in one new release, and wait as `deploy` does.
+
+        Args:
+            unset: Keys that return to the manifest's value or the default, as with `freecloud apps unset`.
+            remove: Keys to remove, even if the manifest has them.
+        """
+        lists = {"unset": unset, "remove": remove, "remove_secrets": remove_secrets}
+        body = {key: [keys] if isinstance(keys, str) else [*keys] for key, keys in lists.items()}
+        texts = {key: _setting_text(key, value) for key, value in (values or {}).items()}
+        path = route("/v1/apps/{}/settings", name)
+        return roll_out(self._session, path, {**body, "set": texts, "secrets": dict(secrets or {})}, on_progress)
+
+    def scale(self, name: str, replicas: int) -> Scaled:
+        """Set the number of replicas, without waiting for them."""
+        return cast("Scaled", self._session.post(route("/v1/apps/{}/scale", name), {"replicas": replicas}))
+
+    def restart(self, name: str, *, on_progress: Callable[[RestartLine], object] | None = None) -> RestartLine:
+        """Replace the replicas one by one, and wait for the last."""
+        request = Request("POST", route("/v1/apps/{}/restart", name), body={}, timeout=OPERATION_S)
+        last: RestartLine = run_operation(self._session, request, on_progress, lambda line: line["outcome"])
+        if last["outcome"] != "restarted":
+            raise FailedError(f"cannot restart {name}", why=last["text"])
+        return last
+
+    def stop(self, name: str) -> AppStopped:
+        return cast("AppStopped", self._session.post(route("/v1/apps/{}/stop", name), {}))
+
+    def start(self, name: str, *, on_progress: Progress | None = None) -> DeployLine:
+        """Start a stopped app, and wait as `deploy` does."""
+        return roll_out(self._session, route("/v1/apps/{}/start", name), {}, on_progress)
+
+    def rollback(self, name: str, *, to: int | None = None) -> RolledBack:
+        """Return to the previous stable release, or to the release `to`, without waiting for its replicas."""
+        request = Request("POST", route("/v1/apps/{}/rollback", name), body={"to": to}, timeout=OPERATION_S)
+        return cast("RolledBack", self._session.call(request))
+
+    def releases(self, name: str) -> builtins.list[ReleaseDetails]:
+        return cast("list[ReleaseDetails]", (self._session.get(route("/v1/apps/{}/releases", name)))["releases"])
+
+    def logs(self, name: str, *, lines: int = 100, follow: bool = False, replica: str | None = None) -> Logs:
+        """Stream the last `lines` lines of each replica, and with `follow` all later ones."""
+        query = {"lines": lines, "follow": follow or None, "replica": replica}
+        request = Request("GET", route("/v1/apps/{}/logs", name), query, timeout=float("inf") if follow else None)
+        return Logs(self._session, self._session.open(request, opened))
+
+    def remove(self, name: str) -> AppRemoved:
+        return cast("AppRemoved", self._session.call(Request("DELETE", route("/v1/apps/{}", name))))
+
+
+def _is_git_url(source: object) -> bool:
+    """Return whether the source is a repository's URL. A folder with such a name stays a folder."""
+    return isinstance(source, str) and _GIT_URL.match(source) is not None and not os.path.lexists(source)
+
+
+def _setting_text(key: str, value: object) -> str:
+    if isinstance(value, str):
+        return value
+    if not isinstance(value, int | float | list | dict):
+        raise UsageError(f"cannot set {key} to a {type(value).__name__}", hint="pass a string, or use `unset`")
+    return json.dumps(value)

@@ -1,0 +1,36 @@
+# Generated from daemon/documents/domains.py by `make docs`. Do not edit.
+"""Domains and their certificates."""
+
+from __future__ import annotations
+
+from typing import Literal, TypedDict
+
+DomainSource = Literal["manifest", "command", "suffix"]
+CertificateState = Literal["off", "pending", "failed", "valid", "expired"]
+
+
+class Certificate(TypedDict):
+    """The HTTPS certificate of one domain."""
+
+    state: CertificateState  # `off` while no node serves HTTPS; a valid one can have an error from its renewal
+    expires_at: str | None  # End of its validity
+    next_attempt_at: str | None  # When it is renewed, or the order is retried
+    error: str | None  # Why the last order failed
+    hint: str | None  # What to do about the error
+
+
+class Domain(TypedDict):
+    """A domain name at which an app is served."""
+
+    name: str  # Host name, in lowercase ASCII
+    app: str  # App name
+    source: DomainSource  # Where the name comes from
+    url: str  # The app's URL under this name
+    certificate: Certificate  # Its certificate
+
+
+class DomainRemoved(TypedDict):
+    """A domain that was removed."""
+
+    name: str  # Host name
+    app: str  # The app that it belonged to

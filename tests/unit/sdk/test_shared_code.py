@@ -16,10 +16,10 @@ from tests.unit.test_house import FILE_LINES_MAX, FUNCTION_LINES_MAX
 
 FILES = {
     ".gitignore": "\ufeff*.log\r\n!keep.log\r\n.env\r\n/build/\r\n",
-    ".dockerignore": "**/*.md\n!docs/?.md\nsub/[a-c]*\n",
+    ".dockerignore": "**/*.md\n!text/?.md\nsub/[a-c]*\n",
     "Dockerfile": "FROM scratch\nARG WHAT=.x\nCOPY ${WHAT%x} /app\n",
     **dict.fromkeys(("app.py", "a.log", "keep.log", ".env", "build/x", "sub/build/x", "node_modules/m/i.js"), "x"),
-    **dict.fromkeys(("docs/é.md", "docs/long.md", "sub/z.tmp", "env/pyvenv.cfg"), "x"),
+    **dict.fromkeys(("text/é.md", "text/long.md", "sub/z.tmp", "env/pyvenv.cfg"), "x"),
     "sub/.gitignore": "*.tmp\n",
 }
 
@@ -46,7 +46,7 @@ def test_files_and_functions_are_short() -> None:
     ("container", "kept", "left_out"),
     [
         (None, {"keep.log", "sub/build/x", "link.py"}, {"a.log", ".env", "build/x", "sub/z.tmp", "env/pyvenv.cfg"}),
-        ({"dockerfile": True}, {"app.py", "docs/é.md"}, {"docs/long.md", "sub/build/x"}),
+        ({"dockerfile": True}, {"app.py", "text/é.md"}, {"text/long.md", "sub/build/x"}),
     ],
 )
 def test_both_pack_the_same_archive(tmp_path: Path, container, kept: set[str], left_out: set[str]) -> None:

@@ -42,6 +42,7 @@ READS_ARCHIVES = {("backup", "verify"), ("backup", "list"), ("backup", "extract"
 ALSO_NEEDED = {
     "freecloud nodes set": ["--always-on"],
     "freecloud git set": ["--new-secret"],
+    "freecloud apps set": ["env.A=1"],
     "freecloud auth tokens create": ["nothing", "--scope", "read"],
     "freecloud registry login": ["--username", "ada"],
     "freecloud nodes add": ["--provider", "render"],

@@ -1,4 +1,4 @@
-# Publishes the wheel and the image for a tag such as v0.1.0. docs/containers.md lists the variables and secrets.
+# Publishes the wheel, the SDKs and the image for a tag such as v0.1.0. docs/containers.md lists the variables and secrets.
 name: Release
 
 on:
@@ -24,6 +24,13 @@ jobs:
           sed -n '/^setuptools==/,/[^\\]$/p' requirements-dev.txt > "$RUNNER_TEMP/backend.txt"
           python -m pip install --require-hashes -r "$RUNNER_TEMP/backend.txt"
           python -m pip wheel --no-index --no-deps --no-build-isolation --wheel-dir dist .
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
+      - name: Build the SDKs
+        run: |
+          python -m pip wheel --no-index --no-deps --no-build-isolation --wheel-dir dist ./sdk/python
+          make npm-package PYTHON=python
       - name: Compare the tag with the version
         run: |
           if [ ! -f "dist/freecloud-${GITHUB_REF_NAME#v}-py3-none-any.whl" ]; then
@@ -33,7 +40,7 @@ jobs:
       - uses: actions/upload-artifact@v4
         with:
           name: wheel
-          path: dist/*.whl
+          path: dist/
           if-no-files-found: error
 
   test:
@@ -56,7 +63,7 @@ jobs:
         run: |
           gh release view "$GITHUB_REF_NAME" > /dev/null 2>&1 ||
             gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See CHANGELOG.md."
-          gh release upload "$GITHUB_REF_NAME" ./*.whl --clobber
+          gh release upload "$GITHUB_REF_NAME" ./*.whl ./*.tgz --clobber
 
   image:
     needs: [wheel, test]

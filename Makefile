@@ -7,6 +7,7 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.ready
 NPM := npm --prefix dashboard
 NODE_STAMP := dashboard/node_modules/.ready
+SDK_NPM := npm --prefix sdk/typescript
 OIDC_STAMP := tests/providers/oidc/node_modules/.ready
 SEEDS ?= 100
 PYTEST := $(BIN)/python -m pytest
@@ -56,9 +57,17 @@ $(OIDC_STAMP): tests/providers/oidc/package-lock.json | $(NODE_STAMP)
 	npm --prefix tests/providers/oidc ci --no-audit --no-fund --no-update-notifier --ignore-scripts
 	@touch $@
 
-page-types: setup $(NODE_STAMP)
-	$(BIN)/python -m tests.tools.openapi > dashboard/openapi.json
-	$(NPM) run --silent types
+# The TypeScript SDK uses the dashboard's packages and lock file.
+sdk/typescript/node_modules: | $(NODE_STAMP)
+	ln -sfn ../../dashboard/node_modules $@
+
+page-types: setup $(NODE_STAMP) | sdk/typescript/node_modules
+	$(BIN)/python -m tests.tools.openapi > sdk/typescript/openapi.json
+	$(SDK_NPM) run --silent types
+
+.PHONY: npm-package
+npm-package: page-types
+	mkdir -p dist && cd sdk/typescript && npm pack --silent --pack-destination ../../dist
 
 page: page-types ## build the dashboard into daemon/static/, which is committed
 	$(NPM) run --silent build
@@ -66,9 +75,11 @@ page: page-types ## build the dashboard into daemon/static/, which is committed
 
 page-lint: page-types
 	$(NPM) run --silent lint
+	$(SDK_NPM) run --silent lint
 
-page-test: $(NODE_STAMP)
+page-test: $(NODE_STAMP) | sdk/typescript/node_modules
 	$(NPM) run --silent test
+	$(SDK_NPM) run --silent test
 
 demo: setup ## start five nodes with an app, a database and files, then kill the leader; KEEP=1 leaves it running
 	$(BIN)/freecloud demo $(if $(KEEP),--keep) $(addprefix --data ,$(wildcard ../shared/data/relational/nycflights))

@@ -3,7 +3,7 @@ import reactHooks from "eslint-plugin-react-hooks";
 import tseslint from "typescript-eslint";
 
 export default tseslint.config(
-  { ignores: ["src/api/schema.ts", "eslint.config.js", "public"] },
+  { ignores: ["eslint.config.js", "public"] },
   js.configs.recommended,
   tseslint.configs.recommendedTypeChecked,
   {

@@ -24,7 +24,12 @@ const otherLicenses: Plugin = {
 
 export default defineConfig(({ command }) => ({
   plugins: [react({ jsxImportSource: command === "build" ? "@/lib" : "react" }), tailwindcss(), otherLicenses],
-  resolve: { alias: { "@": fileURLToPath(new URL("src", import.meta.url)) } },
+  resolve: {
+    alias: {
+      "@": fileURLToPath(new URL("src", import.meta.url)),
+      "@sdk": fileURLToPath(new URL("../sdk/typescript/src", import.meta.url)),
+    },
+  },
   build: {
     outDir: "../daemon/static",
     emptyOutDir: true,

@@ -9,15 +9,22 @@ BUILD = ROOT / "daemon" / "static"
 STAMP = BUILD / "sources.sha256"
 
 INPUTS = ("index.html", "package-lock.json", "vite.config.ts", "public/**/*", "src/**/*.css", "src/**/*.ts*")
+SDK = ROOT / "sdk" / "typescript" / "src"
+SDK_INPUTS = ("errors.ts", "format.ts", "streams.ts", "source/*.ts")
+"""The modules of the TypeScript SDK that the page imports."""
+
+
+def sources():
+    """Return the files that the build depends on. Tests and generated types are not among them."""
+    patterns = [(SOURCES, each) for each in INPUTS] + [(SDK, each) for each in SDK_INPUTS]
+    paths = {path for folder, pattern in patterns for path in folder.glob(pattern)}
+    return sorted(path for path in paths if path.is_file() and ".test." not in path.name)
 
 
 def sources_hash():
-    """Return a hash of the files that the build depends on. Tests and generated types are not among them."""
     digest = hashlib.sha256()
-    for path in sorted({path for pattern in INPUTS for path in SOURCES.glob(pattern) if path.is_file()}):
-        name = path.relative_to(SOURCES).as_posix()
-        if ".test." not in name and name != "src/api/schema.ts":
-            digest.update(name.encode() + b"\0" + hashlib.sha256(path.read_bytes()).digest())
+    for path in sources():
+        digest.update(path.relative_to(ROOT).as_posix().encode() + b"\0" + hashlib.sha256(path.read_bytes()).digest())
     return digest.hexdigest()
 
 

@@ -3,7 +3,7 @@
 import json
 import re
 
-from tests.tools.page_stamp import BUILD, SOURCES, STAMP, sources_hash
+from tests.tools.page_stamp import BUILD, SDK, SOURCES, STAMP, sources, sources_hash
 
 FIRST_SCRIPT_BYTES_MAX = 950_000
 ALL_SCRIPTS_BYTES_MAX = 2_000_000
@@ -11,6 +11,16 @@ ALL_SCRIPTS_BYTES_MAX = 2_000_000
 
 def test_the_build_is_of_the_current_sources():
     assert STAMP.read_text().strip() == sources_hash(), "run `make page` and commit daemon/static/"
+
+
+def test_the_stamp_covers_every_module_of_the_sdk_that_the_page_imports():
+    imported = set()
+    for path in (path for path in sources() if path.suffix in (".ts", ".tsx")):
+        text = path.read_text()
+        imported |= {SDK / f"{name}.ts" for name in re.findall(r'"@sdk/([\w/]+)"', text)}
+        if path.is_relative_to(SDK):
+            imported |= {(path.parent / f"{name}.ts").resolve() for name in re.findall(r'"(\.[\w./]+)\.js"', text)}
+    assert imported - set(sources()) == {SDK / "schema.ts"}
 
 
 def test_the_page_is_small_and_loads_nothing_external():

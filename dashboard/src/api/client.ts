@@ -2,10 +2,11 @@
 
 import createClient from "openapi-fetch";
 
-import { ApiError, errorOfResponse, isProblem, localError } from "@/api/errors";
-import type { paths } from "@/api/schema";
+import { ApiError, errorOfResponse, localError } from "@/api/errors";
 import { useConnection } from "@/live/connection";
 import { credentialFor } from "@/session/session";
+import type { paths } from "@sdk/schema";
+import { chunksOf, readLines } from "@sdk/streams";
 
 const RESPONSE_TIMEOUT_MS = 60_000;
 const PLACEHOLDER_ORIGIN = "http://node.invalid";
@@ -22,31 +23,12 @@ export async function call<T>(result: Result<T>): Promise<T> {
 
 /** Yield the objects of a streamed response. The call needs `parseAs: "stream"`. Throws ApiError. */
 export async function* lines<T>(result: Result<ReadableStream<Uint8Array> | null>): AsyncGenerator<T> {
-  const reader = (await call(result))?.getReader();
-  if (!reader) return;
-  const decoder = new TextDecoder();
-  let rest = "";
+  const stream = await call(result);
   try {
-    for (;;) {
-      const { done, value } = await reader.read().catch((error: unknown) => {
-        throw isAbort(error) ? error : interrupted();
-      });
-      const parts = decoder.decode(value, { stream: !done }).split("\n");
-      parts[0] = rest + (parts[0] ?? "");
-      rest = done ? "" : (parts.pop() ?? "");
-      for (const part of parts) if (part) yield parseLine<T>(part);
-      if (done) return;
-    }
-  } finally {
-    // This closes the connection if the caller stops early. A stream that failed has thrown its error above.
-    await Promise.allSettled([reader.cancel()]);
+    if (stream) yield* readLines<T>(chunksOf(stream));
+  } catch (error) {
+    throw error instanceof ApiError || isAbort(error) ? error : interrupted();
   }
-}
-
-function parseLine<T>(text: string): T {
-  const line = JSON.parse(text) as object;
-  if ("problem" in line && isProblem(line.problem)) throw new ApiError(line.problem);
-  return line as T;
 }
 
 export interface UploadOptions {

@@ -1,8 +1,8 @@
 /** The names, colors and number formats of charts. */
 
-import type { Series } from "@/api/schema";
 import type { Labels } from "@/charts/data";
 import { formatBytes, formatNumber } from "@/lib/format";
+import type { Series } from "@sdk/schema";
 
 export type Unit = "percent" | "bytes" | "bytes/s" | "per-second" | "ms" | "count";
 export type Theme = "light" | "dark";

@@ -1,6 +1,5 @@
 import { describe, expect, it } from "vitest";
 
-import type { Metrics, Series } from "@/api/schema";
 import { axisTicks, formatValue } from "@/charts/appearance";
 import {
   addSample,
@@ -12,6 +11,7 @@ import {
   SAMPLES_MAX,
   valueAt,
 } from "@/charts/data";
+import type { Metrics, Series } from "@sdk/schema";
 
 type ByNode = Record<string, Series["values"]>;
 

@@ -1,6 +1,6 @@
 /** Merge a metric's stored history and its live samples into the columns that a chart draws. */
 
-import type { Metrics, Series } from "@/api/schema";
+import type { Metrics, Series } from "@sdk/schema";
 
 /** Null is a gap. Undefined is a time that belongs to other lines only, and the line is drawn through it. */
 export type Value = number | null | undefined;

@@ -3,10 +3,10 @@ import { useEffect, useMemo, useRef, useState, useSyncExternalStore } from "reac
 import { api, call } from "@/api/client";
 import type { ApiError } from "@/api/errors";
 import { useQuery } from "@/api/hooks";
-import type { Series } from "@/api/schema";
 import { addSample, chartData, type Sample } from "@/charts/data";
 import { type Range, RANGES } from "@/charts/RangePicker";
 import { subscribe } from "@/live/topics";
+import type { Series } from "@sdk/schema";
 
 type Label = "node" | "app" | "replica" | "code";
 

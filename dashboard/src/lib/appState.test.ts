@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
 
-import type { AppSummary } from "@/api/schema";
 import cases from "@/lib/app_states.json";
 import { appState } from "@/lib/appState";
+import type { AppSummary } from "@sdk/schema";
 
 const APP = { state: "stable", replicas: 2, healthy: 2, asleep: 0, idle: false, stopped: false };
 

@@ -1,7 +1,7 @@
 /** The names under which people see an app's state. `cli/app_states.py` must give the same ones. */
 
-import type { AppSummary } from "@/api/schema";
 import type { Tone } from "@/components/ui/badge";
+import type { AppSummary } from "@sdk/schema";
 
 const TONES = {
   Running: "success",

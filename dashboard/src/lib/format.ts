@@ -1,14 +1,4 @@
-const BYTE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-
-export function formatBytes(bytes: number): string {
-  let value = bytes;
-  let unit = 0;
-  while (Math.abs(value) >= 1023.5 && unit < BYTE_UNITS.length - 1) {
-    value /= 1024;
-    unit += 1;
-  }
-  return `${unit === 0 || value >= 100 ? Math.round(value) : Number(value.toFixed(1))} ${BYTE_UNITS[unit]}`;
-}
+export { formatBytes, plural } from "@sdk/format";
 
 /** Format a number with about three significant digits, but never round its integer part. */
 export function formatNumber(value: number): string {
@@ -28,8 +18,4 @@ export function formatRelative(atMs: number, nowMs: number): string {
   const seconds = (nowMs - atMs) / 1000;
   if (Math.abs(seconds) < 10) return "just now";
   return seconds > 0 ? `${formatDuration(seconds)} ago` : `in ${formatDuration(-seconds)}`;
-}
-
-export function plural(count: number, one: string, many = `${one}s`): string {
-  return `${count.toLocaleString("en-US")} ${count === 1 ? one : many}`;
 }

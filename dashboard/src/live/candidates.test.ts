@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 
-import type { Node } from "@/api/schema";
 import { findCandidates } from "@/live/candidates";
+import type { Node } from "@sdk/schema";
 
 function member(name: string, mesh: string | null, http: string | null, more: Partial<Node> = {}) {
   return {

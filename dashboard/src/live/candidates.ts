@@ -1,6 +1,6 @@
 /** Decide where the page can continue when it loses its node. */
 
-import type { Node } from "@/api/schema";
+import type { Node } from "@sdk/schema";
 
 export interface Candidate {
   origin: string;

@@ -2,7 +2,6 @@
 
 import { create } from "zustand";
 
-import type { Node } from "@/api/schema";
 import { type Candidate, type Candidates, findCandidates } from "@/live/candidates";
 import type { NodeMessage } from "@/live/protocol";
 import { chooseRound, NO_QUORUM_MS, retryDelayMs, STABLE_MS } from "@/live/retry";
@@ -11,6 +10,7 @@ import { clearShared } from "@/live/shared";
 import type { LiveSocket, Opened } from "@/live/socket";
 import { deliver, sendSubscriptionsTo } from "@/live/subscriptions";
 import { watchLive } from "@/live/topics";
+import type { Node } from "@sdk/schema";
 
 /** What the page found when no node accepted it. */
 export interface Outage extends Candidates {

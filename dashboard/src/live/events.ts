@@ -1,7 +1,7 @@
 import type { ApiError } from "@/api/errors";
-import type { Event } from "@/api/schema";
 import { type Source, useShared } from "@/live/shared";
 import { subscribe } from "@/live/subscriptions";
+import type { Event } from "@sdk/schema";
 
 /** As many as a node stores. */
 export const MAX_EVENTS = 2_048;

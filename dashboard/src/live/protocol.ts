@@ -1,6 +1,6 @@
 /** The messages and topics of `/v1/live`. daemon/dashboard/live.py is the other end. */
 
-import type * as schema from "@/api/schema";
+import type * as schema from "@sdk/schema";
 
 type NoParams = Record<string, never>;
 

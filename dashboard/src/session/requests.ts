@@ -1,8 +1,8 @@
 /** The sign-in requests. They bypass the API client, which depends on the session for its token. */
 
 import { errorOfResponse, localError } from "@/api/errors";
-import type { AccessToken, SignInNonce, Token } from "@/api/schema";
 import { type BrowserKey, signNonce } from "@/session/keys";
+import type { AccessToken, SignInNonce, Token } from "@sdk/schema";
 
 // A node waits up to 10 s for a leader when it stores a sign-in.
 const TIMEOUT_MS = 25_000;

@@ -4,10 +4,10 @@ import { toast } from "sonner";
 import { create } from "zustand";
 
 import { ApiError, asApiError, localError } from "@/api/errors";
-import type { AccessToken, Token } from "@/api/schema";
 import { type BrowserKey, createKeyPair } from "@/session/keys";
 import { deleteKey, loadKey, saveKey } from "@/session/keyStore";
 import { describeToken, redeemCode, requestAccess, revokeSignIn } from "@/session/requests";
+import type { AccessToken, Token } from "@sdk/schema";
 
 export type Scope = Token["scopes"][number];
 

@@ -2,10 +2,10 @@
 
 import { api, call } from "@/api/client";
 import { ApiError, localError } from "@/api/errors";
-import type { VaultEntry, VaultStatus } from "@/api/schema";
 import { fromBase64, toBase64 } from "@/vault/base64";
 import type { Content, OpenVault } from "@/vault/encryption";
 import { inWorker } from "@/vault/inWorker";
+import type { VaultEntry, VaultStatus } from "@sdk/schema";
 
 export interface NewToken {
   provider: string;

@@ -1,8 +1,8 @@
 /** The worker that does the vault's cryptography. It handles one request, and the page then ends it. */
 
 import { asApiError } from "@/api/errors";
-import type { Problem } from "@/api/schema";
 import { createVault, decryptEntry, encryptEntry, openVault } from "@/vault/encryption";
+import type { Problem } from "@sdk/schema";
 
 const OPERATIONS = { createVault, openVault, encryptEntry, decryptEntry };
 

@@ -3,7 +3,6 @@ import { type ComponentType, useState } from "react";
 import { Link, Redirect } from "wouter";
 
 import type { ApiError } from "@/api/errors";
-import type { App } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Page, TabLinks } from "@/components/Page";
 import { Empty, Loading, ProblemAlert } from "@/components/states";
@@ -26,6 +25,7 @@ import { ChangesBar } from "@/screens/apps/settings/ChangesBar";
 import { StartDialog, StopDialog } from "@/screens/apps/StopDialogs";
 import { VolumesTab } from "@/screens/apps/VolumesTab";
 import { LogViewer } from "@/screens/logs/LogViewer";
+import type { App } from "@sdk/schema";
 
 const SettingsTab = onDemand(async () => (await import("@/screens/apps/settings/SettingsTab")).SettingsTab);
 const VariablesTab = onDemand(async () => (await import("@/screens/apps/settings/VariablesTab")).VariablesTab);

@@ -2,7 +2,6 @@ import { Boxes, Rocket, SearchX } from "lucide-react";
 import { useState } from "react";
 import { Link } from "wouter";
 
-import type { AppSummary } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Page } from "@/components/Page";
@@ -16,6 +15,7 @@ import { useLive } from "@/live/topics";
 import { AppLink, AppStateBadge, useAppUrls } from "@/screens/apps/parts";
 import { SitesCard } from "@/screens/apps/SitesCard";
 import { navigate } from "@/shell/route";
+import type { AppSummary } from "@sdk/schema";
 
 /** Shorter lists have no filter. */
 const FILTER_FROM = 8;

@@ -2,7 +2,6 @@ import { Globe, Plus, RotateCw, Trash2 } from "lucide-react";
 import { useState } from "react";
 
 import { api, call } from "@/api/client";
-import type { App, Certificate, Domain } from "@/api/schema";
 import { ActionButton, ActionDialog } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Empty, Loadable } from "@/components/states";
@@ -12,6 +11,7 @@ import { Card, CardHeader } from "@/components/ui/card";
 import { Field, Input } from "@/components/ui/input";
 import { command } from "@/lib/command";
 import { useLive } from "@/live/topics";
+import type { App, Certificate, Domain } from "@sdk/schema";
 
 type OpenDialog = { kind: "add" } | { kind: "remove" | "retry"; name: string };
 

@@ -2,7 +2,6 @@ import { useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useAction, useQuery } from "@/api/hooks";
-import type { FollowedBranch } from "@/api/schema";
 import { ActionButton, ActionDialog } from "@/components/actions";
 import { CopyBox } from "@/components/Command";
 import { Loading, ProblemAlert } from "@/components/states";
@@ -11,6 +10,7 @@ import { Alert } from "@/components/ui/alert";
 import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { Dialog } from "@/components/ui/dialog";
 import { command } from "@/lib/command";
+import type { FollowedBranch } from "@sdk/schema";
 
 /** Show the branch whose commits an app deploys. */
 export function FollowCard({ branch }: { branch: FollowedBranch }) {

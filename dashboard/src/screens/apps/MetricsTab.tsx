@@ -1,6 +1,5 @@
 import { useState } from "react";
 
-import type { App } from "@/api/schema";
 import { MetricChart } from "@/charts/MetricChart";
 import type { Mark } from "@/charts/Plot";
 import { type Range, RangePicker } from "@/charts/RangePicker";
@@ -8,6 +7,7 @@ import { Command } from "@/components/Command";
 import { Checkbox } from "@/components/ui/input";
 import { command } from "@/lib/command";
 import { AutoscalingCard, ScalingChanges, scalingMarks } from "@/screens/apps/autoscaling";
+import type { App } from "@sdk/schema";
 
 export function MetricsTab({ app }: { app: App }) {
   const [range, setRange] = useState<Range>("5m");

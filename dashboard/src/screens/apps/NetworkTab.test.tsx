@@ -1,8 +1,8 @@
 import { cleanup, render, screen } from "@testing-library/react";
 import { afterEach, expect, it } from "vitest";
 
-import type { App } from "@/api/schema";
 import { hasNetwork, NetworkTab } from "@/screens/apps/NetworkTab";
+import type { App } from "@sdk/schema";
 
 afterEach(cleanup);
 

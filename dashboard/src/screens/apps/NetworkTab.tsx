@@ -1,6 +1,5 @@
 import { Link } from "wouter";
 
-import type { App, PublishedPort } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { Facts } from "@/components/Page";
 import { Code, Sentence } from "@/components/text";
@@ -9,6 +8,7 @@ import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@/components/ui/table";
 import { command } from "@/lib/command";
 import { NodeLink } from "@/screens/apps/parts";
+import type { App, PublishedPort } from "@sdk/schema";
 
 const PORT_STATES: Record<PublishedPort["state"], [string, Tone]> = {
   open: ["Open", "success"],

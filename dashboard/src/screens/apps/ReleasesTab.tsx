@@ -3,7 +3,6 @@ import { useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { App, ReleaseDetails } from "@/api/schema";
 import { ActionButton, ActionDialog } from "@/components/actions";
 import { ProblemAlert } from "@/components/states";
 import { Time } from "@/components/text";
@@ -13,6 +12,7 @@ import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@
 import { command } from "@/lib/command";
 import { FollowCard } from "@/screens/apps/FollowCard";
 import { CronCard, RunsCard } from "@/screens/apps/runs";
+import type { App, ReleaseDetails } from "@sdk/schema";
 
 const CHANGES_SHOWN = 5;
 

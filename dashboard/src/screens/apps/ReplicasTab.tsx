@@ -2,7 +2,6 @@ import { Boxes, CircleCheck } from "lucide-react";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { App, FailedRequest, Replica } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { Empty, Loadable } from "@/components/states";
 import { Sentence, Time } from "@/components/text";
@@ -14,6 +13,7 @@ import { formatNumber } from "@/lib/format";
 import { useConnection } from "@/live/connection";
 import { HealthBadge, LogsLink, NodeLink } from "@/screens/apps/parts";
 import { Scores } from "@/screens/apps/Scores";
+import type { App, FailedRequest, Replica } from "@sdk/schema";
 
 const REFRESH_MS = 3000;
 const FAILED_SHOWN_MAX = 20;

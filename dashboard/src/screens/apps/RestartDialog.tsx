@@ -3,7 +3,6 @@ import { useEffect, useRef, useState } from "react";
 import { api, lines } from "@/api/client";
 import { localError } from "@/api/errors";
 import { useAction } from "@/api/hooks";
-import type { App, RestartLine } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { ProblemAlert } from "@/components/states";
 import { Alert } from "@/components/ui/alert";
@@ -11,6 +10,7 @@ import { Button } from "@/components/ui/button";
 import { Dialog, DialogFooter } from "@/components/ui/dialog";
 import { command } from "@/lib/command";
 import { HealthBadge } from "@/screens/apps/parts";
+import type { App, RestartLine } from "@sdk/schema";
 
 const TONES = { restarted: "success", stalled: "danger" } as const;
 

@@ -2,13 +2,13 @@ import { Minus, Plus } from "lucide-react";
 import { useState } from "react";
 
 import { api, call } from "@/api/client";
-import type { App } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
 import { Alert } from "@/components/ui/alert";
 import { Button } from "@/components/ui/button";
 import { Field, Input } from "@/components/ui/input";
 import { command } from "@/lib/command";
 import { plural } from "@/lib/format";
+import type { App } from "@sdk/schema";
 
 const REPLICAS_MAX = 1000;
 

@@ -1,9 +1,9 @@
-import type { ReplicaScore } from "@/api/schema";
 import { Badge } from "@/components/ui/badge";
 import { Card, CardHeader } from "@/components/ui/card";
 import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@/components/ui/table";
 import { formatNumber } from "@/lib/format";
 import { useConnection } from "@/live/connection";
+import type { ReplicaScore } from "@sdk/schema";
 
 export function Scores({ scores }: { scores: ReplicaScore[] }) {
   const node = useConnection((connection) => connection.node);

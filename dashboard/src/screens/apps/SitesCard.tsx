@@ -2,7 +2,6 @@ import { Trash2 } from "lucide-react";
 import { useState } from "react";
 
 import { api, call } from "@/api/client";
-import type { Site } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Code, ExternalLink, Time } from "@/components/text";
 import { Alert } from "@/components/ui/alert";
@@ -14,6 +13,7 @@ import { command } from "@/lib/command";
 import { useProviders } from "@/screens/providers/data";
 import { TaskDialog } from "@/screens/providers/TaskDialog";
 import { TaskList } from "@/screens/providers/TaskList";
+import type { Site } from "@sdk/schema";
 
 const SITE_TASKS = ["remove-site"] as const;
 

@@ -1,7 +1,7 @@
 import { api, call, lines } from "@/api/client";
-import type { App, DeployLine } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
 import { command } from "@/lib/command";
+import type { App, DeployLine } from "@sdk/schema";
 
 interface Props {
   app: App;

@@ -3,7 +3,6 @@ import { type ReactNode, useEffect, useRef, useState } from "react";
 import { api, lines } from "@/api/client";
 import { localError } from "@/api/errors";
 import { useAction } from "@/api/hooks";
-import type { VolumeProgress, VolumeSnapshot } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { ProblemAlert } from "@/components/states";
 import { Sentence } from "@/components/text";
@@ -12,6 +11,7 @@ import { Button } from "@/components/ui/button";
 import { Dialog, DialogFooter } from "@/components/ui/dialog";
 import { Field, Select } from "@/components/ui/input";
 import { command } from "@/lib/command";
+import type { VolumeProgress, VolumeSnapshot } from "@sdk/schema";
 
 export function SnapshotDialog({ app, onClose }: { app: string; onClose: () => void }) {
   return (

@@ -5,9 +5,9 @@ import { userEvent } from "@testing-library/user-event";
 import { afterEach, expect, it, vi } from "vitest";
 
 import { api } from "@/api/client";
-import type { Volume, VolumeOperation, Volumes, VolumeSnapshot } from "@/api/schema";
 import { RestoreDialog } from "@/screens/apps/VolumeDialogs";
 import { VolumesCard, whyBlocked } from "@/screens/apps/VolumesTab";
+import type { Volume, VolumeOperation, Volumes, VolumeSnapshot } from "@sdk/schema";
 
 afterEach(() => {
   cleanup();

@@ -3,7 +3,6 @@ import { useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { App, Volume, VolumeOperation, Volumes, VolumeSnapshot } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Facts } from "@/components/Page";
@@ -18,6 +17,7 @@ import { command } from "@/lib/command";
 import { formatBytes, formatDuration } from "@/lib/format";
 import { NodeLink } from "@/screens/apps/parts";
 import { RestoreDialog, SnapshotDialog } from "@/screens/apps/VolumeDialogs";
+import type { App, Volume, VolumeOperation, Volumes, VolumeSnapshot } from "@sdk/schema";
 
 const REFRESH_MS = 2000;
 const NEARLY_FULL_PERCENT = 90;

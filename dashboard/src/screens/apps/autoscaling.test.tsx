@@ -1,8 +1,8 @@
 import { cleanup, render, screen } from "@testing-library/react";
 import { afterEach, expect, it } from "vitest";
 
-import type { App, Autoscaler } from "@/api/schema";
 import { AutoscalingCard, scalingMarks } from "@/screens/apps/autoscaling";
+import type { App, Autoscaler } from "@sdk/schema";
 
 afterEach(cleanup);
 

@@ -1,12 +1,12 @@
 /** The cards that explain an autoscaled app: its settings, its signals, and each change of its replica count. */
 
-import type { App, AutoscaleChange, AutoscaleSettings, AutoscaleSignal } from "@/api/schema";
 import type { Mark } from "@/charts/Plot";
 import { Sentence, Time } from "@/components/text";
 import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { Progress } from "@/components/ui/progress";
 import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@/components/ui/table";
 import { formatNumber, plural } from "@/lib/format";
+import type { App, AutoscaleChange, AutoscaleSettings, AutoscaleSignal } from "@sdk/schema";
 
 const SIGNALS = [
   { name: "requests", setting: "requests", label: "Requests in flight", unit: "" },

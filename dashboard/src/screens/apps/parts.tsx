@@ -2,12 +2,12 @@
 
 import { Link } from "wouter";
 
-import type { AppSummary, Replica } from "@/api/schema";
 import { ExternalLink } from "@/components/text";
 import { Badge, type Tone } from "@/components/ui/badge";
 import { appState } from "@/lib/appState";
 import { useConnection } from "@/live/connection";
 import { type AppUrl, browserUrls } from "@/screens/apps/urls";
+import type { AppSummary, Replica } from "@sdk/schema";
 
 export function AppStateBadge({ app }: { app: AppSummary }) {
   const { label, tone } = appState(app);

@@ -5,7 +5,6 @@ import { useEffect, useRef } from "react";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { App, CronJob, Run } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { Empty, Loadable } from "@/components/states";
 import { Sentence, Time } from "@/components/text";
@@ -15,6 +14,7 @@ import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@
 import { command } from "@/lib/command";
 import { formatDuration, formatNumber } from "@/lib/format";
 import { LogsLink, NodeLink } from "@/screens/apps/parts";
+import type { App, CronJob, Run } from "@sdk/schema";
 
 export function CronCard({ jobs }: { jobs: CronJob[] }) {
   return (

@@ -1,9 +1,9 @@
 import { ShieldOff } from "lucide-react";
 
-import type { Token } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { Empty } from "@/components/states";
 import { command } from "@/lib/command";
+import type { Token } from "@sdk/schema";
 
 /** Stand in for data that this sign-in may not read. `purpose` is such as "list API tokens". */
 export function MissingScope({ scope, purpose }: { scope: Token["scopes"][number]; purpose: string }) {

@@ -1,7 +1,6 @@
 import { KeyRound, MonitorSmartphone, Plus } from "lucide-react";
 import { type ReactNode, useState } from "react";
 
-import type { Token } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Empty, Loadable } from "@/components/states";
@@ -15,6 +14,7 @@ import { useLive } from "@/live/topics";
 import { MissingScope } from "@/screens/credentials/MissingScope";
 import { CreateTokenDialog, RevokeTokenDialog } from "@/screens/credentials/TokenDialogs";
 import { useScope, useSession } from "@/session/session";
+import type { Token } from "@sdk/schema";
 
 export function ApiTokensCard() {
   const isAdmin = useScope("admin");

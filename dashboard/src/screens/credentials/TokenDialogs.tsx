@@ -1,7 +1,6 @@
 import { useState } from "react";
 
 import { api, call } from "@/api/client";
-import type { Token } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
 import { CopyBox } from "@/components/Command";
 import { Code } from "@/components/text";
@@ -15,6 +14,7 @@ import { type Lifetime, parseLifetime } from "@/screens/credentials/lifetime";
 import { LifetimeField } from "@/screens/credentials/LifetimeField";
 import { RevealDialog } from "@/screens/credentials/RevealDialog";
 import { signOut, useSession } from "@/session/session";
+import type { Token } from "@sdk/schema";
 
 type Scope = Token["scopes"][number];
 

@@ -1,4 +1,4 @@
-import type { Secrets } from "@/api/schema";
+import type { Secrets } from "@sdk/schema";
 
 /** A shared secret, or one that belongs to a single app. */
 export interface SecretRow {

@@ -7,14 +7,14 @@ import { userEvent } from "@testing-library/user-event";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { ApiError, localError } from "@/api/errors";
-import type { App, DeployLine, Detection, Secrets } from "@/api/schema";
 import { useConnection } from "@/live/connection";
 import { subscribe } from "@/live/topics";
 import { useSession } from "@/session/session";
+import type { App, DeployLine, Detection, Secrets } from "@sdk/schema";
+import { readManifest } from "@sdk/source/manifest";
 
 import { DeployScreen } from "./DeployScreen";
 import { initial } from "./machine";
-import { readManifest } from "./manifest";
 import { type DetectRequest, node } from "./node";
 import { choiceOf, type Files } from "./source/fixtures";
 import { enterScreen, openSource, useWizard } from "./store";

@@ -1,13 +1,13 @@
 /** The CLI commands that do the same as the wizard. They name secrets and never contain a value. */
 
 import { command } from "@/lib/command";
+import { readManifest, withEdits } from "@sdk/source/manifest";
+import { ENV_FILE, IMPORTED } from "@sdk/source/select";
 
 import { filesOf, profilesOf } from "./compose";
 import { type ComposeOptions, type Draft, type Review, textOf } from "./machine";
-import { readManifest, withEdits } from "./manifest";
 import type { Secrets } from "./secrets";
 import { defaultManifest, type Project } from "./source/project";
-import { ENV_FILE, IMPORTED } from "./source/select";
 
 /** Return whether the settings differ from what the CLI would use, apart from the name, which has a flag. */
 export function needsSaving(project: Project, draft: Draft): boolean {

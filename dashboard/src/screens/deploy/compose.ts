@@ -1,19 +1,20 @@
 /** The plan and the deploy of a compose project. Only the node reads the compose file; nothing is uploaded to plan. */
 
 import { asApiError, localError } from "@/api/errors";
-import type { ProjectLine, ProjectPlan } from "@/api/schema";
+import type { ProjectLine, ProjectPlan } from "@sdk/schema";
+import { selectForContainers } from "@sdk/source/containers";
+import { readManifest } from "@sdk/source/manifest";
+import { COMPOSE_NAMES } from "@sdk/source/names";
+import { isEnvFile, select } from "@sdk/source/select";
+import { encodingOf } from "@sdk/source/text";
+import { binary, bytesOf, type Entry, type Folder, resolve } from "@sdk/source/tree";
 
 import { atThisNode, isLost, Progress, type Reporter, uploadSource } from "./deploy";
 import { parseEnv } from "./envFile";
 import type { Compose, ComposeOptions } from "./machine";
-import { readManifest } from "./manifest";
 import { node, type ProjectRequest } from "./node";
 import { resultOf, type Run, withOutput } from "./run";
-import { selectForContainers } from "./source/containers";
-import { COMPOSE_NAMES, type Project } from "./source/project";
-import { isEnvFile, select } from "./source/select";
-import { encodingOf } from "./source/text";
-import { binary, bytesOf, type Entry, type Folder, resolve } from "./source/tree";
+import { type Project } from "./source/project";
 
 /** The limits of one request. */
 const PATHS_MAX = 1000;

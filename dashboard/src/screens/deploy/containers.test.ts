@@ -1,11 +1,11 @@
 import { expect, test } from "vitest";
 
-import type { DeployLine, ProjectLine } from "@/api/schema";
+import type { DeployLine, ProjectLine } from "@sdk/schema";
+import { dockerIgnores, selectForContainers } from "@sdk/source/containers";
+import { readManifest } from "@sdk/source/manifest";
 
 import { describeFolder, withProjectLine } from "./compose";
-import { readManifest } from "./manifest";
 import { NEW_RUN } from "./run";
-import { dockerIgnores, selectForContainers } from "./source/containers";
 import { type Files, folderOf } from "./source/fixtures";
 import { openProject } from "./source/project";
 

@@ -1,18 +1,18 @@
 /** The steps of a confirmed deploy: pack, upload, store the secrets, and follow the rollout. */
 
 import { type ApiError, asApiError, localError } from "@/api/errors";
-import type { App } from "@/api/schema";
 import { formatBytes, formatNumber, plural } from "@/lib/format";
 import { useConnection } from "@/live/connection";
 import { subscribe } from "@/live/topics";
+import type { App } from "@sdk/schema";
+import { pack } from "@sdk/source/pack";
+import type { Selection } from "@sdk/source/select";
 
 import type { Review } from "./machine";
 import { node } from "./node";
 import { secretsOf } from "./review";
 import { NEW_RUN, resultOf, type Run, type Submitted, withApp, withLine } from "./run";
 import { type Secrets, valuesToStore } from "./secrets";
-import { pack } from "./source/pack";
-import type { Selection } from "./source/select";
 
 export const RELEASE_WAIT_MS = 45_000;
 const LOG_LINES = 20;

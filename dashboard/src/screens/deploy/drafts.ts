@@ -1,24 +1,19 @@
 /** The first version of the settings: a manifest of the project, or the node's detection. */
 
 import { ApiError } from "@/api/errors";
-import type { Detection } from "@/api/schema";
+import type { Detection } from "@sdk/schema";
+import { NO_FILES } from "@sdk/source/containers";
+import { detect, type DetectRequest, nameFrom } from "@sdk/source/detect";
+import { type Edits, readManifest } from "@sdk/source/manifest";
+import { select } from "@sdk/source/select";
+import { readText } from "@sdk/source/text";
+import { sourceError } from "@sdk/source/tree";
 
 import { type Draft, textOf, type Wish } from "./machine";
-import { type Edits, readManifest } from "./manifest";
-import { type DetectRequest, node } from "./node";
-import { NO_FILES } from "./source/containers";
+import { node } from "./node";
 import { defaultManifest, type Project } from "./source/project";
-import { select, type Selection } from "./source/select";
-import { readText, skimText } from "./source/text";
-import { sourceError } from "./source/tree";
 
-const LISTING_LENGTH_MAX = 512 * 1024;
-const DETECT_ROUNDS_MAX = 100;
-const CODE = /(\.(py|[cm]?[jt]s|go|sh|lock|prisma)|(^|\/)app\.json)$/;
-const ASSET = /\/.*\/.*\.(png|jpe?g|gif|webp|avif|svg|ico|woff2?|ttf|mp[34]|pdf|html?|css|md|map|[pm]o)$/i;
 const RENDER = /^render\.ya?ml$/;
-const EXTERNAL_DATABASE = /^(?!sqlite)[^/]*:\/\/(?!(?:[^/]*@)?(?:localhost|127\.0\.0\.1|\[::1\])(?:[:/]|$))/;
-export const DATABASE_URL = "DATABASE_URL";
 
 /** Choose the settings of a project that was just opened. `previous` is the draft from before, if there is one. */
 export async function firstDraft(project: Project, target: string | null, previous?: Draft): Promise<Draft> {
@@ -83,58 +78,12 @@ export function warningsOf(detection: Detection | undefined): string[] {
   return detection?.warnings.map((text) => text.replace(/; deploy another app for each.*/s, offer)) ?? [];
 }
 
-export function chooses(detection: Detection | undefined, key: string): boolean {
-  return !!detection?.choices.some((choice) => choice.key === key);
-}
-
-async function ownSecrets(app: string): Promise<string[]> {
-  return (await node.secrets()).app_secrets.filter((secret) => secret.app === app).map((secret) => secret.name);
-}
-
 type Wishes = Pick<DetectRequest, "name" | "process"> & Wish;
 
-/** Detect the app, and leave out `database:` if it has a database elsewhere, as `freecloud deploy` does. */
 async function detectApp(project: Project, wishes: Wishes, values: Record<string, string>): Promise<Detection> {
   if (wishes.image) return (await detectImage(wishes.image, wishes.name))[0];
   const needsListing = !wishes.dockerfile || [...(await project.root.list()).keys()].some((name) => RENDER.test(name));
   const selection = needsListing ? await select(project.root, [], ".") : NO_FILES;
   const files = [...project.dockerfiles, ...project.composeFiles]; // these count even if git ignores them
-  const request = { ...wishes, folder: nameFrom(project.root.name) || "app", files, listing: listingOf(selection) };
-  const texts = {};
-  const found = await ask(request, selection, texts);
-  if (!chooses(found, "database")) return found;
-  const [app, main] = await Promise.all([node.findApp(found.name), found.main_app && node.findApp(found.main_app)]);
-  const hasOwn =
-    EXTERNAL_DATABASE.test(values[DATABASE_URL] ?? "") ||
-    ((await ownSecrets(found.name)).includes(DATABASE_URL) && !app?.database);
-  const isWithout = hasOwn || (main && main.database !== found.main_app);
-  return isWithout ? ask({ ...request, database: false }, selection, texts) : found;
-}
-
-/** Repeat the request until the node has the text of every file that it wants. */
-async function ask(request: DetectRequest, selection: Selection, texts: Record<string, string>): Promise<Detection> {
-  for (let round = 0; round < DETECT_ROUNDS_MAX; round += 1) {
-    const found = await node.detect({ ...request, texts: texts as Record<string, never> });
-    if (found.wanted.length === 0) return found;
-    for (const { path, entry } of selection.files.filter((file) => found.wanted.includes(file.path))) {
-      texts[path] = await (CODE.test(path) ? skimText(entry) : readText(entry, path));
-    }
-  }
-  throw sourceError(`detection did not finish in ${DETECT_ROUNDS_MAX} requests`);
-}
-
-/** List the paths within the size of one request. Deep images and pages go first, because they decide nothing. */
-function listingOf(selection: Selection): string {
-  const all = selection.files.map((file) => file.path);
-  for (const paths of [all, all.filter((path) => !ASSET.test(path))]) {
-    const listing = paths.join("\0");
-    if (listing.length <= LISTING_LENGTH_MAX) return listing;
-  }
-  throw sourceError("the project has too many files for detection", { hint: "Run `freecloud init` in its folder." });
-}
-
-function nameFrom(folder: string): string {
-  const letters = folder.normalize("NFKD").replace(/\p{M}/gu, "").toLowerCase().replaceAll("ß", "ss");
-  const words = letters.split(/[^a-z0-9]+/).filter(Boolean);
-  return words.join("-").slice(0, 40).replace(/-$/, "");
+  return detect(node, { ...wishes, folder: project.root.name, files }, selection, values);
 }

@@ -4,8 +4,8 @@ import { create } from "zustand";
 
 import { api, call, lines } from "@/api/client";
 import { asApiError } from "@/api/errors";
-import type { DeployLine } from "@/api/schema";
 import { command } from "@/lib/command";
+import type { DeployLine } from "@sdk/schema";
 
 import { atThisNode, isLost } from "./deploy";
 import { NEW_RUN, resultOf, type Run, withLine } from "./run";

@@ -1,7 +1,7 @@
 // @vitest-environment node
 import { describe, expect, test } from "vitest";
 
-import type { App, DeployLine } from "@/api/schema";
+import type { App, DeployLine } from "@sdk/schema";
 
 import { type Draft, initial, reduce, type Review, textOf, type Wizard, type WizardEvent } from "./machine";
 import { NEW_RUN, OUTPUT_LINES_MAX, resultOf, withApp, withLine } from "./run";

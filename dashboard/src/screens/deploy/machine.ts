@@ -1,14 +1,14 @@
 /** The deploy wizard as a state machine without I/O. `store.ts` performs the work and reports it as events. */
 
 import type { ApiError } from "@/api/errors";
-import type { App, Detection, Plan, ProjectPlan } from "@/api/schema";
+import type { App, Detection, Plan, ProjectPlan } from "@sdk/schema";
+import { type Edits, withEdits } from "@sdk/source/manifest";
+import type { Selection } from "@sdk/source/select";
 
-import { type Edits, withEdits } from "./manifest";
 import type { DetectRequest, ProjectRequest } from "./node";
 import { NEW_RUN, type Run } from "./run";
 import { changeSecrets, NO_SECRETS, type Secrets, type SecretsChange } from "./secrets";
 import type { Project } from "./source/project";
-import type { Selection } from "./source/select";
 
 export const STEPS = ["source", "settings", "secrets", "review", "deploy"] as const;
 export type Step = (typeof STEPS)[number];

@@ -2,9 +2,8 @@
 
 import { api, call, lines, upload } from "@/api/client";
 import { ApiError } from "@/api/errors";
-import type { App, Bundle, DeployLine, FolderUpload, LogLine, paths, ProjectLine } from "@/api/schema";
-
-export type DetectRequest = paths["/v1/apps/detect"]["post"]["requestBody"]["content"]["application/json"];
+import type { App, Bundle, DeployLine, FolderUpload, LogLine, paths, ProjectLine } from "@sdk/schema";
+import type { DetectRequest } from "@sdk/source/detect";
 
 export type ProjectRequest = paths["/v1/projects"]["post"]["requestBody"]["content"]["application/json"];
 

@@ -1,17 +1,18 @@
 /** The checks before a deploy. They are those of `freecloud deploy`, and they change nothing. */
 
 import { localError } from "@/api/errors";
-import type { App, Plan } from "@/api/schema";
+import type { App, Plan } from "@sdk/schema";
+import { buildOf, isContainer, selectForContainers } from "@sdk/source/containers";
+import { chooses, DATABASE_URL } from "@sdk/source/detect";
+import { isOff, readManifest, withEdits, withoutSecrets } from "@sdk/source/manifest";
+import { select, type Selection } from "@sdk/source/select";
+import { skimText } from "@sdk/source/text";
 
-import { chooses, DATABASE_URL, redetected, warningsOf } from "./drafts";
+import { redetected, warningsOf } from "./drafts";
 import { type Checked, type Draft, type Review, textOf } from "./machine";
-import { isOff, readManifest, withEdits, withoutSecrets } from "./manifest";
 import { node } from "./node";
 import { type Secrets, valuesToStore } from "./secrets";
-import { buildOf, isContainer, selectForContainers } from "./source/containers";
 import type { Project } from "./source/project";
-import { select, type Selection } from "./source/select";
-import { skimText } from "./source/text";
 
 /** The files that `install:` takes, each with a sign that it lists a package. */
 const PACKAGE_FILES = {

@@ -1,7 +1,7 @@
 /** The state of a deploy that has started, and how the node's reports change it. */
 
 import type { ApiError } from "@/api/errors";
-import type { App, DeployLine, ServiceResult } from "@/api/schema";
+import type { App, DeployLine, ServiceResult } from "@sdk/schema";
 
 export const OUTPUT_LINES_MAX = 2000;
 

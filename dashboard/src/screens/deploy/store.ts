@@ -6,6 +6,8 @@ import { create } from "zustand";
 import { type ApiError, asApiError, localError } from "@/api/errors";
 import { onScopeLost } from "@/session/session";
 import { navigate } from "@/shell/route";
+import { COMPOSE_NAMES } from "@sdk/source/names";
+import { readText } from "@sdk/source/text";
 
 import { deployCompose, planCompose } from "./compose";
 import { deploy } from "./deploy";
@@ -29,8 +31,7 @@ import { node } from "./node";
 import { checkSettings, type Inputs, makeReview, secretsOf, selectFiles } from "./review";
 import { isDeployed, resultOf, type Run } from "./run";
 import type { Choice } from "./source/choice";
-import { COMPOSE_NAMES, imageProject, openProject, type Project } from "./source/project";
-import { readText } from "./source/text";
+import { imageProject, openProject, type Project } from "./source/project";
 
 export const useWizard = create<Wizard>(() => initial());
 

@@ -2,7 +2,6 @@ import { useVirtualizer } from "@tanstack/react-virtual";
 import { Activity, ArrowUp, SearchX } from "lucide-react";
 import { memo, useCallback, useMemo, useRef, useState } from "react";
 
-import type { Event } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { Page } from "@/components/Page";
 import { Empty, Loadable } from "@/components/states";
@@ -16,6 +15,7 @@ import { plural } from "@/lib/format";
 import { useConnection } from "@/live/connection";
 import { useEvents } from "@/live/events";
 import { type EventFilter, kindOf, selectEvents, subjectOf, textOf, toneOf } from "@/screens/events/kinds";
+import type { Event } from "@sdk/schema";
 
 const NO_FILTER: EventFilter = { search: "", subject: "", onlyProblems: false };
 const CLOCK = new Intl.DateTimeFormat(undefined, {

@@ -1,7 +1,7 @@
 /** How events are colored, worded and filtered. */
 
-import type { Event } from "@/api/schema";
 import type { Tone } from "@/components/ui/badge";
+import type { Event } from "@sdk/schema";
 
 const TONES: [RegExp, Tone][] = [
   [/\.(down|out|failed|wake-failed|task-failed|lost|died|damaged|lied|fenced|diverged|out-of-memory)$/, "danger"],

@@ -3,7 +3,6 @@
 import { useRef, useState } from "react";
 
 import { localError } from "@/api/errors";
-import type { StoredObject } from "@/api/schema";
 import { Field, Input } from "@/components/ui/input";
 import { saveFile } from "@/lib/download";
 import { formatBytes, plural } from "@/lib/format";
@@ -13,6 +12,7 @@ import { nameOf, pathError, storageCommand } from "@/screens/files/keys";
 import { afterDeletion, type ChangeProps } from "@/screens/files/ObjectDialogs";
 import { deleteObject, type OnBytes, readObject, renameObject } from "@/screens/files/objects";
 import { Zip } from "@/screens/files/zip";
+import type { StoredObject } from "@sdk/schema";
 
 const FILES_MAX = 50_000;
 const ZIP_BYTES_MAX = 512 * 1024 * 1024;

@@ -1,7 +1,6 @@
 import { useState } from "react";
 
 import { api, call } from "@/api/client";
-import type { Bucket } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
 import { Alert } from "@/components/ui/alert";
 import { Field, Input } from "@/components/ui/input";
@@ -9,6 +8,7 @@ import { command } from "@/lib/command";
 import { plural } from "@/lib/format";
 import { bucketNameError, folderRoute } from "@/screens/files/keys";
 import { navigate } from "@/shell/route";
+import type { Bucket } from "@sdk/schema";
 
 const GIB = 2 ** 30;
 

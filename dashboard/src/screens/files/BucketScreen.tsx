@@ -5,7 +5,6 @@ import { Link } from "wouter";
 import { api, call } from "@/api/client";
 import { type ApiError, asApiError, localError } from "@/api/errors";
 import { useQuery } from "@/api/hooks";
-import type { Bucket } from "@/api/schema";
 import { ActionButton, useBlocked } from "@/components/actions";
 import { Page } from "@/components/Page";
 import { Empty, ProblemAlert } from "@/components/states";
@@ -24,6 +23,7 @@ import { UploadsCard } from "@/screens/files/UploadsCard";
 import { useStoredChange } from "@/screens/files/useStoredChange";
 import { useScope } from "@/session/session";
 import { useRouteQuery } from "@/shell/route";
+import type { Bucket } from "@sdk/schema";
 
 const PARENT = { label: "Files", href: "/files" };
 const REFRESH_MS = 15_000;

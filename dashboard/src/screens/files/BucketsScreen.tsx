@@ -4,7 +4,6 @@ import { Link } from "wouter";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { Bucket, Buckets } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Page } from "@/components/Page";
@@ -27,6 +26,7 @@ import { ReplicationCard } from "@/screens/files/ReplicationCard";
 import { UploadsCard } from "@/screens/files/UploadsCard";
 import { useStoredChange } from "@/screens/files/useStoredChange";
 import { useScope } from "@/session/session";
+import type { Bucket, Buckets } from "@sdk/schema";
 
 const REFRESH_MS = 15_000;
 

@@ -3,7 +3,6 @@ import { useCallback, useEffect, useState } from "react";
 import { Link } from "wouter";
 
 import { useQuery } from "@/api/hooks";
-import type { Bucket } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { Empty, Loadable } from "@/components/states";
 import { Button } from "@/components/ui/button";
@@ -15,6 +14,7 @@ import { ObjectActions } from "@/screens/files/ObjectActions";
 import { listObjects } from "@/screens/files/objects";
 import { ObjectTable } from "@/screens/files/ObjectTable";
 import { useStoredChange } from "@/screens/files/useStoredChange";
+import type { Bucket } from "@sdk/schema";
 
 const PAGE_SIZE = 100;
 const REFRESH_MS = 15_000;

@@ -1,7 +1,6 @@
 import { useState } from "react";
 
 import { api, call } from "@/api/client";
-import type { NewS3Key, S3Key } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
 import { CopyBox } from "@/components/Command";
 import { Sentence } from "@/components/text";
@@ -12,6 +11,7 @@ import { Checkbox, Field, Input } from "@/components/ui/input";
 import { command, quote } from "@/lib/command";
 import { RevealDialog } from "@/screens/credentials/RevealDialog";
 import { bucketNameError } from "@/screens/files/keys";
+import type { NewS3Key, S3Key } from "@sdk/schema";
 
 export function CreateKeyDialog({ onCreated, onClose }: { onCreated: () => void; onClose: () => void }) {
   const [typedName, setName] = useState("");

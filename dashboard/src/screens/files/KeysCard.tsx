@@ -3,7 +3,6 @@ import { useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { S3Key } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Empty, Loadable } from "@/components/states";
 import { Code, Time } from "@/components/text";
@@ -11,6 +10,7 @@ import { Badge } from "@/components/ui/badge";
 import { Card, CardHeader } from "@/components/ui/card";
 import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@/components/ui/table";
 import { CreateKeyDialog, RemoveKeyDialog } from "@/screens/files/KeyDialogs";
+import type { S3Key } from "@sdk/schema";
 
 const REFRESH_MS = 15_000;
 

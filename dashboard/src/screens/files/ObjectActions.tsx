@@ -2,13 +2,13 @@ import { type ReactNode, useState } from "react";
 import { toast } from "sonner";
 
 import { asApiError } from "@/api/errors";
-import type { Bucket, StoredObject } from "@/api/schema";
 import type { Entry } from "@/screens/files/batch";
 import { DeleteManyDialog, MoveDialog, RenameDialog, ZipDialog } from "@/screens/files/BatchDialogs";
 import { DeleteObjectDialog, DetailsDialog } from "@/screens/files/ObjectDialogs";
 import { downloadObject } from "@/screens/files/objects";
 import { ShareDialog } from "@/screens/files/ShareDialog";
 import { VersionsDialog } from "@/screens/files/VersionsDialog";
+import type { Bucket, StoredObject } from "@sdk/schema";
 
 export type ObjectAction =
   | { kind: "details" | "download" | "share" | "delete"; object: StoredObject }

@@ -2,7 +2,6 @@ import { useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useAction } from "@/api/hooks";
-import type { StoredObject } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Facts } from "@/components/Page";
@@ -16,6 +15,7 @@ import { folderRoute, isPlainPath, pathError, storageCommand } from "@/screens/f
 import { deleteObject, downloadObject } from "@/screens/files/objects";
 import { Preview } from "@/screens/files/Preview";
 import { navigate } from "@/shell/route";
+import type { StoredObject } from "@sdk/schema";
 
 export interface DialogProps {
   bucket: string;

@@ -14,7 +14,6 @@ import {
 import { useState } from "react";
 import { Link } from "wouter";
 
-import type { ObjectPage } from "@/api/schema";
 import { ActionButton, useBlocked } from "@/components/actions";
 import { Time } from "@/components/text";
 import { Button } from "@/components/ui/button";
@@ -25,6 +24,7 @@ import { type Entry, keyOf } from "@/screens/files/batch";
 import { folderRoute } from "@/screens/files/keys";
 import type { ObjectAction } from "@/screens/files/ObjectActions";
 import { RowButton } from "@/screens/files/RowButton";
+import type { ObjectPage } from "@sdk/schema";
 
 interface ListingProps {
   bucket: string;

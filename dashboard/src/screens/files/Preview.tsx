@@ -1,10 +1,10 @@
 import { useState } from "react";
 
 import { useQuery } from "@/api/hooks";
-import type { StoredObject } from "@/api/schema";
 import { Loadable } from "@/components/states";
 import { formatBytes } from "@/lib/format";
 import { loadPreview, TEXT_BYTES_MAX } from "@/screens/files/previews";
+import type { StoredObject } from "@sdk/schema";
 
 /** Show a file's content. HTML appears as its source, and an SVG in an `img`, where it runs no script. */
 export function Preview({ bucket, object }: { bucket: string; object: StoredObject }) {

@@ -2,7 +2,6 @@ import { type ReactNode, useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { BucketCdn, PublicBucket } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
 import { CopyBox } from "@/components/Command";
 import { Facts } from "@/components/Page";
@@ -14,6 +13,7 @@ import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { Checkbox, Field, Input } from "@/components/ui/input";
 import { command } from "@/lib/command";
 import { formatDuration, formatNumber } from "@/lib/format";
+import type { BucketCdn, PublicBucket } from "@sdk/schema";
 
 const REFRESH_MS = 10_000;
 

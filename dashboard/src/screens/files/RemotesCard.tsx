@@ -1,6 +1,5 @@
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { Remote } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { Loadable } from "@/components/states";
 import { Sentence, Time } from "@/components/text";
@@ -9,6 +8,7 @@ import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { Progress } from "@/components/ui/progress";
 import { command } from "@/lib/command";
 import { formatBytes, plural } from "@/lib/format";
+import type { Remote } from "@sdk/schema";
 
 const REFRESH_MS = 5000;
 const EXAMPLE = "freecloud storage remote add s3 --endpoint URL --bucket BUCKET --access-key-id ID --cap 5GB";

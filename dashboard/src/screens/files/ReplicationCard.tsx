@@ -2,7 +2,6 @@ import { Link } from "wouter";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { FilesStatus, HolderState } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { Loadable } from "@/components/states";
 import { Sentence } from "@/components/text";
@@ -13,6 +12,7 @@ import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@
 import { command } from "@/lib/command";
 import { formatBytes, plural } from "@/lib/format";
 import { findingsOf } from "@/screens/files/replication";
+import type { FilesStatus, HolderState } from "@sdk/schema";
 
 const REFRESH_MS = 5000;
 const PARTITIONS = 1024;

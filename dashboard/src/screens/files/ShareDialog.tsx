@@ -1,6 +1,5 @@
 import { useState } from "react";
 
-import type { Share } from "@/api/schema";
 import { CopyBox } from "@/components/Command";
 import { Alert } from "@/components/ui/alert";
 import { Button } from "@/components/ui/button";
@@ -11,6 +10,7 @@ import { LifetimeField } from "@/screens/credentials/LifetimeField";
 import { RevealDialog } from "@/screens/credentials/RevealDialog";
 import { atOrigin, storageCommand } from "@/screens/files/keys";
 import { createShare } from "@/screens/files/objects";
+import type { Share } from "@sdk/schema";
 
 const LIFETIMES: Lifetime[] = ["10m", "1h", "1d", "7d", "30d", "365d"];
 const LOOPBACK = /^https?:\/\/(localhost|127\.[\d.]+|\[::1\])[:/]/;

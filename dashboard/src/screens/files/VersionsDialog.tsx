@@ -2,7 +2,6 @@ import { Download, RotateCcw, Trash2 } from "lucide-react";
 import { useState } from "react";
 
 import { useAction, useQuery } from "@/api/hooks";
-import type { ObjectVersion } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Loadable, ProblemAlert } from "@/components/states";
@@ -16,6 +15,7 @@ import type { ChangeProps } from "@/screens/files/ObjectDialogs";
 import { downloadObject } from "@/screens/files/objects";
 import { RowButton } from "@/screens/files/RowButton";
 import { deleteVersion, restoreVersion, versionsOf } from "@/screens/files/versions";
+import type { ObjectVersion } from "@sdk/schema";
 
 interface Request {
   verb: "restore" | "delete";

@@ -2,9 +2,9 @@
 
 import { isAbort } from "@/api/client";
 import { type ApiError, asApiError } from "@/api/errors";
-import type { StoredObject } from "@/api/schema";
 import { useConnection } from "@/live/connection";
 import { listObjects } from "@/screens/files/objects";
+import type { StoredObject } from "@sdk/schema";
 
 const AT_ONCE = 4;
 const PAGE_SIZE = 1000;

@@ -2,9 +2,9 @@
 
 import { api, call, lines } from "@/api/client";
 import { ApiError, localError } from "@/api/errors";
-import type { ObjectPage, RenameProgress, Share, StoredObject } from "@/api/schema";
 import { useConnection } from "@/live/connection";
 import { atOrigin, checkKey } from "@/screens/files/keys";
+import type { ObjectPage, RenameProgress, Share, StoredObject } from "@sdk/schema";
 
 /** A download that has started continues after its link has expired. */
 const DOWNLOAD_LINK_MS = 5 * 60_000;

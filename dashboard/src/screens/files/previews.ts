@@ -1,8 +1,8 @@
 /** Loads the preview of an object: an image, or the beginning of a text. */
 
-import type { StoredObject } from "@/api/schema";
 import { formatBytes } from "@/lib/format";
 import { readObject } from "@/screens/files/objects";
+import type { StoredObject } from "@sdk/schema";
 
 const IMAGE_BYTES_MAX = 10 * 1024 * 1024;
 export const TEXT_BYTES_MAX = 128 * 1024;

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
-import type { FilesStatus } from "@/api/schema";
 import { findingsOf } from "@/screens/files/replication";
+import type { FilesStatus } from "@sdk/schema";
 
 function holder(node: string, answers = true) {
   return { node, zone: "", partitions: 1024, awaited: 0, awaited_bytes: 0, missing: 0, answers };

@@ -1,6 +1,6 @@
-import type { FilesStatus } from "@/api/schema";
 import type { Tone } from "@/components/ui/badge";
 import { formatDuration, plural } from "@/lib/format";
+import type { FilesStatus } from "@sdk/schema";
 
 export interface Finding {
   tone: Extract<Tone, "danger" | "warning" | "accent">;

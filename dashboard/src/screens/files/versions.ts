@@ -1,9 +1,9 @@
 /** Calls that list, restore and delete the versions of objects. */
 
 import { api, call } from "@/api/client";
-import type { ObjectVersion, VersionPage } from "@/api/schema";
 import { checkKey } from "@/screens/files/keys";
 import { changedError } from "@/screens/files/objects";
+import type { ObjectVersion, VersionPage } from "@sdk/schema";
 
 export const VERSIONS_PAGE = 100;
 const SCAN_PAGE = 1000;

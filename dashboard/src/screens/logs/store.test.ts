@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest";
 
-import type { LogLine } from "@/api/schema";
 import { plainText, spansOf } from "@/screens/logs/ansi";
 import { CHARACTERS_MAX, filterRows, LINES_MAX, logFile, LogStore, type Row } from "@/screens/logs/store";
+import type { LogLine } from "@sdk/schema";
 
 function line(second: number, text: string, more: Partial<LogLine> = {}): LogLine {
   const at = new Date(second * 1000).toISOString().replace(".000", "");

@@ -1,9 +1,9 @@
 /** The lines that a log viewer holds. */
 
-import type { LogLine } from "@/api/schema";
 import { plural } from "@/lib/format";
 import type { LogBatch } from "@/live/topics";
 import { plainText } from "@/screens/logs/ansi";
+import type { LogLine } from "@sdk/schema";
 
 export const LINES_MAX = 20_000;
 /** A line can have 16 KiB, so the number of lines alone does not bound the memory well. */

@@ -2,7 +2,6 @@ import { useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { Node, Observation } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Loadable } from "@/components/states";
@@ -13,6 +12,7 @@ import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { command } from "@/lib/command";
 import { describeLink, isResponding } from "@/screens/nodes/describe";
 import { UnusedTransports } from "@/screens/nodes/UnusedTransports";
+import type { Node, Observation } from "@sdk/schema";
 
 const SHOWN_AT_FIRST = 6;
 

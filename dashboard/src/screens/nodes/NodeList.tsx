@@ -2,7 +2,6 @@ import { ArrowDown, ArrowUp, SearchX } from "lucide-react";
 import { memo, useState } from "react";
 import { Link } from "wouter";
 
-import type { Node } from "@/api/schema";
 import { Empty, ProblemAlert } from "@/components/states";
 import { Button } from "@/components/ui/button";
 import { Card, CardHeader } from "@/components/ui/card";
@@ -14,6 +13,7 @@ import { NodeMenu, type NodeRequest } from "@/screens/nodes/actions/NodeActions"
 import { LabelChips, StateBadges } from "@/screens/nodes/badges";
 import { compareNames, isResponding, lastHeard, matchesSearch, roleName, stateName } from "@/screens/nodes/describe";
 import { type Usage, useUsage } from "@/screens/nodes/usage";
+import type { Node } from "@sdk/schema";
 
 const FILTERS: Record<string, { label: string; keeps: (node: Node) => boolean }> = {
   all: { label: "All nodes", keeps: () => true },

@@ -4,11 +4,11 @@ import { Link } from "wouter";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { Node, NodeReplica } from "@/api/schema";
 import { Empty, Loadable } from "@/components/states";
 import { Badge, type Tone } from "@/components/ui/badge";
 import { Card, CardHeader } from "@/components/ui/card";
 import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@/components/ui/table";
+import type { Node, NodeReplica } from "@sdk/schema";
 
 const HEALTH_TONES: Record<NodeReplica["health"], Tone> = {
   assigned: "accent",

@@ -2,7 +2,6 @@ import { CircleOff, Pencil, ServerOff, Undo2 } from "lucide-react";
 import { type ReactNode, useState } from "react";
 import { Link, useLocation } from "wouter";
 
-import type { Node } from "@/api/schema";
 import { MetricChart } from "@/charts/MetricChart";
 import { type Range, RangePicker } from "@/charts/RangePicker";
 import { ActionButton } from "@/components/actions";
@@ -20,6 +19,7 @@ import { isResponding, lastHeard, roleName } from "@/screens/nodes/describe";
 import { NodeHealth } from "@/screens/nodes/NodeHealth";
 import { NodeReplicas } from "@/screens/nodes/NodeReplicas";
 import { NodeSleepCard } from "@/screens/nodes/NodeSleepCard";
+import type { Node } from "@sdk/schema";
 
 type OnRequest = (request: NodeRequest) => void;
 

@@ -1,6 +1,5 @@
 import { Sun } from "lucide-react";
 
-import type { Node, NodeSleep } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Facts } from "@/components/Page";
 import { Time } from "@/components/text";
@@ -8,6 +7,7 @@ import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { Progress } from "@/components/ui/progress";
 import { formatNumber } from "@/lib/format";
 import { canWake } from "@/screens/nodes/describe";
+import type { Node, NodeSleep } from "@sdk/schema";
 
 const STATES: Record<NodeSleep["state"], string> = {
   awake: "Awake",

@@ -1,7 +1,6 @@
 import { Plus } from "lucide-react";
 import { useState } from "react";
 
-import type { Node } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Page } from "@/components/Page";
 import { Loadable } from "@/components/states";
@@ -14,6 +13,7 @@ import { MeshMap } from "@/screens/nodes/map/MeshMap";
 import { NodeList } from "@/screens/nodes/NodeList";
 import { UnfinishedServices } from "@/screens/nodes/UnfinishedServices";
 import { TaskList } from "@/screens/providers/TaskList";
+import type { Node } from "@sdk/schema";
 
 const NODE_TASKS = ["add-node", "remove-node", "refresh-node"] as const;
 

@@ -1,11 +1,11 @@
 import { useState } from "react";
 
-import type { NodeService, TaskRequest } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Card, CardHeader } from "@/components/ui/card";
 import { RemoveServiceDialog } from "@/screens/nodes/actions/hostedDialogs";
 import { AddHostedDialog } from "@/screens/nodes/add/HostedForm";
 import { useProviders, useServices } from "@/screens/providers/data";
+import type { NodeService, TaskRequest } from "@sdk/schema";
 
 const STATES = {
   creating: "Its creation has not finished",

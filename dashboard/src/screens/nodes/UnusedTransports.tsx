@@ -1,7 +1,7 @@
-import type { UnusedTransport } from "@/api/schema";
 import { Sentence } from "@/components/text";
 import { cn } from "@/lib/cn";
 import { TRANSPORTS } from "@/screens/nodes/describe";
+import type { UnusedTransport } from "@sdk/schema";
 
 /** List the reasons why a link does not use a better transport. */
 export function UnusedTransports({ reasons, className }: { reasons: UnusedTransport[]; className?: string }) {

@@ -1,6 +1,6 @@
-import type { Node } from "@/api/schema";
 import { Badge } from "@/components/ui/badge";
 import { stateName, stateTone } from "@/screens/nodes/describe";
+import type { Node } from "@sdk/schema";
 
 export function StateBadges({ node }: { node: Node }) {
   return (

@@ -1,8 +1,8 @@
 /** The words and colors for a node's state and role. */
 
-import type { Node, NodeLink } from "@/api/schema";
 import type { Tone } from "@/components/ui/badge";
 import { formatDuration } from "@/lib/format";
+import type { Node, NodeLink } from "@sdk/schema";
 
 const STATE_TONES: Record<Node["state"], Tone> = {
   alive: "success",

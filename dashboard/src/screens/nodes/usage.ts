@@ -3,8 +3,8 @@ import { useEffect, useMemo, useState } from "react";
 import { api, call } from "@/api/client";
 import type { ApiError } from "@/api/errors";
 import { useQuery } from "@/api/hooks";
-import type { Metrics } from "@/api/schema";
 import { subscribe } from "@/live/topics";
+import type { Metrics } from "@sdk/schema";
 
 export interface Usage {
   cpuPercent?: number;

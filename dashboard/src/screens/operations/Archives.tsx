@@ -4,7 +4,6 @@ import { Archive, RefreshCw } from "lucide-react";
 
 import { api, call } from "@/api/client";
 import { type Loaded, useQuery } from "@/api/hooks";
-import type { BackupSchedule, StoredArchive, StoredArchives } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Empty, Loadable, Loading } from "@/components/states";
@@ -18,6 +17,7 @@ import { command } from "@/lib/command";
 import { formatBytes, plural } from "@/lib/format";
 import { listCommand } from "@/screens/operations/backups";
 import { ExactTime } from "@/screens/operations/ExactTime";
+import type { BackupSchedule, StoredArchive, StoredArchives } from "@sdk/schema";
 
 const SOURCES = { schedule: "This schedule", manual: "A command", "other-mesh": "Another mesh" };
 const DELETIONS_SHOWN = 3;

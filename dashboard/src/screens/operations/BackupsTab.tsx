@@ -4,7 +4,6 @@ import { toast } from "sonner";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { BackupSchedule } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Facts } from "@/components/Page";
@@ -19,6 +18,7 @@ import { formatBytes, formatDuration, plural } from "@/lib/format";
 import { ArchivesCard, BackUpDialog } from "@/screens/operations/Archives";
 import { describeTiming, isActive, outcomeOf, stateOf } from "@/screens/operations/backups";
 import { ExactTime } from "@/screens/operations/ExactTime";
+import type { BackupSchedule } from "@sdk/schema";
 
 const REFRESH_MS = 1000;
 const SET = ["backup", "schedule", "set"];

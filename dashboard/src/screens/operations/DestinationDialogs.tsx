@@ -2,7 +2,6 @@ import { useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useAction } from "@/api/hooks";
-import type { Destination, ExportTests } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { ProblemAlert } from "@/components/states";
@@ -10,6 +9,7 @@ import { Badge, type Tone } from "@/components/ui/badge";
 import { Button } from "@/components/ui/button";
 import { Dialog, DialogFooter } from "@/components/ui/dialog";
 import { command } from "@/lib/command";
+import type { Destination, ExportTests } from "@sdk/schema";
 
 interface DestinationDialogProps {
   destination: Destination;

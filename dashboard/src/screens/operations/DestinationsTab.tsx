@@ -3,7 +3,6 @@ import { useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { Destination } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Empty, Loadable } from "@/components/states";
@@ -15,6 +14,7 @@ import { listNames } from "@/screens/nodes/describe";
 import { AddDestinationDialog } from "@/screens/operations/AddDestinationDialog";
 import { RemoveDestinationDialog, TestDestinationDialog } from "@/screens/operations/DestinationDialogs";
 import { kindOf } from "@/screens/operations/destinations";
+import type { Destination } from "@sdk/schema";
 
 const REFRESH_MS = 5000;
 

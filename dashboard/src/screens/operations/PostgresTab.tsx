@@ -4,7 +4,6 @@ import { Link } from "wouter";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { PostgresArchive, PostgresDatabase, PostgresStatus } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Facts } from "@/components/Page";
@@ -22,6 +21,7 @@ import { ExactTime } from "@/screens/operations/ExactTime";
 import { endRestore, isRunning, type Restore, useRestore } from "@/screens/operations/restore";
 import { RestoreDialog } from "@/screens/operations/RestoreDialog";
 import { PostgresPanel } from "@/screens/sql/PostgresPanel";
+import type { PostgresArchive, PostgresDatabase, PostgresStatus } from "@sdk/schema";
 
 const STATUS_REFRESH_MS = 2000;
 const SIZES_REFRESH_MS = 30_000;

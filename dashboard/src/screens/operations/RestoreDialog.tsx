@@ -1,11 +1,11 @@
 import { useId, useState } from "react";
 
-import type { PostgresPeriod } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
 import { Field, Input, Select } from "@/components/ui/input";
 import { command } from "@/lib/command";
 import { momentsOf, toField, toIso, type Zone } from "@/screens/operations/moments";
 import { startRestore } from "@/screens/operations/restore";
+import type { PostgresPeriod } from "@sdk/schema";
 
 /** A database's name has at most 40 characters. */
 const STEM_CHARS_MAX = 28;

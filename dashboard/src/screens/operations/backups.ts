@@ -1,9 +1,9 @@
 /** How a backup schedule and its state are worded. */
 
-import type { BackupSchedule } from "@/api/schema";
 import type { Tone } from "@/components/ui/badge";
 import { command } from "@/lib/command";
 import { plural } from "@/lib/format";
+import type { BackupSchedule } from "@sdk/schema";
 
 const UNITS: [name: string, seconds: number][] = [
   ["day", 86_400],

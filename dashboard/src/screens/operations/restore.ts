@@ -5,8 +5,8 @@ import { create } from "zustand";
 
 import { api, isAbort, lines } from "@/api/client";
 import { type ApiError, asApiError, localError } from "@/api/errors";
-import type { PostgresRestore } from "@/api/schema";
 import { onScopeLost } from "@/session/session";
+import type { PostgresRestore } from "@sdk/schema";
 
 export interface Restore {
   /** The latest progress line. */

@@ -3,7 +3,6 @@ import { Link } from "wouter";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { AppSummary } from "@/api/schema";
 import { Empty, Loadable } from "@/components/states";
 import { Sentence, Time } from "@/components/text";
 import { Badge } from "@/components/ui/badge";
@@ -11,6 +10,7 @@ import { Card, CardHeader } from "@/components/ui/card";
 import { appState } from "@/lib/appState";
 import { useEvents } from "@/live/events";
 import { kindOf, textOf, toneOf } from "@/screens/events/kinds";
+import type { AppSummary } from "@sdk/schema";
 
 const APPS_MAX = 6;
 const EVENTS_MAX = 8;

@@ -4,8 +4,8 @@ import { cleanup, render, screen, within } from "@testing-library/react";
 import { userEvent } from "@testing-library/user-event";
 import { afterEach, expect, it, vi } from "vitest";
 
-import type { Alert } from "@/api/schema";
 import { Alerts } from "@/screens/overview/Alerts";
+import type { Alert } from "@sdk/schema";
 
 let listed: Alert[] = [];
 

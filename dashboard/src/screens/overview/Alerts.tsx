@@ -3,7 +3,6 @@ import { Link } from "wouter";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { Alert } from "@/api/schema";
 import { ProblemAlert } from "@/components/states";
 import { Sentence, Time } from "@/components/text";
 import { Badge } from "@/components/ui/badge";
@@ -12,6 +11,7 @@ import { Card, CardHeader } from "@/components/ui/card";
 import { useNow } from "@/lib/clock";
 import { formatDuration, plural } from "@/lib/format";
 import { alertLink } from "@/screens/overview/problems";
+import type { Alert } from "@sdk/schema";
 
 const SHOWN_AT_FIRST = 5;
 const RECENT_MS = 24 * 3600_000;

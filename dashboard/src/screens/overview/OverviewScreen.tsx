@@ -2,7 +2,6 @@ import { useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { AppSummary, Node, Status } from "@/api/schema";
 import { MetricChart } from "@/charts/MetricChart";
 import { type Range, RangePicker } from "@/charts/RangePicker";
 import { Page } from "@/components/Page";
@@ -17,6 +16,7 @@ import { FirstSteps } from "@/screens/overview/FirstSteps";
 import { ProblemList } from "@/screens/overview/ProblemList";
 import { backupProblems, findProblems, type Problem } from "@/screens/overview/problems";
 import { Tiles } from "@/screens/overview/Tiles";
+import type { AppSummary, Node, Status } from "@sdk/schema";
 
 /** With more nodes than this, the charts show the mesh's totals and not a line for each node. */
 const NODE_LINES_MAX = 6;

@@ -4,10 +4,10 @@ import { Link } from "wouter";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { AppSummary, Status } from "@/api/schema";
 import type { Tone } from "@/components/ui/badge";
 import { cn } from "@/lib/cn";
 import { appsSummary, nodesSummary, quorumSummary, storageSummary, type Summary } from "@/screens/overview/summaries";
+import type { AppSummary, Status } from "@sdk/schema";
 
 const STORAGE_EVERY_MS = 10_000;
 const TONES: Record<Tone, string> = {

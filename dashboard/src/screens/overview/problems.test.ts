@@ -1,9 +1,9 @@
 import { expect, it } from "vitest";
 
-import type { Alert, AppSummary, BackupCoverage, Node, Status } from "@/api/schema";
 import { appState } from "@/lib/appState";
 import { alertLink, backupProblems, findProblems } from "@/screens/overview/problems";
 import { appsSummary } from "@/screens/overview/summaries";
+import type { Alert, AppSummary, BackupCoverage, Node, Status } from "@sdk/schema";
 
 const app = (name: string, more: Partial<AppSummary>) => ({ name, state: "stable", reason: "", ...more }) as AppSummary;
 

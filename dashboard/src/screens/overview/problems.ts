@@ -1,5 +1,5 @@
 import type { Loaded } from "@/api/hooks";
-import type { Alert, AppSummary, BackupCoverage, Node, Status } from "@/api/schema";
+import type { Alert, AppSummary, BackupCoverage, Node, Status } from "@sdk/schema";
 
 export interface Problem {
   text: string;

@@ -1,10 +1,10 @@
 /** The text and color of the overview's tiles. */
 
-import type { AppSummary, FilesStatus, Node, NodeCounts, Quorum } from "@/api/schema";
 import type { Tone } from "@/components/ui/badge";
 import { appState } from "@/lib/appState";
 import { formatBytes, formatDuration, plural } from "@/lib/format";
 import { listNames } from "@/screens/nodes/describe";
+import type { AppSummary, FilesStatus, Node, NodeCounts, Quorum } from "@sdk/schema";
 
 export interface Summary {
   value: string;

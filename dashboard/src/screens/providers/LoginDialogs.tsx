@@ -3,7 +3,6 @@
 import { useState } from "react";
 import { toast } from "sonner";
 
-import type { HostingProvider, VaultEntry } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
 import { Code, ExternalLink } from "@/components/text";
 import { Alert } from "@/components/ui/alert";
@@ -16,6 +15,7 @@ import { TaskDialog } from "@/screens/providers/TaskDialog";
 import { checkOrUndo } from "@/screens/providers/tasks";
 import { TokenFields, useNewToken } from "@/screens/providers/TokenFields";
 import { deleteEntry, storeToken, unlockNode } from "@/vault/client";
+import type { HostingProvider, VaultEntry } from "@sdk/schema";
 
 interface LoginProps {
   provider: HostingProvider;

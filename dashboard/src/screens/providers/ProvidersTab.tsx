@@ -14,7 +14,6 @@ import { useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useAction } from "@/api/hooks";
-import type { HostingProvider, VaultEntry, VaultStatus } from "@/api/schema";
 import { ActionButton, useBlocked } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Loadable, ProblemAlert } from "@/components/states";
@@ -31,6 +30,7 @@ import { useProviders, useVault } from "@/screens/providers/data";
 import * as dialogs from "@/screens/providers/LoginDialogs";
 import { rotationStatus } from "@/screens/providers/rotation";
 import { TaskList } from "@/screens/providers/TaskList";
+import type { HostingProvider, VaultEntry, VaultStatus } from "@sdk/schema";
 
 const LOGIN_TASKS = ["check-login", "rotate", "logout", "allow"] as const;
 const LOGIN_DIALOGS = {

@@ -3,7 +3,6 @@ import { toast } from "sonner";
 
 import { asApiError } from "@/api/errors";
 import { useAction } from "@/api/hooks";
-import type { ProviderTask, TaskRequest } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { ProblemAlert } from "@/components/states";
 import { Button } from "@/components/ui/button";
@@ -15,6 +14,7 @@ import { checkOrUndo, endTask, startTask, taskCommand } from "@/screens/provider
 import { TokenFields, useNewToken } from "@/screens/providers/TokenFields";
 import { useTask } from "@/screens/providers/useTask";
 import { storeToken, unlockNode } from "@/vault/client";
+import type { ProviderTask, TaskRequest } from "@sdk/schema";
 
 /** With less time left, the vault could lock before the task has started. */
 const UNLOCKED_S_MIN = 20;

@@ -1,6 +1,5 @@
 import { useState } from "react";
 
-import type { ProviderTask } from "@/api/schema";
 import { Sentence } from "@/components/text";
 import { Alert } from "@/components/ui/alert";
 import { Button } from "@/components/ui/button";
@@ -9,6 +8,7 @@ import { useProviders } from "@/screens/providers/data";
 import { TaskDialog } from "@/screens/providers/TaskDialog";
 import { taskTitle } from "@/screens/providers/tasks";
 import { useScope } from "@/session/session";
+import type { ProviderTask } from "@sdk/schema";
 
 const TONES = { running: "accent", question: "warning", done: "success", failed: "danger" } as const;
 

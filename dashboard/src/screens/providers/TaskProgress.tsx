@@ -3,10 +3,10 @@ import { useLayoutEffect, useRef } from "react";
 import { Link } from "wouter";
 
 import { ApiError } from "@/api/errors";
-import type { ProviderTask } from "@/api/schema";
 import { ProblemAlert } from "@/components/states";
 import { ExternalLink, Sentence } from "@/components/text";
 import { Alert } from "@/components/ui/alert";
+import type { ProviderTask } from "@sdk/schema";
 
 /** Show a task's steps, and then its question, its result or its failure. */
 export function TaskProgress({ task }: { task: ProviderTask }) {

@@ -1,10 +1,10 @@
 import { useState } from "react";
 
-import type { HostingProvider } from "@/api/schema";
 import { ExternalLink } from "@/components/text";
 import { Checkbox, Field, Input } from "@/components/ui/input";
 import type { NewToken } from "@/vault/client";
 import { cleanToken } from "@/vault/token";
+import type { HostingProvider } from "@sdk/schema";
 
 const EMPTY = { text: "", workspace: "", rotate: true };
 

@@ -1,7 +1,7 @@
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { HostingProvider } from "@/api/schema";
 import { useLive } from "@/live/topics";
+import type { HostingProvider } from "@sdk/schema";
 
 export function useProviders() {
   return useQuery("providers", async (signal) => (await call(api.GET("/v1/providers", { signal }))).providers);

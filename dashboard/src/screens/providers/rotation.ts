@@ -1,5 +1,5 @@
-import type { VaultEntry } from "@/api/schema";
 import { formatRelative } from "@/lib/format";
+import type { VaultEntry } from "@sdk/schema";
 
 export interface RotationStatus {
   when: string;

@@ -2,9 +2,9 @@
 
 import { api, call } from "@/api/client";
 import { ApiError, localError } from "@/api/errors";
-import type { ProviderTask, TaskRequest } from "@/api/schema";
 import { command } from "@/lib/command";
 import { type Stored } from "@/vault/client";
+import type { ProviderTask, TaskRequest } from "@sdk/schema";
 
 const POLL_MS = 300;
 const CHECK_S_MAX = 120;

@@ -2,8 +2,8 @@ import { useEffect, useState } from "react";
 
 import { type ApiError, localError } from "@/api/errors";
 import { useQuery } from "@/api/hooks";
-import type { ProviderTask } from "@/api/schema";
 import { readTask } from "@/screens/providers/tasks";
+import type { ProviderTask } from "@sdk/schema";
 
 const POLL_MS = 500;
 

@@ -3,7 +3,6 @@ import { useState } from "react";
 
 import { api, call } from "@/api/client";
 import { type Loaded, useAction } from "@/api/hooks";
-import type { DatabaseLogins } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command, CopyBox, CopyButton } from "@/components/Command";
 import { Facts } from "@/components/Page";
@@ -12,6 +11,7 @@ import { Code } from "@/components/text";
 import { Dialog } from "@/components/ui/dialog";
 import { command, quote } from "@/lib/command";
 import { connectionUrl, SUPERUSER, type Target, targetFlags } from "@/screens/sql/text";
+import type { DatabaseLogins } from "@sdk/schema";
 
 interface ConnectDialogProps {
   target: Target;

@@ -4,7 +4,6 @@ import { Link } from "wouter";
 import { upload } from "@/api/client";
 import { asApiError, localError } from "@/api/errors";
 import { useQuery } from "@/api/hooks";
-import type { ImportedUpload } from "@/api/schema";
 import { Facts } from "@/components/Page";
 import { ProblemAlert } from "@/components/states";
 import { Code } from "@/components/text";
@@ -18,6 +17,7 @@ import { RevealDialog } from "@/screens/credentials/RevealDialog";
 import { runStatement } from "@/screens/sql/database";
 import { refreshCatalog } from "@/screens/sql/store";
 import { tablesRoute, type Target, targetFlags } from "@/screens/sql/text";
+import type { ImportedUpload } from "@sdk/schema";
 
 /** The node's limit. It is checked here too, because a browser reports a refused upload as a lost connection. */
 const FILE_MIB_MAX = 100;

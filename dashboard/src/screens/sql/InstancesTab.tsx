@@ -2,7 +2,6 @@ import { Plug } from "lucide-react";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { DbInstance } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { Empty, Loadable } from "@/components/states";
 import { Badge } from "@/components/ui/badge";
@@ -10,6 +9,7 @@ import { Card, CardHeader } from "@/components/ui/card";
 import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@/components/ui/table";
 import { command } from "@/lib/command";
 import { formatBytes } from "@/lib/format";
+import type { DbInstance } from "@sdk/schema";
 
 export function InstancesTab() {
   const state = useQuery("instances", (signal) => call(api.GET("/v1/db/instances", { signal })));

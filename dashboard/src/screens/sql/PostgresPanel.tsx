@@ -1,11 +1,11 @@
 import type { Loaded } from "@/api/hooks";
-import type { PostgresMember, PostgresStatus } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { Loadable } from "@/components/states";
 import { Badge, type Tone } from "@/components/ui/badge";
 import { Card, CardHeader } from "@/components/ui/card";
 import { command } from "@/lib/command";
 import { formatBytes } from "@/lib/format";
+import type { PostgresMember, PostgresStatus } from "@sdk/schema";
 
 const TONES: Partial<Record<PostgresMember["state"], Tone>> = {
   serving: "success",

@@ -2,13 +2,13 @@ import { useVirtualizer } from "@tanstack/react-virtual";
 import { ArrowDown, ArrowUp } from "lucide-react";
 import { memo, useCallback, useEffect, useMemo, useRef, useState } from "react";
 
-import type { QueryColumn } from "@/api/schema";
 import { CopyButton } from "@/components/Command";
 import { Dialog } from "@/components/ui/dialog";
 import { cn } from "@/lib/cn";
 import { plural } from "@/lib/format";
 import type { Row } from "@/screens/sql/results";
 import type { Sort } from "@/screens/sql/tables/statements";
+import type { QueryColumn } from "@sdk/schema";
 
 const ROW_PX = 32;
 const SAMPLE_ROWS = 200;

@@ -2,7 +2,6 @@ import { Download, SquareTerminal } from "lucide-react";
 import { memo } from "react";
 
 import type { ApiError } from "@/api/errors";
-import type { QueryColumn } from "@/api/schema";
 import { Empty } from "@/components/states";
 import { Code, Sentence } from "@/components/text";
 import { Alert } from "@/components/ui/alert";
@@ -18,6 +17,7 @@ import { ResultGrid } from "@/screens/sql/ResultGrid";
 import { isChange, type Row, type StatementResult, wasRolledBack } from "@/screens/sql/results";
 import { type Run, useSql } from "@/screens/sql/store";
 import { locate, toCsv } from "@/screens/sql/text";
+import type { QueryColumn } from "@sdk/schema";
 
 type Fate = "Rolled back" | "Outcome unknown" | "Not committed yet";
 

@@ -3,7 +3,6 @@ import { useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { Shard, ShardBuffer, ShardHolder } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { Facts } from "@/components/Page";
 import { Empty, Loadable } from "@/components/states";
@@ -16,6 +15,7 @@ import { Input } from "@/components/ui/input";
 import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@/components/ui/table";
 import { command } from "@/lib/command";
 import { formatBytes, formatNumber, plural } from "@/lib/format";
+import type { Shard, ShardBuffer, ShardHolder } from "@sdk/schema";
 
 const PAGE = 20;
 

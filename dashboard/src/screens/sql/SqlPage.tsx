@@ -5,7 +5,6 @@ import { type ReactNode, useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { AppLogin } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Page, TabLinks } from "@/components/Page";
 import { ProblemAlert } from "@/components/states";
@@ -17,6 +16,7 @@ import { ImportDialog } from "@/screens/sql/ImportDialog";
 import type { Target } from "@/screens/sql/text";
 import { useCatalogChange } from "@/screens/sql/useCatalogChange";
 import { useScope } from "@/session/session";
+import type { AppLogin } from "@sdk/schema";
 
 const REFRESH_MS = 5000;
 

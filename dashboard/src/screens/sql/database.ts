@@ -2,10 +2,10 @@
 
 import { api, lines } from "@/api/client";
 import { localError } from "@/api/errors";
-import type { QueryResult } from "@/api/schema";
 import type { Row } from "@/screens/sql/results";
 import type { Statement } from "@/screens/sql/tables/statements";
 import { DEFAULT_DATABASE, type Target } from "@/screens/sql/text";
+import type { QueryResult } from "@sdk/schema";
 
 export const TABLES_MAX = 5000;
 const COMPLETED_COLUMNS_MAX = 20_000;

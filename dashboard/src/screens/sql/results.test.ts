@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
 
 import { localError } from "@/api/errors";
-import type { QueryResult } from "@/api/schema";
 import { CHARS_MAX, Collector, isChange, RESULTS_MAX, ROWS_MAX, wasRolledBack } from "@/screens/sql/results";
+import type { QueryResult } from "@sdk/schema";
 
 const columns = [{ name: "a", type: "text" }];
 

@@ -1,7 +1,7 @@
 /** Collects the streamed results of a run, within bounds on what the page keeps. */
 
 import type { ApiError } from "@/api/errors";
-import type { QueryColumn, QueryResult } from "@/api/schema";
+import type { QueryColumn, QueryResult } from "@sdk/schema";
 
 export const ROWS_MAX = 10_000;
 export const RESULTS_MAX = 50;

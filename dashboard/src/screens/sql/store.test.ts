@@ -1,11 +1,11 @@
 import { beforeEach, expect, test, vi } from "vitest";
 
 import { localError } from "@/api/errors";
-import type { QueryResult } from "@/api/schema";
 import { execute } from "@/screens/sql/database";
 import { HISTORY_MAX, loadHistory } from "@/screens/sql/history";
 import { cancelQuery, openQuery, runQuery, setTarget, useSql } from "@/screens/sql/store";
 import { useSession } from "@/session/session";
+import type { QueryResult } from "@sdk/schema";
 
 vi.mock("@/screens/sql/database", () => ({ execute: vi.fn() }));
 

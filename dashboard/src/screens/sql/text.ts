@@ -1,8 +1,8 @@
 /** Text that the SQL screen builds or takes apart. */
 
-import type { DatabaseLogins, QueryColumn } from "@/api/schema";
 import { command } from "@/lib/command";
 import type { Row } from "@/screens/sql/results";
+import type { DatabaseLogins, QueryColumn } from "@sdk/schema";
 
 export const DEFAULT_DATABASE = "freecloud";
 export const SUPERUSER = "freecloud";

@@ -1,6 +1,5 @@
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { SettingChange, SettingsPlan } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Loadable, ProblemAlert } from "@/components/states";
@@ -13,6 +12,7 @@ import { commandOf, type Draft, requestOf } from "@/screens/apps/settings/draft"
 import { applyDraft, useChanges } from "@/screens/apps/settings/store";
 import { isDeployed, type Run } from "@/screens/deploy/run";
 import { Lines } from "@/screens/deploy/steps/RunStep";
+import type { SettingChange, SettingsPlan } from "@sdk/schema";
 
 interface Props {
   app: string;

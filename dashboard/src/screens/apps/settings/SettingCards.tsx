@@ -2,12 +2,12 @@
 
 import type { ReactNode } from "react";
 
-import type { App } from "@/api/schema";
 import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { Checkbox, Field, Input, Textarea } from "@/components/ui/input";
 import { cn } from "@/lib/cn";
 import { isAutoscaled, valueOf, withAutoscaling, withSetting } from "@/screens/apps/settings/draft";
 import type { Editor } from "@/screens/apps/settings/store";
+import type { App } from "@sdk/schema";
 
 type Setting = [key: string, label: string, hint: string, isCommand?: boolean];
 

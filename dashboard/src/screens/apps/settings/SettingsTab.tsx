@@ -2,7 +2,6 @@ import { Trash2 } from "lucide-react";
 import { type ReactNode, useState } from "react";
 
 import { api, call } from "@/api/client";
-import type { App } from "@/api/schema";
 import { ActionButton, ActionDialog } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Facts } from "@/components/Page";
@@ -17,6 +16,7 @@ import { CronEditor } from "@/screens/apps/settings/CronEditor";
 import { SettingCards } from "@/screens/apps/settings/SettingCards";
 import { discardDraft, useEditor } from "@/screens/apps/settings/store";
 import { navigate } from "@/shell/route";
+import type { App } from "@sdk/schema";
 
 export function SettingsTab({ app }: { app: App }) {
   const [isRemoving, setRemoving] = useState(false);

@@ -2,7 +2,6 @@ import { Braces, ClipboardPaste, Pencil, Plus, Trash2, Undo2 } from "lucide-reac
 import { type ReactNode, useState } from "react";
 import { Link } from "wouter";
 
-import type { App } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Empty, Loadable } from "@/components/states";
@@ -21,6 +20,7 @@ import {
   withVariable,
 } from "@/screens/apps/settings/variables";
 import { DiscardPendingDialog } from "@/screens/credentials/SecretDialogs";
+import type { App } from "@sdk/schema";
 
 type OpenDialog = { kind: "paste" } | { kind: "set"; variable?: Variable } | { kind: "discard"; variable: Variable };
 

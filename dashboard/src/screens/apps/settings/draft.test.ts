@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import type { Secrets } from "@/api/schema";
+import type { Secrets } from "@sdk/schema";
 
 import { commandOf, isAutoscaled, NO_DRAFT, requestOf, sizeOf, withAutoscaling, withSetting } from "./draft";
 import { variablesOf, withoutVariable, withUndone, withVariable } from "./variables";

@@ -1,7 +1,7 @@
 /** Changes to an app that the user has made on the page but not applied yet. */
 
-import type { App } from "@/api/schema";
 import { command } from "@/lib/command";
+import type { App } from "@sdk/schema";
 
 export const VARIABLE = "env.";
 

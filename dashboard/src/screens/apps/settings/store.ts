@@ -5,10 +5,10 @@ import { create } from "zustand";
 
 import { api, lines } from "@/api/client";
 import { asApiError, localError } from "@/api/errors";
-import type { App, DeployLine } from "@/api/schema";
 import { currentOf, type Current, type Draft, NO_DRAFT, requestOf, sizeOf } from "@/screens/apps/settings/draft";
 import { isDeployed, NEW_RUN, resultOf, type Run, withLine } from "@/screens/deploy/run";
 import { onScopeLost, useScope } from "@/session/session";
+import type { App, DeployLine } from "@sdk/schema";
 
 interface Changes {
   draft: Draft;

@@ -1,7 +1,7 @@
 /** An app's environment as one list: its plain variables, its own secrets and the shared secrets that it gets. */
 
-import type { Secrets } from "@/api/schema";
 import { type Current, type Draft, VARIABLE, withSecret, withSetting } from "@/screens/apps/settings/draft";
+import type { Secrets } from "@sdk/schema";
 
 export interface Variable {
   name: string;

@@ -1,7 +1,6 @@
 import { SquareTerminal } from "lucide-react";
 import { useEffect, useState } from "react";
 
-import type { App } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Empty, ProblemAlert } from "@/components/states";
@@ -12,6 +11,7 @@ import { command } from "@/lib/command";
 import { onDemand } from "@/lib/onDemand";
 import { useConnection } from "@/live/connection";
 import type { Progress, Target } from "@/screens/apps/terminal/TerminalView";
+import type { App } from "@sdk/schema";
 
 const TerminalView = onDemand(async () => (await import("@/screens/apps/terminal/TerminalView")).TerminalView);
 

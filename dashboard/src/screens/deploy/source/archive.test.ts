@@ -3,12 +3,13 @@ import { execFileSync } from "node:child_process";
 
 import { expect, test } from "vitest";
 
+import { pack } from "@sdk/source/pack";
+import { select } from "@sdk/source/select";
+import { skimText } from "@sdk/source/text";
+import type { Bytes, Folder } from "@sdk/source/tree";
+
 import { openArchive } from "./archive";
 import { folderOf } from "./fixtures";
-import { pack } from "./pack";
-import { select } from "./select";
-import { skimText } from "./text";
-import type { Bytes, Folder } from "./tree";
 
 /** Run Python, whose archive modules the node reads with. The script writes to `out` and may read `given`. */
 function python(script: string, input?: Uint8Array): Bytes {

@@ -1,10 +1,20 @@
 /** Opening of a .zip, .tar or .tar.gz as a tree of files. */
 
 import { ApiError } from "@/api/errors";
+import { BLOCK_BYTES } from "@sdk/source/tar";
+import { skimText } from "@sdk/source/text";
+import {
+  type Bytes,
+  collect,
+  type FileEntry,
+  type Folder,
+  type Link,
+  sliceOf,
+  sourceError,
+  treeOf,
+} from "@sdk/source/tree";
 
-import { BLOCK_BYTES, isTarHeader, tarMembers } from "./tar";
-import { skimText } from "./text";
-import { type Bytes, collect, type FileEntry, type Folder, type Link, sliceOf, sourceError, treeOf } from "./tree";
+import { isTarHeader, tarMembers } from "./tar";
 import { zipMembers } from "./zip";
 
 /** A file or a symbolic link in an archive. The content of a link is its target. */

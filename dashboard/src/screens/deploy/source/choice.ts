@@ -1,7 +1,17 @@
 /** The ways in which a browser hands over a folder or an archive. */
 
+import {
+  type Entry,
+  type FileEntry,
+  fileOf,
+  type Folder,
+  once,
+  sourceError,
+  treeOf,
+  unreadable,
+} from "@sdk/source/tree";
+
 import { openArchive } from "./archive";
-import { type Entry, type FileEntry, fileOf, type Folder, once, sourceError, treeOf, unreadable } from "./tree";
 
 export interface Choice {
   /** The name of the folder or the archive. */

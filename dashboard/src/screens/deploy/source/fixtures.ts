@@ -1,7 +1,8 @@
 /** Projects in memory, for tests. */
 
+import { type Bytes, fileOf, type FileEntry, type Folder, type Link, treeOf } from "@sdk/source/tree";
+
 import type { Choice } from "./choice";
-import { type Bytes, fileOf, type FileEntry, type Folder, type Link, treeOf } from "./tree";
 
 export type Files = Record<string, string | Bytes | Blob | { link: string }>;
 

@@ -1,13 +1,13 @@
 /** A chosen folder or archive, with the manifests, .env files, Dockerfiles and compose files that it offers. */
 
-import type { Choice } from "./choice";
-import { idOf, projectIdOf } from "./git";
-import { isAlwaysLeftOut, isEnvFile } from "./select";
-import { skimText } from "./text";
-import { type FileEntry, type Folder, resolve, treeOf } from "./tree";
+import { idOf, projectIdOf } from "@sdk/source/git";
+import { MANIFEST_NAMES } from "@sdk/source/names";
+import { isAlwaysLeftOut, isEnvFile } from "@sdk/source/select";
+import { skimText } from "@sdk/source/text";
+import { type FileEntry, type Folder, resolve, treeOf } from "@sdk/source/tree";
 
-export const MANIFEST_NAMES = ["app.yaml", "app.yml"];
-export const COMPOSE_NAMES = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+import type { Choice } from "./choice";
+
 const COMPOSE_FILE = /^(docker-)?compose([.-](?!override\.).*)?\.ya?ml$/;
 const DOCKERFILE = /^(docker|container)file(\.(?!.*(ignore|md)$).+)?$|\.dockerfile$/i;
 const SEARCH_DEPTH = 3;

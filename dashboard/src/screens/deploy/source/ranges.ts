@@ -1,6 +1,6 @@
 /** Reading of many small ranges of an archive. Each read of a Blob is slow, so nearby ranges share one. */
 
-import { type Bytes, sliceOf } from "./tree";
+import { type Bytes, sliceOf } from "@sdk/source/tree";
 
 const PAGE_BYTES = 256 * 1024;
 const PAGES_MAX = 64;

@@ -6,13 +6,14 @@ import { join } from "node:path";
 
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 
+import { projectIdOf } from "@sdk/source/git";
+import { matches, parseRules } from "@sdk/source/patterns";
+import { FILES_MAX, select, type SelectOptions } from "@sdk/source/select";
+import { decodeText } from "@sdk/source/text";
+import { entryAt, fileAt, type FileEntry, type Folder } from "@sdk/source/tree";
+
 import { choiceOf, type Files, folderOf, utf16 } from "./fixtures";
-import { projectIdOf } from "./git";
-import { matches, parseRules } from "./patterns";
 import { openProject } from "./project";
-import { FILES_MAX, select, type SelectOptions } from "./select";
-import { decodeText } from "./text";
-import { entryAt, fileAt, type FileEntry, type Folder } from "./tree";
 
 async function paths(files: Files, source = ".", options?: SelectOptions) {
   return (await select(folderOf(files), [], source, options)).files.map((file) => file.path).sort();

@@ -1,16 +1,13 @@
-/** Reading and writing of tar headers. Source: POSIX.1-2017, "pax Interchange Format", and GNU tar's long names. */
+/** Reading of a tar archive. Source: POSIX.1-2017, "pax Interchange Format", and GNU tar's long names. */
+
+import { BLOCK_BYTES, checksumOf, paddingOf } from "@sdk/source/tar";
+import { binary, type Bytes, sourceError, streamOf } from "@sdk/source/tree";
 
 import type { Member } from "./archive";
 import { Ranges } from "./ranges";
-import { binary, type Bytes, sourceError, streamOf } from "./tree";
 
-export const BLOCK_BYTES = 512;
 const EXTENDED_BYTES_MAX = 64 * 1024;
 const HEADERS_MAX = 500_000;
-
-export function paddingOf(size: number): number {
-  return (BLOCK_BYTES - (size % BLOCK_BYTES)) % BLOCK_BYTES;
-}
 
 export function isTarHeader(block: Bytes): boolean {
   return block.length === BLOCK_BYTES && numberOf(block, 148, 8) === checksumOf(block);
@@ -86,31 +83,4 @@ function textOf(bytes: Bytes, start: number, length: number): string {
 
 function numberOf(block: Bytes, start: number, length: number): number {
   return parseInt(textOf(block, start, length).trim() || "0", 8);
-}
-
-function checksumOf(block: Bytes): number {
-  return block.reduce((sum, byte, index) => sum + (index >= 148 && index < 156 ? 32 : byte), 0);
-}
-
-/** Make the header blocks of a file. They hold no owner and no time, so the same files give the same archive. */
-export function fileHeader(path: string, size: number, executable: boolean): Bytes[] {
-  const header = headerBlock(path, size, executable ? 0o755 : 0o644, "0");
-  if (/^[ -~]{1,100}$/.test(path)) return [header];
-  const rest = new TextEncoder().encode(` path=${path}\n`).length;
-  const length = rest + String(rest + String(rest).length).length;
-  const record = new Uint8Array(length + paddingOf(length));
-  new TextEncoder().encodeInto(`${length} path=${path}\n`, record);
-  return [headerBlock("././@PaxHeader", length, 0, "x"), record, header];
-}
-
-function headerBlock(path: string, size: number, mode: number, type: string): Bytes {
-  const block = new Uint8Array(BLOCK_BYTES);
-  const put = (at: number, text: string) => new TextEncoder().encodeInto(text, block.subarray(at));
-  const octal = (value: number, digits: number) => value.toString(8).padStart(digits, "0");
-  put(0, path.replace(/[^ -~]/g, "?").slice(0, 100));
-  put(100, [octal(mode, 7), octal(0, 7), octal(0, 7), octal(size, 11), octal(0, 11)].join("\0"));
-  put(156, type);
-  put(257, "ustar\x0000");
-  put(148, `${octal(checksumOf(block), 6)}\0 `);
-  return block;
 }

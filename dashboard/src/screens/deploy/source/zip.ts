@@ -1,8 +1,9 @@
 /** Reading of a zip's directory. A file is inflated only when it is read. Source: PKWARE's APPNOTE, section 4.3. */
 
+import { binary, type Bytes, sliceOf, sourceError, streamOf } from "@sdk/source/tree";
+
 import type { Member } from "./archive";
 import { Ranges } from "./ranges";
-import { binary, type Bytes, sliceOf, sourceError, streamOf } from "./tree";
 
 const END_BYTES = 22;
 const DIRECTORY_BYTES_MAX = 64 * 1024 * 1024;

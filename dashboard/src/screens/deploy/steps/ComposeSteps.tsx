@@ -4,7 +4,6 @@ import { Rocket } from "lucide-react";
 import type { FormEvent } from "react";
 import { Link } from "wouter";
 
-import type { PlannedService, ServiceResult } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { ProblemAlert } from "@/components/states";
@@ -15,6 +14,7 @@ import { Button } from "@/components/ui/button";
 import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { Checkbox, Field, Input, Select, Textarea } from "@/components/ui/input";
 import { AppLink, useAppUrls } from "@/screens/apps/parts";
+import type { PlannedService, ServiceResult } from "@sdk/schema";
 
 import { composeCommand } from "../commands";
 import { canStart, type Compose, type ComposeOptions } from "../machine";

@@ -3,9 +3,9 @@ import { type ReactNode, useState } from "react";
 import { Sentence } from "@/components/text";
 import { Input } from "@/components/ui/input";
 import { formatBytes, plural } from "@/lib/format";
+import type { Selection } from "@sdk/source/select";
 
 import type { Project } from "../source/project";
-import type { Selection } from "../source/select";
 import { Disclosure, Warnings } from "./parts";
 
 const ROWS_MAX = 300;

@@ -1,6 +1,5 @@
 import { Rocket } from "lucide-react";
 
-import type { Plan } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Sentence } from "@/components/text";
@@ -9,6 +8,7 @@ import { Badge } from "@/components/ui/badge";
 import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { Checkbox } from "@/components/ui/input";
 import { cn } from "@/lib/cn";
+import type { Plan } from "@sdk/schema";
 
 import { commandsOf, envFilesOnlyTheCliUploads, fileNameOf, needsSaving } from "../commands";
 import { canStart, type Draft, type Review } from "../machine";

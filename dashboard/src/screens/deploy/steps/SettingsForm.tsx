@@ -2,10 +2,10 @@ import type { InputHTMLAttributes } from "react";
 
 import { Sentence } from "@/components/text";
 import { Checkbox, Field, Input, Select, Textarea } from "@/components/ui/input";
+import { isContainer } from "@sdk/source/containers";
+import { type Edits, isOff, type Manifest, readManifest } from "@sdk/source/manifest";
 
 import type { Draft } from "../machine";
-import { type Edits, isOff, type Manifest, readManifest } from "../manifest";
-import { isContainer } from "../source/containers";
 import { dispatch } from "../store";
 import { Disclosure } from "./parts";
 

@@ -12,11 +12,11 @@ import { Checkbox, Field, Select } from "@/components/ui/input";
 import { cn } from "@/lib/cn";
 import { plural } from "@/lib/format";
 import { useLive } from "@/live/topics";
+import { buildOf } from "@sdk/source/containers";
+import { readManifest } from "@sdk/source/manifest";
 
 import { warningsOf } from "../drafts";
 import { type Draft, textOf } from "../machine";
-import { readManifest } from "../manifest";
-import { buildOf } from "../source/containers";
 import type { Project } from "../source/project";
 import { chooseSettings, confirmSettings, dispatch, listFiles, useWizard } from "../store";
 import { FileLists, filesSummary } from "./FileLists";

@@ -1,7 +1,7 @@
 import { useEffect, useRef } from "react";
 
-import type { Problem } from "@/api/schema";
 import { cn } from "@/lib/cn";
+import type { Problem } from "@sdk/schema";
 
 interface YamlEditorProps {
   text: string;

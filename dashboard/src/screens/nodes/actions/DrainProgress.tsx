@@ -3,7 +3,6 @@ import { useEffect, useState } from "react";
 
 import { api, lines } from "@/api/client";
 import { type ApiError, asApiError } from "@/api/errors";
-import type { Node, NodeLeaving } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Loadable } from "@/components/states";
@@ -12,6 +11,7 @@ import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { command } from "@/lib/command";
 import { plural } from "@/lib/format";
 import { useConnection } from "@/live/connection";
+import type { Node, NodeLeaving } from "@sdk/schema";
 
 /** Show what remains on a draining node, until it is safe to remove. */
 export function DrainProgress({ node, onRemove }: { node: Node; onRemove: () => void }) {

@@ -3,12 +3,12 @@ import { useRef, useState } from "react";
 import { flushSync } from "react-dom";
 
 import { api, call } from "@/api/client";
-import type { Node } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
 import { Button } from "@/components/ui/button";
 import { Input } from "@/components/ui/input";
 import { command } from "@/lib/command";
 import { labelChanges, labelProblem, type LabelRow } from "@/screens/nodes/actions/labels";
+import type { Node } from "@sdk/schema";
 
 const BLANK: LabelRow = { key: "", value: "" };
 

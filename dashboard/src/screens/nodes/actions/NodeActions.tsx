@@ -1,6 +1,5 @@
 import { CircleOff, Ellipsis, type LucideIcon, Radar, RefreshCw, Sun, Tags, Trash2, Undo2 } from "lucide-react";
 
-import type { Node } from "@/api/schema";
 import { useBlocked } from "@/components/actions";
 import { Button } from "@/components/ui/button";
 import { DropdownMenu, DropdownMenuItem, DropdownMenuSeparator } from "@/components/ui/dropdown-menu";
@@ -9,6 +8,7 @@ import { RefreshDialog, RemoveHostedDialog, WakeDialog } from "@/screens/nodes/a
 import { LabelsDialog } from "@/screens/nodes/actions/LabelsDialog";
 import { canWake } from "@/screens/nodes/describe";
 import { useServices } from "@/screens/providers/data";
+import type { Node } from "@sdk/schema";
 
 /** An action that the user has chosen, and the node as it was at that moment. */
 export interface NodeRequest {

@@ -3,7 +3,6 @@ import { useLocation } from "wouter";
 
 import { api, call } from "@/api/client";
 import { ApiError } from "@/api/errors";
-import type { Node } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
 import { Alert } from "@/components/ui/alert";
 import { Checkbox, Field, Input } from "@/components/ui/input";
@@ -11,6 +10,7 @@ import { command } from "@/lib/command";
 import { plural } from "@/lib/format";
 import { useLive } from "@/live/topics";
 import { isResponding } from "@/screens/nodes/describe";
+import type { Node } from "@sdk/schema";
 
 interface DialogProps {
   node: Node;

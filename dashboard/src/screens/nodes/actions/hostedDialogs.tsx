@@ -3,7 +3,6 @@
 import { useState } from "react";
 
 import { api, call } from "@/api/client";
-import type { Node, NodeService, ProviderTask } from "@/api/schema";
 import { ActionDialog } from "@/components/actions";
 import { Alert } from "@/components/ui/alert";
 import { Checkbox, Field, Input } from "@/components/ui/input";
@@ -11,6 +10,7 @@ import { command } from "@/lib/command";
 import { RemoveDialog } from "@/screens/nodes/actions/dialogs";
 import { useProvider, useServices } from "@/screens/providers/data";
 import { TaskDialog } from "@/screens/providers/TaskDialog";
+import type { Node, NodeService, ProviderTask } from "@sdk/schema";
 
 interface DialogProps {
   node: Node;

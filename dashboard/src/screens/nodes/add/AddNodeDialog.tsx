@@ -2,7 +2,6 @@ import { type FormEvent, useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useAction } from "@/api/hooks";
-import type { Invite, TaskRequest } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { ProblemAlert } from "@/components/states";
 import { Button } from "@/components/ui/button";
@@ -14,6 +13,7 @@ import { EMPTY_DRAFT } from "@/screens/nodes/add/hosted";
 import { AddHostedDialog, HostedForm } from "@/screens/nodes/add/HostedForm";
 import { inviteLine } from "@/screens/nodes/add/joining";
 import { JoinSteps } from "@/screens/nodes/add/JoinSteps";
+import type { Invite, TaskRequest } from "@sdk/schema";
 
 const MINUTE_MS = 60_000;
 const LIFETIMES = {

@@ -1,6 +1,5 @@
 import type { ChangeEvent, FormEvent } from "react";
 
-import type { HostingProvider, TaskRequest } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { Loadable } from "@/components/states";
 import { Button } from "@/components/ui/button";
@@ -13,6 +12,7 @@ import { nameProblem } from "@/screens/nodes/add/joining";
 import { useProvider, useProviders, useServices, useVault } from "@/screens/providers/data";
 import { TaskDialog } from "@/screens/providers/TaskDialog";
 import { taskCommand, taskTitle } from "@/screens/providers/tasks";
+import type { HostingProvider, TaskRequest } from "@sdk/schema";
 
 interface FormProps {
   draft: HostedDraft;

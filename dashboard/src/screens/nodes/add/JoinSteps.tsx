@@ -2,7 +2,6 @@ import { CircleCheck, LoaderCircle } from "lucide-react";
 import { type ReactNode, useEffect, useState } from "react";
 import { Link } from "wouter";
 
-import type { Invite, Node } from "@/api/schema";
 import { CopyBox } from "@/components/Command";
 import { ProblemAlert } from "@/components/states";
 import { Sentence, Time } from "@/components/text";
@@ -15,6 +14,7 @@ import { useEvents } from "@/live/events";
 import { useLive } from "@/live/topics";
 import { arrivals, INSTALL_LINE, isLoopback, joinLine, localName, nameProblem } from "@/screens/nodes/add/joining";
 import { StateBadges } from "@/screens/nodes/badges";
+import type { Invite, Node } from "@sdk/schema";
 
 export function JoinSteps({ invite, uses, onClose }: { invite: Invite; uses: number; onClose: () => void }) {
   const nodes = useLive("nodes").data?.nodes ?? [];

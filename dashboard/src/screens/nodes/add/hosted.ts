@@ -1,6 +1,6 @@
 /** The form of a hosted node, and the task that it asks for. */
 
-import type { HostingProvider, NodeSource, TaskRequest } from "@/api/schema";
+import type { HostingProvider, NodeSource, TaskRequest } from "@sdk/schema";
 
 export interface HostedDraft {
   /** Empty until the user chooses one. */

@@ -1,7 +1,7 @@
 /** The command lines that add a node, and the detection of its arrival. */
 
-import type { Event, Node } from "@/api/schema";
 import { command } from "@/lib/command";
+import type { Event, Node } from "@sdk/schema";
 
 export const INSTALL_LINE = "pipx install .";
 

@@ -1,12 +1,12 @@
 import { CircleOff, Crown, LockKeyhole, type LucideIcon, Moon, Server, TriangleAlert, X } from "lucide-react";
 import { type KeyboardEvent, memo, useId } from "react";
 
-import type { Link, Node } from "@/api/schema";
 import type { Tone } from "@/components/ui/badge";
 import { cn } from "@/lib/cn";
 import { formatRoundTrip, isResponding, roleName, stateName, stateTone } from "@/screens/nodes/describe";
 import { type Layout, shorten, type Spot, spotAfterKey, type ZoneShape } from "@/screens/nodes/map/layout";
 import { navigate } from "@/shell/route";
+import type { Link, Node } from "@sdk/schema";
 
 const TONES: Record<Tone, string> = {
   success: "fill-success-soft text-success",

@@ -1,7 +1,6 @@
 import { ChevronDown } from "lucide-react";
 import { Link } from "wouter";
 
-import type { Links, Node } from "@/api/schema";
 import { Command } from "@/components/Command";
 import { Loading } from "@/components/states";
 import { Badge } from "@/components/ui/badge";
@@ -10,6 +9,7 @@ import { plural } from "@/lib/format";
 import { StateBadges } from "@/screens/nodes/badges";
 import { compareNames, formatRoundTrip, isResponding, listNames, roleName, TRANSPORTS } from "@/screens/nodes/describe";
 import { UnusedTransports } from "@/screens/nodes/UnusedTransports";
+import type { Links, Node } from "@sdk/schema";
 
 interface LinkPanelProps {
   node: Node;

@@ -3,7 +3,6 @@ import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import type { Link, Links, Node } from "@/api/schema";
 import { ProblemAlert } from "@/components/states";
 import { Card } from "@/components/ui/card";
 import { cn } from "@/lib/cn";
@@ -11,6 +10,7 @@ import { TRANSPORTS } from "@/screens/nodes/describe";
 import { Drawing, LINE_STYLES, zoneColor } from "@/screens/nodes/map/Drawing";
 import { type Layout, layOut } from "@/screens/nodes/map/layout";
 import { LinkPanel } from "@/screens/nodes/map/LinkPanel";
+import type { Link, Links, Node } from "@sdk/schema";
 
 const REFRESH_MS = 3000;
 const SETTLE_MS = 150;

@@ -5,9 +5,8 @@
  * rule ignores stays out too, unless the user asks for it.
  */
 
-import { formatBytes, plural } from "@/lib/format";
-
-import { repositoryAt } from "./git";
+import { formatBytes, plural } from "../format.js";
+import { repositoryAt } from "./git.js";
 import {
   asSource,
   enter,
@@ -17,25 +16,27 @@ import {
   ignoringRule,
   includesByName,
   ruleInAnyRepository,
-} from "./ignores";
-import { matches, parseRules } from "./patterns";
+} from "./ignores.js";
+import { matches, parseRules } from "./patterns.js";
 import {
   DEPTH_MAX,
   type Entry,
   entryAt,
   type FileEntry,
+  fileOf,
   type Folder,
   type Link,
   readable,
   resolve,
   sourceError,
+  treeOf,
   unreadable,
-} from "./tree";
+} from "./tree.js";
 
 export const FILES_MAX = 20_000;
 export const BYTES_MAX = 1024 * 1024 * 1024;
 export const PACKED_BYTES_MAX = 256 * 1024 * 1024;
-export const TOO_MUCH = "Add the files that the app does not need to .gitignore, and choose the source again.";
+export const TOO_MUCH = "Add the files that the app does not need to .gitignore, and try again.";
 
 const FOLDERS_MAX = 40_000;
 const SIZES_AT_ONCE = 64;
@@ -75,6 +76,8 @@ export interface SelectOptions {
   rule?: (path: string, isFolder: boolean) => string | undefined;
   /** Paths that the manifest asks for, even if they are .env files. */
   named?: string[];
+  /** Set for a tree on a disk, which shows every file. `top` is the folder whose ignore rules come first. */
+  disk?: { top: string[] };
 }
 
 export function isEnvFile(name: string): boolean {
@@ -84,6 +87,7 @@ export function isEnvFile(name: string): boolean {
 
 export async function isAlwaysLeftOut(entry: Entry): Promise<boolean> {
   if (ALWAYS_IGNORED.some((rule) => matches(rule, entry.name, entry.kind !== "file"))) return true;
+  if (entry.kind !== "file" && entry.hasFile) return entry.hasFile(VENV_MARK);
   return entry.kind === "folder" && (await entry.list()).get(VENV_MARK)?.kind === "file";
 }
 
@@ -108,7 +112,7 @@ export async function select(root: Folder, from: string[], source: string, optio
   const bytes = files.reduce((sum, file) => sum + file.size, 0);
   if (bytes > BYTES_MAX) throw tooLarge(`the source has ${formatBytes(bytes)}, and the limit is 1 GiB`, files);
   const { leftOut, envFiles } = walk;
-  const warnings = [...walk.warnings, ...(await unlistedFiles(root, found.path))];
+  const warnings = [...walk.warnings, ...(options.disk ? [] : await unlistedFiles(root, found.path))];
   return { files, leftOut, envFiles, bytes, warnings, isArchive: false } satisfies Selection;
 }
 
@@ -127,7 +131,8 @@ async function selectArchive(entry: FileEntry): Promise<Selection> {
 
 /** Walk the source. One that is ignored as a whole, such as a build folder, is packed anyway. */
 async function walkSource(root: Folder, path: string[], folder: Folder, options: SelectOptions): Promise<Walk> {
-  const ignores = await ignoresOf(root, path);
+  const top = options.disk?.top ?? [];
+  const ignores = await ignoresOf((await entryAt(root, top)) as Folder, path.slice(top.length));
   const kept = new Walk(root, { path: "", real: path, folder, ignores, linkedFrom: [] }, options);
   if (options.rule || !ignores.ignoredBy) await kept.run();
   if (options.rule || kept.files.some((file) => !PLACEHOLDERS.includes(file.entry.name))) return kept;
@@ -242,10 +247,12 @@ class Walk {
   }
 
   private async reason(path: string, entry: Entry, ignores: Ignores): Promise<string | undefined> {
-    const { rule } = this.options;
-    return rule && entry.name.toLowerCase() !== ".git"
-      ? rule(path, entry.kind === "folder")
-      : reasonToLeaveOut(entry, ignores);
+    const { rule, named, disk } = this.options;
+    if (!rule || entry.name.toLowerCase() === ".git") return reasonToLeaveOut(entry, ignores);
+    const isEnv = disk && entry.kind !== "folder" && isEnvFile(entry.name) && !named?.includes(path);
+    return (
+      rule(path, entry.kind === "folder") ?? (isEnv ? ruleInAnyRepository(ignores, entry.name)?.origin : undefined)
+    );
   }
 
   private take(path: string, entry: FileEntry): void {
@@ -265,6 +272,8 @@ class Walk {
   private async follow(place: Place, link: Link): Promise<Place[]> {
     const path = place.path + link.name;
     const linkedFrom = [...place.linkedFrom, place.real];
+    const missing = await link.missingTarget?.();
+    if (missing && (await this.wouldBeIgnored(missing.path, missing.isInside))) return this.skip(path, missing.path);
     const target = await resolve(this.root, place.real, link.name);
     if (typeof target === "string" || linkedFrom.some((from) => isWithin(from, target.path))) {
       const problems = { outside: "is outside the archive", missing: "does not exist" };
@@ -274,25 +283,47 @@ class Walk {
         hint: "Replace the link with a copy, or add it to .gitignore.",
       });
     }
-    const isInSource = isWithin(target.path, this.top.real);
-    let entry: Entry = isInSource ? this.top.folder : this.root;
-    let ignores = isInSource ? this.top.ignores : { ...(await ignoresOf(this.root, [])), own: [] };
-    for (const name of target.path.slice(isInSource ? this.top.real.length : 0)) {
-      entry = (await (entry as Folder).list()).get(name) as Entry;
-      if (await reasonToLeaveOut(entry, ignores)) {
-        this.warnings.push(`${path} is left out of the deploy, because it links to an ignored file.`);
-        this.leftOut.push({ path, reason: `links to ${target.path.join("/")}` });
-        return [];
-      }
-      if (entry.kind === "folder") ignores = await enter(ignores, entry);
-    }
+    const atTarget = await this.rulesAt(target.path);
+    if (!atTarget) return this.skip(path, target.path);
     if (target.entry.kind === "file") {
       this.take(path, target.entry);
       return [];
     }
-    ignores = await follow(place.ignores, link.name, ignores, target.entry);
+    const ignores = await follow(place.ignores, link.name, atTarget, target.entry);
     return [{ path: `${path}/`, real: target.path, folder: target.entry, ignores, linkedFrom }];
   }
+
+  private skip(path: string, target: string[]): Place[] {
+    this.warnings.push(`${path} is left out of the deploy, because it links to an ignored file.`);
+    this.leftOut.push({ path, reason: `links to ${target.join("/")}` });
+    return [];
+  }
+
+  /** Return the rules at a real path, or undefined if it is ignored. `absent` stands in for a part that is missing. */
+  private async rulesAt(path: string[], absent = emptyFolder): Promise<Ignores | undefined> {
+    const isInSource = isWithin(path, this.top.real);
+    let folder = isInSource ? this.top.folder : this.root;
+    let ignores = isInSource ? this.top.ignores : { ...(await ignoresOf(this.root, [])), own: [] };
+    for (const name of path.slice(isInSource ? this.top.real.length : 0)) {
+      const entry = (await folder.list()).get(name) ?? absent(name);
+      if (await reasonToLeaveOut(entry, ignores)) return undefined;
+      folder = entry.kind === "folder" ? entry : treeOf(name, []);
+      if (entry.kind === "folder") ignores = await enter(ignores, entry);
+    }
+    return ignores;
+  }
+
+  /** Return whether a broken link points into an ignored place, as in a clone that has no .venv yet. */
+  private async wouldBeIgnored(path: string[], isInside: boolean): Promise<boolean> {
+    if (!isInside) return path.some((name) => ALWAYS_IGNORED.some((rule) => matches(rule, name, true)));
+    const lastAsFile = (name: string) =>
+      name === path.at(-1) ? fileOf(name, () => Promise.resolve(new Blob())) : emptyFolder(name);
+    return !(await this.rulesAt(path)) || !(await this.rulesAt(path, lastAsFile));
+  }
+}
+
+function emptyFolder(name: string): Entry {
+  return treeOf(name, []);
 }
 
 async function reasonToLeaveOut(entry: Entry, ignores: Ignores): Promise<string | undefined> {

@@ -1,6 +1,8 @@
 /** A project's files as a tree that is read on demand, whether they come from a folder or from an archive. */
 
-import { localError } from "@/api/errors";
+import { FreecloudError, localError } from "../errors.js";
+import { chunksOf } from "../streams.js";
+import type { Repository } from "./git.js";
 
 export interface FileEntry {
   kind: "file";
@@ -15,13 +17,20 @@ export interface Folder {
   kind: "folder";
   name: string;
   list: () => Promise<Map<string, Entry>>;
+  /** On a disk: look for a file, even if the folder may not be listed. */
+  hasFile?: (name: string) => Promise<boolean>;
+  /** On a disk: read git's settings, which are partly outside the tree. `always` gives the user's without a repository. */
+  repository?: (always: boolean) => Promise<Repository | undefined>;
 }
 
-/** A symbolic link. Only archives show them. */
+/** A symbolic link. A browser sees them only in archives. */
 export interface Link {
   kind: "link";
   name: string;
   target: () => Promise<string>;
+  hasFile?: Folder["hasFile"];
+  /** On a disk: where the target of a broken link would be. The path is absolute unless it is inside the tree. */
+  missingTarget?: () => Promise<{ path: string[]; isInside: boolean } | undefined>;
 }
 
 export type Entry = FileEntry | Folder | Link;
@@ -124,17 +133,6 @@ export async function resolve(root: Folder, from: string[], relative: string) {
   return { path, entry: (await entryAt(root, path)) as FileEntry | Folder };
 }
 
-/** Yield a stream's chunks. Safari cannot iterate a stream itself. */
-export async function* chunksOf(stream: ReadableStream<Bytes>): AsyncGenerator<Bytes> {
-  const reader = stream.getReader();
-  try {
-    for (let next = await reader.read(); !next.done; next = await reader.read()) yield next.value;
-  } finally {
-    // A stream that failed has thrown its error above.
-    await Promise.allSettled([reader.cancel()]);
-  }
-}
-
 /** Collect a stream into a Blob, which the browser may keep on disk. Throws `tooLarge` beyond `bytesMax`. */
 export async function collect(stream: ReadableStream<Bytes>, bytesMax: number, tooLarge: Error): Promise<Blob> {
   const blobs: Blob[] = [];
@@ -167,6 +165,7 @@ export async function bytesOf(file: FileEntry, bytesMax: number): Promise<Bytes>
 }
 
 export function unreadable(path: string, cause: unknown) {
+  if (cause instanceof FreecloudError) return cause;
   // Browsers report a changed file or damaged data as a TypeError with a text such as "network error".
   const isExplained = cause instanceof Error && cause.name === "Error";
   return sourceError(`cannot read ${path}`, {

@@ -1,6 +1,6 @@
 /** Decoding of text files in the encodings that editors and shells save, as mesh/text_files.py does. */
 
-import { bytesOf, type FileEntry, sourceError } from "./tree";
+import { bytesOf, type FileEntry, sourceError } from "./tree.js";
 
 export const TEXT_BYTES_MAX = 256 * 1024;
 

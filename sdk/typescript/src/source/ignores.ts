@@ -1,9 +1,9 @@
 /** The ignore rules in force in one folder, as cli/git/ignores.py collects them. The chosen folder is the top. */
 
-import { repositoryAt } from "./git";
-import { matches, matchesAnyNameIn, parseRules, type Rule } from "./patterns";
-import { encodingOf } from "./text";
-import { binary, bytesOf, fileAt, type FileEntry, type Folder } from "./tree";
+import { repositoryAt } from "./git.js";
+import { matches, matchesAnyNameIn, parseRules, type Rule } from "./patterns.js";
+import { encodingOf } from "./text.js";
+import { binary, bytesOf, fileAt, type FileEntry, type Folder } from "./tree.js";
 
 const RULES_BYTES_MAX = 1024 * 1024;
 
@@ -17,6 +17,7 @@ export interface Ignores {
   /** The rule that ignores this folder or one above it. */
   ignoredBy?: Rule;
   ignoreCase: boolean;
+  precompose: boolean;
   /** Files in the index, and the folders that lead to them. */
   tracked: Set<string>;
   /** The rules of the repository that contains this one. */
@@ -77,15 +78,16 @@ export function includesByName(ignores: Ignores, name: string, isFolder: boolean
 }
 
 async function atTop(folder: Folder, shown: string): Promise<Ignores> {
-  const repository = await repositoryAt(folder);
-  const ignoreCase = repository?.ignoreCase ?? false;
-  const top: Ignores = { shown, prefix: "", rules: [], ignoreCase, tracked: new Set(), own: [] };
+  const repository = await (folder.repository?.(true) ?? repositoryAt(folder));
+  const { ignoreCase = false, precompose = true } = repository ?? {};
+  const top: Ignores = { shown, prefix: "", rules: [], ignoreCase, precompose, tracked: new Set(), own: [] };
   for (const tracked of (await repository?.tracked()) ?? []) {
     for (let path = folded(top, tracked); path && !top.tracked.has(path); path = path.replace(/\/?[^/]*$/, "")) {
       top.tracked.add(path);
     }
   }
-  return withGitignore(await withRules(top, repository?.exclude, ".git/info/exclude"), folder);
+  const withUsers = await withRules(top, repository?.userExclude, "the global ignore file");
+  return withGitignore(await withRules(withUsers, repository?.exclude, ".git/info/exclude"), folder);
 }
 
 function enterPlain(ignores: Ignores, folder: Folder): Promise<Ignores> {
@@ -123,7 +125,8 @@ function decidingRule(ignores: Ignores, name: string, isFolder: boolean): Rule |
 }
 
 function pathOf(ignores: Ignores, name: string): string {
-  return ignores.prefix + (/^[ -~]*$/.test(name) ? name : binary(new TextEncoder().encode(name.normalize("NFC"))));
+  if (/^[ -~]*$/.test(name)) return ignores.prefix + name;
+  return ignores.prefix + binary(new TextEncoder().encode(ignores.precompose ? name.normalize("NFC") : name));
 }
 
 function folded(ignores: Ignores, path: string): string {

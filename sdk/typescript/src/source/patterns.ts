@@ -3,7 +3,7 @@
  * because git matches bytes. Source: gitignore(5).
  */
 
-import { readable } from "./tree";
+import { readable } from "./tree.js";
 
 export interface Rule {
   /** The folder of the rule's file: empty, or ending in a slash. */

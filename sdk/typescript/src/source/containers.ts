@@ -5,11 +5,11 @@
  * here only keep files from being uploaded.
  */
 
-import type { Manifest } from "../manifest";
-import { parseRules } from "./patterns";
-import { select, type Selection, type SelectOptions } from "./select";
-import { skimText } from "./text";
-import { binary, type Folder, resolve } from "./tree";
+import type { Manifest } from "./manifest.js";
+import { parseRules } from "./patterns.js";
+import { select, type Selection, type SelectOptions } from "./select.js";
+import { skimText } from "./text.js";
+import { binary, type Folder, resolve } from "./tree.js";
 
 export const NO_FILES: Selection = { files: [], leftOut: [], envFiles: [], bytes: 0, warnings: [], isArchive: false };
 

@@ -1,8 +1,9 @@
 /** Packing of the selected files into the .tar.gz that a node takes. */
 
-import { PACKED_BYTES_MAX, type SelectedFile, type Selection, tooLarge } from "./select";
-import { BLOCK_BYTES, fileHeader, paddingOf } from "./tar";
-import { binary, type Bytes, bytesOf, chunksOf, collect, SMALL_FILE_BYTES, streamOf, unreadable } from "./tree";
+import { chunksOf } from "../streams.js";
+import { PACKED_BYTES_MAX, type SelectedFile, type Selection, tooLarge } from "./select.js";
+import { BLOCK_BYTES, fileHeader, paddingOf } from "./tar.js";
+import { binary, type Bytes, bytesOf, collect, SMALL_FILE_BYTES, streamOf, unreadable } from "./tree.js";
 
 const READ_AHEAD = 32;
 /** Opening a file takes about as long as packing this many bytes. */

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { readManifest, withEdits, withoutSecrets } from "./manifest";
+import { readManifest, withEdits, withoutSecrets } from "./manifest.js";
 
 const TEXT = `# Our shop
 name: shop # short

@@ -1,0 +1,119 @@
+/** Apps: deploys, settings, replicas and logs. */
+
+import {
+  deployGit,
+  deployImage,
+  type DeployOptions,
+  type GitSource,
+  type ImageSource,
+  rollout,
+  type RolloutOptions,
+} from "./deploy.js";
+import { localError } from "./errors.js";
+import { specific, usage } from "./errorTree.js";
+import { type CallOptions, route } from "./exchange.js";
+import { type LogOptions, logsOf } from "./logs.js";
+import type { Mesh } from "./mesh.js";
+import type * as api from "./schema.js";
+
+const GIT_URL = /^((https?|ssh|git):\/\/|[\w.-]+@[\w.-]+:)/i;
+
+export type DeployFolder = (mesh: Mesh, folder: string, options: DeployOptions) => Promise<api.DeployLine>;
+
+export interface SettingsOptions extends RolloutOptions {
+  /** Keys that return to the manifest's value. */
+  unset?: string[];
+  /** Keys that are removed, even if the manifest has them. */
+  remove?: string[];
+  secrets?: Record<string, string>;
+  removeSecrets?: string[];
+}
+
+export class Apps {
+  readonly #mesh: Mesh;
+  readonly #deployFolder?: DeployFolder;
+
+  constructor(mesh: Mesh, deployFolder?: DeployFolder) {
+    this.#mesh = mesh;
+    this.#deployFolder = deployFolder;
+  }
+
+  async list(): Promise<api.AppSummary[]> {
+    return (await this.#mesh.json<api.Apps>("GET", "/v1/apps")).apps;
+  }
+
+  async get(name: string): Promise<api.App> {
+    return this.#mesh.json("GET", route`/v1/apps/${name}`);
+  }
+
+  /** Deploy a folder, a Git repository or an image, and wait until it is healthy. Throws DeployError otherwise. */
+  async deploy(source: string | GitSource | ImageSource, options: DeployOptions = {}): Promise<api.DeployLine> {
+    if (typeof source === "string" && GIT_URL.test(source)) source = { git: source };
+    if (!source) throw usage("the source of a deploy is empty");
+    if (typeof source !== "string") {
+      if ("git" in source) return deployGit(this.#mesh, source, options);
+      if ("image" in source) return deployImage(this.#mesh, source.image, options);
+      throw usage("the source of a deploy must be a path, { git } or { image }");
+    }
+    if (!this.#deployFolder) throw usage("a browser cannot deploy a folder", { hint: "pass { git } or { image }" });
+    try {
+      return await this.#deployFolder(this.#mesh, source, options);
+    } catch (error) {
+      throw specific(error);
+    }
+  }
+
+  async settings(name: string): Promise<api.Setting[]> {
+    return (await this.get(name)).settings ?? [];
+  }
+
+  /** Change settings, such as `{ "env.MODE": "fast" }`, in one release, and wait until it is healthy. */
+  async set(name: string, values: Record<string, string | number | boolean>, options: SettingsOptions = {}) {
+    const set = Object.fromEntries(Object.entries(values).map(([key, value]) => [key, settingText(key, value)]));
+    const { unset, remove, secrets, removeSecrets } = options;
+    const body = { set, unset, remove, secrets, remove_secrets: removeSecrets };
+    return rollout(this.#mesh, route`/v1/apps/${name}/settings`, body, options);
+  }
+
+  async scale(name: string, replicas: number): Promise<api.Scaled> {
+    return this.#mesh.json("POST", route`/v1/apps/${name}/scale`, { body: { replicas } });
+  }
+
+  /** Replace the replicas one by one, and wait for the last. */
+  async restart(name: string, options: CallOptions & { onProgress?: (line: api.RestartLine) => void } = {}) {
+    const call = { ...options, method: "POST", path: route`/v1/apps/${name}/restart` };
+    const last = await this.#mesh.progress<api.RestartLine>(call, (line) => !!line.outcome, options.onProgress);
+    if (last.outcome !== "restarted") throw localError("failed", last.text);
+    return last;
+  }
+
+  async stop(name: string): Promise<api.AppStopped> {
+    return this.#mesh.json("POST", route`/v1/apps/${name}/stop`);
+  }
+
+  async start(name: string, options: RolloutOptions = {}): Promise<api.DeployLine> {
+    return rollout(this.#mesh, route`/v1/apps/${name}/start`, undefined, options);
+  }
+
+  /** Start a rollback to the release `to`, or to the previous one. */
+  async rollback(name: string, to?: number): Promise<api.RolledBack> {
+    return this.#mesh.json("POST", route`/v1/apps/${name}/rollback`, { body: { to } });
+  }
+
+  async releases(name: string): Promise<api.ReleaseDetails[]> {
+    return (await this.#mesh.json<api.Releases>("GET", route`/v1/apps/${name}/releases`)).releases;
+  }
+
+  logs(name: string, options: LogOptions = {}): AsyncGenerator<api.LogLine> {
+    return logsOf(this.#mesh, name, options);
+  }
+
+  async remove(name: string): Promise<api.AppRemoved> {
+    return this.#mesh.json("DELETE", route`/v1/apps/${name}`);
+  }
+}
+
+function settingText(key: string, value: unknown): string {
+  if (typeof value === "string" || typeof value === "number" || typeof value === "boolean") return String(value);
+  throw usage(`the value of ${key} must be a string, a number or a boolean`, { hint: "use `unset` or `remove`" });
+}

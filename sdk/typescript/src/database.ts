@@ -1,0 +1,185 @@
+/** SQL over HTTP. */
+
+import { streamCut, usage } from "./errorTree.js";
+import type { Call, CallOptions, Reply } from "./exchange.js";
+import { afterWrite, type Mesh, WORK_TIMEOUT_MS } from "./mesh.js";
+import type { QueryColumn, QueryResult } from "./schema.js";
+import { decoderOf, encodeParameter } from "./values.js";
+
+const NOTICES_MAX = 1000;
+
+export type Row = Record<string, unknown>;
+
+export interface DatabaseOptions extends CallOptions {
+  database?: string;
+  role?: string;
+  /** Let the node refuse writes, so that the statement can be repeated at another node. */
+  readOnly?: boolean;
+}
+
+export interface Result<R = Row> {
+  /** A repeated name gets a number, as in `id` and `id_2`. */
+  columns: QueryColumn[];
+  rows: R[];
+  /** The command tag, such as `UPDATE 3`. */
+  tag: string;
+  /** The number of rows that were returned or changed, if the tag has one. */
+  count?: number;
+  notices: string[];
+}
+
+export class Database {
+  readonly #mesh: Mesh;
+  readonly #options: DatabaseOptions;
+
+  constructor(mesh: Mesh, options: DatabaseOptions = {}) {
+    this.#mesh = mesh;
+    this.#options = options;
+  }
+
+  /** Return a handle whose statements use these options. */
+  with(options: DatabaseOptions): Database {
+    return new Database(this.#mesh, { ...this.#options, ...options });
+  }
+
+  /**
+   * Run a statement and return all of its rows, up to 64 MiB.
+   *
+   * Without parameters and `readOnly`, `sql` may hold several statements; the result is that of the last.
+   */
+  async query<R = Row>(sql: string, ...parameters: unknown[]): Promise<Result<R>> {
+    return this.#mesh.call(this.#callOf(sql, parameters.length ? parameters : undefined), async (reply) => {
+      const reader = new PartReader<R>(reply.bounded());
+      let rows: R[] = [];
+      for (let part; (part = await reader.next());) {
+        if (part.isFirst) rows = [];
+        for (const row of part.rows) rows.push(row);
+      }
+      const { columns, notices, tag = "" } = reader;
+      const count = / (\d+)$/.exec(tag)?.[1];
+      return { columns, rows, tag, count: count === undefined ? undefined : Number(count), notices };
+    });
+  }
+
+  /** Start one statement, and return its rows as they arrive. Iterate over them, or close the stream. */
+  async stream<R = Row>(sql: string, ...parameters: unknown[]): Promise<RowStream<R>> {
+    const call = this.#callOf(sql, parameters);
+    return this.#mesh.call(call, async (reply) => {
+      const reader = new PartReader<R>(reply);
+      const first = await reader.next();
+      if (reader.tag !== undefined) await reader.next(); // releases the connection
+      return new RowStream(reader, first?.rows ?? [], call);
+    });
+  }
+
+  #callOf(sql: string, values: unknown[] | undefined): Call {
+    const { database, role, readOnly = false, signal, timeoutMs = WORK_TIMEOUT_MS } = this.#options;
+    const parameters = values?.map(encodeParameter);
+    // An older node refuses the field `read_only`.
+    const body = { sql, parameters, database, role, as_text: true, read_only: readOnly || undefined };
+    return { method: "POST", path: "/v1/db/query", body, isRead: readOnly, signal, timeoutMs };
+  }
+}
+
+/** The rows of a running statement. Leaving early cancels a read-only one; any other is read to its end. */
+export class RowStream<R = Row> implements AsyncIterable<R> {
+  readonly #reader: PartReader<R>;
+  readonly #call: Call;
+  #first: R[] | undefined;
+  #hasEnded = false;
+
+  constructor(reader: PartReader<R>, first: R[], call: Call) {
+    this.#reader = reader;
+    this.#first = first;
+    this.#call = call;
+  }
+
+  get columns(): QueryColumn[] {
+    return this.#reader.columns;
+  }
+
+  /** The command tag, once the statement has finished. */
+  get tag(): string | undefined {
+    return this.#reader.tag;
+  }
+
+  get notices(): string[] {
+    return this.#reader.notices;
+  }
+
+  async *[Symbol.asyncIterator](): AsyncGenerator<R> {
+    let rows = this.#first;
+    if (!rows) throw usage("the rows of a stream can be read only once");
+    this.#first = undefined;
+    try {
+      for (; rows; rows = (await this.#reader.next())?.rows) for (const row of rows) yield row;
+    } catch (error) {
+      this.#hasEnded = true;
+      throw error;
+    } finally {
+      await this.close();
+    }
+  }
+
+  async close(): Promise<void> {
+    this.#first = undefined;
+    if (this.#hasEnded) return;
+    this.#hasEnded = true;
+    if (this.#call.isRead) return this.#reader.reply.close();
+    try {
+      while (await this.#reader.next());
+    } catch (error) {
+      throw afterWrite(error, this.#call);
+    }
+  }
+}
+
+/** Decodes the parts of a result. A statement's first part has its columns, and its last part its tag. */
+class PartReader<R> {
+  columns: QueryColumn[] = [];
+  notices: string[] = [];
+  tag: string | undefined;
+  private readonly lines: AsyncGenerator<QueryResult, void>;
+  private decoders: ((text: string) => unknown)[] = [];
+  private template: Row = {};
+  private isOpen = false;
+
+  constructor(readonly reply: Reply) {
+    this.lines = reply.lines();
+  }
+
+  async next(): Promise<{ rows: R[]; isFirst: boolean } | undefined> {
+    const { value: part } = await this.lines.next();
+    if (!part && this.isOpen) throw streamCut("the result ended before its statement did");
+    if (!part) return undefined;
+    const isFirst = !this.isOpen;
+    // COPY TO STDOUT has one text for each row, and no columns.
+    if (isFirst) this.describe(part.columns ?? (part.rows.length ? [{ name: "line", type: "text" }] : []));
+    this.isOpen = part.tag === null;
+    this.tag = part.tag ?? undefined;
+    this.notices = [...this.notices, ...part.notices].slice(-NOTICES_MAX);
+    return { rows: part.rows.map((values) => this.rowOf(values as (string | null)[])), isFirst };
+  }
+
+  private describe(columns: QueryColumn[]): void {
+    const [given, used] = [new Set(columns.map((column) => column.name)), new Set<string>()];
+    this.columns = columns.map((column) => {
+      let name = column.name;
+      for (let number = 2; used.has(name) || (number > 2 && given.has(name));) name = `${column.name}_${number++}`;
+      used.add(name);
+      return { ...column, name };
+    });
+    this.decoders = columns.map((column) => decoderOf(column.type));
+    // In a copy of this object, even a column named __proto__ is an ordinary property.
+    this.template = Object.fromEntries(this.columns.map((column) => [column.name, null]));
+  }
+
+  private rowOf(values: (string | null)[]): R {
+    const row = { ...this.template };
+    this.columns.forEach(({ name }, index) => {
+      const text = values[index];
+      if (typeof text === "string") row[name] = this.decoders[index]?.(text);
+    });
+    return row as R;
+  }
+}

@@ -1,0 +1,106 @@
+import { once } from "node:events";
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
+import type { AddressInfo } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { text } from "node:stream/consumers";
+
+import { expect, onTestFinished, test } from "vitest";
+
+import { connect, OutcomeUnknownError, StreamCutError, UnavailableError, UsageError } from "./index.js";
+
+const token = `fct_1_secret_${"0".repeat(64)}`;
+const PART = { columns: [{ name: "n", type: "int4" }], rows: [["1"]], tag: null, notices: [] };
+
+type Handler = (response: ServerResponse, request: IncomingMessage) => unknown;
+
+/** Start a server for each handler. Returns a client of them, and the requests that each has received. */
+async function meshOf(...handlers: Handler[]) {
+  const seen = handlers.map((): string[] => []);
+  const addresses = handlers.map(async (handler, index) => {
+    const server = createServer((request, response) => {
+      seen[index]?.push(request.url ?? "");
+      void text(request).then(() => handler(response, request));
+    });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    onTestFinished(() => server.close().closeAllConnections());
+    return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  });
+  return { cloud: connect(await Promise.all(addresses), { token }), seen };
+}
+
+const linesOf = (...lines: object[]) => lines.map((line) => `${JSON.stringify(line)}\n`).join("");
+const answer = (...lines: object[]): Handler => (response) => response.end(linesOf(...lines));
+const cutAfter = (content: string): Handler => (response) => response.write(content, () => response.destroy());
+const hangUp: Handler = (response) => response.destroy();
+const silent: Handler = () => {};
+const unavailable = (code: string): Handler => (response) =>
+  response.writeHead(503).end(JSON.stringify({ code, title: code, status: 503, kind: "unavailable" }));
+const done = answer({ ...PART, tag: "SELECT 1" });
+
+test.each([
+  ["hangs up", hangUp],
+  ["is silent", silent],
+  ["is cut within the result", cutAfter(linesOf(PART))],
+  ["ends the result without a tag", answer(PART)],
+  ["does not know the outcome", unavailable("outcome-unknown")],
+  ["is behind a proxy that lost it", ((response) => response.writeHead(502).end("<html>")) as Handler],
+])("if a node %s, a read moves on and a write does not", async (_, failing) => {
+  const timeoutMs = failing === silent ? 1000 : undefined;
+  const writing = await meshOf(failing, done);
+  await expect(writing.cloud.db.with({ timeoutMs }).query("x")).rejects.toThrow(OutcomeUnknownError);
+  expect(writing.seen[1]).toEqual([]);
+  const reading = await meshOf(failing, done);
+  expect((await reading.cloud.db.with({ timeoutMs, readOnly: true }).query("x")).rows).toEqual([{ n: 1 }]);
+});
+
+test("a write that was refused unperformed moves on, unless its stream is used up", async () => {
+  expect((await (await meshOf(unavailable("no-quorum"), done)).cloud.db.query("x")).count).toBe(1);
+  const { cloud, seen } = await meshOf(unavailable("no-quorum"), answer({}));
+  const upload = cloud.storage.upload(new Blob(["x"]).stream(), { bucket: "b", key: "k" });
+  await expect(upload).rejects.toThrow(UnavailableError);
+  expect(seen[1]).toEqual([]);
+});
+
+test("a signal cancels a call without moving on", async () => {
+  const controller = new AbortController();
+  const { cloud, seen } = await meshOf(() => controller.abort(new Error("enough")), done);
+  await expect(cloud.request("GET", "/v1/status", { signal: controller.signal })).rejects.toThrow("enough");
+  expect(seen[1]).toEqual([]);
+});
+
+test("a download of an object that changes raises, and leaves the old file", async () => {
+  const folder = mkdtempSync(join(tmpdir(), "sdk-"));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  writeFileSync(join(folder, "a"), "old");
+  const { cloud } = await meshOf((response, request) => {
+    if (request.headers["if-match"] === '"1"') return response.writeHead(412).end('{"code":"precondition","title":""}');
+    return cutAfter("half")(response.writeHead(200, { etag: '"1"', "content-length": 8 }), request);
+  });
+  await expect(cloud.storage.download("a", join(folder, "a"))).rejects.toThrow(StreamCutError);
+  expect([readdirSync(folder), readFileSync(join(folder, "a"), "utf8")]).toEqual([["a"], "old"]);
+});
+
+test.each([
+  [["1a", "2b", "2b", "2c", "3d"], "a b b c d"],
+  [["4e"], "a b lines e"],
+])("a followed log that continues with %j yields %s", async (replayed, expected) => {
+  const lineOf = ([at, text]: string) => ({ at, text, node: "n", replica: "r", stream: "stdout" });
+  const { cloud } = await meshOf(cutAfter(linesOf(lineOf("1a"), lineOf("2b"))), answer(...replayed.map(lineOf)));
+  const words: unknown[] = [];
+  for await (const line of cloud.apps.logs("shop", { follow: true })) {
+    if (words.push(line.text.split(" ")[0]) === expected.split(" ").length) break;
+  }
+  expect(words.join(" ")).toBe(expected);
+});
+
+test.each(["", "example.test", "http://example.test", "https://a/path", token])("the address %j is refused", (node) => {
+  expect(() => connect(node, { token })).toThrow(UsageError);
+});
+
+test.each(["", "..", "\ud800"])("the name %j is refused before a request", async (name) => {
+  const { cloud, seen } = await meshOf(done);
+  await expect(cloud.apps.remove(name)).rejects.toThrow(UsageError);
+  expect(seen).toEqual([[]]);
+});

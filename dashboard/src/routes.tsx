@@ -7,7 +7,6 @@ import { Card } from "@/components/ui/card";
 import { onDemand } from "@/lib/onDemand";
 import { AppScreen } from "@/screens/apps/AppScreen";
 import { AppsScreen } from "@/screens/apps/AppsScreen";
-import { CredentialsScreen } from "@/screens/credentials/CredentialsScreen";
 import { DeployScreen } from "@/screens/deploy/DeployScreen";
 import { LogsScreen } from "@/screens/logs/LogsScreen";
 import { EventsScreen } from "@/screens/events/EventsScreen";
@@ -15,6 +14,9 @@ import { NodeScreen } from "@/screens/nodes/NodeScreen";
 import { NodesScreen } from "@/screens/nodes/NodesScreen";
 import { OverviewScreen } from "@/screens/overview/OverviewScreen";
 
+const CredentialsScreen = onDemand(
+  async () => (await import("@/screens/credentials/CredentialsScreen")).CredentialsScreen,
+);
 const FilesScreen = onDemand(async () => (await import("@/screens/files/FilesScreen")).FilesScreen);
 const SqlScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).SqlScreen);
 const TablesScreen = onDemand(async () => (await import("@/screens/sql/tables/TablesScreen")).TablesScreen);

@@ -115,7 +115,7 @@ export class Reply {
     }
   }
 
-  async *lines<T>(): AsyncGenerator<T> {
+  async *lines<T>(): AsyncGenerator<T, void> {
     try {
       yield* readLines<T>(this.chunks);
     } catch (error) {

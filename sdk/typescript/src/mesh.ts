@@ -40,6 +40,11 @@ export class Mesh {
     for (const endpoint of this.#endpoints) endpoint.close?.();
   }
 
+  /** Start the next call at the next address. */
+  moveOn(): void {
+    this.#current = (this.#current + 1) % this.#endpoints.length;
+  }
+
   /** Run an action at the node that last worked, and then at each other one while `mayMove` allows it. */
   async atAnyNode<T>(action: (send: Send) => Promise<T>, mayMove: (error: unknown) => boolean): Promise<T> {
     const failures: unknown[] = [];
@@ -51,7 +56,7 @@ export class Mesh {
         this.#current = index;
         return result;
       } catch (error) {
-        if (isNodeFailure(error) && this.#current === index) this.#current = (index + 1) % this.#endpoints.length;
+        if (isNodeFailure(error) && this.#current === index) this.moveOn();
         if (!mayMove(error)) throw error;
         failures.push(error);
       }
@@ -109,6 +114,7 @@ export class Mesh {
       if (Date.now() - openedAt > STABLE_MS) failures = 0;
       const delay = RECONNECT_DELAYS_MS[failures++];
       if (delay === undefined) throw failure;
+      this.moveOn();
       await sleep(delay, call.signal);
     }
   }

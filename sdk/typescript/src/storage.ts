@@ -181,6 +181,7 @@ class Download implements OpenObject {
   async #resume(offset: number): Promise<Reply> {
     const title = `the download ended after ${offset} of ${this.size} bytes, and cannot be continued`;
     const headers = { "if-match": `"${this.etag}"`, range: `bytes=${offset}-` };
+    this.#mesh.moveOn();
     const reply = await this.#mesh
       .call({ ...this.#call, headers }, (opened) => opened)
       .catch((error: unknown) => {

@@ -31,12 +31,21 @@ async function meshOf(...handlers: Handler[]) {
 }
 
 const linesOf = (...lines: object[]) => lines.map((line) => `${JSON.stringify(line)}\n`).join("");
-const answer = (...lines: object[]): Handler => (response) => response.end(linesOf(...lines));
-const cutAfter = (content: string): Handler => (response) => response.write(content, () => response.destroy());
+const answer =
+  (...lines: object[]): Handler =>
+  (response) =>
+    response.end(linesOf(...lines));
+const cutAfter =
+  (content: string): Handler =>
+  (response) =>
+    response.write(content, () => response.destroy());
 const hangUp: Handler = (response) => response.destroy();
+const badGateway: Handler = (response) => response.writeHead(502).end("<html>");
 const silent: Handler = () => {};
-const unavailable = (code: string): Handler => (response) =>
-  response.writeHead(503).end(JSON.stringify({ code, title: code, status: 503, kind: "unavailable" }));
+const unavailable =
+  (code: string): Handler =>
+  (response) =>
+    response.writeHead(503).end(JSON.stringify({ code, title: code, status: 503, kind: "unavailable" }));
 const done = answer({ ...PART, tag: "SELECT 1" });
 
 test.each([
@@ -45,7 +54,7 @@ test.each([
   ["is cut within the result", cutAfter(linesOf(PART))],
   ["ends the result without a tag", answer(PART)],
   ["does not know the outcome", unavailable("outcome-unknown")],
-  ["is behind a proxy that lost it", ((response) => response.writeHead(502).end("<html>")) as Handler],
+  ["is behind a proxy that lost it", badGateway],
 ])("if a node %s, a read moves on and a write does not", async (_, failing) => {
   const timeoutMs = failing === silent ? 1000 : undefined;
   const writing = await meshOf(failing, done);

@@ -51,6 +51,7 @@ from bench import (
     sql_schema,
     streaming,
     transports,
+    typescript_sdk,
     volumes,
 )
 from bench.harness import Claim
@@ -89,6 +90,7 @@ _MODULES = (
     sql_kept,
     index,
     space,
+    typescript_sdk,
     backup,
     sql,
     sql_postgres,

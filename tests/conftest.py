@@ -33,7 +33,12 @@ TEST_DEADLINE_S = 300
 
 MACHINE_WIDE = frozenset({"acceptance", "browser", "e2e", "scheduler_runtime", "test_http_ws.py", "test_programs.py"})
 
-ONE_MESH = ("tests/acceptance/shared/", "tests/acceptance/postgres/", "tests/browser/")
+ONE_MESH = (
+    "tests/acceptance/shared/",
+    "tests/acceptance/postgres/",
+    "tests/browser/",
+    "tests/acceptance/typescript_sdk/",
+)
 """The tests of each of these folders share a mesh, so one worker runs them."""
 
 # `make test` says the same of the same code, on however slow a machine; `make fuzz` explores

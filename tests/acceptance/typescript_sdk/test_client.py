@@ -1,0 +1,213 @@
+"""The TypeScript SDK, installed from its package, against three nodes over TLS."""
+
+import re
+import socket
+
+import pytest
+
+from tests.acceptance.typescript_sdk.apps import SERVER, write_app
+from tests.acceptance.typescript_sdk.conftest import tls_mesh
+from tests.e2e.cluster import command_environment
+from tests.e2e.typescript_sdk import MODULES, SOURCES, checked, run, variables_of
+
+
+def test_the_guide_compiles_and_prints_what_it_says(project, variables):
+    code = "".join(re.findall(r"```ts\n(.*?)```", (SOURCES / "README.md").read_text(), re.DOTALL))
+    (project / "guide.ts").write_text(code)
+    write_app(project / "shop")
+    (project / "report.pdf").write_bytes(bytes(range(256)) * 4000)
+    flags = ("--strict", "--module", "nodenext", "--target", "es2022", "--skipDefaultLibCheck")
+    checked(MODULES / ".bin/tsc", *flags, "guide.ts", cwd=project)
+    printed = checked("node", "guide.js", cwd=project, env=command_environment(None, variables))
+    assert printed.splitlines() == re.findall(r"console\.log.*; // (.*)", code)
+    assert (project / "copy.pdf").read_bytes() == (project / "report.pdf").read_bytes()
+
+
+def test_values_come_back_exactly(js):
+    js(r"""
+    const json = { big: 2n ** 70n, fine: new sdk.Decimal("0.12345678901234567890"), text: '1234567890123456789"' };
+    const bytes = Uint8Array.from({ length: 256 }, (_, byte) => byte);
+    for (const [type, given, expected = given] of [
+      ["int8", -(2n ** 63n)], ["int4", 7], ["float8", 0.1], ["float8", -Infinity], ["float8", NaN], ["bool", false],
+      ["numeric", "12345678901234567890.1234567890"], ["text", "'; é😀\\"], ["text", null], ["date", "2024-02-29"],
+      ["date", new Date("2024-02-29T23:30Z"), "2024-02-29"], ["timestamptz", "2024-02-29T01:02:03.123456Z"],
+      ["timestamptz", new Date(1500), "1970-01-01T00:00:01.5Z"], ["timestamp", "2024-02-29T01:02:03.000001"],
+      ["timestamptz", "infinity"], ["uuid", "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"], ["bytea", bytes],
+      ["jsonb", json], ["json", json], ["jsonb", sdk.json([1, "a"]), [1, "a"]], ["jsonb", sdk.json("a"), "a"],
+      ["text[]", ["NULL", null, "", 'a,"b\\}', " x "]], ["int8[]", [[1n, 2n], [null, 4n]]], ["int4[]", []],
+      ["bytea[]", [bytes]], ["jsonb[]", [{ a: 1 }]], ["numeric[]", ["1.10"]],
+    ]) assert.deepEqual((await cloud.db.query(`SELECT $1::${type} AS v`, given)).rows, [{ v: expected }], type);
+    const twice = await cloud.db.query('SELECT 0; SELECT 1 AS a, 2 AS a, 3 AS a_2, 4 AS "__proto__"');
+    assert.deepEqual(Object.entries(twice.rows[0]), [["a", 1], ["a_3", 2], ["a_2", 3], ["__proto__", 4]]);
+    await assert.rejects(cloud.db.query("SELECT $1", undefined), sdk.UsageError);
+    """)
+
+
+def test_a_statement_runs_even_if_its_rows_are_not_read(js):
+    js("""
+    await cloud.db.query("CREATE TABLE unread (n int PRIMARY KEY)");
+    await cloud.db.stream("INSERT INTO unread VALUES (0)");
+    const many = "INSERT INTO unread SELECT generate_series(1, 2000) RETURNING repeat('x', 1000)";
+    for await (const row of await cloud.db.stream(many)) break;
+    assert.deepEqual((await cloud.db.query("SELECT count(*) FROM unread")).rows, [{ count: 2001n }]);
+    await assert.rejects(cloud.db.with({ readOnly: true }).query("DELETE FROM unread"), { sqlstate: "25006" });
+    await assert.rejects(cloud.db.with({ database: "absent" }).query("SELECT 1"), sdk.SqlError);
+    assert.equal((await cloud.db.query("DELETE FROM unread")).count, 2001);
+    """)
+
+
+def test_files_keep_their_keys_and_lists_page(js, tmp_path):
+    program = """
+    const { storage } = cloud, bucket = "keys", keys = ["a/../b", "a//c", "q?x=1#y%41", "é 😀"];
+    await storage.createBucket(bucket);
+    for (const key of keys) await storage.upload(Buffer.from(key), { bucket, key });
+    assert.deepEqual((await all(storage.list({ bucket, pageSize: 3 }))).map((each) => each.key), keys);
+    for (const key of keys) assert.equal(await (await storage.read(key, { bucket })).text(), key);
+    await storage.rename(keys[0], "new", { bucket });
+    assert.match((await storage.share("new", { bucket })).url, /keys.new/);
+    async function* broken() { yield Buffer.alloc(100_000); throw new Error("disk on fire"); }
+    await assert.rejects(storage.upload(broken(), { bucket, key: "half" }), { detail: "disk on fire" });
+    await assert.rejects(storage.download("half", process.env.TO + "/half", { bucket }), sdk.MissingError);
+    await assert.rejects(storage.upload(Buffer.alloc(30e6), { bucket: "none", key: "a" }), { code: "bucket.missing" });
+    await storage.upload(new Blob([]).stream(), { bucket, key: "empty" });
+    assert.equal((await storage.read("empty", { bucket })).size, 0);
+    for await (const { key } of storage.list({ bucket })) await storage.remove(key, { bucket });
+    await storage.removeBucket(bucket);
+    assert.ok(!(await storage.buckets()).some((each) => each.name === bucket));
+    """
+    js(program, TO=str(tmp_path))
+    assert not list(tmp_path.iterdir())
+
+
+def test_each_failure_has_its_own_error(js, tmp_path):
+    crashing = write_app(tmp_path / "crash", "rollout: {deadline: 3s}", "raise SystemExit('no such table')")
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        program = """
+        const [, id, secret, pin] = token.split("_");
+        const status = (at, ...parts) => sdk.connect(at, { token: ["fct", id, ...parts].join("_") }).status();
+        await assert.rejects(status(nodes, "wrong", pin), { name: "TokenError", code: "token", status: 401 });
+        await assert.rejects(status(nodes, "wrong", "0".repeat(64)), { name: "PinError", code: "pin" });
+        assert.equal((await status(nodes[2], secret, pin)).node.name, "n3");
+        await assert.rejects(status([process.env.DEAD, process.env.DEAD], secret, pin), sdk.UnreachableError);
+        await assert.rejects(cloud.db.query("SELECT 1/0"), { name: "SqlError", code: "sql.22012", sqlstate: "22012" });
+        await assert.rejects(cloud.apps.get("absent"), { name: "MissingError", code: "not-found", status: 404 });
+        const failure = await cloud.apps.deploy(process.env.APP).catch((error) => error);
+        assert.ok(failure instanceof sdk.DeployError, failure);
+        assert.match(failure.log.join(), /no such table/);
+        assert.ok(!(await import("node:util")).inspect(cloud, { depth: 20, showHidden: true }).includes(secret));
+        """
+        js(program, APP=crashing, DEAD=f"https://127.0.0.1:{unused.getsockname()[1]}")
+
+
+def test_the_local_socket_and_a_token_file_are_the_defaults(project, mesh, variables, tmp_path):
+    program = "console.log((await sdk.connect().status()).node.name)"
+    assert run(project, program, {"FREECLOUD_HOME": str(mesh.nodes[1].home)}) == "n2\n"
+    (tmp_path / "token").write_text(variables["FREECLOUD_TOKEN"] + "\r\n", encoding="utf-16")
+    remote = {"FREECLOUD_NODE": variables["FREECLOUD_NODE"], "FREECLOUD_TOKEN_FILE": str(tmp_path / "token")}
+    assert run(project, program, remote) == "n1\n"
+
+
+@pytest.mark.soak
+def test_an_app_is_managed_from_deploy_to_removal(js, mesh, git, tmp_path):
+    folder = write_app(tmp_path / "managed")
+    assert mesh.nodes[0].run("deploy", folder).status == 0
+    (tmp_path / "other").mkdir()
+    program = """
+    const { apps, secrets, domains } = cloud, app = "managed";
+    await assert.rejects(apps.deploy(process.env.OTHER), sdk.ConflictError);
+    await apps.deploy(process.env.APP, { secrets: { API_KEY: "own" } });
+    assert.ok((await all(apps.logs(app, { lines: 9999 }))).some((line) => line.text.startsWith("listening")));
+    const { release } = await apps.set(app, { "env.A": 1 }, { secrets: { B: "b" } });
+    assert.equal((await apps.settings(app)).find((each) => each.key === "env.A").value, "1");
+    await secrets.set("C", "c", { app });
+    await secrets.remove("B", { app });
+    assert.ok((await secrets.list({ app })).some((each) => each.name === "C"));
+    await secrets.set("SHARED", "s");
+    assert.deepEqual((await secrets.list()).map((each) => each.name), ["SHARED"]);
+    await secrets.remove("SHARED");
+    await apps.set(app, {}, { unset: ["env.A"] });
+    assert.equal((await apps.scale(app, 2)).replicas, 2);
+    assert.equal((await apps.restart(app)).outcome, "restarted");
+    assert.equal((await apps.stop(app)).changed, true);
+    assert.equal((await apps.start(app)).outcome, "healthy");
+    await apps.rollback(app, release);
+    assert.ok((await apps.releases(app)).length >= 4);
+    await domains.add("managed.test", app);
+    assert.ok((await domains.list(app)).some((each) => each.name === "managed.test"));
+    await domains.remove("managed.test");
+    assert.deepEqual(await cloud.volumes.list(app), []);
+    assert.equal((await cloud.nodes.get((await cloud.nodes.list())[0].name)).state, "alive");
+    assert.ok((await cloud.events.list()).length && (await cloud.request("GET", "/v1/events")).length);
+    assert.equal((await apps.deploy(process.env.GIT, { name: "cloned" })).outcome, "healthy");
+    // The registry of these nodes is a closed port.
+    await assert.rejects(apps.deploy({ image: "absent" }), { code: /^(registry|deploy|sandbox)/ });
+    await apps.remove("cloned");
+    await apps.remove(app);
+    """
+    repository = git.repository("cloned")
+    repository.commit({"app.py": SERVER, "Procfile": "web: python3 app.py"})
+    js(program, APP=folder, OTHER=write_app(tmp_path / "other" / "managed"), GIT=repository.url)
+
+
+@pytest.mark.soak
+def test_a_volume_is_restored_from_a_snapshot(js, tmp_path):
+    program = """
+    await cloud.apps.deploy(process.env.APP, { name: "renamed" });
+    const { snapshot } = await cloud.volumes.snapshot("renamed");
+    assert.ok((await cloud.volumes.snapshots("renamed")).length);
+    assert.equal((await cloud.volumes.restore("renamed", snapshot)).phase, "done");
+    """
+    js(program, APP=write_app(tmp_path / "kept", "volumes: {data: {path: data}}"))
+
+
+KILL_FIRST_NODE = """
+const cloud = sdk.connect(), early = () => sdk.connect(), { APP, LATER, PID } = process.env;
+await cloud.apps.deploy(APP);
+await cloud.db.query("CREATE TABLE kept (n int PRIMARY KEY)");
+const content = (await import("node:crypto")).randomBytes(24e6);
+await cloud.storage.upload(content, { key: "large" });
+
+const log = early().apps.logs("ticker", { follow: true, lines: 9999 }), ticks = [];
+const readTicks = async (count) => {
+  for (const end = ticks.length + count; ticks.length < end; ) {
+    const { text } = (await log.next()).value;
+    assert.doesNotMatch(text, /may be missing/);
+    if (text.startsWith("tick")) ticks.push(Number(text.slice(5)));
+  }
+};
+await readTicks(5);
+const events = early().events.follow();
+await events.next();
+const download = await early().storage.open("large");
+const rows = await early().db.stream("SELECT repeat('x', 1000) FROM generate_series(1, 200000)");
+const write = early().db.query("INSERT INTO kept SELECT 1 FROM pg_sleep(60)").catch((error) => error);
+const running = "SELECT 1 FROM pg_stat_activity WHERE query LIKE 'INSERT INTO kept%'";
+while (!(await cloud.db.query(running)).count);
+const written = (await all(cloud.apps.logs("ticker", { lines: 9999 }))).length;
+
+process.kill(Number(PID), "SIGKILL");
+assert.ok((await write) instanceof sdk.OutcomeUnknownError, await write);
+await assert.rejects(all(rows), { name: "StreamCutError", code: "stream-cut" });
+assert.ok(Buffer.concat(await all(download)).equals(content));
+await readTicks(written + 40);
+assert.deepEqual(ticks, ticks.map((_, index) => index));
+while ((await events.next()).value.kind !== "reconnected");
+await Promise.all([log.return(), events.return()]);
+
+// A read waits for the new leader. Each new client starts at the dead node, which its token pins.
+assert.deepEqual((await early().db.with({ readOnly: true }).query("SELECT * FROM kept")).rows, []);
+assert.equal((await early().db.query("INSERT INTO kept VALUES (2)")).count, 1);
+assert.equal((await cloud.storage.upload(Buffer.from("after"), { key: "after" })).size_bytes, 5);
+assert.equal((await early().apps.deploy(LATER)).outcome, "healthy");
+"""
+
+
+@pytest.mark.soak
+def test_work_continues_while_the_first_node_is_killed(project, tmp_path):
+    with tls_mesh() as mesh:
+        mesh.nodes[1].client.post("/v1/nodes/n2/labels", {"labels": ["runs=apps"]})
+        on_n2 = "constraints: {runs: apps}"
+        apps = {"APP": write_app(tmp_path / "ticker", on_n2), "LATER": write_app(tmp_path / "later", on_n2)}
+        run(project, KILL_FIRST_NODE, variables_of(mesh) | apps | {"PID": str(mesh.nodes[0].pid)})
+        assert mesh.nodes[0].pid is None

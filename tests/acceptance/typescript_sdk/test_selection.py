@@ -1,0 +1,103 @@
+"""The SDK and the CLI pack the same files of a folder, with the same modes, and refuse the same folders."""
+
+import io
+import os
+import re
+import subprocess
+import sys
+import tarfile
+
+import pytest
+
+from bench.meshes import scratch
+from tests.e2e.git_server import ENVIRONMENT
+
+NOBODY = 65534
+
+# Each drops root after its imports, so that permissions apply.
+CLI = f"""
+import os, sys
+from pathlib import Path
+from cli.commands.pack import pack
+if os.geteuid() == 0:
+    os.setuid({NOBODY})
+pack(Path(sys.argv[1]), sys.stdout.buffer, Path.cwd())
+"""
+SDK = f"""
+const {{ selectFiles }} = await import(process.argv[2] + "/node/folder.js");
+const {{ pack }} = await import(process.argv[2] + "/source/pack.js");
+if (process.geteuid() === 0) process.setuid({NOBODY});
+const archive = await pack(await selectFiles(process.argv[1], "."), () => {{}}, new AbortController().signal);
+process.stdout.write(new Uint8Array(await archive.arrayBuffer()));
+"""
+
+REPOSITORY = r"""
+git init -q; mkdir -p app/sub app/closed app/node_modules/x app/env shared
+printf '*.log\r\n/app/closed/\nsecret*\n' > .gitignore; echo '*.tmp' > .git/info/exclude
+printf '[includeIf "gitdir:top/"]\npath = more\n' > ~/.gitconfig; printf '[core]\nexcludesFile = "~/mine"' > ~/more
+echo '*.swp' > ~/mine; echo x > shared/lib.py; touch shared/a.log secret.key
+cd app; printf '!keep.log\n/own.txt\n' > .gitignore
+touch main.py a.log keep.log tracked.log own.txt a.tmp a.swp .env é.py sub/own.txt sub/a.pyc closed/x env/pyvenv.cfg
+git add -f tracked.log own.txt; echo '#!/bin/sh' > run; chmod 744 run; echo '#!/bin/sh' > plain; chmod 655 plain
+chmod 0 closed a.log; mkfifo pipe.log
+ln -s ../shared shared; ln -s "$PWD/main.py" absolute; ln -s ../secret.key key; ln -s .venv/bin/python python
+ln -s gone.log latest; ln -s /absent/.venv/bin/pip pip; mkdir ~/v; touch ~/v/pyvenv.cfg; ln -s ~/v tools
+"""
+KEPT = ".env .gitignore absolute keep.log main.py plain run shared/lib.py sub/own.txt tracked.log é.py"
+WORK_TREE = """
+git init -q ../main; cd ../main; mkdir app; touch app/a.log app/b.log app/main.py; git add .; git commit -qm first
+echo '*.log' > .git/info/exclude; git worktree add -q ../top; cd ../top; touch app/c.log
+git update-index --split-index; git -c splitIndex.maxPercentChange=100 rm -q --cached app/b.log
+"""
+APP = "mkdir app; touch app/main.py; "
+CASES = {
+    "repository": (REPOSITORY, KEPT),
+    "work-tree": (WORK_TREE, "a.log main.py"),
+    "no-repository": (
+        APP + "mkdir -p ~/.config/git; echo a > ~/.config/git/ignore; echo b > .gitignore; echo c > ../.gitignore;"
+        "touch app/a app/b app/c lib; ln -s ../lib app/lib",
+        "c lib main.py",
+    ),
+    "ignored-source": (APP + "git init -q; printf 'app/\\n*.map' > .gitignore; touch app/a.map", "main.py"),
+    "nested": (
+        APP + "git init -q; printf '.env\\nb' > .gitignore; git init -q app/n; touch app/n/.env app/n/b",
+        "main.py n/b",
+    ),
+    "link-outside": (APP + "git init -q; touch ../private; ln -s ../../private app/link", None),
+    "link-hidden": (APP + "touch .private; ln -s ../.private app/link", None),
+    "link-broken": (APP + "ln -s absent app/link", None),
+    "link-loop": (APP + "ln -s . app/link", None),
+    "unreadable-file": (APP + "touch app/link; chmod 0 app/link", None),
+    "unreadable-folder": (APP + "mkdir app/link; chmod 0 app/link", None),
+    "special-file": (APP + "mkfifo app/link", None),
+}
+
+
+def members(archive: bytes) -> dict[str, tuple[int, bytes]]:
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        return {member.name: (member.mode, tar.extractfile(member).read()) for member in tar}
+
+
+@pytest.mark.soak_except("repository", "work-tree", "link-outside", "unreadable-file")
+@pytest.mark.parametrize("case", CASES)
+def test_the_sdk_packs_what_the_cli_packs(project, case):
+    script, expected = CASES[case]
+    with scratch() as folder:
+        for name in ("top", "home"):
+            (folder / name).mkdir()
+        variables = {key: value for key, value in ENVIRONMENT.items() if key != "GIT_CONFIG_GLOBAL"}
+        variables |= {"HOME": str(folder / "home"), "LANG": "C.UTF-8"}
+        options = {"cwd": folder / "top", "env": variables, "capture_output": True, "timeout": 120, "umask": 0o022}
+        made = subprocess.run(["sh", "-ec", script], **options)
+        assert made.returncode == 0, made.stderr
+        cli = subprocess.run([sys.executable, "-c", CLI, "app"], **options)
+        built = os.fspath(project / "node_modules/freecloud-sdk/dist")
+        sdk = subprocess.run(["node", "--input-type=module", "--eval", SDK, "app", built], **options)
+    if expected is None:
+        for done in (cli, sdk):
+            assert re.search(rb"(cannot (deploy|read)|denied:) \S*link", done.stderr), done.stderr
+        assert (cli.returncode, sdk.returncode) == (1, 1)
+    else:
+        assert (cli.returncode, sdk.returncode) == (0, 0), (cli.stderr + sdk.stderr).decode()
+        assert members(sdk.stdout) == members(cli.stdout)
+        assert sorted(members(sdk.stdout)) == expected.split()

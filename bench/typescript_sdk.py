@@ -40,7 +40,7 @@ def measure(run: Run) -> None:
     if why := typescript_sdk.missing() or (None if apart.can_be_apart() else "needs a network namespace"):
         raise NotMeasuredError(why)
     apart.move_apart()
-    size_mb, rows = run.count * 10, run.count * 10_000
+    size_mb, rows = run.count * 10 * ("file" in run.parts), run.count * 10_000 * ("rows" in run.parts)
     basis = f"{size_mb} MB, {rows:,} rows"
     with scratch() as folder, unmeasured(), cluster(folder / "mesh") as mesh:
         project = typescript_sdk.install(folder)
@@ -57,7 +57,7 @@ def measure(run: Run) -> None:
         run.figure(Figure("files that came back changed", int(differs), "", basis, 1, counted=True))
 
 
-CLAIM = Claim("typescript_sdk", __doc__ or "", measure, smoke=5, full=100, realtime=False)
+CLAIM = Claim("typescript_sdk", __doc__ or "", measure, smoke=5, full=100, realtime=False, parts=("file", "rows"))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -8,6 +8,8 @@ import { decoderOf, encodeParameter } from "./values.js";
 
 const NOTICES_MAX = 1000;
 
+type Texts = (string | null)[];
+
 export type Row = Record<string, unknown>;
 
 export interface DatabaseOptions extends CallOptions {
@@ -53,7 +55,7 @@ export class Database {
       let rows: R[] = [];
       for (let part; (part = await reader.next());) {
         if (part.isFirst) rows = [];
-        for (const row of part.rows) rows.push(row);
+        for (const values of part.rows) rows.push(reader.rowOf(values));
       }
       const { columns, notices, tag = "" } = reader;
       const count = / (\d+)$/.exec(tag)?.[1];
@@ -85,10 +87,10 @@ export class Database {
 export class RowStream<R = Row> implements AsyncIterable<R> {
   readonly #reader: PartReader<R>;
   readonly #call: Call;
-  #first: R[] | undefined;
+  #first: Texts[] | undefined;
   #hasEnded = false;
 
-  constructor(reader: PartReader<R>, first: R[], call: Call) {
+  constructor(reader: PartReader<R>, first: Texts[], call: Call) {
     this.#reader = reader;
     this.#first = first;
     this.#call = call;
@@ -112,7 +114,7 @@ export class RowStream<R = Row> implements AsyncIterable<R> {
     if (!rows) throw usage("the rows of a stream can be read only once");
     this.#first = undefined;
     try {
-      for (; rows; rows = (await this.#reader.next())?.rows) for (const row of rows) yield row;
+      for (; rows; rows = (await this.#reader.next())?.rows) for (const values of rows) yield this.#reader.rowOf(values);
     } catch (error) {
       this.#hasEnded = true;
       throw error;
@@ -148,7 +150,7 @@ class PartReader<R> {
     this.lines = reply.lines();
   }
 
-  async next(): Promise<{ rows: R[]; isFirst: boolean } | undefined> {
+  async next(): Promise<{ rows: Texts[]; isFirst: boolean } | undefined> {
     const { value: part } = await this.lines.next();
     if (!part && this.isOpen) throw streamCut("the result ended before its statement did");
     if (!part) return undefined;
@@ -158,7 +160,7 @@ class PartReader<R> {
     this.isOpen = part.tag === null;
     this.tag = part.tag ?? undefined;
     this.notices = [...this.notices, ...part.notices].slice(-NOTICES_MAX);
-    return { rows: part.rows.map((values) => this.rowOf(values as (string | null)[])), isFirst };
+    return { rows: part.rows as Texts[], isFirst };
   }
 
   private describe(columns: QueryColumn[]): void {
@@ -174,7 +176,8 @@ class PartReader<R> {
     this.template = Object.fromEntries(this.columns.map((column) => [column.name, null]));
   }
 
-  private rowOf(values: (string | null)[]): R {
+  /** Decode a row when it is needed. Decoding a whole part at once makes the heap grow. */
+  rowOf(values: Texts): R {
     const row = { ...this.template };
     this.columns.forEach(({ name }, index) => {
       const text = values[index];

@@ -11,11 +11,12 @@ import { useConnection } from "@/live/connection";
 import { subscribe } from "@/live/topics";
 import { useSession } from "@/session/session";
 import type { App, DeployLine, Detection, Secrets } from "@sdk/schema";
+import type { DetectRequest } from "@sdk/source/detect";
 import { readManifest } from "@sdk/source/manifest";
 
 import { DeployScreen } from "./DeployScreen";
 import { initial } from "./machine";
-import { type DetectRequest, node } from "./node";
+import { node } from "./node";
 import { choiceOf, type Files } from "./source/fixtures";
 import { enterScreen, openSource, useWizard } from "./store";
 

@@ -2,10 +2,11 @@
 
 import type { ApiError } from "@/api/errors";
 import type { App, Detection, Plan, ProjectPlan } from "@sdk/schema";
+import type { DetectRequest } from "@sdk/source/detect";
 import { type Edits, withEdits } from "@sdk/source/manifest";
 import type { Selection } from "@sdk/source/select";
 
-import type { DetectRequest, ProjectRequest } from "./node";
+import type { ProjectRequest } from "./node";
 import { NEW_RUN, type Run } from "./run";
 import { changeSecrets, NO_SECRETS, type Secrets, type SecretsChange } from "./secrets";
 import type { Project } from "./source/project";

@@ -127,7 +127,7 @@ test.each([
 ])("a node that %s does not sign the browser out", async (_, respond) => {
   const tab = await openTab("first");
   mesh.overrides.set(OTHER, respond);
-  await expect(tab.credentialFor(OTHER)).rejects.toMatchObject({ name: "ApiError" });
+  await expect(tab.credentialFor(OTHER)).rejects.toMatchObject({ name: "FreecloudError" });
   expect(tab.state().phase).toBe("signed-in");
 });
 

@@ -114,7 +114,8 @@ export class RowStream<R = Row> implements AsyncIterable<R> {
     if (!rows) throw usage("the rows of a stream can be read only once");
     this.#first = undefined;
     try {
-      for (; rows; rows = (await this.#reader.next())?.rows) for (const values of rows) yield this.#reader.rowOf(values);
+      for (; rows; rows = (await this.#reader.next())?.rows)
+        for (const values of rows) yield this.#reader.rowOf(values);
     } catch (error) {
       this.#hasEnded = true;
       throw error;

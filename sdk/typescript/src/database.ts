@@ -3,12 +3,11 @@
 import { streamCut, usage } from "./errorTree.js";
 import type { Call, CallOptions, Reply } from "./exchange.js";
 import { afterWrite, type Mesh, WORK_TIMEOUT_MS } from "./mesh.js";
-import type { QueryColumn, QueryResult } from "./schema.js";
+import { parsePart, type Part, type Texts } from "./parts.js";
+import type { QueryColumn } from "./schema.js";
 import { decoderOf, encodeParameter } from "./values.js";
 
 const NOTICES_MAX = 1000;
-
-type Texts = (string | null)[];
 
 export type Row = Record<string, unknown>;
 
@@ -87,10 +86,10 @@ export class Database {
 export class RowStream<R = Row> implements AsyncIterable<R> {
   readonly #reader: PartReader<R>;
   readonly #call: Call;
-  #first: Texts[] | undefined;
+  #first: Iterable<Texts> | undefined;
   #hasEnded = false;
 
-  constructor(reader: PartReader<R>, first: Texts[], call: Call) {
+  constructor(reader: PartReader<R>, first: Iterable<Texts>, call: Call) {
     this.#reader = reader;
     this.#first = first;
     this.#call = call;
@@ -142,26 +141,26 @@ class PartReader<R> {
   columns: QueryColumn[] = [];
   notices: string[] = [];
   tag: string | undefined;
-  private readonly lines: AsyncGenerator<QueryResult, void>;
+  private readonly lines: AsyncGenerator<Part, void>;
   private decoders: ((text: string) => unknown)[] = [];
   private template: Row = {};
   private isOpen = false;
 
   constructor(readonly reply: Reply) {
-    this.lines = reply.lines();
+    this.lines = reply.lines(parsePart);
   }
 
-  async next(): Promise<{ rows: Texts[]; isFirst: boolean } | undefined> {
+  async next(): Promise<{ rows: Iterable<Texts>; isFirst: boolean } | undefined> {
     const { value: part } = await this.lines.next();
     if (!part && this.isOpen) throw streamCut("the result ended before its statement did");
     if (!part) return undefined;
     const isFirst = !this.isOpen;
     // COPY TO STDOUT has one text for each row, and no columns.
-    if (isFirst) this.describe(part.columns ?? (part.rows.length ? [{ name: "line", type: "text" }] : []));
+    if (isFirst) this.describe(part.columns ?? (part.hasRows ? [{ name: "line", type: "text" }] : []));
     this.isOpen = part.tag === null;
     this.tag = part.tag ?? undefined;
     this.notices = [...this.notices, ...part.notices].slice(-NOTICES_MAX);
-    return { rows: part.rows as Texts[], isFirst };
+    return { rows: part.rows, isFirst };
   }
 
   private describe(columns: QueryColumn[]): void {
@@ -177,7 +176,7 @@ class PartReader<R> {
     this.template = Object.fromEntries(this.columns.map((column) => [column.name, null]));
   }
 
-  /** Decode a row when it is needed. Decoding a whole part at once makes the heap grow. */
+  /** Decode a row when it is needed. */
   rowOf(values: Texts): R {
     const row = { ...this.template };
     this.columns.forEach(({ name }, index) => {

@@ -4,7 +4,7 @@ import type { Endpoint, HttpResponse, Source } from "./endpoint.js";
 import { errorOfResponse, FreecloudError, localProblem } from "./errors.js";
 import { LimitError, specific, streamCut, usage } from "./errorTree.js";
 import { formatBytes } from "./format.js";
-import { readLines } from "./streams.js";
+import { type Parse, readLines } from "./streams.js";
 
 const DOCUMENT_BYTES_MAX = 64 * 1024 * 1024;
 const PROBLEM_BYTES_MAX = 1024 * 1024;
@@ -115,9 +115,9 @@ export class Reply {
     }
   }
 
-  async *lines<T>(): AsyncGenerator<T, void> {
+  async *lines<T>(parse?: Parse): AsyncGenerator<T, void> {
     try {
-      yield* readLines<T>(this.chunks);
+      yield* readLines<T>(this.chunks, parse);
     } catch (error) {
       throw error instanceof SyntaxError ? streamCut("a line of the response is incomplete", error) : specific(error);
     }

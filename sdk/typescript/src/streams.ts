@@ -16,22 +16,24 @@ export async function* chunksOf<T>(stream: ReadableStream<T>): AsyncGenerator<T>
   }
 }
 
+export type Parse = (line: string) => unknown;
+
 /** Yield the JSON object of each line. Throws the problem with which the node ended the stream. */
-export async function* readLines<T>(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<T> {
+export async function* readLines<T>(chunks: AsyncIterable<Uint8Array>, parse: Parse = JSON.parse): AsyncGenerator<T> {
   const decoder = new TextDecoder();
   let rest = "";
   for await (const chunk of chunks) {
     const parts = decoder.decode(chunk, { stream: true }).split("\n");
     parts[0] = rest + parts[0];
     rest = parts.pop() ?? "";
-    for (const part of parts) if (part) yield parseLine<T>(part);
+    for (const part of parts) if (part) yield checked<T>(parse(part));
     if (rest.length > LINE_LENGTH_MAX) throw localError("protocol", "a line of the response exceeds 128 MiB");
   }
-  if (rest) yield parseLine<T>(rest);
+  if (rest) yield checked<T>(parse(rest));
 }
 
-function parseLine<T>(text: string): T {
-  const line = JSON.parse(text) as object;
+function checked<T>(parsed: unknown): T {
+  const line = parsed as object;
   if ("problem" in line && isProblem(line.problem)) throw new FreecloudError(line.problem);
   return line as T;
 }

@@ -39,6 +39,9 @@ def test_values_come_back_exactly(js):
     ]) assert.deepEqual((await cloud.db.query(`SELECT $1::${type} AS v`, given)).rows, [{ v: expected }], type);
     const twice = await cloud.db.query('SELECT 0; SELECT 1 AS a, 2 AS a, 3 AS a_2, 4 AS "__proto__"');
     assert.deepEqual(Object.entries(twice.rows[0]), [["a", 1], ["a_3", 2], ["a_2", 3], ["__proto__", 4]]);
+    const text = '"rows": [["]\\', name = '"rows": [';
+    const named = await cloud.db.query(`SELECT $1::text AS "${name.replaceAll('"', '""')}"`, text);
+    assert.deepEqual(named.rows, [{ [name]: text }]);
     await assert.rejects(cloud.db.query("SELECT $1", undefined), sdk.UsageError);
     """)
 

@@ -172,7 +172,7 @@ class SettingChange(TypedDict):
 
 
 class SettingsPlan(TypedDict):
-    """What a change of an app's settings would do."""
+    """The preview of a change to an app's settings."""
 
     app: str  # App name
     base: int  # The current release; send it as `base` to apply the change only to this release

@@ -37,7 +37,7 @@ class AppLogin(TypedDict):
 
 
 class DatabaseLogins(TypedDict):
-    """Where this node serves SQL over TCP, and how the apps log in."""
+    """This node's SQL address, and the logins of the apps."""
 
     host: str  # Host name or IP address, without brackets
     port: int  # TCP port

@@ -188,7 +188,9 @@ def busy_mesh(own_mesh):
 def test_a_drain_moves_replicas_and_can_be_undone(blank_page, busy_mesh):
     page, first = blank_page, busy_mesh.nodes[0]
     sign_in(page, first)
-    expect(page.get_by_role("list", name="Apps")).to_contain_text(re.compile("whereamiRelease 1 · .*3/3 replicasRunning"))
+    expect(page.get_by_role("list", name="Apps")).to_contain_text(
+        re.compile("whereamiRelease 1 · .*3/3 replicasRunning")
+    )
     requests = page.locator("[data-chart=Requests] [data-series='2xx']")
     wait_until("requests are charted", lambda: first.get("whereami")[0] == 200 and requests.count())
     check_screen(page, "overview-busy")

@@ -30,7 +30,7 @@ UNPERFORMED = frozenset({"unavailable", "no-quorum", "unreachable", "postgres.un
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Request:
-    """What to send.
+    """An API request, which can be sent to several nodes in turn.
 
     Args:
         content: Returns the size and the bytes of a binary body, once for each attempt.

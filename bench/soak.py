@@ -2,7 +2,7 @@
 
 The tests run first, then the simulator, then every benchmark. Each part is a separate process, so that none inherits
 another's memory, priority or children. A part that fails is logged with its exit status, and the run continues.
-`--smoke` uses small sizes, and `--only NAME` selects parts. The tables in docs/measurements.md summarize these logs.
+`--smoke` uses small sizes, and `--only NAME` selects parts. docs/reference/measurements.md summarizes the logs.
 
 An interrupted run resumes: a part that has passed with the same code and command is skipped, unless `--again` is given.
 Remove `.soak/` to restart the parts that save their own progress (`--keep`).

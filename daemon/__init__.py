@@ -1,7 +1,7 @@
 """The node's process: its settings, membership, features and HTTP API.
 
 `daemon.startup.supervisor.run_node` runs a node, and `daemon.client.Client` calls its API. The folders form layers,
-which docs/architecture.md describes.
+which docs/design/architecture.md describes.
 """
 
 __path__.append(f"{__path__[0]}/compat")  # see `daemon.compat`

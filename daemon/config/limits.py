@@ -1,4 +1,4 @@
-"""The limits that an owner may set: `[limits]` in freecloud.toml, each with its default (docs/limits.md)."""
+"""The limits that an owner may set: `[limits]` in freecloud.toml, each with its default (docs/reference/limits.md)."""
 
 from __future__ import annotations
 

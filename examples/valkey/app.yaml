@@ -1,4 +1,4 @@
-# Valkey, a Redis-compatible store. Apps with `uses: [valkey]` reach it at valkey:6379. See docs/services.md.
+# Valkey, a Redis-compatible store. Apps with `uses: [valkey]` reach it at valkey:6379. See docs/guides/services.md.
 name: valkey
 kind: service
 port: 6379

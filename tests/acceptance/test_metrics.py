@@ -31,7 +31,7 @@ from tests.tiers import missing_data
 from tests.tools.schema_check import misfits_printed
 
 MANIFEST = "name: web\ncommand: python3 -m http.server $PORT\nreplicas: 2\nspread: node\n"
-DOCS = Path(__file__).parents[2] / "docs" / "metrics.md"
+DOCS = Path(__file__).parents[2] / "docs/guides/metrics.md"
 
 needs_prometheus = pytest.mark.skipif(not shutil.which("promtool"), reason="Prometheus is not installed")
 

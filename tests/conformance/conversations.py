@@ -3,7 +3,7 @@
 python -m tests.conformance.conversations FOLDER OF ITS SOCKET [--write] [--instead] [PART OF A FILE'S NAME …]
 
 Without --write, what it answers now is compared with the files. --instead asks ours, and writes down where it says
-something else: each such line wants a reason (docs/sql-compatibility.md), or to be mended.
+something else: each such line wants a reason (docs/reference/sql-compatibility.md), or to be mended.
 """
 
 from __future__ import annotations

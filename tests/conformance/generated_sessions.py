@@ -128,7 +128,7 @@ def _relations(judge: Connection) -> list[Relation]:
 
 
 def _is_open(text: str, theirs: Answer) -> bool:
-    """Whether PostgreSQL refuses it for the way in which it works (docs/sql-compatibility.md):
+    """Whether PostgreSQL refuses it for the way in which it works (docs/reference/sql-compatibility.md):
     it looks at keys row by row, and keeps what is deferred as events of the table."""
     passes_keys_on = re.search(r"^execute|\bupdate \w+ set (.*, )?\w = (\w::|\w \+|\d+ -)", text)
     return "pending trigger events" in theirs.message or (theirs.sqlstate == "23505" and bool(passes_keys_on))

@@ -1,4 +1,4 @@
-"""Compares each operator, and each function in docs/sql-compatibility.md, with PostgreSQL in a hundred statements.
+"""Compares each operator, and each documented function, with PostgreSQL in a hundred statements.
 
 python -m tests.conformance.listed [--each 100] [--seed 1] [--only REGEXP]
 

@@ -74,7 +74,7 @@ GENERATED = {
     "docs/reference/cli.md": ("commands", commands),
     "docs/reference/api.md": ("operations", operations),
     "docs/reference/methods.md": ("methods", methods),
-    "docs/sql-compatibility.md": ("abilities", abilities),
+    "docs/reference/sql-compatibility.md": ("abilities", abilities),
     DOCUMENTS: ("documents", documents),
 }
 

@@ -1,4 +1,4 @@
-"""What the SQL database can do, found out by asking it: for docs/sql-compatibility.md."""
+"""What the SQL database can do, found out by asking it: for docs/reference/sql-compatibility.md."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ def name(path: Path) -> str:
 
 
 def read(page: str) -> str:
-    return (DOCS / page).read_text()
+    return (ROOT / page).read_text()
 
 
 def python_files(*folders: str) -> list[Path]:
@@ -59,9 +59,10 @@ def test_references_from_the_code_to_pages_resolve() -> None:
     assert not [(path, link) for path, link in found if not resolves(ROOT / "README.md", link)]
 
 
-def test_the_readme_links_to_every_page() -> None:
-    readme = (ROOT / "README.md").read_text()
-    assert not [name(page) for page in DOCS.rglob("*.md") if f"]({name(page)})" not in readme]
+def test_the_index_links_to_every_page() -> None:
+    index = read("docs/README.md")
+    pages = {page.relative_to(DOCS).as_posix() for page in DOCS.rglob("*.md")} - {"README.md"}
+    assert not sorted(page for page in pages if f"]({page})" not in index)
 
 
 def test_example_commands_are_accepted_by_the_parsers() -> None:
@@ -77,7 +78,7 @@ def test_example_commands_are_accepted_by_the_parsers() -> None:
 
 def test_the_architecture_page_lists_every_source_folder() -> None:
     folders = {name(path.parent) for path in python_files(*PACKAGES) if path.name != "__init__.py"}
-    text = read("architecture.md")
+    text = read("docs/design/architecture.md")
     assert not sorted(folder for folder in folders if f" `{folder}/`" not in text and "/compat/" not in folder)
 
 
@@ -91,7 +92,7 @@ def test_no_documented_response_field_is_removed_or_retyped() -> None:
 
 
 def test_every_dependency_has_its_reason() -> None:
-    reasons = read("dependencies.md").lower()
+    reasons = read("docs/design/dependencies.md").lower()
     wanted = re.findall(r"^[\w-]+", (ROOT / "requirements.in").read_text().lower(), re.MULTILINE)
     assert "trio" in wanted
     assert not [package for package in wanted if f"| {package} |" not in reasons]
@@ -100,14 +101,14 @@ def test_every_dependency_has_its_reason() -> None:
 def test_every_daemon_setting_is_documented() -> None:
     from daemon.config.config import SETTINGS
 
-    text = read("configuration.md")
+    text = read("docs/reference/configuration.md")
     assert not [setting for setting in SETTINGS if f"`{setting}`" not in text]
 
 
 def test_every_limit_is_documented_with_its_default() -> None:
     from daemon.config.limits import LIMITS, NodeLimits, limits_of
 
-    block = re.search(r"```toml\n(.*?)```", read("configuration.md"), re.DOTALL)
+    block = re.search(r"```toml\n(.*?)```", read("docs/reference/configuration.md"), re.DOTALL)
     assert block is not None
     table = tomllib.loads(block[1])["limits"]
     assert set(table) == set(LIMITS)
@@ -117,7 +118,7 @@ def test_every_limit_is_documented_with_its_default() -> None:
 def test_every_alias_of_a_limit_is_documented() -> None:
     from daemon.config.limits import OLD_NAMES
 
-    text = read("configuration.md")
+    text = read("docs/reference/configuration.md")
     assert not [alias for alias, setting in OLD_NAMES.items() if f"| `{setting}` | `{alias}` |" not in text]
 
 
@@ -126,12 +127,12 @@ def test_every_manifest_key_is_documented_with_its_default() -> None:
     from scheduler.manifest.container import KEYS as CONTAINER_KEYS
     from scheduler.manifest.manifest_reader import KEYS, parse
 
-    page = read("app-yaml.md")
+    page = read("docs/reference/app-yaml.md")
     block = re.search(r"<!-- defaults -->\n```yaml\n(.*?)```", page, re.DOTALL)
     assert block is not None
     assert parse(block[1]) == parse("name: web\ncommand: python app.py")
     assert not [key for key in KEYS if key not in CONTAINER_KEYS and f"{key}:" not in page]
-    images = (ROOT / "docs/images.md").read_text()
+    images = (ROOT / "docs/guides/images.md").read_text()
     assert not [key for key in CONTAINER_KEYS if not re.search(rf"`{key}[`:]", images)]
     for section in ("resources", "health", "rollout", "restart"):
         with pytest.raises(ManifestError) as refused:
@@ -145,13 +146,13 @@ def test_every_manifest_key_is_documented_with_its_default() -> None:
 def test_every_error_code_is_documented() -> None:
     from mesh.errors import error_classes
 
-    text = read("reference/errors.md")
+    text = read("docs/reference/errors.md")
     assert not [cls.code for cls in error_classes() if f"`{cls.code}`" not in text]
 
 
 def test_every_error_code_family_is_documented() -> None:
     """Check the part before the first dot of each code that is passed where an error is raised."""
-    text = read("reference/errors.md")
+    text = read("docs/reference/errors.md")
     codes: set[str] = set()
     for path in python_files(*PACKAGES):
         codes |= set(re.findall(r'code="([a-z]+(?:[.-][a-z-]+)*)"', path.read_text()))

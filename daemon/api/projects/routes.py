@@ -37,7 +37,7 @@ DEPLOY = schema(
     images="object",
     prune="boolean",
 )
-"""The body of a plan and of a deploy. docs/compose.md describes the fields."""
+"""The body of a plan and of a deploy. docs/guides/compose.md describes the fields."""
 
 PATH = "/v1/projects/{name}"
 

@@ -1,4 +1,4 @@
-"""The examples of docs/client.md, run as written against a real node."""
+"""The examples of docs/guides/client.md, run as written against a real node."""
 
 import json
 import os
@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[3]
-GUIDE = (ROOT / "docs/client.md").read_text()
+GUIDE = (ROOT / "docs/guides/client.md").read_text()
 
 
 @pytest.fixture(scope="module")

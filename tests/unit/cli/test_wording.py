@@ -20,7 +20,7 @@ def test_the_cli_names_an_apps_state_as_the_dashboard_does(name, changes):
 
 
 def test_the_guide_lists_every_state():
-    section = (ROOT / "docs/apps.md").read_text().partition("## App states")[2].partition("\n## ")[0]
+    section = (ROOT / "docs/guides/apps.md").read_text().partition("## App states")[2].partition("\n## ")[0]
     assert set(re.findall(r"^\| `(\w+)`", section, re.MULTILINE)) == {name for name, _ in CASES}
 
 

@@ -113,7 +113,7 @@ def test_a_query_with_too_many_series_is_refused() -> None:
 
 
 def test_every_metric_is_computed_and_documented() -> None:
-    manual = (Path(__file__).parents[4] / "docs" / "metrics.md").read_text()
+    manual = (Path(__file__).parents[4] / "docs/guides/metrics.md").read_text()
     assert set(FIELDS) == set(NAMES)
     exported = [HISTOGRAM, *(name for name, _, _ in FAMILIES.values())]
     assert not [name for name in (*NAMES, *exported) if f"`{name}`" not in manual]

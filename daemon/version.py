@@ -1,6 +1,6 @@
 """The freecloud version, and the feature level that tells peers which formats this version supports."""
 
-VERSION = "0.1.0"
+VERSION = "0.2.0"
 
 FEATURE_LEVEL = 29
 """Raised with each release that writes something an older program cannot read, or applies something otherwise: 3 knows

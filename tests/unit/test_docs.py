@@ -91,6 +91,13 @@ def test_no_documented_response_field_is_removed_or_retyped() -> None:
     assert not broken_promises(), f"programs rely on the fields in {DOCUMENTS}: keep them"
 
 
+def test_every_feature_level_is_documented() -> None:
+    from daemon.version import FEATURE_LEVEL
+
+    levels = re.findall(r"^\| (\d+) \| \S", read("docs/compatibility.md"), re.MULTILINE)
+    assert [int(level) for level in levels] == list(range(1, FEATURE_LEVEL + 1))
+
+
 def test_every_dependency_has_its_reason() -> None:
     reasons = read("docs/design/dependencies.md").lower()
     wanted = re.findall(r"^[\w-]+", (ROOT / "requirements.in").read_text().lower(), re.MULTILINE)

@@ -89,7 +89,7 @@ class S3App:
         await refuse_unsupported_headers(context, head)
         if operation.adds:
             await context.check_room(0)
-        response = await operation.handler(S3Request(context, signed, _raw_body(receive), self._origin(head, scope)))
+        response = await _run(operation, S3Request(context, signed, _raw_body(receive), self._origin(head, scope)))
         if head.key and head.method != "DELETE":
             response.headers.update(ENCRYPTED)
         return response
@@ -132,6 +132,24 @@ class S3App:
                 raise
         await self._context.refresh_keys()  # the key may have been created a moment ago, through another node
         return verify()
+
+
+async def _run(operation: Operation, request: S3Request) -> Response:
+    """Run an operation, and mark a response that comes from a stale index.
+
+    Such an index cannot show that an object is absent. S3 clients act on a 404, for example by taking the name for a
+    new file, so they get a 503 instead.
+    """
+    try:
+        response = await operation.handler(request)
+    except (S3Error, MissingError) as error:
+        if request.stale_s and s3_error(error).code in ("NoSuchKey", "NoSuchVersion", "NoSuchBucket"):
+            message = "This node has no quorum, so it cannot tell whether the object exists. Try another node."
+            raise S3Error(503, "ServiceUnavailable", message) from error
+        raise
+    if request.stale_s:
+        response.headers["freecloud-no-quorum-for"] = f"{request.stale_s:.1f}"
+    return response
 
 
 def _check_writable(key: AccessKey) -> None:

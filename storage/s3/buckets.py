@@ -31,7 +31,7 @@ _STATUS = {Versioning.ON: "Enabled", Versioning.OFF: "Suspended"}
 
 
 async def _known_bucket(request: S3Request, *, or_old: bool = True) -> BucketFacts:
-    await request.context.files.refresh(request.bucket, or_old=or_old)
+    await (request.refresh_for_read() if or_old else request.context.files.refresh(request.bucket))
     return request.context.files.bucket(request.bucket)
 
 

@@ -98,7 +98,7 @@ def _facts(stored: StoredObject) -> list[_Element]:
 
 async def _page(request: S3Request, listing: _Listing, after: str) -> Page:
     files = request.context.files
-    await files.refresh(request.bucket, or_old=True)
+    await request.refresh_for_read()
     if not listing.limit:
         files.bucket(request.bucket)
         return Page((), (), "")
@@ -146,7 +146,7 @@ async def list_object_versions(request: S3Request) -> Response:
     key_marker, version_marker = request.query.get("key-marker", ""), request.query.get("version-id-marker", "")
     if version_marker and not key_marker:
         raise invalid_argument("version-id-marker needs a key-marker.")
-    await files.refresh(request.bucket, or_old=True)
+    await request.refresh_for_read()
     with files.index(request.bucket) as index:
         bucket = index.known_bucket(request.bucket)
         after = key_marker, _marked_number(index, bucket, key_marker, version_marker)

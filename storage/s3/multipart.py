@@ -243,7 +243,7 @@ async def _uploads_after(
 ) -> list[OpenUpload | str]:
     """Return up to `limit` uploads and common prefixes, in order. A bucket has few enough uploads to read them all."""
     files = request.context.files
-    await files.refresh(request.bucket, or_old=True)
+    await request.refresh_for_read()
     bucket, marker, after = files.bucket(request.bucket), after[0], max(after, (prefix, ""))
     found: list[OpenUpload | str] = []
     while page := Multipart(files).uploads(bucket, after=after, limit=PAGE):

@@ -174,7 +174,7 @@ def _overrides(query: Mapping[str, str]) -> dict[str, str]:
 
 async def _find_requested(request: S3Request) -> tuple[StoredObject, str]:
     files = request.context.files
-    await files.refresh(request.bucket, or_old=True)
+    await request.refresh_for_read()
     return find_object(files, request.bucket, request.key, request.query.get("versionId"))
 
 

@@ -39,6 +39,12 @@ class S3Request:
         self._seed = signed.seed
         self._raw_body = raw_body
         self._origin = origin
+        self.stale_s = 0.0
+        """The age of the copy of the index that a read uses; 0 if it is current."""
+
+    async def refresh_for_read(self) -> None:
+        """Bring the bucket's index up to date. Without a quorum, record how old it is instead."""
+        self.stale_s = await self.context.files.refresh(self.bucket, or_old=True)
 
     @property
     def object_url(self) -> str:

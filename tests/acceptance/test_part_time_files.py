@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from botocore.exceptions import ClientError
 
 from cli.storage.paths import path_of
 from consensus.layout.table import PARTITIONS
@@ -214,10 +215,15 @@ def test_a_node_without_a_quorum_serves_public_and_shared_files(tmp_path: Path) 
         objects.put(server, "logo")
         ok(server, "storage", "public", "photos")
         link = ok(server, "storage", "share", "logo", "--bucket", "photos").strip()
-        signed = s3_client(server, create_key(server, "photos"))
+        signed = s3_client(server, create_key(server, "photos"), retries={"total_max_attempts": 1})
         with suspended(other):
             wait_until("the other node is down", lambda: mesh.alive(server) == 1)
             for url in (f"http://{server.addresses['s3']}/photos/logo", link):
                 with urllib.request.urlopen(url, timeout=60) as response:  # noqa: S310
                     assert response.read() == objects.contents["logo"]
-            assert signed.get_object(Bucket="photos", Key="logo")["Body"].read() == objects.contents["logo"]
+            found = signed.get_object(Bucket="photos", Key="logo")
+            assert found["Body"].read() == objects.contents["logo"]
+            for stale in (found, signed.list_objects_v2(Bucket="photos")):
+                assert float(stale["ResponseMetadata"]["HTTPHeaders"]["freecloud-no-quorum-for"]) > 0
+            with pytest.raises(ClientError, match=r"ServiceUnavailable.*cannot tell whether the object exists"):
+                signed.get_object(Bucket="photos", Key="absent")

@@ -7,7 +7,7 @@ set -u
 wanted="bubblewrap iptables nftables strace iproute2 xfsprogs faketime dbus gnome-keyring libsecret-tools openssh-client postgresql-15 libpostgresql-jdbc-java pebble chromium prometheus prometheus-alertmanager influxdb curl nginx tinyproxy-bin coturn varnish"
 # Containers, and a registry and a small image for their tests.
 wanted="$wanted buildah skopeo runc slirp4netns uidmap catatonit netavark docker-registry busybox-static"
-[ "${1-}" != soak ] || wanted="$wanted podman aardvark-dns debootstrap ruby-activerecord ruby-railties ruby-pg openssh-server"
+[ "${1-}" != soak ] || wanted="$wanted podman aardvark-dns debootstrap ruby-activerecord ruby-railties ruby-pg openssh-server redis-server"
 # A virtual machine with systemd, for tests/acceptance/test_systemd.py.
 [ "${1-}" != soak ] || wanted="$wanted user-mode-linux systemd libpam-systemd e2fsprogs procps"
 # These programs are not in Debian. Their tests skip unless micromamba is there to install conda-forge's builds.

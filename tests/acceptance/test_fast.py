@@ -1,4 +1,4 @@
-"""What the benchmarks of ledger, HTTP, gossip and endurance do to daemons, small and without their peers.
+"""What the benchmarks of ledger, HTTP and gossip do to daemons, small and without their peers.
 
 Nothing is timed here: the figures are those of `make soak`.
 """
@@ -15,14 +15,12 @@ from functools import partial
 import pytest
 import trio
 
-from bench import endurance, harness
 from bench.failover import until_accepted, write
 from bench.http import CONNECTIONS, call_again_and_again
 from bench.ledger import CLIENTS, a_client_of, by_links
 from bench.meshes import APP, deploy, mesh, scratch
 from bench.serf import DOWN, Ear, busy, events, listen
 from tests.e2e.cluster import Daemon, wait_until
-from tests.e2e.namespaces import missing
 
 pytestmark = [pytest.mark.soak, pytest.mark.default_timing]
 
@@ -90,15 +88,3 @@ def test_on_busy_processors_nobody_is_taken_for_dead_but_who_is() -> None:
         victim.kill_daemon()
         ear.wait(victim.name, len(others), 0.0)
         assert set(ear.heard) == {victim.name}
-
-
-@pytest.mark.root
-def test_faults_one_after_the_other_lose_nothing_and_need_nobody() -> None:
-    if why := missing():
-        pytest.skip(f"network namespaces: {why}")
-    faults = ["a daemon killed", "the majority destroyed", "a disk emptied"]
-    claim = harness.Claim("endurance", "", lambda run: endurance.endure(run, lambda *_: faults), smoke=1, full=1)
-    figures = {figure.name: figure for figure in harness.run(claim, 1, realtime=False).figures}
-    broken = {name: figure.value for name, figure in figures.items() if figure.counted}
-    assert len(broken) == 3 and not any(broken.values()), broken
-    assert figures["changes answered"].value > 0 and figures["requests for the app served"].value > 0

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 import tempfile
 from collections import Counter
@@ -12,7 +11,6 @@ from itertools import groupby, pairwise
 from pathlib import Path
 from typing import Any
 
-from mesh.errors import FreecloudError
 from scheduler.service import COPIES_OF_FIVE
 from tests.e2e.cluster import wait_until
 from tests.e2e.namespaces import NetworkCluster, Resident, network_cluster
@@ -86,20 +84,6 @@ def disagreements(told: Mapping[str, dict[str, Any]]) -> list[str]:
         }
         found += [f"{name} {what}" for what, is_right in checks.items() if not is_right]
     return found
-
-
-def keep_evidence(nodes: Collection[Resident], folder: Path) -> None:
-    """What each node says and has logged, in this folder: their homes are gone when the mesh ends."""
-    for node in nodes:
-        (folder / node.name).mkdir(parents=True)
-        for log in node.home.glob("*.log*"):
-            shutil.copy(log, folder / node.name)
-        for path in ("status", "nodes", "apps/whereami", "apps/witness"):
-            try:
-                said = json.dumps(node.client.get(f"/v1/{path}"), indent=1)
-            except (FreecloudError, OSError) as error:
-                said = str(error)
-            (folder / node.name / f"{path.replace('/', '-')}.json").write_text(said)
 
 
 def state(seer: Resident, node: Resident) -> str:

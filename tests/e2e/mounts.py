@@ -116,6 +116,8 @@ class PowerDisk:
     def _is_mounted_anew(self) -> bool:
         """A sandbox that somebody started meanwhile has a copy of all mounts, and mounting finds the dead one in it."""
         self.remove()
+        self.folder.rmdir()  # which detaches those copies
+        self.folder.mkdir()
         subprocess.run(["mount", "-o", "loop", str(self._image), str(self.folder)], check=True)
         descriptor = os.open(self.folder, os.O_RDONLY | os.O_DIRECTORY)
         try:

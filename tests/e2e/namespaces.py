@@ -92,6 +92,12 @@ def clock_from(file: Path) -> dict[str, str]:
     }
 
 
+def enter_network(descriptor: int) -> None:
+    """Move the calling thread into the network namespace of this descriptor."""
+    if ctypes.CDLL(None, use_errno=True).setns(descriptor, CLONE_NEWNET) != 0:
+        raise OSError(ctypes.get_errno(), "setns")
+
+
 class Namespace:
     """One network namespace, held by a process that ends with this one."""
 
@@ -125,14 +131,19 @@ class Namespace:
         """Run a function in there, in a thread that has moved in: what it opens stays of that network."""
         return self._inside.submit(function).result(COMMAND_S)
 
+    @contextmanager
+    def entered(self) -> Iterator[None]:
+        """Move the calling thread into this namespace for the length of the block."""
+        with Path("/proc/thread-self/ns/net").open() as previous:
+            self._enter()
+            try:
+                yield
+            finally:
+                enter_network(previous.fileno())
+
     def _enter(self) -> None:
-        libc = ctypes.CDLL(None, use_errno=True)
-        descriptor = os.open(self.path, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            if libc.setns(descriptor, CLONE_NEWNET) != 0:
-                raise OSError(ctypes.get_errno(), f"setns {self.path}")
-        finally:
-            os.close(descriptor)
+        with Path(self.path).open() as namespace:
+            enter_network(namespace.fileno())
 
     def close(self) -> None:
         self._inside.shutdown()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import fcntl
 import os
 import subprocess
@@ -14,7 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.apart import CLONE_NEWNET, can_be_apart
+from tests.e2e.apart import can_be_apart
+from tests.e2e.namespaces import enter_network
 
 FETCH_S_MAX = 180
 PACKAGE = "psycopg[binary]==3.3.10"
@@ -46,17 +46,11 @@ def in_the_machines_network() -> Iterator[bool]:
         Path(f"/proc/{os.getppid()}/ns/net").open() as outside,
         Path("/proc/thread-self/ns/net").open() as inside,
     ):
-        _enter(outside.fileno())
+        enter_network(outside.fileno())
         try:
             yield True
         finally:
-            _enter(inside.fileno())
-
-
-def _enter(network: int) -> None:
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.setns(network, CLONE_NEWNET) != 0:
-        raise OSError(ctypes.get_errno(), "setns")
+            enter_network(inside.fileno())
 
 
 def _missing() -> str:

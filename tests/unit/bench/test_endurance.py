@@ -1,112 +1,63 @@
-"""What the long run counts: changes that were lost, and what grows with time."""
+"""The endurance run's checker, schedule and figures."""
 
-from __future__ import annotations
-
-import time
-from dataclasses import dataclass, field
-from types import SimpleNamespace
-from typing import Any, cast
+import itertools
+import random
 
 import pytest
 
-from bench.endurance import WARM_S, Sample, slope_per_hour
-from mesh.errors import MissingError, NoQuorumError, UnreachableError
-from tests.e2e import clerk as clerks
-from tests.e2e.clerk import Clerk
-from tests.e2e.cluster import Daemon
+from bench.endurance.clients import Request
+from bench.endurance.faults import FAULTS, rounds
+from bench.endurance.history import Change, Entry, History
+from bench.endurance.report import longest_pause, slope_per_hour
+
+NEVER, DONE, UNKNOWN, REFUSED = Change(), Change(1, 2), Change(1), Change(1, refused=True)
+CONCURRENT, LATER = Change(9, 11), Change(21, 22)
 
 
-@dataclass
-class Ledger:
-    """A node that answers, or fails before or after the change."""
-
-    name: str = "n1"
-    secrets: set[str] = field(default_factory=set)
-    fails: Exception | None = None
-    applies: bool = True
-
-    @property
-    def client(self) -> Any:
-        return SimpleNamespace(call=self.call, get=lambda path: {"secrets": [{"name": each} for each in self.secrets]})
-
-    def call(self, method: str, path: str, *, body: object) -> None:
-        name = path.rpartition("/")[2]
-        if method == "DELETE" and name not in self.secrets:
-            raise MissingError(f"no secret {name}")
-        if self.applies:
-            (self.secrets.add if method == "PUT" else self.secrets.remove)(name)
-        if self.fails is not None:
-            raise self.fails
+@pytest.mark.parametrize(
+    ("write", "removal", "allowed"),
+    [
+        (DONE, NEVER, {1}),
+        (UNKNOWN, NEVER, {0, 1}),
+        (CONCURRENT, NEVER, {0, 1}),
+        (REFUSED, NEVER, {0}),
+        (LATER, NEVER, {0}),
+        (DONE, DONE, {0}),
+        (DONE, UNKNOWN, {0, 1}),
+        (DONE, CONCURRENT, {0, 1}),
+        (DONE, REFUSED, {1}),
+        (DONE, LATER, {1}),
+    ],
+)
+def test_a_read_may_find_only_the_copies_that_the_responses_allow(write, removal, allowed):
+    history = History({7: Entry("value", write, removal)})
+    assert {copies for copies in range(3) if not history.check_all([(7, "value")] * copies, 10, 20)} == allowed
 
 
-def clerk_of(ledger: Ledger) -> tuple[Clerk, list[Daemon]]:
-    nodes = [cast(Daemon, ledger)]
-    return Clerk(0, nodes), nodes
+def test_a_wrong_value_and_an_unknown_key_are_reported():
+    assert History({7: Entry("value", UNKNOWN)}).check_all([(7, "val"), (8, "other")], 10, 20) == [
+        "key 7 has ['val'] instead of 'value'",
+        "key 8 exists, but its write was refused or not yet sent",
+    ]
 
 
-def work(clerk: Clerk, times: int) -> None:
-    for _ in range(times):
-        clerk._change(clerk._rng.choice([name for name in clerk._there if name not in clerk._doubts]), clerk._nodes[0])
+def test_the_schedule_has_every_fault_and_pairs_only_those_of_different_nodes():
+    first = list(itertools.islice(rounds(random.Random(1)), len(FAULTS)))
+    assert {each.faults[0] for each in first} == set(FAULTS)
+    pairs = [each.faults for each in first if len(each.faults) == 2]
+    assert pairs and all(one.node != other.node for one, other in pairs)
 
 
-def test_a_change_that_was_answered_and_is_not_there_is_told() -> None:
-    ledger = Ledger()
-    clerk, nodes = clerk_of(ledger)
-    work(clerk, 30)
-    assert clerk.missing(nodes) == []
-    ledger.applies = False
-    work(clerk, 1)
-    assert len(clerk.missing(nodes)) == 1
+def test_a_pause_lasts_through_failed_writes_and_reads_until_the_end():
+    def request(operation, at, error=""):
+        return Request("store", operation, 0, "n1", True, at, at, error)
+
+    requests = [request("write", 0), request("write", 2, "timeout"), request("read", 3), request("write", 5)]
+    assert longest_pause(requests) == 5
+    assert longest_pause([*requests, request("write", 12, "timeout")]) == 7
 
 
-@pytest.mark.parametrize("lost", ["setting", "removal"])
-def test_later_changes_do_not_hide_a_lost_one(lost: str) -> None:
-    ledger = Ledger()
-    clerk, nodes = clerk_of(ledger)
-    if lost == "removal":
-        clerk._change("clerk0_0", nodes[0])
-    ledger.applies = False
-    clerk._change("clerk0_0", nodes[0])
-    ledger.applies = True
-    work(clerk, 500)
-    assert [told.split()[0] for told in clerk.missing(nodes)] == ["clerk0_0"]
-
-
-def test_no_quorum_promises_that_nothing_happened() -> None:
-    ledger = Ledger(fails=NoQuorumError("nobody leads"))
-    clerk, nodes = clerk_of(ledger)
-    work(clerk, 1)
-    assert len(clerk.missing(nodes)) == 1, "and yet it did"
-
-
-@pytest.mark.parametrize("applies", [True, False])
-def test_a_change_without_an_answer_is_taken_as_the_nodes_have_it(
-    applies: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    ledger = Ledger(fails=UnreachableError("the daemon went away"), applies=applies)
-    clerk, nodes = clerk_of(ledger)
-    work(clerk, 5)
-    assert clerk.missing(nodes) == []
-    now = time.monotonic()
-    monkeypatch.setattr(clerks, "time", SimpleNamespace(monotonic=lambda: now + 2 * clerks.DOUBT_S))
-    assert clerk.missing(nodes) == []
-    ledger.secrets ^= {"clerk0_0"}
-    assert len(clerk.missing(nodes)) == 1, "it is in doubt no more"
-
-
-def test_a_slope_is_that_of_a_warm_node_and_takes_its_time() -> None:
-    def memory(sample: Sample) -> float:
-        return sample.memory_mib
-
-    warming = [Sample(at_s, 40 + at_s, 50) for at_s in range(0, int(WARM_S), 60)]
-    assert slope_per_hour(warming, memory) is None
-    warm = [Sample(WARM_S + minute * 60, 600 + minute / 20, 50) for minute in range(60)]
-    assert slope_per_hour([*warming, *warm], memory) == pytest.approx(3.0)
-    assert slope_per_hour([*warming, *warm[:5]], memory) is None
-
-
-@pytest.mark.parametrize("leak", [0, 1])
-def test_a_replica_that_comes_late_is_no_leak_and_hides_none(leak: int) -> None:
-    replicas = [1] * 90 + [2] * 30
-    samples = [Sample(at * 60, 40, 27 + 3 * count + leak * at, count) for at, count in enumerate(replicas)]
-    assert slope_per_hour(samples, lambda each: each.descriptors, 0.0) == pytest.approx(60 * leak, abs=1e-6)
+def test_a_slope_leaves_out_the_warm_up_and_needs_a_long_run():
+    points = [(60 * minute, min(minute, 30) * 10 + minute / 20) for minute in range(61)]
+    assert slope_per_hour(points) == pytest.approx(3.0)
+    assert slope_per_hour(points[:10]) is None

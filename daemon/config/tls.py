@@ -189,12 +189,16 @@ class ApiTls:
         self._stamps, self._problems, self._due_s = stamps, problems, due_s
 
     async def _load_self_signed(self) -> Certificate:
-        """Load or create the certificate. A new address of the machine does not replace one that users accepted."""
-        required = [*configured_hosts(self._config, self._addresses), *s3_hosts(self._config, self._addresses)]
+        """Load the certificate, or create one if it lacks a host that clients are likely to use.
+
+        Users have to accept each new certificate. So the machine's name and main address count only if the owner has
+        chosen no host, and its other addresses, which come and go with VPNs and bridges, never do.
+        """
+        chosen = [*configured_hosts(self._config, self._addresses), *s3_hosts(self._config, self._addresses)]
         has_ipv6 = any(each.startswith("[") for each in (self._addresses["http"], self._addresses.get("s3", "")))
-        hosts = [socket.gethostname().lower(), split_address(self._addresses["mesh"])[0].lower()]
-        hosts += [*machine_addresses(ipv6=has_ipv6), "localhost", "127.0.0.1", "::1"]
-        hosts = [host for host in hosts if re.fullmatch(r"[a-z0-9.:-]+", host) and host not in ("0.0.0.0", "::")]  # noqa: S104
+        name, addresses = socket.gethostname(), machine_addresses(ipv6=has_ipv6)
+        required = [*(chosen or _usable(name, *addresses[:1])), *_usable(split_address(self._addresses["mesh"])[0])]
+        hosts = _usable(name, *addresses, "localhost", "127.0.0.1", "::1")
         names = [split_name(name)[0] for name in self._config.api.names]
         hosts += [f"*.{name}" for name in names if re.fullmatch(r".+\.[a-z][a-z0-9-]*", name)]  # for websites
         key_pem = derive_key_pem(self._identity)
@@ -221,6 +225,12 @@ def certificate_warnings(certificate: Certificate, link_host: str, now_s: float)
         valid = ", ".join(certificate.names[:3])
         found.append(f"is not valid for {link_host}, which links use; start `names` with one of its hosts ({valid})")
     return found
+
+
+def _usable(*hosts: str) -> list[str]:
+    """Return the hosts that a certificate can name, in lower case."""
+    valid = (host.lower() for host in hosts if re.fullmatch(r"[A-Za-z0-9.:-]+", host))
+    return [host for host in valid if host not in ("0.0.0.0", "::")]  # noqa: S104
 
 
 def _date(seconds: float) -> str:

@@ -210,6 +210,17 @@ def test_a_wildcard_listener_keeps_its_self_signed_certificate_and_makes_usable_
     assert served_fingerprint(node, stored, ADDRESS) == fingerprint
 
 
+@pytest.mark.soak
+def test_a_new_listen_address_renews_the_certificate_and_tokens_stay_valid(mesh):
+    node = mesh.add(*WILDCARD)
+    stored, environment = node.home / "api-cert.pem", {"FREECLOUD_TOKEN": token_of(node)}
+    node.kill_daemon()
+    assert node.up("--listen", "127.0.0.9:0", *WILDCARD).status == 0
+    assert "127.0.0.9" in subprocess.check_output(["openssl", "x509", "-text", "-in", stored], text=True)
+    done = freecloud("status", "--node", f"https://127.0.0.9:{port_of(node)}", extra=environment)
+    assert done.status == 0, done.err
+
+
 def test_an_unusable_flag_stops_the_start_and_is_not_remembered(mesh, authority):
     node = Daemon("n1", mesh.folder / "n1")
     mesh.nodes.append(node)

@@ -40,9 +40,9 @@ def identity(tmp_path):
 
 
 @asynccontextmanager
-async def running(home, identity, http="192.0.2.1:6780", **flags):
+async def running(home, identity, http="192.0.2.1:6780", mesh="127.0.0.1:6700", **flags):
     """Run the certificates of an API. Nothing listens on the address."""
-    tls = ApiTls(load_config({"home": home, **flags}, {}), identity, {"http": http, "mesh": "127.0.0.1:6700"})
+    tls = ApiTls(load_config({"home": home, **flags}, {}), identity, {"http": http, "mesh": mesh})
     async with trio.open_nursery() as nursery:
         await nursery.start(tls.run)
         yield tls
@@ -172,6 +172,21 @@ async def test_a_running_node_replaces_a_damaged_or_expiring_certificate(tmp_pat
         context, tls._due_s = await tls.choose(BROWSER), time.time()
         await described_when(tls, lambda _: tls._due_s > time.time())
         assert await tls.choose(BROWSER) is not context
+
+
+async def test_the_certificate_follows_the_hosts_that_clients_use(tmp_path, identity, monkeypatch):
+    async def started(machine: str, addresses: list[str], **flags):
+        monkeypatch.setattr("socket.gethostname", lambda: machine)
+        monkeypatch.setattr("daemon.config.tls.machine_addresses", lambda ipv6: addresses)
+        async with running(tmp_path, identity, "0.0.0.0:6780", **flags) as tls:
+            return tls.certificate
+
+    first = await started("pi", ["192.0.2.1"], names=NAME)
+    assert await started("box", ["192.0.2.2"], names=NAME) == first, "clients use the name"
+    assert await started("pi", ["192.0.2.1", "198.51.100.1"]) == first, "a VPN or a bridge comes and goes"
+    assert (await started("pi", ["192.0.2.1"], mesh="192.0.2.9:6700")).covers("192.0.2.9")
+    assert (await started("pi", ["192.0.2.2"])).covers("192.0.2.2")
+    assert (await started("box", ["192.0.2.2"])).covers("box")
 
 
 async def test_a_failing_child_process_is_a_warning_and_the_cli_still_connects(tmp_path, identity, monkeypatch):

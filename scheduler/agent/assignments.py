@@ -28,6 +28,8 @@ from scheduler.runtimes.messages import ReplicaPlan
 if TYPE_CHECKING:
     from consensus.ledger.ledger_state import LedgerState
 
+HEALTH_HOSTS_MAX = 32
+
 
 class Ledger(Protocol):
     """The interface through which a node's replica runner reads, watches and changes the Raft cluster state."""
@@ -107,4 +109,15 @@ def plan_in(state: LedgerState, assignment: Assignment) -> ReplicaPlan:
     if release is None:
         raise MissingError(f"release {assignment.release} is missing from the cluster state")
     manifest = with_app_secrets(decode_manifest(release.manifest), state.secrets)
-    return replace(plan_of(assignment, release), secrets=manifest.secrets)
+    plan = plan_of(assignment, release)
+    return replace(plan, secrets=manifest.secrets, domains=_health_hosts(state, plan))
+
+
+def _health_hosts(state: LedgerState, plan: ReplicaPlan) -> tuple[str, ...]:
+    """Add the names from `domains add` and from wildcard suffixes, since the app may accept only one of those."""
+    added = sorted(name for name, each in state.domains.records.items() if each.app == plan.app and each.by_command)
+    suffixes = sorted({each.settings.suffix for each in state.domains.nodes.values()} - {""})
+    if not (added or suffixes):
+        return plan.domains
+    first = plan.domains or (f"{plan.app}.localhost",)
+    return tuple(dict.fromkeys((*first, *(f"{plan.app}.{each}" for each in suffixes), *added)))[:HEALTH_HOSTS_MAX]

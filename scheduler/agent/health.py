@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Protocol
 
@@ -16,6 +17,9 @@ STATUS_LINE_BYTES_MAX = 8192
 
 GOOD_STATUSES = range(200, 400)
 """As everywhere (Kubernetes, Nomad): a redirect to a login page is a healthy answer; it is not followed."""
+
+HOST_REJECTED = (400, 403, 404, 421)
+"""The responses to an unknown Host: Django's, that of Rails and Vite, and those of servers with virtual hosts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,12 +47,14 @@ class HealthProbe:
         path: Target of a GET; "" means that a connection is enough.
         host: The name by which visitors reach the app.
         timeout_s: The time limit of each request.
+        other_hosts: The app's other names, which are tried next if it seems to reject `host`.
     """
 
-    def __init__(self, port: LocalPort, path: str, host: str, timeout_s: float) -> None:
+    def __init__(
+        self, port: LocalPort, path: str, host: str, timeout_s: float, other_hosts: Sequence[str] = ()
+    ) -> None:
         self._port, self._path, self._timeout_s = port, path, timeout_s
-        forwarded = f"X-Forwarded-For: 127.0.0.1\r\nX-Forwarded-Proto: http\r\nX-Forwarded-Host: {host}\r\n"
-        self._headers = [f"Host: {host}\r\n{forwarded}", f"Host: 127.0.0.1:{port}\r\n"]
+        self._headers = [_as_visitor(host), f"Host: 127.0.0.1:{port}\r\n", *map(_as_visitor, other_hosts)]
 
     async def check(self, *, must_accept: bool = False) -> Failure | None:
         """Check once, and return None if the app is well.
@@ -65,8 +71,10 @@ class HealthProbe:
             failures.append(failure)
             if failure.refused or not self._path:
                 break
-        # An app that rejects the visitor's host and fails the plain request in another way has that other problem.
-        return failures[-1] if failures[0].status == 400 else failures[0]
+            if len(failures) > 1 and not (failures[0].status in HOST_REJECTED and failure.status):
+                break
+        # An app that rejects one host and fails for another in a different way has that other problem.
+        return next((each for each in failures if each.status != 400), failures[0])
 
     async def _attempt(self, headers: str, must_accept: bool) -> Failure | None:
         # Plain socket calls, not trio's: each of those runs the whole event loop once, for every replica each second.
@@ -90,6 +98,10 @@ class HealthProbe:
         if is_connected and not self._path:
             return Failure("the app listens but does not accept connections yet")
         return Failure(f"no response within {self._timeout_s:g} s")
+
+
+def _as_visitor(host: str) -> str:
+    return f"Host: {host}\r\nX-Forwarded-For: 127.0.0.1\r\nX-Forwarded-Proto: http\r\nX-Forwarded-Host: {host}\r\n"
 
 
 async def _wait_accepted(sock: socket.socket) -> None:

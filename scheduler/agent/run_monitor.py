@@ -129,7 +129,8 @@ class RunMonitor:
     async def _probe(self) -> str:
         check = self._plan.health
         gate = HealthGate(check, self._began, start_s_max=self._plan.start_s_max * self._slowdown)
-        probe = self._own_probe or HealthProbe(self._port, check.path, self._host, check.timeout_s * self._slowdown)
+        timeout_s, other_hosts = check.timeout_s * self._slowdown, self._plan.domains[1:]
+        probe = self._own_probe or HealthProbe(self._port, check.path, self._host, timeout_s, other_hosts)
         sleep, is_closed = Sleep(patient=True), not self._has_command
         while True:
             is_calm = gate.health is ReplicaHealth.HEALTHY and check.interval_s >= BEAT_S

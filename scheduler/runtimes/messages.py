@@ -96,7 +96,7 @@ class ReplicaPlan:
     build: str = ""  # shell command that runs after the install
     root: str = "."  # directory that a static site serves
     spa: bool = False
-    domains: tuple[str, ...] = ()
+    domains: tuple[str, ...] = ()  # the hosts that health checks try; none means NAME.localhost
     fails_fast: bool = False  # see `Manifest.fails_fast`
     stop: Stop = field(default_factory=Stop)
     packages: Packages = field(default_factory=Packages)

@@ -104,6 +104,17 @@ async def test_an_app_that_serves_local_requests_only_is_healthy_and_then_gets_o
     assert [f"Host: 127.0.0.1:{port}" in request for request in requests] == [False, True, True]
 
 
+async def test_the_apps_other_names_are_tried_only_if_it_rejects_the_first() -> None:
+    others = ("a.example.com", "b.example.com")
+    async with recording(lambda request: 200 if "Host: b.example.com" in request else 400) as (port, requests):
+        checks = HealthProbe(port, "/health", "web.localhost", 5.0, others)
+        assert [await checks.check(), await checks.check()] == [None, None]
+    assert ["b.example.com" in request for request in requests] == [False, False, False, True, True]
+    async with recording(lambda request: 503) as (port, requests):
+        assert await HealthProbe(port, "/health", "web.localhost", 5.0, others).check() is not None
+    assert len(requests) == 2
+
+
 async def test_a_rejected_host_does_not_hide_the_real_status() -> None:
     for rejected in ("Host: web.localhost", "Host: 127.0.0.1"):
         async with recording(lambda request, host=rejected: 400 if host in request else 503) as (port, _):  # type: ignore[misc]

@@ -15,14 +15,15 @@ from daemon.api.apps.rollouts import deploy_line, follow
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
+from daemon.apps.domains.claims import claim_domains
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.apps import DeployLine, SettingsPlan
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
 from mesh.dataclass import dataclass
-from mesh.errors import ConflictError, ManifestError, UsageError
-from scheduler.manifest.manifest import Commit, Origin, decode_manifest
+from mesh.errors import ConflictError, ManifestError, RefusedError, UsageError
+from scheduler.manifest.manifest import APPS_LEVEL, Commit, Origin, decode_manifest
 from scheduler.planning.scaling import stopped_notice
 from scheduler.service import OUTDATED_DRAFT
 
@@ -225,6 +226,7 @@ async def create_release(
             from daemon.api.apps.app_postgres import open_postgres
 
             await open_postgres(services, draft.manifest, emit)
+        await _claim_domains(call, draft)
         deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
         notices += await open_resources(services, draft.manifest, draft.text, deadline=deadline)
         try:
@@ -239,8 +241,22 @@ async def create_release(
     )
     line["changes"] = changes
     await emit(line)
+    # A claim can expire in a stalled deploy, and a leader of an older version drops it at once.
+    await _claim_domains(call, draft, f"release {deployed.release} was created, and runs without that domain")
     await follow_release(call, name, deployed.release, emit)
     await revoke_unused_databases(services, name)
+
+
+async def _claim_domains(call: Call, draft: Draft, effect: str = "") -> None:
+    """Take the draft's domains, or refuse the deploy if another app has taken one since the draft was checked."""
+    ledger, manifest = call.services.ledger, draft.manifest
+    if ledger.state.mesh is None or ledger.state.mesh.feature_level < APPS_LEVEL:
+        return  # the scheduler refuses `domains` at this level
+    try:
+        await claim_domains(ledger, manifest.name, manifest.domains)
+    except RefusedError as error:
+        why = effect or error.why
+        raise RefusedError(error.what, why=why, hint=error.hint, code=error.stable_code) from error
 
 
 def volume_notices(services: Services, draft: Draft) -> list[str]:

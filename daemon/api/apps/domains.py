@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from consensus.ledger.ledger_domains import DOMAINS_MAX, AddDomain, DropDomain, RetryOrder, for_domains
-from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.ledger_domains import DOMAINS_MAX, DropDomain, RetryOrder, for_domains
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.apps.domains.ownership import custom_domains, listed_domains, public_names, serves_http
+from daemon.apps.domains.claims import claim_domains
+from daemon.apps.domains.ownership import custom_domains, how_to_free, public_names, serves_http, source_of
 from daemon.apps.domains.renewal import CERTIFICATES_MAX, Issued, cure
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
-from daemon.documents.domains import Certificate, Domain, DomainRemoved, Domains, DomainSource
+from daemon.documents.domains import Certificate, Domain, DomainRemoved, Domains
 from daemon.web.validation import schema
 from mesh.errors import ManifestError, MissingError, RefusedError, UpgradeNeeded, UsageError
 from scheduler.manifest.domain_names import normalize_domain
@@ -43,7 +43,7 @@ async def check_domains(services: Services, manifest: Manifest, text: str) -> No
     for position, name in enumerate(manifest.domains):
         taken.add(name)
         if (owner := owners.get(name, manifest.name)) != manifest.name:
-            what, hint = f"domain {name} belongs to app {owner}", _how_to_free(state, name, owner)
+            what, hint = f"domain {name} belongs to app {owner}", how_to_free(state, name, owner)
         elif len(taken) > DOMAINS_MAX:
             what, hint = f"cannot add domain {name}: the limit is {DOMAINS_MAX} domains", "remove one that is not used"
         else:
@@ -86,21 +86,15 @@ async def add_domain(call: Call) -> Domain:
         raise _no_app(app)
     if not serves_http(state, state.apps[app]):
         raise UsageError(f"cannot add a domain to app {app}", why="it is a worker or a service, and has no URL")
-    if (owner := public_names(state).get(name, app)) != app:
-        hint = _how_to_free(state, name, owner)
-        raise RefusedError(f"domain {name} belongs to app {owner}", hint=hint, code="domain.taken")
-    record = state.domains.records.get(name)
-    if record is not None and record.app != app:  # its app has let it go, and the leader has not dropped it yet
-        await ledger.propose(for_domains(DropDomain(name, record.index)), deadline=deadline)
-    await ledger.propose(for_domains(AddDomain(name, app, by_command=True)), deadline=deadline)
+    await claim_domains(ledger, app, [name], by_command=True)
     return _document(call.services, name, app, call.services.domains.certificates.issued())
 
 
 async def remove_domain(call: Call) -> DomainRemoved:
     ledger, deadline = call.services.ledger, change_deadline(call.services)
     name, app = await _find(call, deadline)
-    if (source := _source(ledger.state, name, app)) != "command":
-        hint = _how_to_free(ledger.state, name, app)
+    if (source := source_of(ledger.state, name, app)) != "command":
+        hint = how_to_free(ledger.state, name, app)
         why = f"the manifest of app {app} lists it" if source == "manifest" else "it comes from a wildcard suffix"
         raise RefusedError(f"cannot remove domain {name}", why=why, hint=hint, code="domain.configured")
     await ledger.propose(for_domains(DropDomain(name, ledger.state.domains.records[name].index)), deadline=deadline)
@@ -136,26 +130,11 @@ def _no_app(name: str) -> MissingError:
     return MissingError(f"app {name!r} not found", hint="see `freecloud apps list`")
 
 
-def _source(state: LedgerState, name: str, app: str) -> DomainSource:
-    if app in state.apps and name in listed_domains(state, state.apps[app]):
-        return "manifest"
-    record = state.domains.records.get(name)
-    return "command" if record is not None and record.app == app and record.by_command else "suffix"
-
-
-def _how_to_free(state: LedgerState, name: str, app: str) -> str:
-    return {
-        "manifest": f"remove it from the app.yaml of {app} and deploy that app again",
-        "command": f"run `freecloud domains remove {name}` first",
-        "suffix": f"to free it, remove app {app} or change --domain-suffix",
-    }[_source(state, name, app)]
-
-
 def _document(services: Services, name: str, app: str, issued: Mapping[str, Issued]) -> Domain:
     return {
         "name": name,
         "app": app,
-        "source": _source(services.ledger.state, name, app),
+        "source": source_of(services.ledger.state, name, app),
         "url": services.domains.url(name),
         "certificate": _certificate(services, name, issued),
     }

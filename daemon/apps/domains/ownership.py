@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 from consensus.ledger.ledger_domains import (
     DOMAINS_MAX,
     AddDomain,
     Change,
+    Domain,
     DropDomain,
     NodeRecord,
     NodeSettings,
@@ -14,10 +17,15 @@ from consensus.ledger.ledger_domains import (
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, ReleaseState
 from daemon.config.addresses import is_ip_address
+from daemon.documents.domains import DomainSource
+from mesh.errors import RefusedError
 from mesh.names import NodeId
 from mesh.transports.address import parse_address
 from scheduler.manifest.domain_names import DOMAIN_CHARACTERS_MAX
 from scheduler.manifest.manifest import AppKind, Manifest, decode_manifest
+
+CLAIM_S = 30.0
+"""A deploy has this long to create its release after it has recorded a new domain."""
 
 
 def live_manifests(state: LedgerState, app: App) -> list[Manifest]:
@@ -86,6 +94,26 @@ def public_names(state: LedgerState) -> dict[str, str]:
     return names
 
 
+def source_of(state: LedgerState, name: str, app: str) -> DomainSource:
+    if app in state.apps and name in listed_domains(state, state.apps[app]):
+        return "manifest"
+    record = state.domains.records.get(name)
+    return "command" if record is not None and record.app == app and record.by_command else "suffix"
+
+
+def how_to_free(state: LedgerState, name: str, app: str) -> str:
+    return {
+        "manifest": f"remove it from the app.yaml of {app} and deploy that app again",
+        "command": f"run `freecloud domains remove {name}` first",
+        "suffix": f"to free it, remove app {app} or change --domain-suffix",
+    }[source_of(state, name, app)]
+
+
+def domain_taken(state: LedgerState, name: str, owner: str) -> RefusedError:
+    hint = how_to_free(state, name, owner)
+    return RefusedError(f"domain {name} belongs to app {owner}", hint=hint, code="domain.taken")
+
+
 def gateway_hosts(state: LedgerState) -> dict[NodeId, str]:
     """Return the hosts of the gateways that serve their HTTPS URL themselves, and so need a certificate for it."""
     hosts = {}
@@ -96,14 +124,33 @@ def gateway_hosts(state: LedgerState) -> dict[NodeId, str]:
     return hosts
 
 
-def reconcile_records(state: LedgerState) -> list[Change]:
+class PendingClaims:
+    """Tracks the records that deploys made for releases that do not exist yet, and that the leader must not drop."""
+
+    def __init__(self) -> None:
+        self._expires: dict[Domain, float] = {}
+
+    def observe(self, state: LedgerState, now: float) -> dict[str, float]:
+        """Return the seconds left for each claim. A record stops being a claim once its app has owned the domain."""
+        owners = custom_domains(state)
+        self._expires = {
+            record: now if owners.get(name) == record.app else self._expires.get(record, now + CLAIM_S)
+            for name, record in state.domains.records.items()
+            if not record.by_command
+        }
+        return {record.name: expires - now for record, expires in self._expires.items() if expires > now}
+
+
+def reconcile_records(state: LedgerState, claimed: Container[str] = ()) -> list[Change]:
     """Return the changes that record new domains and drop those of removed apps, releases and members."""
     owners, records = custom_domains(state), state.domains.records
     changes: list[Change] = [
-        DropDomain(record.name, record.index) for record in records.values() if owners.get(record.name) != record.app
+        DropDomain(name, record.index)
+        for name, record in records.items()
+        if owners.get(name) != record.app and name not in claimed
     ]
     for name, app in owners.items():
-        if name not in records or records[name].app != app:
+        if name not in claimed and (name not in records or records[name].app != app):
             changes.append(AddDomain(name, app, by_command=False))
     current = {record.node_id for record in node_records(state)}
     return changes + [SetNode(node_id, NodeSettings()) for node_id in state.domains.nodes if node_id not in current]

@@ -14,6 +14,7 @@ from consensus.ledger.ledger_entries import Entry, RemoveSecret
 from consensus.ledger.ledger_facts import LEDGER_LIMITS
 from daemon.apps.domains.certificates import PREFIX, Certificates
 from daemon.apps.domains.ownership import (
+    PendingClaims,
     gateway_hosts,
     is_public,
     listed_domains,
@@ -79,6 +80,7 @@ class Domains:
         self._names: Mapping[str, str] = {}
         self._names_at = -1
         self._catching_up = 0
+        self._claims = PendingClaims()
         self._is_ordering = False
         self._woken = trio.Event()
         self.certificates = Certificates(ledger, sealed)
@@ -201,11 +203,15 @@ class Domains:
 
     async def _lead(self, nursery: trio.Nursery) -> float:
         state = self._ledger.state
-        if changes := reconcile_records(state):
+        claimed = self._claims.observe(state, trio.current_time())
+        if changes := reconcile_records(state, claimed):
             for change in changes:
                 await self._propose(for_domains(change))
             return 0.0
-        authority, now_ms = self.authority(), wall_ms()
+        return min([await self._renew(nursery), *claimed.values()])
+
+    async def _renew(self, nursery: trio.Nursery) -> float:
+        state, authority, now_ms = self._ledger.state, self.authority(), wall_ms()
         names = {*self._public_names(), *gateway_hosts(state).values()}
         issued, level = self.certificates.issued(), state.mesh.feature_level if state.mesh else 0
         room = LEDGER_LIMITS.secrets - len(state.secrets) + len(issued)

@@ -7,9 +7,10 @@ from dataclasses import replace
 from consensus.ledger.ledger_domains import DOMAINS_MAX, AddDomain, DropDomain, NodeSettings, SetNode, for_domains
 from consensus.ledger.ledger_entries import PutRelease, RemoveApp, SetApp
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.records import Release, ReleaseState
-from daemon.apps.domains.ownership import custom_domains, public_names, reconcile_records
+from consensus.ledger.records import Assignment, Release, ReleaseState
+from daemon.apps.domains.ownership import CLAIM_S, PendingClaims, custom_domains, public_names, reconcile_records
 from mesh.names import NodeId
+from scheduler.agent.assignments import plan_in
 from scheduler.manifest.manifest import encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from tests.unit.consensus.test_ledger_state import Script, code
@@ -110,3 +111,28 @@ def test_a_members_suffix_names_every_web_app_unless_the_name_is_taken() -> None
     assert public_names(mesh.state) == {OLD: "shop", "shop.example.com": "shop"}
     mesh.records()
     assert list(mesh.state.domains.nodes) == [mesh.founder.node_id]
+
+
+def test_a_claim_is_kept_until_it_expires_but_a_domain_that_was_given_up_is_dropped_at_once() -> None:
+    mesh, claims = serving(), PendingClaims()
+
+    def dropped(now: float) -> list[str]:
+        changes = reconcile_records(mesh.state, claims.observe(mesh.state, now))
+        return [change.name for change in changes if isinstance(change, DropDomain)]
+
+    mesh.say(for_domains(AddDomain(NEW, "not-deployed-yet", by_command=False)))
+    assert dropped(0) == []
+    assert NEW not in public_names(mesh.state)
+    mesh.say(RemoveApp("shop"))
+    assert dropped(1) == [OLD]
+    assert dropped(CLAIM_S) == [OLD, NEW]
+
+
+def test_health_checks_may_use_every_name_of_the_app_and_none_of_another() -> None:
+    mesh = serving()
+    mesh.deploy("blog")
+    mesh.say(for_domains(AddDomain(KEPT, "blog", by_command=True)))
+    mesh.say(for_domains(SetNode(NodeId("n"), NodeSettings(suffix="example.org"))))
+    shop, blog = (plan_in(mesh.state, Assignment("r", app, 1, NodeId("n"), 1, 0, "")) for app in ("shop", "blog"))
+    assert shop.domains == (OLD, "shop.example.org")
+    assert blog.domains == ("blog.localhost", "blog.example.org", KEPT)

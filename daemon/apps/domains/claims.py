@@ -1,0 +1,51 @@
+"""Records a domain for an app before a release lists it, so that only one of two simultaneous requests gets it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import trio
+
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_domains import AddDomain, for_domains
+from daemon.apps.domains.ownership import CLAIM_S, domain_taken, public_names
+from daemon.base.clock import deadline_in
+from mesh.errors import ConflictError, FreecloudError
+
+STEP_S = 10.0
+
+
+async def claim_domains(ledger: Ledger, app: str, names: Iterable[str], *, by_command: bool = False) -> None:
+    """Record the domains for the app. Another app's claim is waited out: it becomes ownership, or it expires.
+
+    Raises:
+        RefusedError: A domain belongs to another app.
+        ConflictError: Other apps kept claiming a domain.
+    """
+    for name in sorted(names):  # in one order, so that two deploys never wait for each other
+        until = deadline_in(2 * CLAIM_S)
+        async with ledger.watch() as changes:
+            while not await _claim(ledger, AddDomain(name, app, by_command)):
+                with trio.move_on_at(until) as waiting:
+                    await changes.receive()
+                if waiting.cancelled_caught:
+                    why = "another app is being deployed with it"
+                    raise ConflictError(f"cannot add domain {name}", why=why, hint="try again")
+
+
+async def _claim(ledger: Ledger, wanted: AddDomain) -> bool:
+    """Return whether the domain is now recorded for the app; False while another app has a claim on it."""
+    state, name = ledger.state, wanted.name
+    if (owner := public_names(state).get(name, wanted.app)) != wanted.app:
+        raise domain_taken(state, name, owner)
+    record = state.domains.records.get(name)
+    if record is not None and record.app != wanted.app:
+        return False
+    if record is None or wanted.by_command:
+        try:
+            await ledger.propose(for_domains(wanted), deadline=deadline_in(STEP_S))
+        except FreecloudError as error:
+            if error.stable_code != "domain.taken":
+                raise
+            return False
+    return True

@@ -90,6 +90,10 @@ class Home:
         return self.root / "origin"
 
     @property
+    def origin_link(self) -> Path:
+        return self.root / "origin.link"
+
+    @property
     def removed(self) -> Path:
         return self.root / "removed"
 

@@ -81,6 +81,10 @@ async def run_node(config: Config, hosted: HostedStart | None = None) -> None:
         await run_at_present_address(
             config, home, ready.add_notice, lambda present: _live_and_learn(as_advertised(present, home), home, ready)
         )
+        if home.origin_link.is_symlink():
+            from daemon.cluster.origin import renew_origin
+
+            renew_origin(home)
     except FencedError as error:
         keep_in_mind(home, error)
         if hosted is None or config.ready_descriptor is not None or not home.removed.exists():

@@ -11,7 +11,7 @@ import pytest
 from consensus.ledger.boot import boot_counter, next_start, note_registered
 from consensus.log.disk import RealDisk
 from daemon.cluster import origin
-from daemon.cluster.origin import original_place, record_origin
+from daemon.cluster.origin import original_place, record_origin, renew_origin
 from daemon.config.home import Home, place_of
 
 STORE = b"s" * 16
@@ -46,12 +46,17 @@ def old_home(tmp_path: Path) -> Home:
     return home
 
 
-@pytest.fixture
-def home(old_home: Home) -> Home:
+@pytest.fixture(params=["as it is", "no birth times", "no fallocate"])
+def home(old_home: Home, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Home:
+    """A started directory on this file system, or with a double of a system call that others lack."""
+    if request.param == "no birth times":
+        monkeypatch.setattr(origin, "_birth_time_ns", lambda path: None)
+    if request.param == "no fallocate":
+        monkeypatch.setattr(origin, "_reserve", lambda descriptor: False)
     shell(old_home, "cp -a home before-upgrade")
     assert not starts_as_a_copy(old_home)
-    if not old_home.origin.exists():
-        pytest.skip("this file system has no birth times, or cannot reserve blocks")
+    if origin._identity(old_home.place) is None:
+        pytest.skip("this file system has neither birth times nor file handles")
     return old_home
 
 
@@ -61,8 +66,6 @@ def home(old_home: Home) -> Home:
         "chmod -R go-rw home",
         "chmod -R a+rX home",
         "chown -R $(id -u):$(id -g) home",
-        "find home -exec touch {} +",
-        "find home -exec touch -d 2001-01-01 {} +",
         "cp -al home $(mktemp -u -p .)",
         "mv home elsewhere && mv elsewhere home",
     ],
@@ -71,6 +74,20 @@ def test_changed_metadata_does_not_make_a_copy(home: Home, change: str) -> None:
     for _ in range(2):
         shell(home, change)
         assert not starts_as_a_copy(home)
+        renew_origin(home)
+
+
+@pytest.mark.parametrize("flags", ["", "-d 2001-01-01"])
+def test_touch_makes_a_copy_only_without_reserved_blocks(home: Home, flags: str) -> None:
+    shell(home, f"find home -exec touch {flags} {{}} +")
+    assert starts_as_a_copy(home) == home.origin_link.is_symlink()
+
+
+def test_a_backup_of_a_running_node_is_detected_when_it_is_restored_without_links(home: Home) -> None:
+    shell(home, "cp -a home backup")
+    renew_origin(home)
+    shell(home, "cp -p backup/boot backup/place backup/origin home")
+    assert starts_as_a_copy(home)
 
 
 @pytest.mark.parametrize("before", ["true", "chmod -R go-rw home"])
@@ -81,7 +98,9 @@ def test_changed_metadata_does_not_make_a_copy(home: Home, change: str) -> None:
         "cp -r home backup && rm -r home && mv backup home",
         "cp -al home backup && rm -r home && mv backup home",
         "cp -a home backup && cp -a backup/. home",
+        "cp -r home backup && cp backup/boot backup/place backup/origin home",
         "tar cf backup.tar home && tar xf backup.tar",
+        "tar cf backup.tar home && tar xf backup.tar --overwrite",
         "cp -a before-upgrade/. home",
     ],
 )
@@ -89,6 +108,7 @@ def test_a_copy_or_a_restored_backup_is_detected_at_every_start(home: Home, befo
     shell(home, before)
     shell(home, restore)
     assert starts_as_a_copy(home)
+    renew_origin(home)
     shell(home, "chmod -R go-rw home")
     assert starts_as_a_copy(home)
 
@@ -108,7 +128,11 @@ def test_a_damaged_origin_file_is_ignored(home: Home) -> None:
     assert not starts_as_a_copy(home)
 
 
-def test_without_birth_times_the_change_time_decides(old_home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("handle", [None, b"reused"])
+def test_without_birth_times_and_unique_handles_the_change_time_decides(
+    old_home: Home, monkeypatch: pytest.MonkeyPatch, handle: bytes | None
+) -> None:
+    monkeypatch.setattr(origin, "_file_handle", lambda path: handle)
     monkeypatch.setattr(origin, "_birth_time_ns", lambda path: None)
     assert not starts_as_a_copy(old_home)
     assert sorted(path.name for path in old_home.root.iterdir()) == ["boot", "place"]

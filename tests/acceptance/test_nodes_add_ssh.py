@@ -79,7 +79,7 @@ def test_root_adds_a_machine_from_an_installed_wheel_and_a_second_run_restarts_i
     )
     assert node["addresses"]["mesh"] == f"{site.box.host.address}:6700"
     assert (done.json["joined"], done.json["service"], site.box.logins()) == (True, False, 1)
-    assert "systemd is not running" in done.json["notices"][0] and "pip" not in done.err
+    assert "systemd is not running" in " ".join(done.json["notices"]) and "pip" not in done.err
     remote = site.box.node("root")
     assert Path(f"/proc/{remote.pid}/cmdline").read_text().startswith("/opt/freecloud/venv/bin/python")
     ask(site.first, "CREATE TABLE notes (text text); INSERT INTO notes VALUES ('hello')")
@@ -98,6 +98,14 @@ def test_root_adds_a_machine_from_an_installed_wheel_and_a_second_run_restarts_i
     assert remote.pid not in (None, pid) and remote.status()["node"]["addresses"]["ingress"] == ingress
     wait_until("the same replicas run", lambda: replicas() == before)
     assert site.first.status()["nodes"]["total"] == 2
+
+    build = site.box.folder / "opt/freecloud/venv/build"
+    build.write_text("an earlier build")
+    done = site.add("root", "--ingress", f"{site.box.host.address}:{PORT}")  # sshd has that port
+    assert (done.status, "was rolled back" in done.err, build.read_text()) == (1, True, "an earlier build"), done
+    assert remote.status()["node"]["addresses"]["ingress"] == ingress
+    wait_until("the same replicas run", lambda: replicas() == before)
+    assert "hello" in site.box.run("root", "freecloud db query 'SELECT * FROM notes'").out
 
 
 def test_an_interrupted_run_is_finished_with_a_password_as_an_untrusted_user(site: Site, tmp_path: Path) -> None:
@@ -136,6 +144,11 @@ def test_a_member_on_the_released_version_is_upgraded_with_its_settings(site: Si
     done = old.join(site.mesh.token(), "--listen", f"{site.box.host.address}:6711", "--unsandboxed")
     assert done.status == 0, done.err
     site.first.environment = {}  # the new command, with the released daemon
+    done = site.add("root", "--ingress", f"{site.box.host.address}:{PORT}")  # sshd has that port
+    assert (done.status, "was rolled back" in done.err, str(PORT) in done.err) == (1, True, True), done
+    assert site.box.node("root").status()["node"]["version"] == "0.1.0"
+    assert not list(site.box.folder.glob("local-bin/*"))
+    wait_until("the new code is removed", lambda: not list(site.box.folder.glob("opt/freecloud/*/")))
     done = site.add("root")
     assert (done.status, "old was restarted" in done.out, ":6711" in done.out) == (0, True, True), done
     remote = site.box.node("root")

@@ -44,3 +44,7 @@ def test_the_node_becomes_a_service_and_a_second_run_restarts_that_service(
         assert (again["joined"], again["service"], again["node"]["id"]) == (False, True, added["node"]["id"])
         assert pid != vm.sh("systemctl show --value -p MainPID freecloud") == vm.sh("cat /var/lib/freecloud/lock")
         assert json.loads(vm.sh(f"{COMMAND} status --json"))["node"]["addresses"]["http"] == "127.0.0.1:7780"
+        failed = vm.run(f"{ADD} --http 127.0.0.1:22")  # sshd has that port
+        assert (failed.status, "was rolled back" in failed.out + failed.err) == (1, True), failed
+        assert vm.sh("systemctl show --value -p MainPID freecloud") == vm.sh("cat /var/lib/freecloud/lock")
+        assert json.loads(vm.sh(f"{COMMAND} status --json"))["node"]["addresses"]["http"] == "127.0.0.1:7780"

@@ -3,5 +3,5 @@
 These modules may import only the standard library and each other, with `from cli.ssh.remote.MODULE import NAME`.
 """
 
-MODULES = ("processes", "installation", "node", "agent")
+MODULES = ("processes", "installation", "node", "rollback", "agent")
 """In the order in which they are loaded. The last one has `serve`."""

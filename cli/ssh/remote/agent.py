@@ -17,6 +17,7 @@ from typing import Any
 from cli.ssh.remote.installation import Installation
 from cli.ssh.remote.node import Node, default_home
 from cli.ssh.remote.processes import Failure
+from cli.ssh.remote.rollback import Rollback
 
 MESH_PORTS = range(6700, 6780)
 NARROW_ARCHITECTURES = {"aarch64": "armv7l", "armv8l": "armv7l", "x86_64": "i686"}
@@ -60,10 +61,17 @@ class Agent:
 
     def start(self, flags: Mapping[str, str], token: str, service: bool) -> Answer:
         """Switch to the new code in one step, so that a lost session does not leave the node stopped."""
-        self._node.stop()
-        of_activation = self.installation.activate(self._node.home, default_home())
-        of_path = self.installation.put_on_path()
-        is_service, notices = self._node.start(flags, token, service=service)
+        previous = self._node.stop()
+        rollback = Rollback(self.installation, self._node, previous) if previous else None
+        try:
+            of_activation = self.installation.activate(self._node.home, default_home())
+            of_path = self.installation.put_on_path()
+            is_service, notices = self._node.start(flags, token, service=service)
+        except (Failure, OSError) as error:
+            if rollback is None:
+                raise
+            failure = error if isinstance(error, Failure) else _failure_of(error, str(self.installation.folder))
+            raise rollback.after(failure) from error
         self.installation.clean()
         return {
             "id": self._node.status()["id"],

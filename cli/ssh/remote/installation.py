@@ -44,6 +44,7 @@ class Installation:
         self._replaced = self.folder / "installing.old"
         self._wheels = self.folder / "installing.tmp"
         self._lock: IO[bytes] | None = None
+        self._moves: list[tuple[Path, Path]] = []
 
     def lock(self) -> None:
         """Keep other runs out until this process ends. An interrupted run may still be finishing its last step."""
@@ -114,17 +115,30 @@ class Installation:
         notices = []
         if (self._staged / "build").exists():
             if (self.current / "build").is_file() and not self.current.is_symlink():
-                self.current.rename(self._replaced)
+                self._move(self.current, self._replaced)
             elif os.path.lexists(self.current):
-                kept = self.current.rename(self.folder / time.strftime("venv.before-%Y%m%dT%H%M%SZ", time.gmtime()))
+                kept = self.folder / time.strftime("venv.before-%Y%m%dT%H%M%SZ", time.gmtime())
+                self._move(self.current, kept)
                 notices.append(f"{self.current} was not made by this command, so it was moved to {kept}")
-            self._staged.rename(self.current)
+            self._move(self._staged, self.current)
         default = DEFAULT_HOME.format(uid=os.geteuid(), home=shlex.quote(str(home))) if home != default_home else ""
         temporary = self.command.with_name("freecloud.new")
         temporary.write_text(LAUNCHER.format(default_home=default, python=shlex.quote(str(self.python))))
         temporary.chmod(0o755)
         temporary.replace(self.command)
         return notices
+
+    def deactivate(self) -> None:
+        """Put back the environment that `activate` replaced, and remove a link that then leads nowhere."""
+        while self._moves:
+            source, target = self._moves.pop()
+            target.rename(source)
+        if self.link.is_symlink() and self.link.readlink() == self.command and not self.command.exists():
+            self.link.unlink()
+
+    def _move(self, source: Path, target: Path) -> None:
+        source.rename(target)
+        self._moves.append((source, target))
 
     def put_on_path(self) -> list[str]:
         """Link the command into the usual folder, and return notices if the user has to do more."""

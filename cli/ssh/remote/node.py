@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from subprocess import CompletedProcess
-from typing import Any
+from typing import Any, NamedTuple
 
 from cli.ssh.remote.installation import Installation
 from cli.ssh.remote.processes import Failure, cause, run
@@ -41,6 +41,14 @@ NOT_REPEATED = (
 SECRET_LOST = "the node no longer has its join secret; restart it with FREECLOUD_JOIN_SECRET_FILE to admit peers again"
 
 
+class Program(NamedTuple):
+    """The code and the settings of a daemon that was stopped."""
+
+    python: str
+    search_path: dict[str, str]  # PYTHONPATH, if it ran from a checkout
+    flags: dict[str, str]
+
+
 def default_home() -> Path:
     """Return the state directory that a plain `freecloud` command uses."""
     named = os.environ.get("FREECLOUD_HOME")
@@ -54,7 +62,8 @@ class Node:
     """
 
     def __init__(self, installation: Installation, home: str | None) -> None:
-        self._installation = installation
+        self._python = str(installation.python)
+        self._search_path: dict[str, str] = {}
         self._notices: list[str] = []
         self._file = installation.folder / "node.json"
         saved: dict[str, Any] = json.loads(self._file.read_text()) if self._file.exists() else {}
@@ -81,10 +90,13 @@ class Node:
             raise Failure(f"the node in {self.home} belongs to another mesh", hint=choices, code="home.foreign")
         return True
 
-    def stop(self) -> None:
+    def is_running(self) -> bool:
+        return self._pid() is not None
+
+    def stop(self) -> Program | None:
         """Stop the daemon, if one runs, and remember its settings. Its apps keep running for the next one."""
         if (pid := self._pid()) is None:
-            return
+            return None
         command, variables = _words(pid, "cmdline"), _words(pid, "environ")
         if "daemon" not in command:
             raise Failure(f"cannot restart the daemon in {self.home}", why="it seems to run in a container")
@@ -112,6 +124,18 @@ class Node:
             if time.monotonic() > until:
                 raise Failure(f"the daemon (pid {pid}) did not stop within {STOP_S:.0f} s")
             time.sleep(0.05)
+        search_path = {name: value for name, value in environment.items() if name == "PYTHONPATH"}
+        return Program(command[0], search_path, self._start["flags"])
+
+    def start_previous(self, program: Program) -> list[str]:
+        """Start the node as it ran before `stop`, and return notices for the user."""
+        self._python, self._search_path = program.python, program.search_path
+        self._start["flags"] = program.flags
+        try:
+            self.start({}, "", service=False)
+        except Failure as error:
+            raise Failure(error.fields["why"] or error.fields["what"]) from error
+        return [] if "unit" in self._start else self._notices
 
     def start(self, given: Mapping[str, str], token: str, *, service: bool) -> tuple[bool, list[str]]:
         """Join or start the node. Return whether systemd runs it, and notices for the user."""
@@ -159,8 +183,9 @@ class Node:
         return self._freecloud("service", "install", *scope, *_arguments(given))
 
     def _freecloud(self, *words: str, stdin: str = "") -> CompletedProcess[str]:
-        command = [str(self._installation.python), "-P", "-m", "cli.main", *words, "--json", f"--home={self.home}"]
-        return run(command, stdin=stdin, extra={**self._start.get("environment", {}), "FREECLOUD_NODE": ""})
+        command = [self._python, "-P", "-m", "cli.main", *words, "--json", f"--home={self.home}"]
+        environment = {**self._start.get("environment", {}), **self._search_path, "FREECLOUD_NODE": ""}
+        return run(command, stdin=stdin, extra=environment)
 
     def _pid(self) -> int | None:
         with suppress(FileNotFoundError), (self.home / "lock").open() as lock:
@@ -172,12 +197,17 @@ class Node:
         return None
 
     def _save(self) -> None:
-        temporary = self._file.with_suffix(".new")
-        with open(temporary, "w", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
-            json.dump(self._start, file)
-            file.flush()
-            os.fsync(file.fileno())
-        temporary.replace(self._file)
+        write_private(self._file, json.dumps(self._start).encode())
+
+
+def write_private(path: Path, content: bytes) -> None:
+    """Replace a file atomically, with mode 0600."""
+    temporary = path.with_suffix(".new")
+    with open(temporary, "wb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+    temporary.replace(path)
 
 
 def _arguments(flags: Mapping[str, str]) -> list[str]:

@@ -20,8 +20,9 @@ from cli.ssh.connection import connect, ssh_command
 from cli.ssh.platforms import Platform, download
 from cli.ssh.remote.agent import listen_address
 from cli.ssh.remote.installation import Installation, unpack
-from cli.ssh.remote.node import KEPT_VARIABLES, SECRET_LOST, Node
+from cli.ssh.remote.node import KEPT_VARIABLES, SECRET_LOST, Node, Program
 from cli.ssh.remote.processes import Failure
+from cli.ssh.remote.rollback import Rollback
 from mesh.errors import FailedError, UnreachableError, UsageError
 from tests.tools.docs import PACKAGES, ROOT
 
@@ -176,7 +177,7 @@ def test_a_node_with_a_join_secret_restarts_without_its_old_pipe(
 
     monkeypatch.setattr(Node, "_freecloud", record)
     monkeypatch.chdir(tmp_path)
-    installation: Any = SimpleNamespace(folder=tmp_path)
+    installation: Any = SimpleNamespace(folder=tmp_path, python=sys.executable)
     node, pipe = Node(installation, str(tmp_path)), subprocess.PIPE
     command = [sys.executable, "-c", DAEMON_DOUBLE, "daemon", "--peers=a,b", "--key-descriptor=5"]
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, env=environment) as daemon:
@@ -204,3 +205,42 @@ def test_an_installation_deletes_only_its_own_folders(tmp_path: Path, monkeypatc
     assert [str(kept) in each for each in notices] == [True]
     assert sorted(path.read_text() for path in installation.folder.glob("*/mine")) == ["venv", "venv.old", "wheels"]
     assert (installation.current / "build").read_text() == "second"
+
+
+@pytest.mark.parametrize(
+    ("new_level", "written", "outcome"),
+    [
+        ("22", "daemon.log", "was rolled back"),
+        ("21", "ports.json", "was rolled back"),
+        ("22", "boot", "not rolled back"),
+        ("22", "parts/sql/state", "not rolled back"),
+        ("unknown", "boot", "not rolled back"),
+    ],
+)
+def test_an_upgrade_is_rolled_back_only_if_the_previous_version_can_read_the_data(
+    new_level: str, written: str, outcome: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("os.geteuid", lambda: 1000)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    installation, home = Installation(), tmp_path / "home"
+    for name, level in (("venv", "21"), ("installing", new_level)):
+        python = installation.folder / name / "bin/python"  # a double that prints its level, or records a start
+        python.parent.mkdir(parents=True)
+        start = f"""echo {level} "$@" > started; echo '{{"notices": []}}'"""
+        python.write_text(f"#!/bin/sh\nif [ $2 = -c ]; then echo {level}; else {start}; fi\n")
+        python.chmod(0o755)
+        (installation.folder / name / "build").write_text(name)
+    (home / "parts/sql").mkdir(parents=True)
+    (home / "ports.json").write_text("before")
+    previous = Program(str(installation.python), {}, {"sql": "127.0.0.1:5"})
+    rollback = Rollback(installation, Node(installation, str(home)), previous)
+    installation.activate(home, home)
+    (home / written).write_text("by the new version")
+    error = rollback.after(Failure("it did not start", why="the cause")).fields
+    assert outcome in error["what"] + error["hint"] and error["why"] == "the cause"
+    if outcome == "was rolled back":
+        assert (tmp_path / "started").read_text().startswith("21 -P -m cli.main up --detach --sql=127.0.0.1:5")
+        assert ((installation.current / "build").read_text(), (home / "ports.json").read_text()) == ("venv", "before")
+    else:
+        assert (installation.current / "build").read_text() == "installing" and not (tmp_path / "started").exists()

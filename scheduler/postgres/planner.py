@@ -21,6 +21,9 @@ PRIMARY_DOWN_S = 10.0
 STANDBY_STALLED_S = 5.0
 """The timeout after which the spare takes the place of a standby that is not streaming. Commits wait meanwhile."""
 
+DISK_FULL_S = 10.0
+"""The timeout after which a primary that is read-only for lack of space hands over to its standby."""
+
 REPLACE_STANDBY_S = 20.0
 REPLACE_SPARE_S = 60.0
 """The timeouts after which a new copy on another node replaces a member. Waiting is cheaper than a needless copy."""
@@ -62,7 +65,7 @@ class Planner:
             decision = self._fail_over()
         elif self._leads():
             decision = self._replace_standby() or self._tend_joiner() or self._replace_spare() or self._drain()
-            decision = decision or self._grow()
+            decision = decision or self._leave_full_disk() or self._grow()
         else:
             decision = None
         return None if decision is None else ChangeChain(server.id, server.revision, *decision)
@@ -151,6 +154,19 @@ class Planner:
             return Step.PROMOTE, standby, self._departure(primary)
         return None
 
+    def _leave_full_disk(self) -> Decision | None:
+        """Promote the standby if the primary's disk stays full, and both other members can take its writes."""
+        server = self._server
+        if server.standby is None or server.spare is None or not server.in_sync:
+            return None
+        are_ready = all(
+            self._streams(member) and self._standing(member) is Standing.STAYING and not self._is_full(member)
+            for member in (server.standby, server.spare)
+        )
+        if are_ready and self._lasts("full", server.primary, DISK_FULL_S):
+            return Step.PROMOTE, server.standby, f"the disk of {self._name(server.primary)} is full"
+        return None
+
     def _grow(self) -> Decision | None:
         server = self._server
         has_room = server.joiner is None and len(server.chain) < CHAIN_MAX
@@ -167,6 +183,7 @@ class Planner:
             report = self._own_report(member)
             troubles += [("silent", member.id)] * (self._report(member.node) is None)
             troubles += [("down", member.id)] * (not self._is_up(member))
+            troubles += [("full", member.id)] * self._is_full(member)
             troubles += [("failing", member.id)] * (report is None or bool(report.problem))
         # The standby also stops streaming when the primary dies, and replacing it then would prevent the failover.
         if server.standby is not None and self._leads() and not self._streams(server.standby):
@@ -194,6 +211,10 @@ class Planner:
     def _is_up(self, member: Member) -> bool:
         report = self._own_report(member)
         return report is not None and report.state is State.RUNNING and not self._is_lost(member)
+
+    def _is_full(self, member: Member) -> bool:
+        report = self._report(member.node)
+        return report is not None and report.is_disk_full
 
     def _is_lost(self, member: Member) -> bool:
         report, host = self._own_report(member), self._hosts[member.node]

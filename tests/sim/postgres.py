@@ -126,11 +126,18 @@ class Node:
 
     def report(self):
         if (process := self.process) is None or self.has("frozen"):
-            return Report(self.member.id if self.member else "", self.state)
+            return Report(self.member.id if self.member else "", self.state, is_disk_full=self.has("full"))
         is_primary, is_streaming = not process.folder.is_standby, process.upstream is not None
         position = len(process.folder.wal) << 20
         return Report(
-            self.member.id, State.RUNNING, process.epoch, is_primary, process.is_serving, is_streaming, position
+            self.member.id,
+            State.RUNNING,
+            process.epoch,
+            is_primary,
+            process.is_serving,
+            is_streaming,
+            position,
+            is_disk_full=self.has("full"),
         )
 
     def propose(self, change):
@@ -369,7 +376,7 @@ class World:
             return
         node = self.node_of(rng.choice(server.chain[:2])) if rng.random() < 0.6 else rng.choice(self.nodes)
         until = self.now + rng.choice([1, 3, 8, 14, 14, 30, 80])
-        faults = ["dead", "dead", "paused", "frozen", "lagging", "slow", "cut", "link", "crash", "other"]
+        faults = ["dead", "dead", "paused", "frozen", "lagging", "slow", "cut", "link", "crash", "full", "other"]
         match rng.choice(faults + ["role"] * self.changes_roles):
             case "dead":
                 self.kill(node, until)

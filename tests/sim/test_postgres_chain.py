@@ -99,6 +99,23 @@ def test_a_member_that_became_part_time_may_sleep_as_soon_as_nothing_is_pending(
     assert len(world.server.chain) == min(CHAIN_MAX, size - 1) and world.server.member_on(laptop.id) is None
 
 
+@pytest.mark.parametrize(("size", "full", "primary"), [(3, [0], 1), (3, [0, 1], 0), (3, [0, 2], 0), (2, [0], 0)])
+def test_a_primary_leaves_a_full_disk_only_if_two_other_members_have_room(size, full, primary):
+    world = World(0, size)
+    world.is_faulty = False
+    world.run(40)
+    chain = world.server.chain
+    for place in full:
+        world.node_of(chain[place]).until["full"] = inf
+    world.run(5)
+    assert world.server.chain == chain
+    world.run(60)
+    assert world.server.chain == chain[primary:] and world.server.in_sync
+    world.heal()
+    world.run(45)
+    check_healed(world)
+
+
 def run_seeds(rules, seeds):
     for seed in range(seeds):
         World(seed, 3 + seed % 2, rules).run(FAULTY_S)

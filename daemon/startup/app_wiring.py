@@ -168,9 +168,9 @@ class AppServices:
         tasks = self._mesh.tasks
         tasks.start("domains", self._domains.run)
         await self._domains.started.wait()
+        await nursery.start(self._routes.run)
         self._runs_apps = True
         await self._start_ingress(nursery)
-        await nursery.start(self._routes.run)
         tasks.start("services", self._shim_server.run)
         nursery.start_soon(self._own.run)
         nursery.start_soon(self._remote_apps.run)

@@ -41,7 +41,7 @@ def make_ingress(
     gateway = endpoints.handle if config.network.public_url else None
     settings = ingress_config(config, addresses)
     ingress = Ingress(settings, upstreams, rng, shed, headroom.is_tight, gateway=gateway)
-    register_public_tunnels(server, ingress.serve_tunnel, lambda node_id: gateway_scheme(ledger.state, node_id))
+    register_public_tunnels(server, ingress.serve_tunnel, lambda node_id: gateway_scheme(ledger.state, node_id), shed)
     server.register(REPORT_DEMAND, partial(count_report, ingress))
     ingress.wake_app = partial(_wake_app, ledger)
     return ingress

@@ -335,15 +335,15 @@ OWN = Target("shop", "shop-2", 5, A)
 
 
 @asynccontextmanager
-async def hosted_of(folder: Path, hold_s: float = 20) -> AsyncIterator[Hosted]:
+async def hosted_of(folder: Path, hold_s: float = 20, shed=lambda: None) -> AsyncIterator[Hosted]:
     trusted, guest = make_nodes(folder, 2)
     async with running([trusted, guest]) as nursery:
         trusted.knows(trusted.member(), guest.member(trusted=False, voter=False))
         ports = Ports()
-        back = await start(nursery, Ingress(IngressConfig(), ports, random.Random(1)), ports)
+        back = await start(nursery, Ingress(IngressConfig(), ports, random.Random(1), shed), ports)
         back.ingress.set_routes(routes(SHOP, ADMIN))
         back.ingress.set_names(PublicNames(DOMAINS))
-        register_public_tunnels(trusted.server, back.ingress.serve_tunnel, lambda node_id: "https")
+        register_public_tunnels(trusted.server, back.ingress.serve_tunnel, lambda node_id: "https", shed)
         for target in (SHOP, ADMIN, OWN):
             await back.replica(target, describe)
         local = LocalReplicas(lambda replica, index: ports.ports[OWN] if (replica, index) == ("shop-2", 5) else None)
@@ -399,6 +399,13 @@ async def test_one_gateway_has_a_limited_number_of_tunnels(tmp_path: Path, monke
             await hosted.tunnel()
         with pytest.raises(ExhaustedError, match="too many requests"):
             await hosted.tunnel()
+
+
+async def test_a_trusted_node_that_is_still_starting_fails_no_visitor(tmp_path: Path) -> None:
+    refusals = [HttpRefused("this node is not ready", status=503, code="not-ready")]
+    async with hosted_of(tmp_path, shed=lambda: refusals.pop() if refusals else None) as hosted:
+        assert (await visit(hosted.front, "/apps/shop/")).status == 200
+    assert not refusals
 
 
 async def test_a_visitor_waits_for_a_link(tmp_path: Path) -> None:

@@ -44,6 +44,9 @@ class Sample:
     at: float
     values: dict[tuple[str, str], float]  # by name and unit
 
+    def __str__(self) -> str:
+        return ", ".join(f"{name} {value:.0f}" for (name, _), value in self.values.items())
+
 
 def sample(node: Node) -> Sample:
     daemon = node.pid

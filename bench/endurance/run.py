@@ -20,7 +20,7 @@ from bench.endurance.faults import Round, rounds
 from bench.endurance.machines import Mesh, command, kill_machine, started_mesh
 from bench.endurance.report import Outage, Sample, report_growth, report_requests, sample
 from bench.endurance.stores import Pages
-from bench.endurance.workloads import SITE, CronRuns, Deploys, set_up
+from bench.endurance.workloads import RESTORED, SITE, CronRuns, Deploys, set_up
 from bench.harness import Figure, Run
 from bench.installed import missing_program
 from bench.machine import ROOT
@@ -126,6 +126,7 @@ class Trial:
         failed = Counter(each.store for each in recent if each.balanced and each.error)
         wrong = [str(each) for each in recent if each.wrong][:5]
         self._run.note(f"  healthy {recovered - repaired:.0f} s later; failed: {dict(failed)}; wrong: {wrong}")
+        self._run.note(f"  n1: {self._samples[-1]}")
         self._save_requests()
 
     def _requests(self) -> list[Request]:
@@ -198,7 +199,7 @@ class Trial:
         mesh.save_evidence(self._evidence)
         for old in (*mesh.trusted, mesh.hosted):
             kill_machine(old)
-        node = mesh.add("restored", "open")
+        node = mesh.add(RESTORED, "open")
         mesh.restart(node)
         self._run.note(command(node, "backup", "restore", backup["location"]))
         began, ended = _time(backup["started_at"]), _time(backup["ended_at"]) + 1  # the times are cut to seconds

@@ -26,6 +26,8 @@ from tests.e2e.teller import connect
 SITE = Path(__file__).with_name("site")
 DEPLOY_EVERY_S = 150
 BACKUP_EVERY = "4m"
+RESTORED = "restored"
+"""The name of the node on which the backup is restored."""
 
 
 def set_up(mesh: Mesh) -> list[Store]:
@@ -118,8 +120,9 @@ class CronRuns(AtWork):
 
     def check(self, node: Node, as_of: float) -> list[str]:
         """Check that no slot ran twice, and that each run that had succeeded by a time has its row."""
+        query = "SELECT run FROM app_site.entries_tick WHERE node <> %s"  # a restored mesh numbers its runs anew
         with connect(node) as connection:
-            rows = [run for (run,) in connection.execute("SELECT run FROM app_site.entries_tick")]
+            rows = [run for (run,) in connection.execute(query, [RESTORED])]
         slots = Counter(self.runs[run]["scheduled_at"] for run in rows if run in self.runs)
         lost = [f"the row of {run} is lost" for run, at in self.succeeded_by.items() if at < as_of and run not in rows]
         return lost + [f"the slot {slot} ran {count} times" for slot, count in slots.items() if count > 1]

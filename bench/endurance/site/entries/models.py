@@ -10,7 +10,8 @@ class Entry(models.Model):
 
 class Tick(models.Model):
     run = models.TextField()
+    node = models.TextField()
 
 
 def tick() -> None:
-    Tick.objects.create(run=os.environ["FREECLOUD_REPLICA"])
+    Tick.objects.create(run=os.environ["FREECLOUD_REPLICA"], node=os.environ["FREECLOUD_NODE"])

@@ -90,8 +90,14 @@ class Node:
             raise Failure(f"the node in {self.home} belongs to another mesh", hint=choices, code="home.foreign")
         return True
 
-    def is_running(self) -> bool:
-        return self._pid() is not None
+    def wait_stopped(self) -> bool:
+        """Wait until no daemon runs, and return False if one still does after STOP_S."""
+        until = time.monotonic() + STOP_S
+        while self._pid() is not None:
+            if time.monotonic() > until:
+                return False
+            time.sleep(0.05)
+        return True
 
     def stop(self) -> Program | None:
         """Stop the daemon, if one runs, and remember its settings. Its apps keep running for the next one."""
@@ -119,11 +125,8 @@ class Node:
         self._save()
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGTERM)  # the unit restarts the daemon only after a failure
-        until = time.monotonic() + STOP_S
-        while self._pid() is not None:
-            if time.monotonic() > until:
-                raise Failure(f"the daemon (pid {pid}) did not stop within {STOP_S:.0f} s")
-            time.sleep(0.05)
+        if not self.wait_stopped():
+            raise Failure(f"the daemon (pid {pid}) did not stop within {STOP_S:.0f} s")
         search_path = {name: value for name, value in environment.items() if name == "PYTHONPATH"}
         return Program(command[0], search_path, self._start["flags"])
 

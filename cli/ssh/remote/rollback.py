@@ -30,7 +30,7 @@ class Rollback:
 
     def after(self, failure: Failure) -> Failure:
         """Roll back if that is safe, and return the failure with the outcome added."""
-        if self._node.is_running():
+        if not self._node.wait_stopped():  # `up` signals a daemon that is too slow, but does not wait for its exit
             return failure
         what, why = "the node is stopped and did not start", failure.fields["why"] or failure.fields["what"]
         again = "fix the cause and run this command again"

@@ -16,6 +16,7 @@ from cli.backup.databases_roles import Role, search_path
 from cli.backup.databases_session import OWNER, Session, explained, sqlstate
 from cli.backup.sections import Context, unknown_entry
 from cli.db import default_privileges
+from cli.db.definition_order import in_dependency_order
 from cli.db.dumped_objects import KEPT_FUNCTIONS, OWN_SCHEMAS, identifier, literal
 from cli.db.restoring import NOT_COMPUTABLE
 from cli.db.row_batches import Batches
@@ -47,6 +48,7 @@ class DatabaseLoad:
         self._name, self._roles, self._context = name, roles, context
         self._session: Session | None = None
         self._confined: list[str] | None = None
+        self._has_definitions = False
         self._rows = 0
 
     def begin(self, *, is_attached: bool, is_repeated: bool) -> None:
@@ -80,6 +82,9 @@ class DatabaseLoad:
                 self._confined = [str(name) for (name,) in session.rows(INVOKERS)]
                 _run_all(session, (f"ALTER FUNCTION {name} SECURITY DEFINER" for name in self._confined))
             match entry.kind:
+                case "statements" if not self._has_definitions:
+                    self._has_definitions = True
+                    _run_all(session, in_dependency_order(map(json.loads, entry.body)))
                 case "statements":
                     _run_all(session, map(json.loads, entry.body))
                 case "grant":

@@ -15,6 +15,7 @@ from cli.backup.archive import Entry, Json
 from cli.backup.databases_session import BLOCK_BYTES
 from cli.backup.extract_table import ABSENT, INDEX, QUALIFIED, TableSelection, function_names
 from cli.backup.sections import Counts, not_in_backup, unknown_entry
+from cli.db.definition_order import in_dependency_order
 from cli.db.dumped_objects import identifier, tolerating
 from cli.db.dumping import BEFORE_ROWS, END, NO_ROWS_MORE, SETTINGS
 from cli.db.other_engines import sharding_as_comment
@@ -82,7 +83,7 @@ class _Script:
         if entry.kind == "statements":
             self._groups.append([json.loads(line) for line in entry.body])
             if len(self._groups) == 2:
-                self._before_rows(list(_portable(self._groups[0])))
+                self._before_rows(in_dependency_order(_portable(self._groups[0])))
             elif len(self._groups) == 3:
                 self._after_rows(self._groups[2])
         elif entry.kind not in ("rows", "refresh", "check", "foreign_key", "grant"):
@@ -106,6 +107,7 @@ class _Script:
         if self._table is not None:
             self._selection = TableSelection(definitions, self._database, self._table)
             definitions = self._selection.without_triggers() if self._data_only else self._selection.definitions()
+            self._warnings += self._selection.warnings
         self._write([SETTINGS, "SET check_function_bodies = off;"])
         plain = [text for text in definitions if not INDEX.match(text)]
         written = [sharding_as_comment(text) if text.startswith("CREATE TABLE ") else text for text in plain]

@@ -2,6 +2,7 @@
 
 The result loads into an empty database, and also into the original one after the table was dropped. Schemas,
 extensions, enums, sequences and functions that the table needs are therefore created only where they are missing.
+So are the tables and views whose row types those functions take or return, but without their rows.
 An archive records no dependencies, so they are found by name.
 """
 
@@ -11,13 +12,15 @@ import re
 from collections.abc import Iterable
 
 from cli.backup.sections import not_in_backup
+from cli.db.definition_order import relations_needed
 from cli.db.dumped_objects import literal, tolerating
+from cli.db.other_engines import without_sharding
 from cli.db.restoring import NAME
 from mesh.errors import UsageError
 
 QUALIFIED = rf"{NAME}\.{NAME}"
 
-CREATED = re.compile(rf"CREATE (TABLE|TYPE|SEQUENCE|FUNCTION) (({NAME})\.({NAME}))")
+CREATED = re.compile(rf"CREATE (TABLE|VIEW|MATERIALIZED VIEW|TYPE|SEQUENCE|FUNCTION) (({NAME})\.({NAME}))")
 INDEX = re.compile(rf"CREATE (?:UNIQUE )?INDEX ({NAME}) ON (({NAME})\.{NAME}) |COMMENT ON INDEX ({QUALIFIED}) ")
 OF_TABLE = re.compile(
     rf"(?:CREATE TABLE|ALTER TABLE|ALTER SEQUENCE {QUALIFIED} OWNED BY|CREATE (?:UNIQUE )?INDEX {NAME} ON"
@@ -37,7 +40,8 @@ class TableSelection:
         self._create = _find([each for each in created if each[1] == "TABLE"], database, wanted)
         self.table = self._create[2]
         self._all = definitions
-        self._unused = [each for each in created if each[1] != "TABLE"]
+        self._unused = [each for each in created if each[1] in ("TYPE", "SEQUENCE", "FUNCTION")]
+        self.warnings: list[str] = []
         self._made: set[str] = set()  # as "KIND name"
 
     def has(self, name: str) -> bool:
@@ -52,7 +56,14 @@ class TableSelection:
         extensions = [found for found in map(EXTENSION_SCHEMA.match, self._all) if found]
         schemas = self._schemas([self._create[3], *(each[1] for each in extensions)])
         self._made.add(f"TABLE {self.table}")
-        return [*schemas, *(each.string for each in extensions), *self._needed_by(own), *own, *comments]
+        relations = relations_needed(self._all, own)
+        for name in relations:
+            self.warnings.append(f"{self.table} needs {name}, which the script creates without rows if it is missing")
+        needed = [*self._needed_by([*own, *relations.values()]), *filter(None, map(CREATED.match, relations.values()))]
+        chosen = {text: text for text in own} | {each.string: self._if_missing(each) for each in needed}
+        schemas += self._schemas(each[3] for each in needed)
+        ordered = [chosen[text] for text in self._all if text in chosen]
+        return [*schemas, *(each.string for each in extensions), *ordered, *comments]
 
     def without_triggers(self) -> list[str]:
         """Return what precedes the rows of an existing table. Its triggers would change them, or repeat effects."""
@@ -64,7 +75,9 @@ class TableSelection:
     def after_rows(self, statements: list[str]) -> list[str]:
         """Return the defaults, constraints, triggers and comments. Those that need an absent table are left out."""
         own, errors = self._own(statements), {ABSENT: f"a part of the definition of {self.table} is left out"}
-        return [*self._needed_by(own), *self.positions(statements), *(tolerating(text, errors) for text in own)]
+        needed = self._needed_by(own)
+        created = [*self._schemas(each[3] for each in needed), *map(self._if_missing, needed)]
+        return [*created, *self.positions(statements), *(tolerating(text, errors) for text in own)]
 
     def positions(self, statements: list[str]) -> list[str]:
         """Set the table's sequences, unless they are in use, because they must not go back."""
@@ -80,19 +93,21 @@ class TableSelection:
     def _own(self, statements: list[str]) -> list[str]:
         return [text for text in statements if (found := OF_TABLE.match(text)) and found[1] == self.table]
 
-    def _needed_by(self, statements: list[str]) -> list[str]:
-        """Create what these statements name, and what the bodies of those functions name, even without its schema."""
+    def _needed_by(self, statements: list[str]) -> list[re.Match[str]]:
+        """Find what these statements name, and what the bodies of those functions name, even without its schema."""
         before, text = self._unused, "\n".join(statements)
         found = [each for each in before if _mentions(text, each[2])]
         while found:
             self._unused = [each for each in self._unused if each not in found]
             text = "\n".join(each.string for each in found if each[1] == "FUNCTION").lower()
             found = [each for each in self._unused if _mentions(text, each[4].lower())]
-        needed = [each for each in before if each not in self._unused]
-        self._made.update(f"{each[1]} {each[2]}" for each in needed)
+        return [each for each in before if each not in self._unused]
+
+    def _if_missing(self, created: re.Match[str]) -> str:
+        self._made.add(f"{created[1]} {created[2]}")
         exists = {"duplicate_object OR duplicate_table OR duplicate_function": ""}
-        creations = [tolerating(each.string, exists | {ABSENT: f"{each[2]} is left out"}) for each in needed]
-        return [*self._schemas(each[3] for each in needed), *creations]
+        text = without_sharding(created.string) if created[1] == "TABLE" else created.string
+        return tolerating(text, exists | {ABSENT: f"{created[2]} is left out"})
 
     def _schemas(self, names: Iterable[str]) -> list[str]:
         new = [name for name in dict.fromkeys(names) if name != "public" and f"SCHEMA {name}" not in self._made]

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from graphlib import CycleError, TopologicalSorter
 
 from cli.db import default_privileges, dumped_objects
+from cli.db.definition_order import in_dependency_order
 from cli.db.dumped_objects import Ask, Definition, Row, comment
 from cli.db.dumped_objects import literal as literal
 from mesh.errors import FreecloudError
@@ -200,6 +201,9 @@ class Dump:
 
     def definitions(self) -> Iterator[str]:
         """Read the catalog, and yield the statements that create everything up to the empty tables and the views."""
+        yield from in_dependency_order(self._definitions())
+
+    def _definitions(self) -> Iterator[str]:
         yield from self._schemas()
         yield from self._extensions()
         self._enums, self._functions = list(dumped_objects.enums(self._ask)), dumped_objects.functions(self._ask)

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cli import output
+from cli.db.definition_order import in_dependency_order
 from cli.db.dumping import AS_CSV, BEFORE_ROWS, END, NO_ROWS_MORE, SETTINGS, literal
 from cli.db.other_engines import is_freecloud, with_sharding, without_sharding
 from cli.db.row_batches import Batches, rows_in
@@ -34,6 +35,10 @@ OWNS = re.compile(r'^-- (app_[a-z0-9_]+) owns ("(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u
 NAME = r'(?:"(?:[^"]|"")*"|[^\s".(]+)'
 TABLE = re.compile(rf"{NAME}(?:\.{NAME})?")
 FROM_STDIN = re.compile(r"(?:\s|--[^\n]*\n)*+COPY (.*) FROM stdin;", re.S | re.I)
+DEFINITION = re.compile(r"\s*(?:CREATE|ALTER|COMMENT|REVOKE|SET(?! search_path)) .*;", re.S)
+DEFINITIONS_MAX = 100_000
+"""The number of statements at the start of a dump that are held in memory to be ordered."""
+
 BLOCK_BYTES = 64 * 1024
 UNCHANGED = "nothing was changed"
 IN_PART = "part of the backup was restored; drop the database, or the restored tables, before you try again"
@@ -78,7 +83,7 @@ def _restore(script: _Script, session: SqlSession, folder: Path | None) -> tuple
     confined: list[str] | None = None
     given: set[tuple[str, str]] = set()
     script.carry_out("BEGIN")
-    for statement in statements_in(script.lines()):
+    for statement in script.statements():
         last, words = statement.text, statement.words
         if words and is_dump is None:
             is_dump = folder is not None or bool(IS_DUMP.search(last)) or "SET search_path = ''".startswith(last)
@@ -202,7 +207,27 @@ class _Script:
         self.is_ours = is_freecloud(session.rows)
         self.has_committed = False
 
-    def lines(self) -> Iterator[str]:
+    def statements(self) -> Iterator[Statement]:
+        """Yield the statements. The definitions of a dump are ordered first, which version 0.1.0 did not do."""
+        statements = statements_in(self._lines())
+        yield (first := next(statements))
+        if first.text.endswith(SETTINGS.splitlines()[0]):
+            definitions: list[tuple[str, int]] = []
+            following: list[Statement] = []
+            for statement in statements:
+                if len(definitions) == DEFINITIONS_MAX or not DEFINITION.fullmatch(statement.text):
+                    following.append(statement)
+                    break
+                definitions.append((statement.text, self._line))
+            lines, reached = dict(definitions), self._line
+            for text in in_dependency_order(text for text, _ in definitions):
+                self._line = lines.get(text, reached)
+                yield next(statements_in([text]))
+            self._line = reached
+            yield from following
+        yield from statements
+
+    def _lines(self) -> Iterator[str]:
         for line in self._file:
             self._line += 1
             try:

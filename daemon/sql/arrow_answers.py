@@ -60,7 +60,7 @@ async def answer_in_arrow(socket: Path, query: Query, give: Callable[[bytes], Aw
                 )
             await give(reply)
 
-        await carry_out(socket, replace(query, settings=STYLES), take, {}, columns.extend)
+        await carry_out(socket, replace(query, settings=(*query.settings, *STYLES)), take, {}, columns.extend)
 
 
 @asynccontextmanager

@@ -111,6 +111,11 @@ def query(options: argparse.Namespace) -> int:
 
 
 def _print_csv(options: argparse.Namespace, text: str) -> int:
+    from cli.db.scripts import statements_in
+
+    if options.escape_formulas and any(each.words[:1] == ("copy",) for each in statements_in([text])):
+        why = "COPY chooses its own delimiter and quotes"
+        raise UsageError("--escape-formulas cannot be used with COPY", why=why, hint="use SELECT instead")
     body, written = {"sql": text, "parameters": options.parameters} | place_of(options), 0
     blocks = client_of(options).content("POST", "/v1/db/query", body=body, accept="text/csv", timeout=None)
     try:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from cli.layout import GAP, columns, fitted, padded, width
+from daemon.sql.copy_output import copied_bytes
 
 if TYPE_CHECKING:
     from daemon.documents.database import QueryResult
@@ -37,8 +38,10 @@ class ResultTable:
             self._names = [output.one_line(column["name"]) for column in part["columns"]]
         self.rows += len(part["rows"])
         if not self._names:  # the lines of COPY … TO STDOUT, or rows without columns
-            lines = "".join(f"{line}\n" for row in part["rows"] for line in row)
-            sys.stdout.write(output.clean(lines) if sys.stdout.isatty() else lines)
+            if sys.stdout.isatty():
+                sys.stdout.write(output.clean("".join(f"{line}\n" for row in part["rows"] for line in row)))
+            elif part["rows"]:
+                sys.stdout.buffer.write(copied_bytes(part))
             sys.stdout.flush()
             return
         self._waiting += [[_cell(value) for value in row] for row in part["rows"]]

@@ -34,6 +34,8 @@ class ResultBatcher:
         self._readers: list[Callable[[str], JsonValue]] = []
         self._rows: list[list[JsonValue]] = []
         self._notices: list[str] = []
+        self._copied: list[bytes] = []
+        self._is_hex = False
         self._chars = 0
 
     def take(self, piece: Piece) -> QueryResult | None:
@@ -48,7 +50,7 @@ class ResultBatcher:
                     self._rows.append([None if value is None else read(value) for read, value in pairs])
                     self._chars += 1 + len(row) + sum(len(value) for value in row if value is not None)
             case CopiedRow(payload=payload):
-                self._rows.append([payload.decode(errors="replace").removesuffix("\n")])
+                self._copied.append(payload)
                 self._chars += len(payload)
             case ServerNotice(notice=notice):
                 self._notices.append(f"{notice.severity}: {notice.text}")
@@ -59,10 +61,10 @@ class ResultBatcher:
         return self._part(None) if self._chars >= PART_CHARS else None
 
     def _part(self, tag: str | None) -> QueryResult:
-        columns, rows, notices = self._columns, self._rows, self._notices
+        columns, rows, notices = self._columns, self._rows or self._take_copied(), self._notices
         self._columns, self._rows, self._notices, self._chars = None, [], [], 0
         names = all_types().by_oid
-        return {
+        part: QueryResult = {
             "columns": None
             if columns is None
             else [
@@ -73,6 +75,19 @@ class ResultBatcher:
             "tag": tag,
             "notices": notices,
         }
+        if self._is_hex:
+            part["hex"] = True
+        return part
+
+    def _take_copied(self) -> list[list[JsonValue]]:
+        """Turn the output of COPY into rows. The binary format begins with a signature that is not valid UTF-8."""
+        copied, self._copied = self._copied, []
+        if not self._is_hex:
+            try:
+                return [[line.decode().removesuffix("\n")] for line in copied]
+            except UnicodeDecodeError:
+                self._is_hex = True
+        return [[f"\\x{data.hex()}"] for data in copied]
 
 
 def _float(text: str) -> JsonValue:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.documents.database import DatabaseUrl, QueryResult
+from daemon.sql.copy_output import copied_bytes
 from daemon.sql.csv_lines import csv_line
 from daemon.sql.sql_access import OWNER, socket_url, tcp_url
 from daemon.web.answers import LINES, Content, Lines
@@ -107,16 +108,20 @@ class _Json:
     def __init__(self, give: Callable[[bytes], Awaitable[None]]) -> None:
         self._give = give
         self._notices: list[str] = []
-        self._has_begun = self._has_rows = False
+        self._has_begun = self._has_rows = self._is_hex = False
 
     async def take(self, part: QueryResult) -> None:
+        if part.get("hex") and self._has_rows and not self._is_hex:
+            raise UsageError("the output of COPY is not valid UTF-8", hint=f"accept {CSV} to get its bytes")
+        self._is_hex = part.get("hex", False)
         self._notices += part["notices"]
         text = "" if self._has_begun else f'{{"columns": {_json(part["columns"])}, "rows": ['
         rows = _json(part["rows"])[1:-1]
         text += ", " + rows if rows and self._has_rows else rows
         self._has_begun, self._has_rows = True, self._has_rows or bool(rows)
         if part["tag"] is not None:
-            text += f'], "tag": {_json(part["tag"])}, "notices": {_json(self._notices)}}}\n'
+            text += f'], "tag": {_json(part["tag"])}, "notices": {_json(self._notices)}'
+            text += ', "hex": true}\n' if self._is_hex else "}\n"
         await self._give(text.encode())
 
 
@@ -125,12 +130,20 @@ def _json(value: object) -> str:
 
 
 class _Csv:
-    """Streams a query result as CSV with a header. As in COPY, NULL is an empty field and an empty string is quoted."""
+    """Streams a query result as CSV with a header. As in COPY, NULL is an empty field and an empty string is quoted.
+
+    The output of COPY … TO STDOUT is passed on unchanged, in the format that the statement chose.
+    """
 
     def __init__(self, give: Callable[[bytes], Awaitable[None]]) -> None:
         self._give = give
+        self._has_columns = False
 
     async def take(self, part: QueryResult) -> None:
+        self._has_columns |= part["columns"] is not None
+        if part["rows"] and not self._has_columns:
+            await self._give(copied_bytes(part))
+            return
         lines = [] if part["columns"] is None else [[column["name"] for column in part["columns"]]]
         lines += part["rows"]  # type: ignore[arg-type]  # all are texts here
         if lines:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import select
@@ -15,6 +16,7 @@ import pytest
 
 from daemon.api.sql.database import ARROW
 from daemon.config.home import Home
+from daemon.sql.copy_output import copied_bytes
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import FreecloudError
 from tests.conformance.test_backup import SHOP
@@ -114,6 +116,38 @@ def test_a_query_tells_of_rows_that_it_does_not_show(mesh: Cluster) -> None:
     late = "SELECT repeat('x', 100), 1 / (9000 - n) FROM generate_series(1, 9000) n"
     assert "failed at a later row" in run("db", "query", late, "--csv").err
     assert "omit --csv" in run("db", "query", "SELECT 1; SELECT 2", "--csv").err
+
+
+COPIED = r"""SELECT n, E'ä,"\r\n\t\\' AS t, '' AS e, NULL::int AS z, '\xff0a'::bytea AS b, 10 AS newline
+    FROM generate_series(1, {}) n"""
+
+
+@pytest.mark.parametrize(("form", "rows"), [("text", 3000), ("csv, HEADER", 3000), ("binary", 3000), ("binary", 0)])
+def test_copy_over_http_gives_the_bytes_that_psql_gives(mesh: Cluster, form: str, rows: int) -> None:
+    node, text = mesh.nodes[0], f"COPY ({COPIED.format(rows)}) TO STDOUT (FORMAT {form})"
+
+    def printed(*words: str | Path) -> bytes:
+        return subprocess.run(words, capture_output=True, check=True, timeout=WAIT_S).stdout
+
+    def response(accept: str) -> bytes:
+        return b"".join(node.client.content("POST", "/v1/db/query", body={"sql": text}, accept=accept))
+
+    expected = printed("psql", "-X", node.client.get("/v1/db/url")["url"], "-c", text)
+    assert len(expected) > 20 * rows
+    assert response("text/csv") == expected
+    assert copied_bytes(json.loads(response("application/json"))) == expected
+    assert printed(*COMMAND, "db", "query", text, "--home", node.home) == expected
+
+
+def test_formulas_are_not_promised_to_be_escaped_in_the_output_of_copy(mesh: Cluster) -> None:
+    refused = mesh.nodes[0].run("db", "query", "copy (SELECT 1, '=1') TO STDOUT", "--csv", "--escape-formulas")
+    assert (refused.status, refused.out) == (2, "") and "cannot be used with COPY" in refused.err
+
+
+def test_a_read_only_request_for_arrow_cannot_write(mesh: Cluster) -> None:
+    body = {"sql": "CREATE TABLE forbidden ()", "read_only": True}
+    with pytest.raises(FreecloudError, match="read-only transaction"):
+        list(mesh.nodes[0].client.content("POST", "/v1/db/query", body=body, accept=ARROW))
 
 
 def test_psql_copies_a_file_in_through_one_node_and_out_through_another(mesh: Cluster, tmp_path: Path) -> None:

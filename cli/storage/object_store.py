@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
-from cli.storage import paths
+from cli.storage import part_uploads, paths
 from cli.storage.attributes import Attributes, is_folder
 from cli.storage.etags import Checksum
 from cli.storage.local_tree import read_error
@@ -79,7 +79,13 @@ class ObjectStore:
         place = paths.path_of(self.bucket, key)
         try:
             with path.open("rb") as content:
-                headers = Attributes.of_file(os.fstat(content.fileno())).or_else(previous).headers(is_folder=False)
+                status = os.fstat(content.fileno())
+                headers = Attributes.of_file(status).or_else(previous).headers(is_folder=False)
+                if status.st_size > part_uploads.LARGE_BYTES:
+                    upload = part_uploads.PartUpload(self.client, self.bucket, key, reached)
+                    if joined := upload.send(content, status.st_size, content_type(path), headers):
+                        return joined
+                    content.seek(0)
                 stored: StoredObject = self.client.send_file(
                     "PUT", place, content, kind=content_type(path), on_sent=reached, headers=headers
                 )

@@ -1,6 +1,7 @@
 """`freecloud storage upload` and `download`. Either command continues an interrupted run when it is repeated.
 
-An upload resumes at a file and a download at a byte. Neither keeps any state: they compare sizes and checksums.
+An upload resumes at a file, or at a part of a large one, and a download at a byte. Neither keeps any state: they
+compare sizes and checksums.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`freecloud storage uploads`: list and abort the incomplete multipart uploads of S3 clients."""
+"""`freecloud storage uploads`: list and abort incomplete multipart uploads."""
 
 from __future__ import annotations
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import TypedDict
 
+from daemon.documents.files import StoredObject
+
 
 class IncompleteUpload(TypedDict):
-    """A multipart upload of an S3 client that has been neither completed nor aborted."""
+    """A multipart upload that has been neither completed nor aborted."""
 
     key: str  # Key of the object that it will become
     id: str  # Upload id
@@ -29,3 +31,25 @@ class UploadAborted(TypedDict):
     bucket: str  # Bucket name
     key: str  # Object key
     id: str  # Upload id
+
+
+class UploadedPart(TypedDict):
+    """A stored part of an upload."""
+
+    number: int  # Position in the object, from 1
+    etag: str  # MD5 of the part, in hexadecimal
+
+
+class ResumableUpload(TypedDict):
+    """An upload that was started, or found again by its key, size and metadata."""
+
+    id: str  # Upload id
+    part_bytes: int  # Size of every part but the last
+    parts: list[UploadedPart]  # Parts that are stored already
+
+
+class UploadProgress(TypedDict):
+    """The progress of completing an upload."""
+
+    read_bytes: int  # Bytes that the node has read to compute the object's MD5
+    object: StoredObject | None  # The new object; null in all lines but the last

@@ -72,6 +72,7 @@ class Completion:
     if_match: tuple[str, ...] = ()
     if_none_match: tuple[str, ...] = ()
     check: Callable[[OpenUpload, Sequence[Part]], None] = lambda upload, parts: None  # raises to refuse these parts
+    etag: str = ""  # the MD5 of the whole content, if the node has computed it
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,14 +96,24 @@ class Multipart:
         self._files = files
 
     async def start(
-        self, bucket_name: str, key: str, metadata: Upload, checksum: tuple[str, str] = ("", ""), *, deadline: float
+        self,
+        bucket_name: str,
+        key: str,
+        metadata: Upload,
+        checksum: tuple[str, str] = ("", ""),
+        *,
+        deadline: float,
+        nonce: str = "",
     ) -> str:
-        """Start an upload and return its id. `checksum` is the algorithm and the type that the client chose."""
+        """Start an upload and return its id. `checksum` is the algorithm and the type that the client chose.
+
+        The id ends with `nonce`, which has 20 hexadecimal digits and is random by default.
+        """
         self._files.check_level(S3_INDEX_LEVEL)
         if why := wrong_key(key):
             raise UsageError("invalid object key", why=plain(why))
         await self._files.refresh(bucket_name)
-        entry = StartUpload(key, secrets.token_hex(10), metadata.content_type, metadata.fields, *checksum)
+        entry = StartUpload(key, nonce or secrets.token_hex(10), metadata.content_type, metadata.fields, *checksum)
         done = await self._files.change(bucket_name, entry_for(self._files.bucket(bucket_name), entry), deadline)
         return done.detail
 
@@ -175,7 +186,7 @@ class Multipart:
         except UsageError:
             await self.find(name)  # a missing upload is the more important error
             raise
-        etag = multipart_etag([etag for _, etag in completion.parts])
+        etag = completion.etag or multipart_etag([etag for _, etag in completion.parts])
         tries = 0
         while True:
             tries += 1

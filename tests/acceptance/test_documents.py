@@ -24,6 +24,7 @@ from daemon.files.remotes.login import new_login
 from daemon.providers.vault import Vault, open_with_key
 from scheduler.providers.credential import Credential
 from scheduler.providers.vault.encryption import create_header
+from storage.objects.multipart import multipart_etag
 from tests.e2e import cloudflare
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, cluster, wait_until
 from tests.e2e.engine import Engine, engine_in
@@ -694,6 +695,10 @@ def _s3(ask: Asker, node: Daemon) -> None:
     s3_client(node, key).create_multipart_upload(Bucket="videos", Key="long.mp4")
     (upload,) = ask("GET", "/v1/uploads/videos")["uploads"]
     ask("DELETE", f"/v1/uploads/videos?key=long.mp4&id={upload['id']}")
+    named = f"key=short.mp4&id={ask('POST', '/v1/uploads/videos', {'key': 'short.mp4', 'size_bytes': 1})['id']}"
+    part = ask("PUT", f"/v1/uploads/videos?{named}&part=1", b"x")
+    assert ask("POST", f"/v1/uploads/videos/complete?{named}", {"parts_etag": multipart_etag([part["etag"]])})["object"]
+    ask("DELETE", "/v1/buckets/videos/short.mp4")
     ask("DELETE", f"/v1/s3/keys/{key['access_key_id']}")
 
 

@@ -97,8 +97,7 @@ async def put_object(call: Call) -> ObjectDocument:
         conditions = pinned(headers, files.known(files.bucket(bucket), key))
     upload = Upload(content_type, fields, *conditions, size_bytes=int(headers.get("content-length", "0")))
     await check_room(call.services, call.services.chunks, call.services.files, upload.size_bytes)
-    digests = digests_of(headers)
-    body = checked(_body_of(call), digests) if digests else _body_of(call)
+    body = checked_body(call, headers)
     told = document(await call.services.files.put(bucket, key, body, upload, change_s=CHANGE_S))
     if not told["modified_at"]:  # it is another one already, or this copy is behind: it was a moment ago
         told["modified_at"] = when(await call.services.leaders_clock.now_ms())
@@ -121,6 +120,12 @@ async def change_object(call: Call) -> ObjectDocument:
     change = SetMetadata(bucket, key, old.etag, old.content_type, new.fields, in_place=True)
     await files.change(bucket, change, change_deadline(call.services))
     return with_metadata(new)
+
+
+def checked_body(call: Call, headers: dict[str, str]) -> AsyncIterator[bytes]:
+    """Stream an upload, and fail at its end unless it has the digests in its headers."""
+    digests = digests_of(headers)
+    return checked(_body_of(call), digests) if digests else _body_of(call)
 
 
 async def _body_of(call: Call) -> AsyncIterator[bytes]:

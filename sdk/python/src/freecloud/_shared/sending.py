@@ -19,6 +19,10 @@ from freecloud.errors import FailedError, UsageError
 PIECE_BYTES = 256 * 1024
 
 
+class FileChanged(FailedError):
+    """A file changed while it was being sent."""
+
+
 def body_of(content: BinaryIO, on_sent: Callable[[int], None]) -> tuple[int | None, Iterator[bytes]]:
     """Return the number of bytes left in a file (None if unknown) and an iterator over them.
 
@@ -128,7 +132,7 @@ def _read(content: BinaryIO) -> bytes:
 
 def _changed(content: BinaryIO) -> FailedError:
     hint = "nothing was stored; try again when no program is writing to it, or upload a copy"
-    return FailedError(f"{_name_of(content)} changed while it was being uploaded", hint=hint)
+    return FileChanged(f"{_name_of(content)} changed while it was being uploaded", hint=hint)
 
 
 def _name_of(content: BinaryIO) -> str:

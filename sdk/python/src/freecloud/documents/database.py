@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 
 class QueryColumn(TypedDict):
@@ -20,3 +20,4 @@ class QueryResult(TypedDict):
     rows: list[list[str | int | float | bool | None]]  # Numbers and booleans as JSON; others as PostgreSQL text
     tag: str | None  # Command tag, such as "INSERT 0 1"; null if more parts follow
     notices: list[str]  # Notices and warnings from the database
+    hex: NotRequired[bool]  # True if the rows are COPY output that is binary or not UTF-8, each written as a bytea

@@ -102,6 +102,8 @@ class Reader:
     def entries(self) -> Iterator[Entry]:
         while self._kind == ENTRY:
             found, pieces = self._take_json(ENTRY), self._body()
+            if [type(found.get(name)) for name in ("section", "kind", "header")] != [str, str, dict]:
+                raise damaged("an entry lacks its section, kind or header")
             yield Entry(found["section"], found["kind"], found["header"], io.BufferedReader(IteratorReader(pieces)))
             for _ in pieces:
                 pass
@@ -116,7 +118,12 @@ class Reader:
     def _take_json(self, kind: bytes) -> Json:
         if self._kind != kind:
             raise damaged("its records are out of order")
-        document: Json = json.loads(self._take())
+        try:
+            document = json.loads(self._take())
+        except (ValueError, RecursionError) as error:
+            raise damaged("a record is not valid JSON") from error
+        if not isinstance(document, dict):
+            raise damaged("a record is not a JSON object")
         return document
 
     def _take(self) -> bytes:

@@ -12,7 +12,7 @@ import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import BinaryIO, NamedTuple
+from typing import BinaryIO, NamedTuple, Self
 
 from cli import output
 from cli.volumes.listing import size_text
@@ -54,18 +54,33 @@ def open_archive(name: str) -> Iterator[Archive]:
             yield Archive("stdin" if name == "-" else name, copy)
 
 
+class _BoundedHeader(tarfile.TarInfo):
+    """Refuses a huge extended header, which `tarfile` would read into memory."""
+
+    @classmethod
+    def frombuf(cls, buf: bytes | bytearray, encoding: str, errors: str) -> Self:
+        header = super().frombuf(buf, encoding, errors)
+        if header.size < 0 or (header.size > INDEX_BYTES_MAX and not header.isfile()):
+            raise tarfile.ReadError("an entry has an impossible size")
+        return header
+
+
 def first_tag(archive: Archive) -> str:
     """Return the first name under which the image was saved, or "" if it has none.
 
     Raises:
         UsageError: The file is not an image archive.
     """
+    import lzma  # some builds of Python lack it, and other deploys do not need it
+
     what = f"{archive.name} is not an image archive"
     archive.content.seek(0)
     is_oci, name = False, ""
     try:
-        with tarfile.open(fileobj=archive.content) as tar:
+        with tarfile.open(fileobj=archive.content, tarinfo=_BoundedHeader) as tar:
             for member in tar:
+                if member.size < 0:  # `tarfile` would go back, and read the same entries for ever
+                    raise tarfile.ReadError("an entry has a negative size")
                 path = posixpath.normpath(member.name)
                 if path not in ("manifest.json", "index.json") or not member.isfile() or member.size > INDEX_BYTES_MAX:
                     continue
@@ -75,7 +90,7 @@ def first_tag(archive: Archive) -> str:
                 notes = document["manifests"][0].get("annotations") or {}
                 name = str(notes.get("io.containerd.image.name") or notes.get("org.opencontainers.image.ref.name", ""))
                 is_oci = True
-    except (tarfile.TarError, EOFError, zlib.error, OSError) as error:
+    except (tarfile.TarError, EOFError, zlib.error, lzma.LZMAError, OverflowError, OSError) as error:
         raise UsageError(what, why="it is not a tar file, or is incomplete", hint=HOW_TO_SAVE) from error
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
         raise UsageError(what, why="its list of images is empty or invalid", hint=HOW_TO_SAVE) from error

@@ -47,7 +47,7 @@ def list_images(file: IO[bytes]) -> list[ArchivedImage]:
             found = [_oci_image(entry, is_alone=len(entries) == 1) for entry in entries]
         else:
             raise invalid("it has neither manifest.json nor index.json; `docker export` writes no image")
-    except (tarfile.TarError, OverflowError) as error:
+    except (tarfile.TarError, OverflowError, IndexError) as error:
         raise invalid(f"it is not a complete tar archive ({str(error)[:100]})") from error
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
         raise invalid("its list of images is malformed") from error
@@ -69,7 +69,13 @@ class _SmallReads:
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
-        self.seek, self.tell = file.seek, file.tell
+        self.tell = file.tell
+
+    def seek(self, offset: int) -> int:
+        try:
+            return self._file.seek(offset)
+        except OSError as error:
+            raise tarfile.ReadError("an entry has an impossible size") from error
 
     def read(self, size: int) -> bytes:
         if not 0 <= size <= MANIFEST_BYTES_MAX:
@@ -83,6 +89,8 @@ def _read_tables(file: IO[bytes]) -> dict[str, Any]:
         for _ in range(ENTRIES_MAX):
             if (member := archive.next()) is None:
                 return tables
+            if member.size < 0:  # `tarfile` would go back, and read the same entries again
+                raise tarfile.ReadError("an entry has a negative size")
             archive.members.clear()  # type: ignore[attr-defined]
             name = posixpath.normpath(member.name)
             if name in ("manifest.json", "index.json") and member.isreg():

@@ -28,6 +28,9 @@ IDS = 65_536
 _Metadata = tuple[int, int, int, float]
 """The uid, the gid, the mode and the mtime."""
 
+EMPTY_READS_MAX = 8
+"""To skip an entry, `tarfile` reads as many blocks as its header claims, even after the stream has ended."""
+
 PADDING_BYTES_MAX = 64 << 20
 OTHER_FORMATS = {b"PK\x03\x04": "a zip file", b"\x28\xb5\x2f\xfd": "compressed with zstd"}
 FORMATS_HINT = "give a tar file, which may be compressed with gzip, bzip2 or xz"
@@ -55,6 +58,7 @@ class _Decompressed:
     def __init__(self, stream: IO[bytes]) -> None:
         raw: Any = _Input(stream)
         self.head, self._file = raw.head, raw
+        self._empty_reads = 0
         self._errors: tuple[type[Exception], ...] = (OSError, zlib.error)
         if self.head[257:262] == b"ustar":  # the first name may begin like a compressed file
             return
@@ -73,11 +77,15 @@ class _Decompressed:
 
     def read(self, size: int) -> bytes:
         try:
-            return bytes(self._file.read(size))
+            data = bytes(self._file.read(size))
         except EOFError:
             raise _refusal("the archive is truncated") from None
         except self._errors as error:
             raise _refusal(f"the archive is damaged: {error}") from None
+        self._empty_reads += not data
+        if self._empty_reads > EMPTY_READS_MAX:
+            raise _refusal("the archive is truncated")
+        return data
 
 
 class _StrictHeader(tarfile.TarInfo):
@@ -87,6 +95,8 @@ class _StrictHeader(tarfile.TarInfo):
     def fromtarfile(cls, archive: tarfile.TarFile) -> Any:
         try:
             return super().fromtarfile(archive)
+        except (IndexError, RecursionError):  # a cut-off map of a sparse file, or a long chain of extended headers
+            raise _refusal(f"the archive is damaged at byte {archive.offset:,}") from None
         except tarfile.HeaderError as error:
             kind = type(error).__name__
             if kind == "EOFHeaderError":

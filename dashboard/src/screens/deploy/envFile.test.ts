@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { parseEnv } from "./envFile";
+import { parseEnv, parsePasted } from "./envFile";
 
 test.each([
   ["export A = x y # note", "x y"],
@@ -31,4 +31,23 @@ test("a doubtful line gives a warning", () => {
     ".env:2: the value of A contains $(...); it is stored as text and not run as a command",
     ".env:2: A is set again; the last value is used",
   ]);
+});
+
+test("generated text is refused with its line, or its values survive being written and read again", () => {
+  const words = ["\nA=", "\nB=", "export ", "${A}", "${", ":-", "$(", ..."Aa}='\"`\\ #\r\n\ufeff“".split("")];
+  let seed = 1;
+  const below = (limit: number) => (seed = (seed * 48271) % 2147483647) % limit;
+  let accepted = 0;
+  for (let count = 0; count < 3000; count++) {
+    const text = `A=${Array.from({ length: below(12) }, () => words[below(words.length)]).join("")}`;
+    const { file, error } = parsePasted(text);
+    if (!file) {
+      expect(error?.message, text).toMatch(/:\d+: /);
+      continue;
+    }
+    const lines = [...file.values].map(([name, value]) => `${name}=${JSON.stringify(value).replaceAll("$", "\\$")}`);
+    expect(parseEnv(lines.join("\n"), ".env").values, text).toEqual(file.values);
+    accepted++;
+  }
+  expect(accepted).toBeGreaterThan(1000);
 });

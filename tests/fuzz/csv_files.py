@@ -1,0 +1,72 @@
+"""The CSV file of `db import` and of the dashboard. The first byte chooses the options."""
+
+from __future__ import annotations
+
+import io
+import tempfile
+from collections.abc import Callable
+from contextlib import redirect_stderr, suppress
+from datetime import date, datetime
+from decimal import Decimal
+from pathlib import Path
+
+from cli.db.importing.columns import NAME_BYTES_MAX, NULLS, Column, unique_names
+from cli.db.importing.command import _examine
+from cli.db.importing.sheet import Sheet
+from cli.output import Progress
+from mesh.errors import UsageError
+
+OPTIONS = {b"0": (0, ""), b"2": (2, ""), b"n": (None, "numeric"), b"d": (None, "date")}
+"""The line of the header, and the type of the existing table's columns."""
+
+EXAMPLES = (
+    b' Title\n\nid,id,Price (%),at,ok\n1,="007","1,200.5",2024-01-31T10:00Z,true\nNA,2,(3.5),1 Feb 24 1:05 PM\n',
+    b" sep=;\na; b; c\n1,5-; 01.02.2024; 1.200\n-2; 03.04.2024; 1.300;\n",
+    b" a,b,c\n1.200,1.2.10,1\n1.300,31/31/2024,2024-01-01 25:00\n",
+    *(b" a\n1/2/2024\n", b" a;b\n1,200;\xe4\n", b" 1,2\n", b" ", b" PK\x03\x04", b" abc\0def", b' a\n"b'),
+    *(b"01\t2\n", b"2x\na,b\n1,2,3\n", b"2a\n", b"na\n+1\nNaN\n", b"da\nMay 1, 2024\nx\n"),
+    *(b" " + "a|b\nä|2\n".encode(encoding) for encoding in ("utf-16", "utf-16-be")),
+)
+WORDS = (
+    b",",
+    b";",
+    b"\t",
+    b'"',
+    b"\r",
+    b"\n",
+    b"sep=",
+    b'="',
+    b"-",
+    b"e+9",
+    b"+19:00",
+    b"\x1a",
+    b"\xef\xbb\xbf",
+    b"9" * 19,
+)
+PARSERS = {f"cli/db/importing/{name}.py": "" for name in ("sheet", "values", "columns")}
+READERS: dict[str, Callable[[str], object]] = {
+    "bigint": lambda text: int(text).to_bytes(8, signed=True),
+    "numeric": Decimal,
+    "boolean": ("true", "false").index,
+    "date": date.fromisoformat,
+    **dict.fromkeys(("timestamp", "timestamptz"), lambda text: datetime.fromisoformat(text[:19])),
+    "text": str.encode,
+}
+
+
+def parse(raw: bytes) -> None:
+    """Check that no value is dropped, and that each fits the type that was chosen for its column."""
+    header_line, known_type = OPTIONS.get(raw[:1], (None, ""))
+    with tempfile.NamedTemporaryFile(buffering=0) as file, redirect_stderr(io.StringIO()), suppress(UsageError):
+        file.write(raw[1:])
+        sheet = Sheet(Path(file.name), "a.csv", encoding=None, delimiter=None, header_line=header_line)
+        names = unique_names(sheet.header)
+        assert len({name for name in names if 0 < len(name.encode()) <= NAME_BYTES_MAX}) == len(sheet.header)
+        columns = [Column(name, known_type, None, None) for name in names]
+        _examine(sheet, columns, Progress())
+        for _, cells in sheet.rows():
+            for column, cell in zip(columns, cells, strict=True):
+                if (value := column.convert(cell)) is None:
+                    assert cell.strip().lower() in ("", *NULLS)
+                elif not known_type:
+                    READERS[column.new_type()](value)

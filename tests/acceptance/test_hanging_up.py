@@ -70,6 +70,7 @@ def lasting(bundle: str) -> list[Call]:
         Call("POST", "/v1/apps", deploy, until="created release"),
         Call("POST", "/v1/bundles", "the beginning", missing=1000),
         Call("POST", "/v1/db/query", '{"sql": "SELECT generate_series(1, 1000000000)"}', until='"rows"'),
+        Call("POST", "/v1/uploads/{bucket}/complete?key=a&id=b", '{"parts_etag": ""}', until="problem"),
         Call("POST", "/v1/telemetry/webhook/test"),
         Call("GET", "/v1/telemetry"),
         Call("PUT", "/v1/cdn/site", json.dumps(CDN)),

@@ -5,6 +5,7 @@ The database thus has a single entry point, and the SQL process bears each state
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -12,11 +13,12 @@ from pathlib import Path
 import trio
 
 from daemon.documents.database import QueryResult
+from daemon.sql.query_parameters import declared_types
 from daemon.sql.query_parts import READERS, Readers, ResultBatcher
 from mesh.dataclass import dataclass
 from mesh.errors import UnavailableError
 from mesh.http.streams import SocketByteStream
-from query.errors import SqlError
+from query.errors import SqlError, SqlUnavailable
 from query.pgwire.client import PgClient
 from query.pgwire.client_protocol import Columns
 from query.prepared import ResultColumn
@@ -25,6 +27,9 @@ CONNECT_S = 30.0
 """For the process to start on a busy machine; it takes half a second."""
 
 CANCEL_S = 2.0
+
+_PROCEDURE = re.compile(r"(?is)(?:[\s;]|--[^\n]*|/\*.*?\*/)*+(?:call|do)\b")
+"""Matches a statement that can commit before it ends."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +41,8 @@ class Query:
         parameters: The values of $1, $2 … in PostgreSQL's text format, or None for the simple query protocol.
         role: The role to log in as.
         settings: Session settings, as (name, value).
+        types: The names of the parameters' types, with None where the statement decides.
+        read_only: Run it within a read-only transaction, which a procedure cannot end.
     """
 
     text: str
@@ -43,6 +50,8 @@ class Query:
     role: str
     database: str
     settings: tuple[tuple[str, str], ...] = ()
+    types: tuple[str | None, ...] = ()
+    read_only: bool = False
 
 
 async def carry_out(
@@ -60,10 +69,14 @@ async def carry_out(
         UnavailableError: The database does not answer.
     """
     async with _connected(socket, query) as client:
+        if query.read_only:
+            await client.script("BEGIN READ ONLY")
         if query.parameters is None:
             await client.script(query.text)
         else:
-            await client.query(query.text, query.parameters)
+            await client.query(
+                query.text, query.parameters, types=await declared_types(client, query.text, query.types)
+            )
         parts = ResultBatcher(READERS if readers is None else readers)
         last = None
         while (piece := await client.next()) is not None:
@@ -75,6 +88,9 @@ async def carry_out(
                 last = part  # its commit is still to come, and may fail
             else:
                 await emit(part)
+        if query.read_only:
+            await client.script("COMMIT")
+            await client.finish()
         if client.is_in_transaction:
             detail, hint = "none of its changes were saved", "end it with COMMIT in the same request"
             raise SqlError("25001", "the transaction was left open and has been rolled back", detail=detail, hint=hint)
@@ -99,6 +115,10 @@ async def _connected(socket: Path, query: Query) -> AsyncGenerator[PgClient, Non
         )
     try:
         yield client
+    except SqlUnavailable as error:
+        if error.sqlstate != "57P03" or query.read_only or not _PROCEDURE.match(query.text):
+            raise
+        raise SqlUnavailable("08007", error.what, detail="the procedure may have committed some changes") from error
     except trio.Cancelled:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + CANCEL_S):
             other = await trio.open_unix_socket(str(socket))

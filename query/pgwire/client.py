@@ -66,17 +66,25 @@ class PgClient:
         await client.finish()
         return client
 
-    async def query(self, text: str, parameters: Sequence[str | None] = (), *, limit: int = 0) -> None:
+    async def query(
+        self, text: str, parameters: Sequence[str | None] = (), *, limit: int = 0, types: Sequence[int] = ()
+    ) -> None:
         """Ask for one statement with parameters in text form, and at most so many rows (0: all); read with `next`."""
         await self.finish()
         values = [None if value is None else value.encode() for value in parameters]
         await self._ask(
-            requests.parse("", text)
+            requests.parse("", text, types)
             + requests.bind("", "", values)
             + requests.describe("P", "")
             + requests.execute("", limit)
             + requests.SYNC
         )
+
+    async def parameter_types(self, text: str, types: Sequence[int]) -> tuple[int, ...]:
+        """Return the OIDs of a statement's parameters without running it. The server infers those given as 0."""
+        await self.ask(requests.parse("", text, types) + requests.describe("S", "") + requests.SYNC)
+        await self.finish()
+        return self._protocol.parameter_types
 
     async def script(self, text: str) -> None:
         """Ask for any number of statements; read with `next`."""

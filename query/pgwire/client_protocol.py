@@ -120,6 +120,8 @@ class ClientProtocol:
         self._is_server_verified = self.is_authenticated = False
         self.parameters: dict[str, str] = {}
         """What the server has told of its settings."""
+        self.parameter_types: tuple[int, ...] = ()
+        """The OIDs of the parameters of the statement that was described last."""
         self.process = 0
         self.key = 0
         """These two are for who wants to cancel what this connection does."""
@@ -203,6 +205,9 @@ class ClientProtocol:
         name, value = _texts(body)[:2]
         self.parameters[name] = value
 
+    def _take_parameter_types(self, body: bytes) -> None:
+        self.parameter_types = unpack_from(f"!{int.from_bytes(body[:2])}I", body, 2)
+
     def _take_key(self, body: bytes) -> None:
         self.process, self.key = Struct("!iI").unpack(body)
 
@@ -270,6 +275,7 @@ _READERS: dict[int, Callable[[ClientProtocol, bytes], Event | None]] = {
     ord("R"): ClientProtocol._authenticate,
     ord("S"): ClientProtocol._set_parameter,
     ord("K"): ClientProtocol._take_key,
+    ord("t"): ClientProtocol._take_parameter_types,
     ord("T"): _columns,
     ord("C"): lambda protocol, body: Done(_texts(body)[0]),
     ord("I"): lambda protocol, body: Done(""),
@@ -280,5 +286,5 @@ _READERS: dict[int, Callable[[ClientProtocol, bytes], Event | None]] = {
     ord("G"): lambda protocol, body: CopyBegins(into=True),
     ord("H"): lambda protocol, body: CopyBegins(into=False),
     ord("d"): lambda protocol, body: CopiedRow(body),
-    **dict.fromkeys(b"123ntcAv", _pass_over),
+    **dict.fromkeys(b"123ncAv", _pass_over),
 }

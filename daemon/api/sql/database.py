@@ -27,6 +27,11 @@ QUERY = schema(("sql",), sql="string", role="string", database="string", as_text
 QUERY["properties"]["as_text"]["description"] = "Return numbers and booleans as PostgreSQL text in JSON results"
 QUERY["properties"]["read_only"]["description"] = "Run one statement in a read-only transaction"
 QUERY["properties"]["parameters"] = {"type": "array", "items": {"type": ["string", "number", "boolean", "null"]}}
+QUERY["properties"]["parameter_types"] = {
+    "type": "array",
+    "items": {"type": ["string", "null"]},
+    "description": "For each parameter, a type such as int8, `array` for any array, or null to infer it",
+}
 
 JSON, CSV, ARROW = "application/json", "text/csv", "application/vnd.apache.arrow.stream"
 """What may be asked for instead of lines; each holds the result of one statement."""
@@ -45,9 +50,12 @@ async def query(call: Call) -> Lines[QueryResult] | Content:
     given = wanted.get("parameters")
     is_whole = accept != LINES
     # A read-only request has a single statement, because a second one could follow a SET that allows writes.
-    settings = (("default_transaction_read_only", "on"),) if wanted.get("read_only") else ()
-    parameters = None if given is None and not is_whole and not settings else tuple(map(_text_of, given or ()))
-    asked = Query(wanted["sql"], parameters, wanted.get("role") or OWNER, wanted.get("database") or OWNER, settings)
+    read_only, types = bool(wanted.get("read_only")), tuple(wanted.get("parameter_types") or ())
+    parameters = None if given is None and not is_whole and not read_only else tuple(map(_text_of, given or ()))
+    if types and len(types) != len(given or ()):
+        raise UsageError("field 'parameter_types' must have one item for each parameter")
+    role, database = wanted.get("role") or OWNER, wanted.get("database") or OWNER
+    asked = Query(wanted["sql"], parameters, role, database, types=types, read_only=read_only)
     socket = call.services.home.sql_socket
     if accept == ARROW:
         from daemon.sql.arrow_answers import answer_in_arrow

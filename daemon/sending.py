@@ -92,7 +92,9 @@ class _Watch:
 
 
 def _stat_of(content: BinaryIO) -> os.stat_result | None:
-    """Return the status of a regular file; None for a pipe, a device or a stream without a descriptor."""
+    """Return the status of a regular file; None for a pipe, a device or any other stream."""
+    if not isinstance(getattr(content, "raw", content), io.FileIO):  # a decompressor has its archive's descriptor
+        return None
     try:
         facts = os.fstat(content.fileno())
     except OSError:

@@ -353,12 +353,22 @@ class Step(TypedDict):
     text: str  # Description of the step
 
 
+class ContainerInputs(TypedDict):
+    """The paths that a container needs, relative to its source."""
+
+    files: list[str]  # Sources of `files`
+    dockerfile: NotRequired[str]  # Path of the Dockerfile, if the image is built
+    context: NotRequired[str]  # Its build context
+    sources: NotRequired[list[str]]  # Patterns within the context that its steps read, if `dockerfile_text` was sent
+
+
 class Plan(TypedDict):
     """A preview of a deploy."""
 
     steps: list[Step]  # Steps in order
     reasons: list[str]  # Reasons for the plan, one sentence each
     changes: NotRequired[list[SettingChange]]  # Settings that change, which are also steps; absent on an older node
+    container: NotRequired[ContainerInputs]  # Present if the release is a container
 
 
 class Bundle(TypedDict):
@@ -456,6 +466,7 @@ class LogLine(TypedDict):
     replica: str | None  # Replica id; null if the node's logs are unavailable
     stream: str  # stdout, stderr, or freecloud for messages from the node
     text: str  # The line, with control characters escaped
+    at_ms: NotRequired[int]  # Time in Unix milliseconds, for a line of a followed replica
 
 
 class ExecLine(TypedDict):

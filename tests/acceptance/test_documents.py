@@ -597,6 +597,8 @@ def _apps(ask: Asker, first: Daemon, folder: Path) -> None:
     ask("POST", "/v1/apps/plan", {"manifest": MANIFEST})
     bundle = ask("POST", "/v1/bundles", source.getvalue())["bundle"]
     assert ask("POST", "/v1/apps/detect", {"folder": "site", "files": ["index.html"]})["manifest"]
+    built = {"manifest": "name: built\ndockerfile: true", "dockerfile_text": "FROM scratch\nCOPY src /"}
+    assert ask("POST", "/v1/apps/plan", built)["container"]["sources"] == ["src"]
     ask("POST", "/v1/apps/web/secrets", {"values": {"A": "1", "OLD": "1"}})
     for manifest in (MANIFEST, WITH_RUNS):
         assert ask("POST", "/v1/apps", {"manifest": manifest, "bundle": bundle})["outcome"] == "healthy"

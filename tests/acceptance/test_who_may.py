@@ -175,7 +175,11 @@ def test_a_token_for_one_app_reaches_only_that_app(node: Daemon, tmp_path: Path)
             if answer.status != 403 or answer.problem["code"] != "scope":
                 admitted.add(f"{operation.method} {path}")
         without_an_app = {"GET /v1/apps", "GET /v1/session", "POST /v1/bundles", "POST /v1/apps/check"}
-        assert admitted == without_an_app | {"POST /v1/apps", "POST /v1/apps/plan", "POST /v1/git/deploys"}
+        with_an_app = {"POST /v1/apps", "POST /v1/apps/detect", "POST /v1/apps/plan", "POST /v1/git/deploys"}
+        assert admitted == without_an_app | with_an_app
+        for name, status in (("mine", 200), ("nothing", 403), ("absent", 403)):
+            body = json.dumps({"folder": name, "files": ["index.html"]}).encode()
+            assert ask(node, "POST", "/v1/apps/detect", body=body, token=token).status == status
         listed = json.loads(ask(node, "GET", "/v1/apps", token=token).body)
         assert [each["name"] for each in listed["apps"]] == ["mine"]
         for path in ("/v1/apps", "/v1/apps/plan"):

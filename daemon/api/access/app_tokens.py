@@ -25,7 +25,7 @@ ELIGIBILITY = "/v1/db/postgres/eligibility"
 
 CHECKED_BY_HANDLER = {
     "GET": ("/v1/apps", "/v1/session"),
-    "POST": ("/v1/apps", "/v1/apps/check", "/v1/apps/plan", "/v1/bundles", "/v1/git/deploys"),
+    "POST": ("/v1/apps", "/v1/apps/check", "/v1/apps/detect", "/v1/apps/plan", "/v1/bundles", "/v1/git/deploys"),
 }
 """These either concern no app, or their handlers look at `Principal.app`."""
 

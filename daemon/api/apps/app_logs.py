@@ -82,7 +82,10 @@ async def stream_logs(services: Services, request: LogsRequest, emit: Emit[LogLi
                 found = True
                 replica_id = piece.lines.replica_id if piece.lines else None
                 at, text = when(line.at_ms), shown_text(line.stream, line.text)
-                await emit({"at": at, "node": node, "replica": replica_id, "stream": line.stream, "text": text})
+                shown = LogLineDocument(at=at, node=node, replica=replica_id, stream=line.stream, text=text)
+                if request.follow:
+                    shown["at_ms"] = line.at_ms
+                await emit(shown)
     if not found and app:
         hint = f"see `freecloud apps show {request.app}`"
         raise MissingError(f"{request.app} has no replica {request.replica_id!r} and no logs from one", hint=hint)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import partial
 
+import trio
+
 from daemon.api.access.app_tokens import require_own_manifest
 from daemon.api.apps.app_logs import last_words
 from daemon.api.apps.app_resources import reopen_database
@@ -44,7 +46,7 @@ from scheduler.manifest.manifest import decode_manifest
 from scheduler.service import parse_manifest
 
 MANIFEST = schema(("manifest",), manifest="string")
-PLAN = schema(("manifest",), manifest="string", unedited_manifest="string")
+PLAN = schema(("manifest",), manifest="string", unedited_manifest="string", dockerfile_text="string")
 SCALE = schema(("replicas",), replicas="integer")
 ROLLBACK = schema((), to="integer")
 
@@ -147,11 +149,16 @@ async def plan_app(call: Call) -> Plan:
     planned: list[Step] = [{"sign": step.sign, "text": step.text} for step in plan.steps]
     changed: list[Step] = [{"sign": "~", "text": change["text"]} for change in changes]
     steps += [*planned[:1], *changed, *planned[1:]]
-    return {
+    preview: Plan = {
         "steps": steps,
         "reasons": [*draft.notices, *volume_notices(services, draft), *plan.reasons],
         "changes": changes,
     }
+    if (container := draft.manifest.container) is not None:
+        from daemon.api.apps.container_inputs import container_inputs
+
+        preview["container"] = await trio.to_thread.run_sync(container_inputs, container, wanted.get("dockerfile_text"))
+    return preview
 
 
 async def take_bundle(call: Call) -> Bundle:

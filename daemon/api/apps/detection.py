@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from daemon.api.access.app_tokens import require_own_app
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
@@ -48,7 +49,8 @@ async def detect_app(call: Call) -> Detection:
 
     request = await json_of(call, DETECT)
     name, process, state = request.get("name") or "", request.get("process") or "", call.services.ledger.state
-    existing = next((one for one in app_names(request["folder"], name, process) if one in state.apps), "")
+    visible = {call.principal.app} & state.apps.keys() if call.principal.app else state.apps
+    existing = next((one for one in app_names(request["folder"], name, process) if one in visible), "")
     newest = newest_rules(state.mesh.feature_level if state.mesh else None)
     if (image := request.get("image")) is not None:
         from daemon.apps.detection.image_app import detect_image
@@ -71,6 +73,8 @@ async def detect_app(call: Call) -> Detection:
         source=_source(request.get("source"), request.get("dockerfile") or "", app if is_own else None),
     )
     found = await trio.to_thread.run_sync(work)  # parsing large files would stall the event loop
+    if not found["wanted"]:
+        require_own_app(call.principal, found["name"])
     if chooses_postgres(found) and (obstacle := await _postgres_obstacle(call.services, found["name"])):
         return await trio.to_thread.run_sync(partial(work, postgres_obstacle=obstacle))
     return found

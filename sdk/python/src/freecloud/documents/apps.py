@@ -356,3 +356,4 @@ class LogLine(TypedDict):
     replica: str | None  # Replica id; null if the node's logs are unavailable
     stream: str  # stdout, stderr, or freecloud for messages from the node
     text: str  # The line, with control characters escaped
+    at_ms: NotRequired[int]  # Time in Unix milliseconds, for a line of a followed replica

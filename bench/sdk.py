@@ -34,7 +34,7 @@ print(re.search(r"VmHWM:\\s*(\\d+)", open("/proc/self/status").read())[1])
 WORK = {
     "upload": "await cloud.storage.upload('large')",
     "download": "await cloud.storage.download('large', 'copy')",
-    "streamed rows": "count = 0\n        async for _ in await cloud.db.stream(SQL, COUNT, read_only=True): count += 1\n"
+    "streamed rows": "count = 0\n        async for _ in await cloud.db.stream(SQL, COUNT): count += 1\n"
     "        assert count == COUNT",
 }
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 import os
-import re
 import shutil
 import subprocess
+import sys
+import tarfile
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
@@ -18,12 +20,14 @@ import trio
 import freecloud
 from freecloud import Interval, Json
 from tests.acceptance.test_api_tls import new_cluster
+from tests.acceptance.typescript_sdk.apps import write_namesakes
 from tests.e2e import images, registry
+from tests.e2e.client_guide import sdk_examples
 from tests.e2e.cluster import command_environment, wait_until
 from tests.e2e.git_server import git_server
 from tests.e2e.managed_postgres import postgres_cluster
 from tests.e2e.python_sdk import WITH_TLS, install_sdk, new_token, url_of
-from tests.tools.python_sdk import ROOT, SDK
+from tests.tools.python_sdk import ROOT
 
 TICKER = """
 import http.server, itertools, os, threading, time
@@ -58,6 +62,7 @@ VALUES = [
     ("uuid", UUID(int=2**100)),
     ("bytea", bytes(range(256))),
     ("jsonb", {"a": [1, None, "é", {"b": 2**70}]}),
+    ("jsonb", {"exact": Decimal("12345678901234567.89"), "plain": 0.1}),
     ("text[]", ["NULL", None, "", 'a,"b"\\{c}', " "]),
     ("int4[]", []),
     ("bytea[]", [b"\0\\"]),
@@ -104,7 +109,7 @@ def check_sql(cloud: freecloud.Client, **where: str) -> None:
     columns = ", ".join(f"c{number} {kind}" for number, (kind, _) in enumerate(VALUES))
     marks = ", ".join(f"${number + 1}" for number in range(len(VALUES)))
     cloud.db.query(f"CREATE TABLE kinds ({columns})", **where)
-    cloud.db.stream(f"INSERT INTO kinds VALUES ({marks})", *values, **where)  # noqa: S608 (and is never read)
+    cloud.db.query(f"INSERT INTO kinds VALUES ({marks})", *values, **where)  # noqa: S608
     (row,) = cloud.db.query("SELECT * FROM kinds", read_only=True, **where)
     assert [(type(value), value) for value in row] == [(type(value), value) for value in values]
     found = cloud.db.query("SELECT $1::jsonb AS j, 'infinity'::date AS d", Json([1, "a"]), **where)
@@ -114,7 +119,24 @@ def check_sql(cloud: freecloud.Client, **where: str) -> None:
         with pytest.raises(freecloud.SqlError) as refused:
             cloud.db.query(sql, read_only=True, **where)
         assert refused.value.sqlstate == sqlstate
+    for sql in ("DELETE FROM kinds", "DO $$BEGIN COMMIT; SET TRANSACTION READ WRITE; DELETE FROM kinds; END$$"):
+        with pytest.raises(freecloud.SqlError):
+            cloud.db.stream(sql, **where)
+    body = {"sql": "DELETE FROM kinds", "read_only": True, **where}
+    with pytest.raises(freecloud.SqlError, match="read-only"):
+        cloud.request("POST", "/v1/db/query", body=body, headers={"Accept": "application/vnd.apache.arrow.stream"})
     assert cloud.db.query("SELECT 1; DELETE FROM kinds", **where).row_count == 1
+
+    with pytest.raises(freecloud.OutcomeUnknownError):  # stands in for a quorum that is lost after a COMMIT
+        cloud.db.query("/* a */ DO $$BEGIN RAISE EXCEPTION 'x' USING errcode = '57P03'; END$$", **where)
+    with pytest.raises(freecloud.SqlError, match="is an array, but the statement takes jsonb"):
+        cloud.db.query("SELECT $1::jsonb", [], **where)
+    noon = datetime.fromisoformat("2030-01-02T12:00+05:00")
+    found = cloud.db.query("SELECT $1 < $2, $3, $4::timestamp::time LIMIT $1", 9, 10, noon.date(), noon, **where)
+    assert found == [(True, noon.date(), time(7))]
+    for types in (["integer!"], ["int4", "int4"]):
+        with pytest.raises(freecloud.UsageError, match=r"parameter.type"):
+            cloud.request("POST", "/v1/db/query", body={"sql": "", "parameters": [1], "parameter_types": types})
 
 
 def test_values_keep_their_types_and_read_only_is_enforced(cloud) -> None:
@@ -132,16 +154,51 @@ def test_the_same_holds_on_the_managed_postgresql() -> None:
         assert cloud.db.query("SELECT $1::int[][]", [[1, 2], [3, None]], database="first") == [([[1, 2], [3, None]],)]
 
 
-def test_a_late_sql_error_is_raised_and_a_closed_stream_still_writes(cloud) -> None:
+def test_a_late_sql_error_is_raised(cloud) -> None:
     late = "SELECT 1 / (30000 - n), repeat('x', 20) FROM generate_series(1, 30000) n"
     for run in (cloud.db.query, lambda sql: list(cloud.db.stream(sql))):
         with pytest.raises(freecloud.SqlError) as failed:
             run(late)
         assert (failed.value.sqlstate, failed.value.code, failed.value.status) == ("22012", "sql.22012", 400)
-    cloud.db.query("CREATE TABLE many (n int)")
-    with cloud.db.stream("INSERT INTO many SELECT generate_series(1, 3000) RETURNING repeat('x', 1000)") as rows:
-        assert rows.tag is None
-    assert cloud.db.query("SELECT count(*) FROM many") == [(3000,)]
+
+
+def test_forked_processes_get_their_own_rows(mesh) -> None:
+    program = """if True:
+        import freecloud, multiprocessing
+        cloud = freecloud.connect(timeout=20)
+        def echo(number):
+            return cloud.db.query("SELECT $1", number, timeout=20)[0][0]
+        echo(0)
+        with multiprocessing.get_context("fork").Pool(4) as pool:
+            assert pool.map(echo, range(40), 1) == list(range(40))
+        assert echo(1) == 1
+    """
+    environment = command_environment(None, {"FREECLOUD_HOME": str(mesh.nodes[0].home)})
+    subprocess.run(
+        [sys.executable, "-c", program], cwd=ROOT / "sdk/python/src", env=environment, check=True, timeout=120
+    )
+
+
+def test_a_file_within_an_archive_is_uploaded(cloud, tmp_path) -> None:
+    (tmp_path / "a.gz").write_bytes(gzip.compress(content := os.urandom(600_000)))
+    with tarfile.open(tmp_path / "a.tar", "w") as archive:
+        archive.add(tmp_path / "a.gz", "a")
+    with gzip.open(tmp_path / "a.gz") as file, tarfile.open(tmp_path / "a.tar") as archive:
+        cloud.storage.upload(file, "plain")
+        cloud.storage.upload(archive.extractfile("a"), "packed")
+    assert cloud.storage.open("plain").read() == gzip.decompress(cloud.storage.open("packed").read()) == content
+    with pytest.raises(freecloud.UsageError, match="cannot write"):
+        cloud.storage.download("plain", f"{tmp_path}/absent/")
+
+
+@pytest.mark.soak
+def test_a_token_for_one_app_deploys_a_project_without_a_manifest(cloud, mesh, access, tmp_path) -> None:
+    (tmp_path / "index.html").write_text("one")
+    cloud.apps.deploy(tmp_path, name="site")
+    token = mesh.nodes[0].client.post("/v1/tokens", {"name": "ci", "app": "site", "life_ms": 3_600_000})["token"]
+    with freecloud.connect(access[0], token) as limited:
+        assert limited.apps.deploy(tmp_path, name="site", secrets={"A": "a"})["release"] == 2
+    cloud.apps.remove("site")
 
 
 def test_a_wrong_token_and_a_wrong_pin_have_their_own_errors(mesh, access) -> None:
@@ -232,7 +289,7 @@ def test_the_guide_runs_on_a_project_without_a_manifest(cloud, access, tmp_path,
     for name, value in variables(access).items():
         monkeypatch.setenv(name, value)
     names: dict = {}
-    exec("\n".join(re.findall(r"(?s)```python\n(.*?)```", (SDK / "README.md").read_text())), names)  # noqa: S102
+    exec(sdk_examples("python"), names)  # noqa: S102
     names["cloud"].close()
 
     assert (tmp_path / "copy.pdf").read_bytes() == b"%PDF"
@@ -253,6 +310,18 @@ def test_the_guide_runs_on_a_project_without_a_manifest(cloud, access, tmp_path,
     assert cloud.nodes.get("n2")["name"] == cloud.request("GET", "/v1/nodes")["nodes"][1]["name"]
     cloud.apps.remove("shop")
     assert "shop" not in [each["name"] for each in cloud.apps.list()]
+
+
+@pytest.mark.soak
+def test_a_worker_does_not_get_the_database_of_a_namesake(cloud, tmp_path) -> None:
+    main, worker = write_namesakes(tmp_path)
+    cloud.apps.deploy(main)
+    with pytest.raises(freecloud.ConflictError, match="cannot share the database of blog"):
+        cloud.apps.deploy(worker, process="worker")
+    cloud.apps.deploy(worker, process="worker", name="blog-worker")
+    assert cloud.apps.get("blog-worker")["database"] == "blog"
+    for name in ("blog-worker", "blog"):
+        cloud.apps.remove(name)
 
 
 @pytest.mark.soak

@@ -28,6 +28,7 @@ def read_ticks(lines: freecloud.Logs, ticks: dict[str, list[int]], *, until_noti
     for line in lines:
         until_notice = until_notice and "continued at" not in line["text"]
         if line["stream"] == "stdout":
+            assert line["at_ms"] > 0
             ticks.setdefault(line["replica"], []).append(int(line["text"].split()[1]))
             count += not until_notice and line["node"] != "n1"
         if count == 5:
@@ -43,9 +44,10 @@ with freecloud.connect() as cloud, freecloud.connect() as idle:
     cloud.storage.upload(content, "large")
     lines, ticks = cloud.apps.logs("ticker1", follow=True), {}
     read_ticks(lines, ticks, until_notice=False)
+    events = cloud.events.follow()
     download = cloud.storage.open("large")
     start = next(download)
-    rows = cloud.db.stream("SELECT repeat('x', 1000) FROM generate_series(1, 1000000)", read_only=True)
+    rows = cloud.db.stream("SELECT repeat('x', 1000) FROM generate_series(1, 1000000)")
 
     print("kill", flush=True)
     input()
@@ -57,6 +59,8 @@ with freecloud.connect() as cloud, freecloud.connect() as idle:
         pass
     read_ticks(lines, ticks, until_notice=True)
     lines.close()
+    assert any(event["kind"] == "reconnected" for event in events)
+    events.close()
     assert all(seen == list(range(seen[0], seen[0] + len(seen))) for seen in ticks.values()), ticks
     idle.storage.upload(b"a write on a client that has not noticed yet", "late")
     work(cloud, 2)

@@ -13,7 +13,7 @@ import { localError } from "./errors.js";
 import { specific, usage } from "./errorTree.js";
 import { type CallOptions, route } from "./exchange.js";
 import { type LogOptions, logsOf } from "./logs.js";
-import type { Mesh } from "./mesh.js";
+import { type Mesh, WORK_TIMEOUT_MS } from "./mesh.js";
 import type * as api from "./schema.js";
 
 const GIT_URL = /^((https?|ssh|git):\/\/|[\w.-]+@[\w.-]+:)/i;
@@ -52,7 +52,7 @@ export class Apps {
     if (!source) throw usage("the source of a deploy is empty");
     if (typeof source !== "string") {
       if ("git" in source) return deployGit(this.#mesh, source, options);
-      if ("image" in source) return deployImage(this.#mesh, source.image, options);
+      if ("image" in source) return deployImage(this.#mesh, source, options);
       throw usage("the source of a deploy must be a path, { git } or { image }");
     }
     if (!this.#deployFolder) throw usage("a browser cannot deploy a folder", { hint: "pass { git } or { image }" });
@@ -83,7 +83,7 @@ export class Apps {
   async restart(name: string, options: CallOptions & { onProgress?: (line: api.RestartLine) => void } = {}) {
     const call = { ...options, method: "POST", path: route`/v1/apps/${name}/restart` };
     const last = await this.#mesh.progress<api.RestartLine>(call, (line) => !!line.outcome, options.onProgress);
-    if (last.outcome !== "restarted") throw localError("failed", last.text);
+    if (last.outcome !== "restarted") throw specific(localError("failed", last.text));
     return last;
   }
 
@@ -96,8 +96,8 @@ export class Apps {
   }
 
   /** Start a rollback to the release `to`, or to the previous one. */
-  async rollback(name: string, to?: number): Promise<api.RolledBack> {
-    return this.#mesh.json("POST", route`/v1/apps/${name}/rollback`, { body: { to } });
+  async rollback(name: string, { to }: { to?: number } = {}): Promise<api.RolledBack> {
+    return this.#mesh.json("POST", route`/v1/apps/${name}/rollback`, { body: { to }, timeoutMs: WORK_TIMEOUT_MS });
   }
 
   async releases(name: string): Promise<api.ReleaseDetails[]> {

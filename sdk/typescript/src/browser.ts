@@ -27,7 +27,7 @@ export function connect(nodes?: string | readonly string[], options: ConnectOpti
   const token = tokenOf(options.token).text;
   const mesh = new Mesh(
     urls.map((url) => new FetchEndpoint(url.origin, token)),
-    options.timeoutMs,
+    options,
   );
   return new Cloud(mesh, new Storage(mesh));
 }

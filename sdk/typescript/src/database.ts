@@ -2,7 +2,7 @@
 
 import { streamCut, usage } from "./errorTree.js";
 import type { Call, CallOptions, Reply } from "./exchange.js";
-import { afterWrite, type Mesh, WORK_TIMEOUT_MS } from "./mesh.js";
+import { type Mesh, WORK_TIMEOUT_MS } from "./mesh.js";
 import { parsePart, type Part, type Texts } from "./parts.js";
 import type { QueryColumn } from "./schema.js";
 import { decoderOf, encodeParameter } from "./values.js";
@@ -62,37 +62,40 @@ export class Database {
     });
   }
 
-  /** Start one statement, and return its rows as they arrive. Iterate over them, or close the stream. */
+  /**
+   * Start one query, and return its rows as they arrive. Iterate over them, or close the stream.
+   *
+   * It is read-only, because a write would be rolled back silently if its rows were not read.
+   */
   async stream<R = Row>(sql: string, ...parameters: unknown[]): Promise<RowStream<R>> {
-    const call = this.#callOf(sql, parameters);
+    const call = this.with({ readOnly: true }).#callOf(sql, parameters);
     return this.#mesh.call(call, async (reply) => {
       const reader = new PartReader<R>(reply);
       const first = await reader.next();
       if (reader.tag !== undefined) await reader.next(); // releases the connection
-      return new RowStream(reader, first?.rows ?? [], call);
+      return new RowStream(reader, first?.rows ?? []);
     });
   }
 
   #callOf(sql: string, values: unknown[] | undefined): Call {
     const { database, role, readOnly = false, signal, timeoutMs = WORK_TIMEOUT_MS } = this.#options;
     const parameters = values?.map(encodeParameter);
-    // An older node refuses the field `read_only`.
-    const body = { sql, parameters, database, role, as_text: true, read_only: readOnly || undefined };
+    const types = values?.map((value) => (Array.isArray(value) ? "array" : null));
+    // An older node refuses the fields `parameter_types` and `read_only`.
+    const parameter_types = types?.includes("array") ? types : undefined;
+    const body = { sql, parameters, parameter_types, database, role, as_text: true, read_only: readOnly || undefined };
     return { method: "POST", path: "/v1/db/query", body, isRead: readOnly, signal, timeoutMs };
   }
 }
 
-/** The rows of a running statement. Leaving early cancels a read-only one; any other is read to its end. */
+/** The rows of a running query. Leaving the loop early cancels the query. */
 export class RowStream<R = Row> implements AsyncIterable<R> {
   readonly #reader: PartReader<R>;
-  readonly #call: Call;
   #first: Iterable<Texts> | undefined;
-  #hasEnded = false;
 
-  constructor(reader: PartReader<R>, first: Iterable<Texts>, call: Call) {
+  constructor(reader: PartReader<R>, first: Iterable<Texts>) {
     this.#reader = reader;
     this.#first = first;
-    this.#call = call;
   }
 
   get columns(): QueryColumn[] {
@@ -115,24 +118,14 @@ export class RowStream<R = Row> implements AsyncIterable<R> {
     try {
       for (; rows; rows = (await this.#reader.next())?.rows)
         for (const values of rows) yield this.#reader.rowOf(values);
-    } catch (error) {
-      this.#hasEnded = true;
-      throw error;
     } finally {
-      await this.close();
+      this.close();
     }
   }
 
-  async close(): Promise<void> {
+  close(): void {
     this.#first = undefined;
-    if (this.#hasEnded) return;
-    this.#hasEnded = true;
-    if (this.#call.isRead) return this.#reader.reply.close();
-    try {
-      while (await this.#reader.next());
-    } catch (error) {
-      throw afterWrite(error, this.#call);
-    }
+    this.#reader.reply.close();
   }
 }
 
@@ -152,7 +145,7 @@ class PartReader<R> {
 
   async next(): Promise<{ rows: Iterable<Texts>; isFirst: boolean } | undefined> {
     const { value: part } = await this.lines.next();
-    if (!part && this.isOpen) throw streamCut("the result ended before its statement did");
+    if (!part && this.tag === undefined) throw streamCut("the result ended before its statement did");
     if (!part) return undefined;
     const isFirst = !this.isOpen;
     // COPY TO STDOUT has one text for each row, and no columns.

@@ -1,10 +1,10 @@
 /** Deploys from a Git repository or an image, and the steps that every deploy shares. */
 
 import { localProblem } from "./errors.js";
-import { ConflictError, DeployError, MissingError, outcomeUnknown } from "./errorTree.js";
+import { ConflictError, DeployError, MissingError, outcomeUnknown, usage } from "./errorTree.js";
 import { type Call, type CallOptions, type Reply, route } from "./exchange.js";
 import { afterWrite, hadNoEffect, isNodeFailure, lastLine, type Mesh, type Send, WORK_TIMEOUT_MS } from "./mesh.js";
-import type { App, AppSecretsChanged, Bundle, DeployLine, Detection, Secrets } from "./schema.js";
+import type { App, AppSecretsChanged, Bundle, DeployLine, Detection, Plan } from "./schema.js";
 import type { Detector } from "./source/detect.js";
 
 export interface RolloutOptions extends CallOptions {
@@ -33,6 +33,8 @@ export interface GitSource {
 
 export interface ImageSource {
   image: string;
+  /** The port on which it listens, if the image does not declare one. */
+  port?: number;
 }
 
 /** A release that is ready to be sent. */
@@ -40,19 +42,31 @@ export interface Prepared {
   name: string;
   manifest: string;
   archive?: Blob;
+  /** Further fields of the request. */
+  fields?: object;
   warnings: string[];
 }
 
 export function detectorOf(mesh: Mesh, { signal }: CallOptions): Detector {
   return {
     detect: (body) => mesh.json<Detection>("POST", "/v1/apps/detect", { body, isRead: true, signal }),
-    secrets: () => mesh.json<Secrets>("GET", "/v1/secrets", { signal }),
+    secrets: async (app) => {
+      // A token for one app may not list the secrets of the mesh.
+      const request = { body: { values: {}, dry_run: true }, isRead: true, signal };
+      const { names } = await mesh.json<AppSecretsChanged>("POST", route`/v1/apps/${app}/secrets`, request);
+      return { app_secrets: names.map((name) => ({ app, name })) };
+    },
     findApp: (name) =>
       mesh.json<App>("GET", route`/v1/apps/${name}`, { signal }).catch((error: unknown) => {
         if (error instanceof MissingError) return undefined;
         throw error;
       }),
   };
+}
+
+/** Preview a release. This refuses what the deploy would, before anything is uploaded or stored. */
+export function planOf(mesh: Mesh, body: object, signal?: AbortSignal): Promise<Plan> {
+  return mesh.json("POST", "/v1/apps/plan", { body, isRead: true, signal });
 }
 
 /** Refuse to replace another project's app under a name that the caller did not choose. */
@@ -69,12 +83,24 @@ export function deployGit(mesh: Mesh, { git, ...place }: GitSource, options: Dep
   return rollout(mesh, "/v1/git/deploys", { url: git, ...place, name, secrets, process, dockerfile }, options);
 }
 
-export async function deployImage(mesh: Mesh, image: string, options: DeployOptions): Promise<DeployLine> {
+export async function deployImage(
+  mesh: Mesh,
+  { image, port }: ImageSource,
+  options: DeployOptions,
+): Promise<DeployLine> {
+  if (port !== undefined && !Number.isInteger(port)) throw usage("the port must be a whole number");
   const node = detectorOf(mesh, options);
-  const { name, manifest, warnings } = await node.detect({ folder: "", files: [], image, name: options.name });
-  const id = /^# detected in project (\w+)$/m.exec(manifest ?? "")?.[1] ?? "";
+  const { name, warnings, ...found } = await node.detect({ folder: "", files: [], image, name: options.name });
+  const detected = found.manifest ?? "";
+  const id = /^# detected in project (\w+)$/m.exec(detected)?.[1] ?? "";
   if (!options.name) await checkSameProject(node, name, [id]);
-  return release(mesh, { name, manifest: manifest ?? "", warnings }, options);
+  // The node stores the differences between the two texts as settings, which replace those of `apps.set`.
+  const stored = (await node.findApp(name))?.settings?.find((each) => each.key === "image" && each.origin === "stored");
+  const unedited = stored ? detected.replace(/^image: .*/m, () => `image: ${JSON.stringify(stored.value)}`) : detected;
+  const manifest = port === undefined ? detected : `${detected.replace(/^port: .*\n/m, "")}port: ${port}\n`;
+  const fields = manifest === unedited ? {} : { unedited_manifest: unedited };
+  await planOf(mesh, { manifest, ...fields }, options.signal);
+  return release(mesh, { name, manifest, fields, warnings }, options);
 }
 
 /** Upload the source, store the secrets and create the release, all at one node, because it keeps the bundle. */
@@ -91,23 +117,22 @@ export async function release(mesh: Mesh, prepared: Prepared, options: DeployOpt
   };
   // A bundle is named by its content, so the steps before the secrets can be repeated at another node.
   let mayMove = isNodeFailure;
+  let progress: Reply | undefined;
   const action = async (send: Send) => {
     mayMove = isNodeFailure;
-    await (await send({ ...call, path: "/v1/apps/plan", body: { manifest }, timeoutMs: undefined })).json();
     await storeSecrets(send, true);
     const upload = archive && (await send({ ...call, path: "/v1/bundles", content: archive, timeoutMs: 600_000 }));
     const bundle = (await upload?.json<Bundle>())?.bundle;
     mayMove = hadNoEffect;
     await storeSecrets(send, false);
-    const reply = await send({ ...call, body: { manifest, bundle } });
-    mayMove = () => false;
-    return outcomeOf(reply, options);
+    progress = await send({ ...call, body: { manifest, bundle, ...prepared.fields } });
+    return outcomeOf(progress, options);
   };
   try {
-    const result = await mesh.atAnyNode(action, (error) => mayMove(error));
+    const result = await mesh.atAnyNode(action, (error) => !progress?.hasProgressed && mayMove(error));
     return { ...result, warnings: [...new Set([...warnings, ...result.warnings])] };
   } catch (error) {
-    throw mayMove === isNodeFailure ? error : afterWrite(error, call);
+    throw mayMove === isNodeFailure ? error : afterWrite(error, call, progress);
   }
 }
 

@@ -45,6 +45,8 @@ export interface ConnectOptions {
   token?: string;
   /** How long a node may stay silent during an ordinary request. The default is 60 s. */
   timeoutMs?: number;
+  /** How long to repeat a request while nodes refuse it as unavailable. The default is 15 s. */
+  retryForMs?: number;
 }
 
 export function addressesOf(given: string | readonly string[]): string[] {
@@ -77,7 +79,9 @@ export interface Token {
 
 export function tokenOf(given: string | undefined): Token {
   const hint = "create one with `freecloud auth tokens create`";
-  if (!given?.trim()) throw usage("connecting to a node's address requires an API token", { hint });
+  if (!given?.trim()) {
+    throw new TokenError(localProblem("token", "connecting to a node's address requires an API token", { hint }));
+  }
   const [text, id, secret, pin] = /^fct_([0-9a-f]+)_([A-Za-z0-9-]+)_([0-9a-f]{64})$/.exec(given.trim()) ?? [];
   if (!text || !id || !secret || !pin) throw new TokenError(localProblem("token", "invalid API token", { hint }));
   return { text, id, secret, pin };

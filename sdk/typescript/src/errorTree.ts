@@ -24,7 +24,7 @@ export class RefusedError extends FreecloudError {
   override name = "RefusedError";
 }
 
-/** The token is malformed, unknown, revoked or expired. */
+/** The token is malformed, unknown, revoked or expired. A node that it does not pin causes PinError instead. */
 export class TokenError extends RefusedError {
   override name = "TokenError";
 }
@@ -34,7 +34,7 @@ export class PinError extends RefusedError {
   override name = "PinError";
 }
 
-/** A temporary failure. Nothing was changed. */
+/** A temporary failure. */
 export class UnavailableError extends FreecloudError {
   override name = "UnavailableError";
 }
@@ -62,8 +62,18 @@ export class SqlError extends FreecloudError {
   }
 }
 
+/** The operation was attempted and failed. */
+export class FailedError extends FreecloudError {
+  override name = "FailedError";
+}
+
+/** The response is not one of the API's. */
+export class ProtocolError extends FailedError {
+  override name = "ProtocolError";
+}
+
 /** A release did not become healthy. The message is the cause. */
-export class DeployError extends FreecloudError {
+export class DeployError extends FailedError {
   override name = "DeployError";
   /** The last lines that the build or the replicas wrote. */
   readonly log: string[];
@@ -92,8 +102,11 @@ export function specific(error: unknown): unknown {
   if (problem.status === 401) return new TokenError(problem);
   if (code.startsWith("ingress.")) return unreachable("this address serves apps, not the API");
   if (code.startsWith("sql.") && problem.kind !== "unavailable") return new SqlError(problem);
-  const Kind = code === "source" ? UsageError : BY_KIND[problem.kind ?? ""];
-  return Kind ? new Kind(problem) : error;
+  // The modules that the dashboard shares have two codes of their own.
+  if (code === "source") return new UsageError({ ...problem, code: "usage" });
+  if (code === "http" || code === "protocol") return new ProtocolError({ ...problem, code: "protocol" });
+  const Kind = BY_KIND[problem.kind ?? ""] ?? FailedError;
+  return new Kind(problem);
 }
 
 export function usage(title: string, more?: Explanation): UsageError {
@@ -105,7 +118,7 @@ export function unreachable(title: string, more?: Explanation, cause?: unknown):
 }
 
 export function streamCut(title: string, cause?: unknown): StreamCutError {
-  return new StreamCutError(localProblem("stream-cut", title, { detail: cause ? reasonOf(cause) : "" }), { cause });
+  return new StreamCutError(localProblem("stream.cut", title, { detail: cause ? reasonOf(cause) : "" }), { cause });
 }
 
 export function outcomeUnknown(title: string, cause?: unknown): OutcomeUnknownError {

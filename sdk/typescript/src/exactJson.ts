@@ -31,7 +31,10 @@ export function parseJson(text: string): unknown {
 
 export function stringifyJson(value: unknown): string {
   const mark = newMark();
-  const text = JSON.stringify(value, (_, each: unknown) => {
+  const text = JSON.stringify(value, function (this: Record<string, unknown>, key, each: unknown) {
+    const given = this[key]; // before its toJSON
+    if (ArrayBuffer.isView(given) || given instanceof ArrayBuffer) throw new TypeError("JSON has no bytes");
+    if (given instanceof Date && each === null) throw new TypeError("the date is invalid");
     if (typeof each === "bigint" || each instanceof Decimal) return mark + each.toString();
     const isLost = each instanceof Map || each instanceof Set || (typeof each === "number" && !Number.isFinite(each));
     if (isLost) throw new TypeError("JSON has no Map, Set, NaN or Infinity");

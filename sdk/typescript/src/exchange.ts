@@ -72,13 +72,16 @@ function headersOf(call: Call): Record<string, string> {
 
 /** A response whose body has not been read. Reading it to the end, or leaving the loop, releases the connection. */
 export class Reply {
+  /** Set once a line has arrived. Until then, a refusal means that nothing was done. */
+  hasProgressed = false;
+
   constructor(
     readonly header: HttpResponse["header"],
-    readonly chunks: AsyncIterable<Uint8Array>,
+    public chunks: AsyncIterable<Uint8Array>,
     readonly close: () => void,
   ) {}
 
-  /** Return this response with a limit on its size, for a caller that keeps all of it. */
+  /** Limit the size of this response, for a caller that keeps all of it. */
   bounded(bytesMax = DOCUMENT_BYTES_MAX): Reply {
     const hint = "the request may have taken effect; stream a large result";
     async function* counted(chunks: AsyncIterable<Uint8Array>) {
@@ -86,11 +89,14 @@ export class Reply {
       for await (const chunk of chunks) {
         size += chunk.length;
         if (size > bytesMax)
-          throw new LimitError(localProblem("limit", `the response exceeds ${formatBytes(bytesMax)}`, { hint }));
+          throw new LimitError(
+            localProblem("limit.response", `the response exceeds ${formatBytes(bytesMax)}`, { hint }),
+          );
         yield chunk;
       }
     }
-    return new Reply(this.header, counted(this.chunks), this.close);
+    this.chunks = counted(this.chunks);
+    return this;
   }
 
   async text(bytesMax?: number): Promise<string> {
@@ -117,7 +123,10 @@ export class Reply {
 
   async *lines<T>(parse?: Parse): AsyncGenerator<T, void> {
     try {
-      yield* readLines<T>(this.chunks, parse);
+      for await (const line of readLines<T>(this.chunks, parse)) {
+        this.hasProgressed = true;
+        yield line;
+      }
     } catch (error) {
       throw error instanceof SyntaxError ? streamCut("a line of the response is incomplete", error) : specific(error);
     }

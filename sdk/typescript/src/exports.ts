@@ -9,10 +9,12 @@ export { FreecloudError } from "./errors.js";
 export {
   ConflictError,
   DeployError,
+  FailedError,
   LimitError,
   MissingError,
   OutcomeUnknownError,
   PinError,
+  ProtocolError,
   RefusedError,
   SqlError,
   StreamCutError,

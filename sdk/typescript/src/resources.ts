@@ -1,5 +1,7 @@
 /** Secrets, domains, volumes, nodes and events. */
 
+import { EventCursor } from "./cursors.js";
+import { usage } from "./errorTree.js";
 import { type CallOptions, route } from "./exchange.js";
 import type { Mesh } from "./mesh.js";
 import type * as api from "./schema.js";
@@ -27,8 +29,12 @@ export class Secrets extends Resource {
   }
 
   async set(name: string, value: string, { app }: SecretScope = {}): Promise<void> {
-    if (app === undefined) await this.mesh.json("PUT", route`/v1/secrets/${name}`, { body: { value } });
-    else await this.mesh.json("POST", route`/v1/apps/${app}/secrets`, { body: { values: { [name]: value ?? null } } });
+    if (app === undefined) return void (await this.mesh.json("PUT", route`/v1/secrets/${name}`, { body: { value } }));
+    const body = { values: { [name]: value ?? null } };
+    const { stored, warnings } = await this.mesh.json<api.AppSecretsChanged>("POST", route`/v1/apps/${app}/secrets`, {
+      body,
+    });
+    if (!stored.includes(name)) throw usage(`cannot set the secret ${name} of ${app}`, { detail: warnings.join("; ") });
   }
 
   async remove(name: string, { app }: SecretScope = {}): Promise<void> {
@@ -38,11 +44,11 @@ export class Secrets extends Resource {
 }
 
 export class Domains extends Resource {
-  async list(app?: string): Promise<api.Domain[]> {
+  async list({ app }: { app?: string } = {}): Promise<api.Domain[]> {
     return (await this.mesh.json<api.Domains>("GET", "/v1/domains", { query: { app } })).domains;
   }
 
-  async add(name: string, app: string): Promise<api.Domain> {
+  async add(name: string, { app }: { app: string }): Promise<api.Domain> {
     return this.mesh.json("POST", "/v1/domains", { body: { name, app } });
   }
 
@@ -52,7 +58,7 @@ export class Domains extends Resource {
 }
 
 export class Volumes extends Resource {
-  async list(app?: string): Promise<api.Volume[]> {
+  async list({ app }: { app?: string } = {}): Promise<api.Volume[]> {
     return (await this.mesh.json<api.Volumes>("GET", "/v1/volumes", { query: { app } })).volumes;
   }
 
@@ -92,16 +98,7 @@ export class Events extends Resource {
 
   /** Yield recent and new events. Each node has its own, so an event of the kind `reconnected` marks a possible gap. */
   follow(options: CallOptions = {}): AsyncGenerator<api.Event> {
-    let newest = "";
-    return this.mesh.follow<api.Event>((isFirst) => {
-      const seen = newest;
-      const text = "the connection to a node was lost; events may be missing or repeated";
-      const notices = isFirst ? [] : [{ at: new Date().toISOString(), kind: "reconnected", text, sequence: 0 }];
-      const filter = (event: api.Event) => {
-        if (event.at > newest) newest = event.at;
-        return [...notices.splice(0), ...(!seen || event.at > seen ? [event] : [])];
-      };
-      return [{ ...options, method: "GET", path: "/v1/events", query: { follow: true } }, filter];
-    });
+    const call = { ...options, method: "GET", path: "/v1/events", query: { follow: true } };
+    return this.mesh.follow(call, new EventCursor());
   }
 }

@@ -1,8 +1,9 @@
 /** Buckets and objects. */
 
+import { contentTypeOf } from "./contentTypes.js";
 import type { Source } from "./endpoint.js";
-import { FreecloudError } from "./errors.js";
-import { ConflictError, streamCut, usage } from "./errorTree.js";
+import { FreecloudError, localProblem } from "./errors.js";
+import { ConflictError, streamCut, UnavailableError, usage } from "./errorTree.js";
 import { type Call, type CallOptions, type Reply, route } from "./exchange.js";
 import { isNodeFailure, type Mesh } from "./mesh.js";
 import type * as api from "./schema.js";
@@ -24,6 +25,7 @@ export interface BucketOptions extends CallOptions {
 export interface UploadOptions extends BucketOptions {
   /** The default is the file's name. */
   key?: string;
+  /** The default is the Blob's, or is guessed from the key. */
   contentType?: string;
 }
 
@@ -43,7 +45,12 @@ export class Storage {
   }
 
   async buckets(): Promise<api.Bucket[]> {
-    return (await this.#mesh.json<api.Buckets>("GET", "/v1/buckets")).buckets;
+    return this.#mesh.call({ method: "GET", path: "/v1/buckets" }, async (reply) => {
+      const found = await reply.json<api.Buckets>();
+      if (!found.unavailable_groups?.length) return found.buckets;
+      const detail = "the node has no copy of a part of the index yet";
+      throw new UnavailableError(localProblem("unavailable", "cannot list all buckets", { detail }));
+    });
   }
 
   async createBucket(name: string, options: { quotaBytes?: number } = {}): Promise<api.BucketChanged> {
@@ -73,12 +80,13 @@ export class Storage {
   }
 
   protected async put(content: Blob | Source, options: UploadOptions): Promise<api.StoredObject> {
-    const { bucket = DEFAULT_BUCKET, key, contentType, signal } = options;
+    const { bucket = DEFAULT_BUCKET, key, signal } = options;
     if (key === undefined) throw usage("this upload needs a key", { hint: 'pass { key: "NAME" }' });
     const path = route`/v1/buckets/${bucket}/${key}`;
     if (bucket === DEFAULT_BUCKET) await this.#createDefaultBucket(signal);
     // A browser reports no progress, so the limit grows by a second for every 100 kB.
     const { timeoutMs = UPLOAD_TIMEOUT_MS + (content instanceof Blob ? content.size / 100 : 0) } = options;
+    const { contentType = contentTypeOf(key) } = options;
     const headers = contentType ? { "content-type": contentType } : undefined;
     return this.#mesh.json("PUT", path, { content, headers, signal, timeoutMs });
   }

@@ -26,6 +26,8 @@ export function encodeParameter(value: unknown, index: number): string | null {
 function encode(value: unknown): string | null {
   if (value === null || typeof value === "string") return value;
   if (Object.is(value, -0)) return "-0";
+  // String() would replace the last digits of a number beyond 2^53 with zeros.
+  if (typeof value === "number" && Number.isInteger(value) && Math.abs(value) <= 2 ** 63) return String(BigInt(value));
   if (typeof value === "number" || typeof value === "bigint" || typeof value === "boolean") return String(value);
   if (value instanceof Decimal) return value.text;
   if (value instanceof Date) return encodeDate(value);

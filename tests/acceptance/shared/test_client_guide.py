@@ -2,15 +2,15 @@
 
 import json
 import os
-import re
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from tests.e2e.client_guide import other_example
+
 ROOT = Path(__file__).parents[3]
-GUIDE = (ROOT / "docs/guides/client.md").read_text()
 
 
 @pytest.fixture(scope="module")
@@ -22,10 +22,6 @@ def remote(node):
 def run(*command, cwd, **variables):
     environment = {name: value for name, value in os.environ.items() if not name.startswith("FREECLOUD_")}
     return subprocess.run(command, cwd=cwd, env=environment | variables, capture_output=True, text=True, timeout=120)
-
-
-def block(language):
-    return re.search(rf"```{language}\n(.*?)```", GUIDE, re.DOTALL)[1]
 
 
 def test_the_tour_runs_locally_and_again_with_a_token_file(node, remote, tmp_path):
@@ -43,7 +39,7 @@ def test_the_tour_runs_locally_and_again_with_a_token_file(node, remote, tmp_pat
 
 
 def test_the_python_example_prints_a_row_and_an_error_code(remote, tmp_path):
-    done = run(sys.executable, "-c", block("python"), cwd=tmp_path, **remote)
+    done = run(sys.executable, "-c", other_example("python"), cwd=tmp_path, **remote)
     assert done.stdout.splitlines() == ["True", "[[42]]", "not-found"], done.stderr
 
 
@@ -54,7 +50,9 @@ def test_a_generated_typescript_client_queries_the_database(node, remote, tmp_pa
         pytest.skip("needs the dashboard's packages: make page-types")
     (tmp_path / "node_modules").symlink_to(modules)
     (tmp_path / "openapi.json").write_text(json.dumps(node.client.get("/v1/openapi.json")))
-    (tmp_path / "main.mts").write_text("declare const process: { env: Record<string, string> };\n" + block("ts"))
+    (tmp_path / "main.mts").write_text(
+        "declare const process: { env: Record<string, string> };\n" + other_example("ts")
+    )
     for command in (
         (modules / ".bin/openapi-typescript", "openapi.json", "--output", "schema.d.ts"),
         (modules / ".bin/tsc", "--strict", "--skipLibCheck", "--module", "nodenext", "--target", "es2022", "main.mts"),

@@ -20,6 +20,12 @@ for number in itertools.count():
     print("tick", number, flush=True)
     time.sleep(0.05)
 """
+BLUEPRINT = """
+databases: [{name: db}]
+services:
+  - {name: web, type: web, runtime: python, startCommand: python3 app.py, envVars: [URL]}
+  - {name: worker, type: worker, runtime: python, startCommand: python3 app.py, envVars: [URL]}
+""".replace("URL", "{key: DATABASE_URL, fromDatabase: {name: db, property: connectionString}}")
 
 
 def write_app(folder: Path, manifest: str | None = None, code: str = SERVER) -> str:
@@ -32,3 +38,13 @@ def write_app(folder: Path, manifest: str | None = None, code: str = SERVER) -> 
         text = f"\ufeffname: {folder.name}\ncommand: python3 app.py\n{manifest}"
         (folder / "app.yaml").write_text(text, newline="\r\n")
     return str(folder)
+
+
+def write_namesakes(folder: Path) -> tuple[str, str]:
+    """Write two unrelated projects named blog: one with a database, and one whose worker asks for a database."""
+    other = folder / "other" / "blog"
+    other.parent.mkdir()
+    write_app(other, None, "import os, time\nos.environ['DATABASE_URL']\ntime.sleep(3600)\n")
+    (other / "Procfile").unlink()
+    (other / "render.yaml").write_text(BLUEPRINT)
+    return write_app(folder / "blog", "database: true"), str(other)

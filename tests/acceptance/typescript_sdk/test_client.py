@@ -5,14 +5,17 @@ import socket
 
 import pytest
 
-from tests.acceptance.typescript_sdk.apps import SERVER, write_app
+from bench.meshes import scratch
+from tests.acceptance.typescript_sdk.apps import SERVER, write_app, write_namesakes
 from tests.acceptance.typescript_sdk.conftest import tls_mesh
-from tests.e2e.cluster import command_environment
-from tests.e2e.typescript_sdk import MODULES, SOURCES, checked, run, variables_of
+from tests.e2e import images, registry
+from tests.e2e.client_guide import sdk_examples
+from tests.e2e.cluster import cluster, command_environment
+from tests.e2e.typescript_sdk import MODULES, checked, run, variables_of
 
 
 def test_the_guide_compiles_and_prints_what_it_says(project, variables):
-    code = "".join(re.findall(r"```ts\n(.*?)```", (SOURCES / "README.md").read_text(), re.DOTALL))
+    code = sdk_examples("ts")
     (project / "guide.ts").write_text(code)
     write_app(project / "shop")
     (project / "report.pdf").write_bytes(bytes(range(256)) * 4000)
@@ -35,23 +38,26 @@ def test_values_come_back_exactly(js):
       ["timestamptz", "infinity"], ["uuid", "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"], ["bytea", bytes],
       ["jsonb", json], ["json", json], ["jsonb", sdk.json([1, "a"]), [1, "a"]], ["jsonb", sdk.json("a"), "a"],
       ["text[]", ["NULL", null, "", 'a,"b\\}', " x "]], ["int8[]", [[1n, 2n], [null, 4n]]], ["int4[]", []],
-      ["bytea[]", [bytes]], ["jsonb[]", [{ a: 1 }]], ["numeric[]", ["1.10"]],
+      ["bytea[]", [bytes]], ["jsonb[]", [{ a: 1 }]], ["numeric[]", ["1.10"]], ["int8", 2 ** 60, 2n ** 60n],
     ]) assert.deepEqual((await cloud.db.query(`SELECT $1::${type} AS v`, given)).rows, [{ v: expected }], type);
     const twice = await cloud.db.query('SELECT 0; SELECT 1 AS a, 2 AS a, 3 AS a_2, 4 AS "__proto__"');
     assert.deepEqual(Object.entries(twice.rows[0]), [["a", 1], ["a_3", 2], ["a_2", 3], ["__proto__", 4]]);
     const text = '"rows": [["]\\', name = '"rows": [';
     const named = await cloud.db.query(`SELECT $1::text AS "${name.replaceAll('"', '""')}"`, text);
     assert.deepEqual(named.rows, [{ [name]: text }]);
-    await assert.rejects(cloud.db.query("SELECT $1", undefined), sdk.UsageError);
+    for (const lost of [undefined, { bytes }, { at: new Date(NaN) }])
+      await assert.rejects(cloud.db.query("SELECT $1", lost), sdk.UsageError);
+    await assert.rejects(cloud.db.query("SELECT $1::jsonb", []), { sqlstate: "42804" });
+    await assert.rejects(cloud.db.query("SELECT 'bob' = $1", ["bob"]), { sqlstate: "42804" });
     """)
 
 
 def test_a_statement_runs_even_if_its_rows_are_not_read(js):
     js("""
     await cloud.db.query("CREATE TABLE unread (n int PRIMARY KEY)");
-    await cloud.db.stream("INSERT INTO unread VALUES (0)");
-    const many = "INSERT INTO unread SELECT generate_series(1, 2000) RETURNING repeat('x', 1000)";
-    for await (const row of await cloud.db.stream(many)) break;
+    await cloud.db.query("INSERT INTO unread SELECT generate_series(0, 2000) RETURNING repeat('x', 1000)");
+    await assert.rejects(cloud.db.stream("DELETE FROM unread"), { sqlstate: "25006" });
+    for await (const row of await cloud.db.stream("SELECT repeat('x', 1000) FROM unread")) break;
     assert.deepEqual((await cloud.db.query("SELECT count(*) FROM unread")).rows, [{ count: 2001n }]);
     await assert.rejects(cloud.db.with({ readOnly: true }).query("DELETE FROM unread"), { sqlstate: "25006" });
     await assert.rejects(cloud.db.with({ database: "absent" }).query("SELECT 1"), sdk.SqlError);
@@ -72,6 +78,13 @@ def test_files_keep_their_keys_and_lists_page(js, tmp_path):
     await assert.rejects(storage.upload(broken(), { bucket, key: "half" }), { detail: "disk on fire" });
     await assert.rejects(storage.download("half", process.env.TO + "/half", { bucket }), sdk.MissingError);
     await assert.rejects(storage.upload(Buffer.alloc(30e6), { bucket: "none", key: "a" }), { code: "bucket.missing" });
+    await assert.rejects(storage.upload(fs.createReadStream("absent"), { key: "a" }), { detail: /ENOENT/ });
+    await storage.upload("/proc/version", { bucket, key: "page.HTML" });
+    assert.equal((await storage.read("page.HTML", { bucket })).type, "text/html");
+    fs.writeFileSync("target", "old");
+    fs.symlinkSync("target", "link");
+    await storage.download("page.HTML", "link", { bucket });
+    assert.match(fs.readFileSync("target", "utf8"), /^Linux/);
     await storage.upload(new Blob([]).stream(), { bucket, key: "empty" });
     assert.equal((await storage.read("empty", { bucket })).size, 0);
     for await (const { key } of storage.list({ bucket })) await storage.remove(key, { bucket });
@@ -83,7 +96,7 @@ def test_files_keep_their_keys_and_lists_page(js, tmp_path):
 
 
 def test_each_failure_has_its_own_error(js, tmp_path):
-    crashing = write_app(tmp_path / "crash", "rollout: {deadline: 3s}", "raise SystemExit('no such table')")
+    crashing = write_app(tmp_path / "crash", "build: python3 app.py", "raise SystemExit('no such table')")
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))
         program = """
@@ -95,6 +108,7 @@ def test_each_failure_has_its_own_error(js, tmp_path):
         await assert.rejects(status([process.env.DEAD, process.env.DEAD], secret, pin), sdk.UnreachableError);
         await assert.rejects(cloud.db.query("SELECT 1/0"), { name: "SqlError", code: "sql.22012", sqlstate: "22012" });
         await assert.rejects(cloud.apps.get("absent"), { name: "MissingError", code: "not-found", status: 404 });
+        await assert.rejects(cloud.secrets.set("PORT", "1", { app: "crash" }), sdk.UsageError);
         const failure = await cloud.apps.deploy(process.env.APP).catch((error) => error);
         assert.ok(failure instanceof sdk.DeployError, failure);
         assert.match(failure.log.join(), /no such table/);
@@ -134,12 +148,12 @@ def test_an_app_is_managed_from_deploy_to_removal(js, mesh, git, tmp_path):
     assert.equal((await apps.restart(app)).outcome, "restarted");
     assert.equal((await apps.stop(app)).changed, true);
     assert.equal((await apps.start(app)).outcome, "healthy");
-    await apps.rollback(app, release);
+    await apps.rollback(app, { to: release });
     assert.ok((await apps.releases(app)).length >= 4);
-    await domains.add("managed.test", app);
-    assert.ok((await domains.list(app)).some((each) => each.name === "managed.test"));
+    await domains.add("managed.test", { app });
+    assert.ok((await domains.list({ app })).some((each) => each.name === "managed.test"));
     await domains.remove("managed.test");
-    assert.deepEqual(await cloud.volumes.list(app), []);
+    assert.deepEqual(await cloud.volumes.list({ app }), []);
     assert.equal((await cloud.nodes.get((await cloud.nodes.list())[0].name)).state, "alive");
     assert.ok((await cloud.events.list()).length && (await cloud.request("GET", "/v1/events")).length);
     assert.equal((await apps.deploy(process.env.GIT, { name: "cloned" })).outcome, "healthy");
@@ -154,6 +168,30 @@ def test_an_app_is_managed_from_deploy_to_removal(js, mesh, git, tmp_path):
 
 
 @pytest.mark.soak
+@pytest.mark.parametrize(("name", "manifest"), [("detected", None), ("stored", "database: true")])
+def test_a_token_for_one_app_deploys_it(js, tmp_path, name, manifest):
+    program = """
+    const { app } = await cloud.apps.deploy(process.env.APP);
+    const made = await cloud.request("POST", "/v1/tokens", { body: { name: app, app, life_ms: 3600000 } });
+    const limited = sdk.connect(nodes, { token: made.token });
+    assert.equal((await limited.apps.deploy(process.env.APP, { secrets: { A: "a" } })).release, 2);
+    await cloud.apps.remove(app);
+    """
+    js(program, APP=write_app(tmp_path / name, manifest))
+
+
+@pytest.mark.soak
+def test_a_worker_does_not_get_the_database_of_a_namesake(js, tmp_path):
+    main, worker = write_namesakes(tmp_path)
+    program = """
+    await cloud.apps.deploy(process.env.MAIN);
+    await assert.rejects(cloud.apps.deploy(process.env.WORKER, { process: "worker" }), /cannot share the database/);
+    await cloud.apps.remove("blog");
+    """
+    js(program, MAIN=main, WORKER=worker)
+
+
+@pytest.mark.soak
 def test_a_volume_is_restored_from_a_snapshot(js, tmp_path):
     program = """
     await cloud.apps.deploy(process.env.APP, { name: "renamed" });
@@ -162,6 +200,41 @@ def test_a_volume_is_restored_from_a_snapshot(js, tmp_path):
     assert.equal((await cloud.volumes.restore("renamed", snapshot)).phase, "done");
     """
     js(program, APP=write_app(tmp_path / "kept", "volumes: {data: {path: data}}"))
+
+
+@pytest.mark.soak
+def test_an_image_and_a_dockerfile_run_as_containers(project, tmp_path):
+    if why := images.missing() or registry.missing():
+        pytest.skip(why)
+    program = """
+    const { apps } = sdk.connect(), { IMAGE: image, APP } = process.env;
+    await apps.deploy({ image, port: 8080 });
+    await apps.set("pulled", { image: image.replace(/1$/, "2") });
+    await apps.deploy({ image });
+    assert.match((await apps.deploy(APP)).warnings.join(), /site..env is left out/);
+    fs.appendFileSync(APP + "/Dockerfile", "CPOY a b");
+    await assert.rejects(apps.deploy(APP), { name: "UsageError", code: "build.dockerfile" });
+    """
+    with (
+        registry.registry(tmp_path / "registry", password=False, tls=False) as source,
+        scratch() as folder,
+        cluster(folder) as mesh,
+    ):
+        command = {"Cmd": ["httpd", "-f", "-p", "8080", "-h", "/www"]}
+        images.make_image(tmp_path / "layout", files={"www/index.html": b"pulled"}, config=command)
+        image, app = source.push(tmp_path / "layout", "pulled:1"), tmp_path / "built"
+        images.make_image(tmp_path / "other", files={"www/index.html": b"other"}, config=command)
+        source.push(tmp_path / "other", "pulled:2")
+        (app / "site/empty").mkdir(parents=True)
+        (app / "site/link").symlink_to("/absent")
+        (app / "site/.env").touch()
+        (app / ".gitignore").write_text(".env")
+        steps = "COPY site /site\nRUN ls -AF /site > /www/index.html\nEXPOSE 8080\n"
+        (app / "Dockerfile").write_text(f"FROM {image}\n{steps}")
+        mesh.environment |= source.environment
+        (node,) = mesh.start(1)
+        run(project, program, {"FREECLOUD_HOME": str(node.home), "IMAGE": image, "APP": str(app)})
+        assert [node.get(name)[2] for name in ("pulled", "built")] == [b"pulled", b"empty/\nlink@\n"]
 
 
 KILL_FIRST_NODE = """
@@ -191,7 +264,7 @@ const written = (await all(cloud.apps.logs("ticker", { lines: 9999 }))).length;
 
 process.kill(Number(PID), "SIGKILL");
 assert.ok((await write) instanceof sdk.OutcomeUnknownError, await write);
-await assert.rejects(all(rows), { name: "StreamCutError", code: "stream-cut" });
+await assert.rejects(all(rows), { name: "StreamCutError", code: "stream.cut" });
 assert.ok(Buffer.concat(await all(download)).equals(content));
 await readTicks(written + 40);
 assert.deepEqual(ticks, ticks.map((_, index) => index));

@@ -1,6 +1,7 @@
 """The SDK and the CLI pack the same files of a folder, with the same modes, and refuse the same folders."""
 
 import io
+import json
 import os
 import re
 import subprocess
@@ -8,8 +9,14 @@ import sys
 import tarfile
 
 import pytest
+import yaml
 
 from bench.meshes import scratch
+from cli.commands.pack_context import pack_for_containers
+from daemon.api.apps.container_inputs import container_inputs
+from daemon.apps.images.building_context import ATTRIBUTES
+from mesh.errors import UsageError
+from scheduler.service import parse_manifest
 from tests.e2e.git_server import ENVIRONMENT
 
 NOBODY = 65534
@@ -75,7 +82,7 @@ CASES = {
 
 def members(archive: bytes) -> dict[str, tuple[int, bytes]]:
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-        return {member.name: (member.mode, tar.extractfile(member).read()) for member in tar}
+        return {member.name: (member.mode, member.isfile() and tar.extractfile(member).read()) for member in tar}
 
 
 @pytest.mark.soak_except("repository", "work-tree", "link-outside", "unreadable-file")
@@ -101,3 +108,64 @@ def test_the_sdk_packs_what_the_cli_packs(project, case):
         assert (cli.returncode, sdk.returncode) == (0, 0), (cli.stderr + sdk.stderr).decode()
         assert members(sdk.stdout) == members(cli.stdout)
         assert sorted(members(sdk.stdout)) == expected.split()
+
+
+SDK_CONTEXT = """
+const { selectContext } = await import(process.argv[2] + "/node/context.js");
+const { pack } = await import(process.argv[2] + "/source/pack.js");
+const inputs = JSON.parse(process.argv[1]);
+const selection = await selectContext(process.cwd(), ".", inputs, async () => inputs.sources);
+const archive = await pack(selection, () => {}, new AbortController().signal);
+process.stdout.write(new Uint8Array(await archive.arrayBuffer()));
+"""
+CONTEXT = r"""
+git init -q; mkdir -p src/empty conf keys data; printf '.env\n*.env\nbuilt\n' > .gitignore
+touch .env built id_rsa src/main.py src/prod.env src/a.log conf/site conf/.env conf/b.log keys/a data/big data/seed
+printf '\357\273\277**.log\r\n./src/../keys/\ndata\n!data/se[a-f]d\n[!i]d_rsa\n' > .dockerignore
+chmod 600 src/main.py; ln -s ../keys/a src/key; ln -s ../.env conf/link; ln -s built latest; touch ../private
+"""
+BUILD, ALWAYS = "dockerfile: true", ".dockerignore Dockerfile "
+CONTEXTS = {
+    "all": (BUILD, "COPY . /", "", ALWAYS + ".gitignore built conf/site data/seed src/main.py"),
+    "some": (BUILD, "COPY src/*.py latest /", "", ALWAYS + "built src/main.py"),
+    "named": (
+        BUILD,
+        "COPY .env src /",
+        "echo '!src/prod.env' >> .dockerignore",
+        ALWAYS + ".env src/main.py src/prod.env",
+    ),
+    "stage": (
+        "dockerfile: {path: Dockerfile, context: src, target: first}",
+        "COPY a.* /\nFROM scratch\nCOPY . /",
+        "",
+        "Dockerfile src/a.log",
+    ),
+    "mounted": ("image: web\nfiles: {conf: /conf, keys: /keys, .env: /env}", "", "", ".env conf/site keys/a"),
+    "link-outside": ("image: web\nfiles: {conf: /conf}", "", "ln -s ../../private conf/out", None),
+    "bad-pattern": (BUILD, "COPY . /", "echo 'a[' >> .dockerignore", None),
+}
+
+
+@pytest.mark.parametrize("case", CONTEXTS)
+def test_the_sdk_packs_what_the_cli_packs_for_a_container(project, case, tmp_path):
+    manifest, steps, script, expected = CONTEXTS[case]
+    top, dockerfile, cli = tmp_path / "top", f"FROM scratch AS first\n{steps}\n", io.BytesIO()
+    top.mkdir()
+    (top / "Dockerfile").write_text(dockerfile)
+    options = {"cwd": top, "env": ENVIRONMENT, "capture_output": True, "timeout": 120}
+    subprocess.run(["sh", "-ec", CONTEXT + script], check=True, **options)
+    inputs = container_inputs(parse_manifest(f"name: web\n{manifest}").container, dockerfile)
+    built = project / "node_modules/freecloud-sdk/dist"
+    sdk = subprocess.run(["node", "--input-type=module", "--eval", SDK_CONTEXT, json.dumps(inputs), built], **options)
+    if expected is None:
+        with pytest.raises(UsageError):
+            pack_for_containers(top, cli, [yaml.safe_load(manifest)])
+        assert re.search(rb"is outside /|:6: invalid pattern", sdk.stderr), sdk.stderr
+        return
+    assert sdk.returncode == 0, sdk.stderr.decode()
+    pack_for_containers(top, cli, [yaml.safe_load(manifest)])
+    ours, theirs = members(sdk.stdout), members(cli.getvalue())
+    for name in [name for name in theirs if name.endswith(ATTRIBUTES)]:
+        assert json.loads(ours.pop(name)[1]) == json.loads(theirs.pop(name)[1])
+    assert ours == theirs
+    assert {name for name in ours if (top / name).is_file()} == set(expected.split())

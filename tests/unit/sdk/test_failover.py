@@ -43,9 +43,12 @@ def part(*rows: int, tag: str | None = None) -> dict:
     return {"columns": [{"name": "n", "type": "int4"}], "rows": [[str(n)] for n in rows], "tag": tag, "notices": []}
 
 
-def log(*texts: str, second: int = 0) -> list[dict]:
+def log(*texts: str, second: int = 0, ms: int = 0) -> list[dict]:
     at = f"2030-01-01T00:00:0{second}Z"
-    return [{"at": at, "node": "n", "replica": "r", "stream": "stdout", "text": text} for text in texts]
+    return [
+        {"at": at, "node": "n", "replica": "r", "stream": "stdout", "text": text, "at_ms": second * 1000 + ms}
+        for text in texts
+    ]
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -134,7 +137,7 @@ def test_a_node_without_a_quorum_is_reported_and_left(node, caplog) -> None:
 
 def test_a_cut_stream_never_ends_normally(node) -> None:
     with connect(node(lines(part(1), ends=False), lines({"text": "building", "outcome": None}))) as cloud:
-        rows = cloud.db.stream("SELECT n", read_only=True)
+        rows = cloud.db.stream("SELECT n")
         assert next(rows) == (1,)
         for _ in range(2):
             with pytest.raises(freecloud.StreamCutError):
@@ -164,6 +167,25 @@ def test_a_followed_log_repeats_no_line_and_reports_a_gap(node) -> None:
     assert texts == ["a", "b", "a", "lost", "a", "c", "lost", "lines", "z"]
 
 
+@pytest.mark.parametrize("earlier_ms", [1, 2])
+def test_a_log_that_began_among_equal_lines_repeats_none(node, earlier_ms: int) -> None:
+    tail = log("a", "a", ms=2)
+    replay = lines(*log("a", "a", "a", ms=earlier_ms), *tail, *log("a", "z", ms=3))
+    with connect(node(lines(*tail)), node(replay)) as cloud, cloud.apps.logs("shop", lines=2, follow=True) as stream:
+        assert [next(stream)["text"].split()[0] for _ in range(5)] == ["a", "a", "lost", "a", "z"]
+
+
+def test_followed_events_continue_at_the_next_node_until_one_refuses(node) -> None:
+    def events(*names: str) -> bytes:
+        return lines(*({"at": at, "kind": kind, "text": kind} for at, kind in names), ends=False)
+
+    first = node(events("1a", "2b"), HANG_UP, whole(problem("token", "refused"), 401))
+    with connect(first, node(HANG_UP, events("1a", "2b", "2c", "3b"))) as cloud, cloud.events.follow() as stream:
+        assert [next(stream)["kind"] for _ in range(5)] == ["a", "b", "reconnected", "c", "b"]
+        with pytest.raises(freecloud.TokenError):
+            next(stream)
+
+
 def test_a_pipe_is_uploaded_whole_after_a_node_that_is_down(node) -> None:
     reading, writing = os.pipe()
     os.write(writing, b"from a pipe")
@@ -183,6 +205,12 @@ def test_a_release_goes_to_the_node_that_has_its_bundle(node, tmp_path) -> None:
         cloud.apps.deploy(tmp_path)
     assert second.seen[0][2] == first.seen[2][2]
     assert json.loads(second.seen[1][2])["bundle"] == "two"
+
+
+def test_the_warnings_of_a_rollout_are_logged(node, caplog) -> None:
+    with connect(node(lines({"outcome": "healthy", "warnings": ["the page returns 502"]}))) as cloud:
+        cloud.apps.start("shop")
+    assert "the page returns 502" in caplog.text
 
 
 def test_an_image_is_deployed_with_the_manifest_that_the_node_chooses(node) -> None:

@@ -24,7 +24,7 @@ def file_errors(verb: str, path: Path) -> Iterator[None]:
 def local_name(key: str, to: str | os.PathLike[str] | None) -> Path:
     """Return the file to download to. In a folder it gets the last part of the key, which cannot lead elsewhere."""
     path = Path() if to is None else Path(to)
-    if path.is_dir():
+    if path.is_dir() or os.fspath(to or "").endswith(("/", os.sep)):
         name = key.rpartition("/")[2]
         if name in ("", "..") or "\0" in name or Path(name).name != name:
             raise UsageError(f"the key {key!r} gives no file name", hint="pass the path of a file")

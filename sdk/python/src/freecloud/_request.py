@@ -13,6 +13,7 @@ from freecloud._addresses import Address, escape
 from freecloud._shared.client_environment import traceparent
 from freecloud.errors import (
     FreecloudError,
+    LimitError,
     OutcomeUnknownError,
     PinError,
     StreamCutError,
@@ -86,7 +87,10 @@ class Request:
         why = reason(error)
         if isinstance(error, httpx.LocalProtocolError):
             return UsageError(f"cannot send {self}", why="its method or a header is not valid HTTP")
-        if self.is_read or isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout):
+        if isinstance(error, httpx.PoolTimeout):
+            hint = "read each stream to its end, or close it"
+            return LimitError(f"cannot send {self}", why="all connections of this client are in use", hint=hint)
+        if self.is_read or isinstance(error, httpx.ConnectError | httpx.ConnectTimeout):
             return UnreachableError(f"cannot reach {address}", why=why)
         hint = "it may have taken effect; check before you repeat it"
         return OutcomeUnknownError(f"{address} did not respond to {self}", why=why, hint=hint)

@@ -15,7 +15,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import partial
 from typing import Any
-from uuid import UUID
+from uuid import UUID, uuid4
 
 from freecloud.errors import UsageError
 
@@ -68,12 +68,44 @@ def encode(value: object) -> str | None:
             return "\\x" + value.hex()
         case dict() | Json():
             try:
-                return json.dumps(value.value if isinstance(value, Json) else value, allow_nan=False)
+                return _encode_json(value.value if isinstance(value, Json) else value)
             except (TypeError, ValueError) as error:
                 raise UsageError("cannot send a parameter as JSON", why=str(error)) from error
         case list() | tuple():
             return "{" + ",".join(map(_encode_element, value)) + "}"
     raise UsageError(f"cannot send a parameter of type {type(value).__name__}", hint="convert it to a string")
+
+
+def type_of(value: object) -> str | None:
+    """Return the type of a parameter, or None if the statement decides it, as it does for a string."""
+    match value:
+        case Enum():
+            return type_of(value.value)
+        case bool():
+            return "bool"
+        case int():
+            return "int4" if -(2**31) <= value < 2**31 else "int8" if -(2**63) <= value < 2**63 else "numeric"
+        case datetime() | time():
+            return ("time" if isinstance(value, time) else "timestamp") + "tz" * (value.utcoffset() is not None)
+    return next((name for name, classes in _TYPES.items() if isinstance(value, classes)), None)
+
+
+def _encode_json(value: object) -> str:
+    mark = uuid4().hex
+
+    def marked(number: object) -> str:
+        if not isinstance(number, Decimal) or not number.is_finite():
+            raise TypeError(f"JSON has no form for this {type(number).__name__}")
+        return f"{mark}{number}"
+
+    first, *rest = json.dumps(value, allow_nan=False, default=marked).split(f'"{mark}')
+    return first + "".join(part.replace('"', "", 1) for part in rest)
+
+
+def _exact_number(text: str) -> float | Decimal:
+    """Read a JSON number as a float, unless that would round it."""
+    number = float(text)
+    return number if Decimal(repr(number)) == Decimal(text) else Decimal(text)
 
 
 def _encode_element(value: object) -> str:
@@ -130,6 +162,15 @@ def _decode_array(decode: Decoder, text: str) -> list[Any]:
     return array
 
 
+_TYPES: dict[str, type | tuple[type, ...]] = {
+    "float8": float,
+    "numeric": Decimal,
+    "uuid": UUID,
+    "date": date,
+    "interval": (timedelta, Interval),
+    "bytea": (bytes, bytearray, memoryview),
+    "array": (list, tuple),
+}
 _DECODERS: dict[str, Decoder] = {
     "bool": "t".__eq__,
     **dict.fromkeys(("int2", "int4", "int8", "oid"), int),
@@ -137,7 +178,7 @@ _DECODERS: dict[str, Decoder] = {
     "numeric": Decimal,
     "uuid": UUID,
     "bytea": _decode_bytes,
-    **dict.fromkeys(("json", "jsonb"), json.loads),
+    **dict.fromkeys(("json", "jsonb"), json.JSONDecoder(parse_float=_exact_number).decode),
     "date": partial(_or_text, date.fromisoformat),
     **dict.fromkeys(("time", "timetz"), partial(_or_text, time.fromisoformat)),
     **dict.fromkeys(("timestamp", "timestamptz"), partial(_or_text, datetime.fromisoformat)),

@@ -25,6 +25,8 @@ export interface DiskSource {
   root: Folder;
   path: string[];
   options: SelectOptions;
+  /** Return the real place of a path. Throws if a link is broken or leads outside the project. */
+  followLinks: (path: string) => string;
 }
 
 /** Open the folder or archive `given`. `projectFolder` has the manifest, and stands in for a repository's top. */
@@ -40,9 +42,10 @@ export function openSource(given: string, projectFolder: string): DiskSource {
   const isRepository = repository !== undefined && mayBound(repository);
   const boundary = isRepository ? repository : outermost([source, ...[process.cwd(), project].filter(mayBound)]);
   const top = isFile(source) ? dirname(source) : outermost([rulesTop, boundary]);
-  const root = new Disk(top, source, boundary, isRepository).folder(top);
+  const disk = new Disk(top, source, boundary, isRepository);
   return {
-    root,
+    root: disk.folder(top),
+    followLinks: (path) => disk.checkedTarget(path),
     path: partsOf(source, top),
     options: { includeEnvFiles: true, disk: { top: partsOf(rulesTop, top) } },
   };
@@ -100,7 +103,7 @@ class Disk {
     return { kind: "link", name: basename(path), target, missingTarget, hasFile: hasFileIn(path) };
   }
 
-  private checkedTarget(link: string): string {
+  checkedTarget(link: string): string {
     const refusal = (target: string, problem: string) =>
       sourceError(`cannot deploy ${link}`, {
         detail: `It is a symbolic link to ${target}, which ${problem}.`,
@@ -132,7 +135,7 @@ function hasFileIn(folder: string): (name: string) => Promise<boolean> {
   return (name) => Promise.resolve(isFile(join(folder, name)));
 }
 
-function cannotRead(path: string, error: unknown) {
+export function cannotRead(path: string, error: unknown) {
   return sourceError(`cannot read ${path}`, { detail: reasonOf(error) });
 }
 

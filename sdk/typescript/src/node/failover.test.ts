@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 
 import { connect, OutcomeUnknownError, StreamCutError, UnavailableError, UsageError } from "./index.js";
 
@@ -46,6 +46,7 @@ const unavailable =
   (code: string): Handler =>
   (response) =>
     response.writeHead(503).end(JSON.stringify({ code, title: code, status: 503, kind: "unavailable" }));
+const REFUSAL = { problem: { code: "sql.57P03", title: "no quorum", status: 503, kind: "unavailable" } };
 const done = answer({ ...PART, tag: "SELECT 1" });
 
 test.each([
@@ -53,6 +54,8 @@ test.each([
   ["is silent", silent],
   ["is cut within the result", cutAfter(linesOf(PART))],
   ["ends the result without a tag", answer(PART)],
+  ["ends the result without a line", answer()],
+  ["refuses after a commit", answer({ ...PART, tag: "COMMIT" }, REFUSAL)],
   ["does not know the outcome", unavailable("outcome-unknown")],
   ["is behind a proxy that lost it", badGateway],
 ])("if a node %s, a read moves on and a write does not", async (_, failing) => {
@@ -70,6 +73,43 @@ test("a write that was refused unperformed moves on, unless its stream is used u
   const upload = cloud.storage.upload(new Blob(["x"]).stream(), { bucket: "b", key: "k" });
   await expect(upload).rejects.toThrow(UnavailableError);
   expect(seen[1]).toEqual([]);
+});
+
+test("a write moves on after a refusal in the first line, but not after a deadline", async () => {
+  expect((await (await meshOf(answer(REFUSAL), done)).cloud.db.query("x")).count).toBe(1);
+  const { cloud, seen } = await meshOf(unavailable("deadline"), done);
+  await expect(cloud.apps.rollback("shop")).rejects.toMatchObject({ code: "deadline" });
+  expect(seen[1]).toEqual([]);
+});
+
+test("a token without an address does not fall back to the local node", () => {
+  vi.stubEnv("FREECLOUD_NODE", undefined);
+  onTestFinished(() => void vi.unstubAllEnvs());
+  expect(() => connect(undefined, { token })).toThrow("a token needs the address");
+});
+
+test("a refused write waits for an election", async () => {
+  const handlers = [unavailable("no-quorum"), done];
+  const { cloud } = await meshOf((...parts) => handlers.shift()?.(...parts));
+  expect((await cloud.db.query("x")).count).toBe(1);
+});
+
+test("a node without a quorum is reported and left", async () => {
+  const warn = vi.spyOn(console, "warn").mockReturnValue();
+  onTestFinished(() => warn.mockRestore());
+  const stale: Handler = (response) => response.setHeader("Freecloud-No-Quorum-For", "12").end('{"apps": []}');
+  const { cloud } = await meshOf(stale, answer({ apps: ["new"] }));
+  expect([await cloud.apps.list(), await cloud.apps.list()]).toEqual([[], ["new"]]);
+  expect(warn.mock.lastCall?.[0]).toContain("no quorum for 12 s");
+});
+
+test.each<[string, Handler]>([
+  ["unavailable", answer({ buckets: [], unavailable_groups: [1] })],
+  ["stream.cut", cutAfter("{")],
+  ["protocol", (response) => response.writeHead(404).end("<html>")],
+  ["limit.response", (response) => response.end(Buffer.alloc(65 << 20))],
+])("an unusable response raises %s, as in the Python SDK", async (code, handler) => {
+  await expect((await meshOf(handler)).cloud.storage.buckets()).rejects.toMatchObject({ code });
 });
 
 test("a signal cancels a call without moving on", async () => {
@@ -92,13 +132,16 @@ test("a download of an object that changes raises, and leaves the old file", asy
 });
 
 test.each([
-  [["1a", "2b", "2b", "2c", "3d"], "a b b c d"],
-  [["4e"], "a b lines e"],
-])("a followed log that continues with %j yields %s", async (replayed, expected) => {
-  const lineOf = ([at, text]: string) => ({ at, text, node: "n", replica: "r", stream: "stdout" });
-  const { cloud } = await meshOf(cutAfter(linesOf(lineOf("1a"), lineOf("2b"))), answer(...replayed.map(lineOf)));
+  ["a log", "1a 2b", "1a 2b 2b 2c 3d", "a b lost b c d"],
+  ["a log", "1a 2b", "4e", "a b lost lines e"],
+  ["a log", "2a 2a", "1a 2a 2a 2a 3a 3z", "a a lost a z"],
+  ["events", "1a 2b", "1a 2b 2c 3b", "a b lost c b"],
+])("following %s with %s and the replay %s yields %s", async (kind, first, replayed, expected) => {
+  const lineOf = ([at, text]: string) => ({ at, at_ms: Number(at), text, node: "n", replica: "r", stream: "stdout" });
+  const { cloud } = await meshOf(...[first, replayed].map((each) => cutAfter(linesOf(...each.split(" ").map(lineOf)))));
+  const stream = kind === "events" ? cloud.events.follow() : cloud.apps.logs("shop", { follow: true, lines: 2 });
   const words: unknown[] = [];
-  for await (const line of cloud.apps.logs("shop", { follow: true })) {
+  for await (const line of stream) {
     if (words.push(line.text.split(" ")[0]) === expected.split(" ").length) break;
   }
   expect(words.join(" ")).toBe(expected);

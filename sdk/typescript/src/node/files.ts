@@ -1,8 +1,10 @@
 /** Uploads from local files, and downloads to them. */
 
 import { randomUUID } from "node:crypto";
-import { open, rename, rm, stat } from "node:fs/promises";
+import { createReadStream } from "node:fs";
+import { open, realpath, rename, rm, stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
+import { Readable } from "node:stream";
 
 import type { Source } from "../endpoint.js";
 import { reasonOf, usage } from "../errorTree.js";
@@ -14,15 +16,18 @@ const CHUNK_BYTES = 256 * 1024;
 export class FileStorage extends Storage {
   /** Upload content, or the file at a path. */
   override async upload(content: Content | string, options: UploadOptions = {}): Promise<StoredObject> {
+    // An error without a listener would end the process. Reading the stream throws it again.
+    if (content instanceof Readable) content.on("error", () => {});
     if (typeof content !== "string") return super.upload(content, options);
     return this.put(await fileSource(content), { ...options, key: options.key ?? basename(content) });
   }
 
   /** Save an object. The file appears, or is replaced, only when the download is complete. */
   async download(key: string, path: string, options?: BucketOptions): Promise<void> {
-    const partial = join(dirname(path), `.freecloud-${randomUUID()}.partial`);
     const old = await stat(path).catch(() => undefined);
     if (old && !old.isFile()) throw usage(`cannot write ${path}`, { detail: "it is not a regular file" });
+    if (old) path = await realpath(path);
+    const partial = join(dirname(path), `.freecloud-${randomUUID()}.partial`);
     const file = await open(partial, "wx", old?.mode).catch(failure(`cannot write ${path}`));
     try {
       for await (const chunk of await this.open(key, options)) {
@@ -47,6 +52,8 @@ function failure(title: string): (error: unknown) => never {
 async function fileSource(path: string): Promise<Source> {
   const before = await stat(path).catch(failure(`cannot read ${path}`));
   if (!before.isFile()) throw usage(`cannot read ${path}`, { detail: "it is not a regular file" });
+  // A file in /proc reports no size, whatever it holds.
+  if (before.size === 0) return { isRepeatable: true, open: () => createReadStream(path) };
   async function* chunks() {
     const file = await open(path);
     const buffer = Buffer.allocUnsafe(CHUNK_BYTES);

@@ -1,16 +1,24 @@
 /** The deploy of a local folder: its manifest, or else the detected one, and its files. */
 
 import { createHash } from "node:crypto";
-import { existsSync, realpathSync, statSync } from "node:fs";
+import { existsSync, readdirSync, realpathSync, statSync } from "node:fs";
 import { basename, dirname, join, resolve } from "node:path";
 
-import { checkSameProject, type DeployOptions, detectorOf, release } from "../deploy.js";
-import { localProblem } from "../errors.js";
-import { ConflictError, usage } from "../errorTree.js";
+import { checkSameProject, type DeployOptions, detectorOf, planOf, release } from "../deploy.js";
+import { FreecloudError, localProblem } from "../errors.js";
+import { ConflictError, RefusedError, usage } from "../errorTree.js";
 import type { Mesh } from "../mesh.js";
-import type { CheckedManifest, DeployLine } from "../schema.js";
-import { isContainer, NO_FILES, selectForContainers } from "../source/containers.js";
-import { DATABASE_URL, detect, type Detector, hasOwnDatabase } from "../source/detect.js";
+import type { CheckedManifest, DeployLine, Detection } from "../schema.js";
+import { isContainer, NO_FILES } from "../source/containers.js";
+import {
+  chooses,
+  DATABASE_URL,
+  detect,
+  type Detector,
+  type DetectRequest,
+  hasOwnDatabase,
+  nameFrom,
+} from "../source/detect.js";
 import { idOf, projectIdOf } from "../source/git.js";
 import { isOff, type Manifest, readManifest, withEdits } from "../source/manifest.js";
 import { COMPOSE_NAMES, MANIFEST_NAMES } from "../source/names.js";
@@ -18,9 +26,11 @@ import { pack } from "../source/pack.js";
 import { select, type Selection } from "../source/select.js";
 import { readText } from "../source/text.js";
 import { treeOf } from "../source/tree.js";
+import { selectContext } from "./context.js";
 import { fileAtPath, openSource, partsOf } from "./disk.js";
 import { gitPathsAround, isFile, repositoryOf } from "./repository.js";
 
+const RENDER_FILES = ["render.yaml", "render.yml"];
 const DOCKERFILES = ["Dockerfile", "Containerfile", "dockerfile"];
 
 export async function deployFolder(mesh: Mesh, given: string, options: DeployOptions): Promise<DeployLine> {
@@ -40,21 +50,29 @@ export async function deployFolder(mesh: Mesh, given: string, options: DeployOpt
   const manifest = readManifest(text);
   if (!manifest) throw usage(`cannot read ${path} as a YAML mapping`);
   await checkDatabaseKept(node, name, manifest);
-  const selection = await selectFiles(resolve(folder, checked.source), folder, manifest, signal);
-  const archive = selection.files.length ? await pack(selection, () => {}, signal) : undefined;
+  const selection = await selectForRelease(mesh, text, resolve(folder, checked.source), folder, signal);
+  const archive = selection === NO_FILES ? undefined : await pack(selection, () => {}, signal);
   const warnings = [...found.warnings, ...selection.warnings];
   return release(mesh, { name, manifest: text, archive, warnings }, options);
 }
 
-export function selectFiles(
-  source: string,
-  project: string,
-  manifest?: Manifest,
-  signal?: AbortSignal,
-): Promise<Selection> {
+export function selectFiles(source: string, project: string, signal?: AbortSignal): Promise<Selection> {
   const { root, path, options } = openSource(source, project);
-  if (isContainer(manifest)) return selectForContainers(root, [path, "."], [manifest], { ...options, signal });
   return select(root, path, ".", { ...options, signal });
+}
+
+/** Select the files of a release. The node applies the app's stored settings, and parses its Dockerfile. */
+async function selectForRelease(mesh: Mesh, manifest: string, source: string, project: string, signal: AbortSignal) {
+  const { container } = await planOf(mesh, { manifest }, signal);
+  if (!container && isContainer(readManifest(manifest))) {
+    const hint = "upgrade the node, or use `freecloud deploy`";
+    throw new RefusedError(localProblem("upgrade-needed", "this node cannot list a container's files", { hint }));
+  }
+  if (container && !container.dockerfile && container.files.length === 0) return NO_FILES;
+  if (!container || isFile(source)) return selectFiles(source, project, signal);
+  return selectContext(source, project, container, async (dockerfile_text) => {
+    return (await planOf(mesh, { manifest, dockerfile_text }, signal)).container?.sources ?? [];
+  });
 }
 
 /** Return the project's folder and its manifest, if it has one. */
@@ -71,25 +89,53 @@ function locate(given: string): { folder: string; path?: string } {
 
 async function detectedManifest(node: Detector, folder: string, options: DeployOptions) {
   const { name, process, dockerfile, secrets = {}, signal } = options;
-  const selection = dockerfile ? NO_FILES : await selectFiles(folder, folder, undefined, signal);
   // These count even if git ignores them.
   const files = [...DOCKERFILES, ...COMPOSE_NAMES, dockerfile ?? []]
     .flat()
     .filter((each) => isFile(join(folder, each)));
-  const names = Object.keys(secrets);
-  // An older node refuses the field `secrets`.
-  const wanted = {
-    folder: basename(folder),
-    files,
-    name,
-    process,
-    dockerfile,
-    ...(names.length > 0 && { secrets: names }),
-  };
-  const found = await detect(node, wanted, selection, secrets);
+  const wanted = { folder: basename(folder), files, name, process, dockerfile };
+  const selection = await selectForDetection(node, folder, wanted, signal);
+  let found = await detect(node, wanted, selection, secrets);
+  const variables = [...Object.keys(secrets), ...(await variablesOf(node, found.name))];
+  if (variables.length > 0) found = await detect(node, { ...wanted, secrets: variables }, selection, secrets);
   const ids = await projectIds(realpathSync(folder));
   if (!name) await checkSameProject(node, found.name, ids);
+  await checkMainApp(node, found, ids, options);
   return { text: `${found.manifest}# detected in project ${ids[0]}\n`, warnings: found.warnings };
+}
+
+/** List the files to detect from. A folder that can only be a container need not be valid as a process app. */
+async function selectForDetection(node: Detector, folder: string, wanted: DetectRequest, signal?: AbortSignal) {
+  if (wanted.dockerfile && !RENDER_FILES.some((name) => isFile(join(folder, name)))) return NO_FILES;
+  try {
+    return await selectFiles(folder, folder, signal);
+  } catch (error) {
+    if (!(error instanceof FreecloudError) || wanted.files.length === 0) throw error;
+    const listing = readdirSync(folder).join("\0");
+    const found = await node.detect({ ...wanted, folder: nameFrom(wanted.folder) || "app", listing });
+    if (!chooses(found, "dockerfile")) throw error;
+    return NO_FILES;
+  }
+}
+
+/** Refuse to share the database of an app that has only the folder's name in common with this project. */
+async function checkMainApp(node: Detector, found: Detection, ids: string[], options: DeployOptions): Promise<void> {
+  const shares = found.choices.some(({ key, value }) => key === "database" && value === found.main_app);
+  const main = shares && found.main_app && (await node.findApp(found.main_app));
+  const name = `${found.main_app}-${options.process}`.replaceAll("_", "-");
+  if (!main || options.name === name || ids.includes(main.project ?? "")) return;
+  const more = {
+    detail: "it was not deployed from this project",
+    hint: `to share it anyway, pass { name: "${name}" }`,
+  };
+  throw new ConflictError(localProblem("conflict", `cannot share the database of ${main.name}`, more));
+}
+
+/** Return the names of an app's own secrets and stored variables, which detection must not ask for. */
+async function variablesOf(node: Detector, name: string): Promise<string[]> {
+  const own = (await node.secrets(name)).app_secrets.map((each) => each.name);
+  const stored = (await node.findApp(name))?.settings?.filter((each) => each.origin === "stored") ?? [];
+  return [...own, ...stored.flatMap(({ key }) => /^env\.(.+)/.exec(key)?.[1] ?? [])];
 }
 
 /** Return the ids that cli/project/identity.py gives this project, starting with the one for a new release. */

@@ -28,8 +28,12 @@ export function connect(
 ): Cloud<FileStorage> {
   if (options.home === "") throw usage("the state directory is empty");
   const given = nodes ?? (options.home ? undefined : process.env.FREECLOUD_NODE || undefined);
+  if (given === undefined && options.token !== undefined) {
+    throw usage("a token needs the address of a node", { hint: "pass one, or set FREECLOUD_NODE" });
+  }
+  if (given !== undefined && options.home) throw usage("give addresses or a home, not both");
   const endpoints = given === undefined ? [localEndpoint(options.home)] : remoteEndpoints(given, options.token);
-  const mesh = new Mesh(endpoints, options.timeoutMs);
+  const mesh = new Mesh(endpoints, options);
   return new Cloud(mesh, new FileStorage(mesh), deployFolder);
 }
 

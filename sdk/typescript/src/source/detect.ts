@@ -1,6 +1,6 @@
 /** Detection of the manifest of a project that has none. The node decides, from the files that it asks for. */
 
-import type { App, Detection, paths, Secrets } from "../schema.js";
+import type { App, Detection, paths } from "../schema.js";
 import type { Selection } from "./select.js";
 import { readText, skimText } from "./text.js";
 import { sourceError } from "./tree.js";
@@ -18,7 +18,8 @@ export type DetectRequest = paths["/v1/apps/detect"]["post"]["requestBody"]["con
 export interface Detector {
   detect: (body: DetectRequest) => Promise<Detection>;
   findApp: (name: string) => Promise<App | undefined>;
-  secrets: () => Promise<Secrets>;
+  /** List at least the secrets of this app. */
+  secrets: (app: string) => Promise<{ app_secrets: { app: string; name: string }[] }>;
 }
 
 export function chooses(detection: Detection | undefined, key: string): boolean {
@@ -28,7 +29,9 @@ export function chooses(detection: Detection | undefined, key: string): boolean 
 /** Return whether the app has a database elsewhere, given the secrets `values` that this deploy sets. */
 export async function hasOwnDatabase(node: Detector, name: string, values: Record<string, string>): Promise<boolean> {
   if (EXTERNAL_DATABASE.test(values[DATABASE_URL] ?? "")) return true;
-  const isStored = (await node.secrets()).app_secrets.some((each) => each.app === name && each.name === DATABASE_URL);
+  const isStored = (await node.secrets(name)).app_secrets.some(
+    (each) => each.app === name && each.name === DATABASE_URL,
+  );
   return isStored && !(await node.findApp(name))?.database;
 }
 

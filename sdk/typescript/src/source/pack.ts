@@ -2,7 +2,7 @@
 
 import { chunksOf } from "../streams.js";
 import { PACKED_BYTES_MAX, type SelectedFile, type Selection, tooLarge } from "./select.js";
-import { BLOCK_BYTES, fileHeader, paddingOf } from "./tar.js";
+import { BLOCK_BYTES, fileHeader, folderHeader, paddingOf } from "./tar.js";
 import { binary, type Bytes, bytesOf, collect, SMALL_FILE_BYTES, streamOf, unreadable } from "./tree.js";
 
 const READ_AHEAD = 32;
@@ -20,9 +20,10 @@ export async function pack(selection: Selection, onProgress: OnProgress, signal:
   return collect(tar.pipeThrough(new CompressionStream("gzip")), PACKED_BYTES_MAX, overLimit);
 }
 
-async function* tarOf({ files, bytes }: Selection, onProgress: OnProgress, signal: AbortSignal) {
+async function* tarOf({ files, folders = [], bytes }: Selection, onProgress: OnProgress, signal: AbortSignal) {
   const total = bytes + files.length * FILE_COST_BYTES;
   let done = 0;
+  yield* folders.flatMap(folderHeader);
   for (let at = 0; at < files.length; at += READ_AHEAD) {
     await nextTask();
     const batch = files.slice(at, at + READ_AHEAD);

@@ -57,6 +57,8 @@ export interface SelectedFile {
 
 export interface Selection {
   files: SelectedFile[];
+  /** Folders to create even if they are empty. */
+  folders?: string[];
   /** A folder's path ends in a slash, and its content is not listed. */
   leftOut: { path: string; reason: string }[];
   /** The .env files that no rule ignores, and that the user may therefore include. */
@@ -247,12 +249,9 @@ class Walk {
   }
 
   private async reason(path: string, entry: Entry, ignores: Ignores): Promise<string | undefined> {
-    const { rule, named, disk } = this.options;
+    const { rule } = this.options;
     if (!rule || entry.name.toLowerCase() === ".git") return reasonToLeaveOut(entry, ignores);
-    const isEnv = disk && entry.kind !== "folder" && isEnvFile(entry.name) && !named?.includes(path);
-    return (
-      rule(path, entry.kind === "folder") ?? (isEnv ? ruleInAnyRepository(ignores, entry.name)?.origin : undefined)
-    );
+    return rule(path, entry.kind === "folder");
   }
 
   private take(path: string, entry: FileEntry): void {

@@ -13,14 +13,18 @@ export function checksumOf(block: Bytes): number {
 }
 
 /** Make the header blocks of a file. They hold no owner and no time, so the same files give the same archive. */
-export function fileHeader(path: string, size: number, executable: boolean): Bytes[] {
-  const header = headerBlock(path, size, executable ? 0o755 : 0o644, "0");
+export function fileHeader(path: string, size: number, executable: boolean, type = "0"): Bytes[] {
+  const header = headerBlock(path, size, executable ? 0o755 : 0o644, type);
   if (/^[ -~]{1,100}$/.test(path)) return [header];
   const rest = new TextEncoder().encode(` path=${path}\n`).length;
   const length = rest + String(rest + String(rest).length).length;
   const record = new Uint8Array(length + paddingOf(length));
   new TextEncoder().encodeInto(`${length} path=${path}\n`, record);
   return [headerBlock("././@PaxHeader", length, 0, "x"), record, header];
+}
+
+export function folderHeader(path: string): Bytes[] {
+  return fileHeader(path, 0, true, "5");
 }
 
 function headerBlock(path: string, size: number, mode: number, type: string): Bytes {

@@ -11,16 +11,14 @@ from freecloud._async.session import AsyncSession
 from freecloud._request import Request
 from freecloud.documents.database import QueryResult
 from freecloud.results import Result, Row, RowReader
-from freecloud.values import encode
+from freecloud.values import encode, type_of
 
 STATEMENT_S = 600.0
 NOTICES_MAX = 1000
 
 
 class AsyncRows(AsyncStream[Row]):
-    """The rows of a running statement.
-
-    Closing it early cancels a read-only statement. Any other statement is read to its end, because it may be a write.
+    """The rows of a running query. Closing it early cancels the query.
 
     Attributes:
         columns: The name and the PostgreSQL type of each column.
@@ -49,19 +47,6 @@ class AsyncRows(AsyncStream[Row]):
         if self.tag is not None:
             await self._response.line()  # the end of the response frees the connection for reuse
         return part
-
-    async def __aexit__(self, *details: object) -> None:
-        if details[0] is None:
-            await self.aclose()
-        else:
-            await super().aclose()
-
-    async def aclose(self) -> None:
-        try:
-            while self._failure is None and not self._response.request.is_read and await self._next_part():
-                continue
-        finally:
-            await super().aclose()
 
 
 class AsyncDatabase:
@@ -97,11 +82,13 @@ class AsyncDatabase:
         *parameters: object,
         database: str | None = None,
         role: str | None = None,
-        read_only: bool = False,
         timeout: float = STATEMENT_S,
     ) -> AsyncRows:
-        """Start one statement, and return an iterator over its rows. The arguments are those of `query`."""
-        return await self._session.open(_request(sql, parameters, database, role, read_only, timeout), _rows)
+        """Start one query, and return an iterator over its rows.
+
+        It is read-only, because a write would be rolled back silently if its rows were not read.
+        """
+        return await self._session.open(_request(sql, parameters, database, role, True, timeout), _rows)
 
 
 def _request(
@@ -115,6 +102,8 @@ def _request(
     body: dict[str, Any] = {"sql": sql, "database": database, "role": role, "as_text": True}
     if parameters is not None:
         body["parameters"] = [encode(value) for value in parameters]
+        if any(types := [type_of(value) for value in parameters]):
+            body["parameter_types"] = types
     if read_only:  # an older node refuses the field
         body["read_only"] = True
     return Request("POST", "/v1/db/query", body=body, repeatable=read_only, timeout=timeout)

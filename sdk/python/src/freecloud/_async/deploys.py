@@ -51,10 +51,12 @@ async def roll_out(
     request = Request("POST", path, body=body, timeout=OPERATION_S, only=only)
     last: DeployLine = await run_operation(session, request, on_line, lambda line: line["outcome"])
     if last["outcome"] in ("healthy", "stopped"):
+        for warning in last.get("warnings", ()):
+            _output.warn(warning)
         return last
     if last["outcome"] == "unknown":
         raise OutcomeUnknownError(f"the deploy of {last['app']} has no outcome yet", why=last["text"])
-    error = DeployError(f"cannot deploy {last['app']}", why=last["text"])
+    error = DeployError(f"cannot deploy {last['app']}", why=last["text"].removeprefix(f"{last['app']}: "))
     error.log, error.result = last["log"] or list(output), last
     raise error
 
@@ -67,6 +69,7 @@ class AsyncDeploy:
     name: str | None
     secrets: Mapping[str, str]
     on_progress: Progress | None
+    process: str | None
 
     async def image(self, image: str, port: int | None) -> DeployLine:
         found = await self._detect({"folder": "", "files": [], "image": image, "name": self.name})
@@ -89,8 +92,8 @@ class AsyncDeploy:
     async def folder(self, source: Path, dockerfile: str | None) -> DeployLine:
         with local_errors():
             folder, written = await async_run_blocking(partial(locate, source))
-            if written is not None and dockerfile:
-                raise UsageError("`dockerfile` cannot be used with a manifest", hint="set `dockerfile:` there")
+            if written is not None and (dockerfile or self.process):
+                raise UsageError("`dockerfile` and `process` cannot be used with a manifest", hint="edit the manifest")
             text = await self._detected_manifest(folder, dockerfile) if written is None else written
         checked: CheckedManifest = await self.session.post("/v1/apps/check", {"manifest": text}, repeatable=True)
         name = self.name or checked["name"]
@@ -131,6 +134,7 @@ class AsyncDeploy:
 
     async def _detected_manifest(self, folder: Path, dockerfile: str | None) -> str:
         request = await async_run_blocking(partial(detection_request, folder, self.name, dockerfile))
+        request["process"] = self.process
         found = await self._detect_with_texts(request, folder)
         app = await self._find(found["name"])
         why = await async_run_blocking(partial(foreign_origin, app, folder))
@@ -139,12 +143,26 @@ class AsyncDeploy:
         if app is None and not dockerfile:
             await self._check_no_compose_project(folder)
         own = await self._own_secrets(found["name"])
-        if variables := [*own, *self.secrets, *stored_variables(app)]:
-            has_own = names_external_database(self.secrets) or (URL in own and not (app and app.get("database")))
-            found = await self._detect_with_texts(request | {"secrets": variables, "database": not has_own}, folder)
+        has_own = names_external_database(self.secrets) or (URL in own and not (app and app.get("database")))
+        database = not has_own and await self._may_share_database(found, folder)
+        if (variables := [*own, *self.secrets, *stored_variables(app)]) or not database:
+            found = await self._detect_with_texts(request | {"secrets": variables, "database": database}, folder)
         for warning in found["warnings"]:
             _output.warn(warning)
         return await async_run_blocking(partial(with_project, found["manifest"] or "", folder))
+
+    async def _may_share_database(self, found: Detection, folder: Path) -> bool:
+        """Return False if the project's main app has no database for this process. Refuse that of a namesake."""
+        shares = any(one["key"] == "database" and one["value"] == found["main_app"] for one in found["choices"])
+        if not shares or not found["main_app"] or (main := await self._find(found["main_app"])) is None:
+            return True
+        if main.get("database") != main["name"]:
+            return False
+        name = f"{main['name']}-{self.process}".replace("_", "-")
+        if self.name != name and (why := await async_run_blocking(partial(foreign_origin, main, folder))):
+            hint = f"to share it anyway, pass name={name!r}"
+            raise ConflictError(f"cannot share the database of {main['name']}", why=why, hint=hint)
+        return True
 
     async def _check_no_compose_project(self, folder: Path) -> None:
         if project := await async_run_blocking(partial(_compose_project, folder, self.name)):

@@ -106,6 +106,6 @@ class AsyncEventLog(_Resource):
         return cast("list[Event]", await self._session.fetch(Request("GET", "/v1/events"), AsyncResponse.whole))
 
     async def follow(self) -> AsyncEvents:
-        """Stream the recent events and all later ones. The stream raises StreamCutError if its node fails."""
+        """Stream the recent events and all later ones, at another node if this one fails."""
         request = Request("GET", "/v1/events", {"follow": True}, timeout=float("inf"))
-        return AsyncEvents(await self._session.open(request, opened))
+        return AsyncEvents(self._session, await self._session.open(request, opened))

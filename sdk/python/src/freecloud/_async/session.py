@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
@@ -47,10 +48,19 @@ class AsyncSession:
             raise UsageError("timeout must be positive, and retry_for cannot be negative")
         self.addresses, self._current = addresses, addresses[0]
         self._token, self._timeout, self._retry_for = token, timeout, retry_for
-        if token is None:
-            self._transport = httpx.AsyncHTTPTransport(uds=addresses[0].socket_path, verify=False)
-        else:
-            self._transport = httpx.AsyncHTTPTransport(verify=pinned_context(token), socket_options=_KEEPALIVE)
+        self._pool = os.getpid(), self._new_transport()
+
+    def _new_transport(self) -> httpx.AsyncHTTPTransport:
+        if self._token is None:
+            return httpx.AsyncHTTPTransport(uds=self.addresses[0].socket_path, verify=False)
+        return httpx.AsyncHTTPTransport(verify=pinned_context(self._token), socket_options=_KEEPALIVE)
+
+    @property
+    def _transport(self) -> httpx.AsyncHTTPTransport:
+        """The connections of this process. After a fork, those of the parent would mix up the responses of both."""
+        if self._pool[0] != os.getpid():
+            self._pool = os.getpid(), self._new_transport()
+        return self._pool[1]
 
     async def aclose(self) -> None:
         await self._transport.aclose()

@@ -17,7 +17,7 @@ from typing import BinaryIO, cast
 from freecloud._addresses import route
 from freecloud._async.responses import AsyncResponse, AsyncStream
 from freecloud._async.session import AsyncSession
-from freecloud._async.streams import RESUMES_MAX, opened, run_operation
+from freecloud._async.streams import opened, run_operation
 from freecloud._bodies import FileBody
 from freecloud._files import file_errors, local_name, replacement
 from freecloud._request import OPERATION_S, Request
@@ -28,6 +28,7 @@ from freecloud.errors import ConflictError, FreecloudError, MissingError, Stream
 DEFAULT_BUCKET = "files"
 OBJECT = "/v1/buckets/{}/{}"
 UPLOAD_S = 600.0
+RESUMES_MAX = 5
 
 
 class AsyncDownload(AsyncStream[bytes]):
@@ -182,7 +183,7 @@ class AsyncStorage:
         return cast("RenameProgress", await run_operation(self._session, request, None, lambda line: line["done"]))
 
     async def share(
-        self, key: str, *, bucket: str = DEFAULT_BUCKET, expires_in: timedelta = timedelta(hours=1)
+        self, key: str, *, bucket: str = DEFAULT_BUCKET, expires_in: timedelta = timedelta(days=1)
     ) -> Share:
         """Create a link through which anyone can download an object."""
         body = {"bucket": bucket, "key": key, "life_ms": expires_in // timedelta(milliseconds=1)}

@@ -53,6 +53,7 @@ class Apps:
         name: str | None = None,
         secrets: Mapping[str, str] | None = None,
         dockerfile: str | None = None,
+        process: str | None = None,
         port: int | None = None,
         ref: str | None = None,
         path: str | None = None,
@@ -67,6 +68,7 @@ class Apps:
             name: The app's name, in place of the manifest's, the folder's or the image's.
             secrets: Variables to store as secrets of the app.
             dockerfile: The Dockerfile to build a project without a manifest from.
+            process: A process type of the Procfile other than `web`.
             port: With an image, the port on which it listens.
             ref: With a URL, the branch, tag or commit.
             path: With a URL, the app's folder or manifest in the repository.
@@ -75,18 +77,23 @@ class Apps:
         Raises:
             DeployError: The release did not become healthy. It has the cause and the log.
         """
-        if "" in (source, image, name, dockerfile, ref, path):
+        if "" in (source, image, name, dockerfile, process, ref, path):
             raise UsageError("an argument of the deploy is empty", hint="give a value, or omit it")
         if (source is None) == (image is None):
             raise UsageError("a deploy needs either a source or an image")
-        if (port is not None and image is None) or (dockerfile and image):
-            raise UsageError("`port` needs an image, and `dockerfile` needs a source")
+        if (port is not None and image is None) or ((dockerfile or process) and image):
+            raise UsageError("`port` needs an image, and `dockerfile` and `process` need a source")
         if _is_git_url(source):
             body = {"url": source, "ref": ref, "path": path, "name": name, "dockerfile": dockerfile, "follow": follow}
-            return roll_out(self._session, "/v1/git/deploys", body | {"secrets": dict(secrets or {})}, on_progress)
+            return roll_out(
+                self._session,
+                "/v1/git/deploys",
+                body | {"process": process, "secrets": dict(secrets or {})},
+                on_progress,
+            )
         if ref or path or follow:
             raise UsageError("`ref`, `path` and `follow` need the URL of a Git repository")
-        deploy = Deploy(self._session, name, secrets or {}, on_progress)
+        deploy = Deploy(self._session, name, secrets or {}, on_progress, process)
         return deploy.image(image or "", port) if source is None else deploy.folder(Path(source), dockerfile)
 
     def settings(self, name: str) -> builtins.list[Setting]:
@@ -103,7 +110,7 @@ class Apps:
         remove_secrets: Sequence[str] = (),
         on_progress: Progress | None = None,
     ) -> DeployLine:
-        """Change settings such as `memory` or `env.MODE` in one new release, and wait as `deploy` does.
+        """Change settings such as `resources.memory` or `env.MODE` in one new release, and wait as `deploy` does.
 
         Args:
             unset: Keys that return to the manifest's value or the default, as with `freecloud apps unset`.
@@ -146,7 +153,7 @@ class Apps:
         """Stream the last `lines` lines of each replica, and with `follow` all later ones."""
         query = {"lines": lines, "follow": follow or None, "replica": replica}
         request = Request("GET", route("/v1/apps/{}/logs", name), query, timeout=float("inf") if follow else None)
-        return Logs(self._session, self._session.open(request, opened))
+        return Logs(self._session, self._session.open(request, opened), lines)
 
     def remove(self, name: str) -> AppRemoved:
         return cast("AppRemoved", self._session.call(Request("DELETE", route("/v1/apps/{}", name))))

@@ -12,16 +12,14 @@ from freecloud._sync.responses import Response, Stream
 from freecloud._sync.session import Session
 from freecloud.documents.database import QueryResult
 from freecloud.results import Result, Row, RowReader
-from freecloud.values import encode
+from freecloud.values import encode, type_of
 
 STATEMENT_S = 600.0
 NOTICES_MAX = 1000
 
 
 class Rows(Stream[Row]):
-    """The rows of a running statement.
-
-    Closing it early cancels a read-only statement. Any other statement is read to its end, because it may be a write.
+    """The rows of a running query. Closing it early cancels the query.
 
     Attributes:
         columns: The name and the PostgreSQL type of each column.
@@ -50,19 +48,6 @@ class Rows(Stream[Row]):
         if self.tag is not None:
             self._response.line()  # the end of the response frees the connection for reuse
         return part
-
-    def __exit__(self, *details: object) -> None:
-        if details[0] is None:
-            self.close()
-        else:
-            super().close()
-
-    def close(self) -> None:
-        try:
-            while self._failure is None and not self._response.request.is_read and self._next_part():
-                continue
-        finally:
-            super().close()
 
 
 class Database:
@@ -98,11 +83,13 @@ class Database:
         *parameters: object,
         database: str | None = None,
         role: str | None = None,
-        read_only: bool = False,
         timeout: float = STATEMENT_S,
     ) -> Rows:
-        """Start one statement, and return an iterator over its rows. The arguments are those of `query`."""
-        return self._session.open(_request(sql, parameters, database, role, read_only, timeout), _rows)
+        """Start one query, and return an iterator over its rows.
+
+        It is read-only, because a write would be rolled back silently if its rows were not read.
+        """
+        return self._session.open(_request(sql, parameters, database, role, True, timeout), _rows)
 
 
 def _request(
@@ -116,6 +103,8 @@ def _request(
     body: dict[str, Any] = {"sql": sql, "database": database, "role": role, "as_text": True}
     if parameters is not None:
         body["parameters"] = [encode(value) for value in parameters]
+        if any(types := [type_of(value) for value in parameters]):
+            body["parameter_types"] = types
     if read_only:  # an older node refuses the field
         body["read_only"] = True
     return Request("POST", "/v1/db/query", body=body, repeatable=read_only, timeout=timeout)

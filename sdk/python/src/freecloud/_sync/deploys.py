@@ -52,10 +52,12 @@ def roll_out(
     request = Request("POST", path, body=body, timeout=OPERATION_S, only=only)
     last: DeployLine = run_operation(session, request, on_line, lambda line: line["outcome"])
     if last["outcome"] in ("healthy", "stopped"):
+        for warning in last.get("warnings", ()):
+            _output.warn(warning)
         return last
     if last["outcome"] == "unknown":
         raise OutcomeUnknownError(f"the deploy of {last['app']} has no outcome yet", why=last["text"])
-    error = DeployError(f"cannot deploy {last['app']}", why=last["text"])
+    error = DeployError(f"cannot deploy {last['app']}", why=last["text"].removeprefix(f"{last['app']}: "))
     error.log, error.result = last["log"] or list(output), last
     raise error
 
@@ -68,6 +70,7 @@ class Deploy:
     name: str | None
     secrets: Mapping[str, str]
     on_progress: Progress | None
+    process: str | None
 
     def image(self, image: str, port: int | None) -> DeployLine:
         found = self._detect({"folder": "", "files": [], "image": image, "name": self.name})
@@ -90,8 +93,8 @@ class Deploy:
     def folder(self, source: Path, dockerfile: str | None) -> DeployLine:
         with local_errors():
             folder, written = run_blocking(partial(locate, source))
-            if written is not None and dockerfile:
-                raise UsageError("`dockerfile` cannot be used with a manifest", hint="set `dockerfile:` there")
+            if written is not None and (dockerfile or self.process):
+                raise UsageError("`dockerfile` and `process` cannot be used with a manifest", hint="edit the manifest")
             text = self._detected_manifest(folder, dockerfile) if written is None else written
         checked: CheckedManifest = self.session.post("/v1/apps/check", {"manifest": text}, repeatable=True)
         name = self.name or checked["name"]
@@ -132,6 +135,7 @@ class Deploy:
 
     def _detected_manifest(self, folder: Path, dockerfile: str | None) -> str:
         request = run_blocking(partial(detection_request, folder, self.name, dockerfile))
+        request["process"] = self.process
         found = self._detect_with_texts(request, folder)
         app = self._find(found["name"])
         why = run_blocking(partial(foreign_origin, app, folder))
@@ -140,12 +144,26 @@ class Deploy:
         if app is None and not dockerfile:
             self._check_no_compose_project(folder)
         own = self._own_secrets(found["name"])
-        if variables := [*own, *self.secrets, *stored_variables(app)]:
-            has_own = names_external_database(self.secrets) or (URL in own and not (app and app.get("database")))
-            found = self._detect_with_texts(request | {"secrets": variables, "database": not has_own}, folder)
+        has_own = names_external_database(self.secrets) or (URL in own and not (app and app.get("database")))
+        database = not has_own and self._may_share_database(found, folder)
+        if (variables := [*own, *self.secrets, *stored_variables(app)]) or not database:
+            found = self._detect_with_texts(request | {"secrets": variables, "database": database}, folder)
         for warning in found["warnings"]:
             _output.warn(warning)
         return run_blocking(partial(with_project, found["manifest"] or "", folder))
+
+    def _may_share_database(self, found: Detection, folder: Path) -> bool:
+        """Return False if the project's main app has no database for this process. Refuse that of a namesake."""
+        shares = any(one["key"] == "database" and one["value"] == found["main_app"] for one in found["choices"])
+        if not shares or not found["main_app"] or (main := self._find(found["main_app"])) is None:
+            return True
+        if main.get("database") != main["name"]:
+            return False
+        name = f"{main['name']}-{self.process}".replace("_", "-")
+        if self.name != name and (why := run_blocking(partial(foreign_origin, main, folder))):
+            hint = f"to share it anyway, pass name={name!r}"
+            raise ConflictError(f"cannot share the database of {main['name']}", why=why, hint=hint)
+        return True
 
     def _check_no_compose_project(self, folder: Path) -> None:
         if project := run_blocking(partial(_compose_project, folder, self.name)):

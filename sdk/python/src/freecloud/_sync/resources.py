@@ -107,6 +107,6 @@ class EventLog(_Resource):
         return cast("list[Event]", self._session.fetch(Request("GET", "/v1/events"), Response.whole))
 
     def follow(self) -> Events:
-        """Stream the recent events and all later ones. The stream raises StreamCutError if its node fails."""
+        """Stream the recent events and all later ones, at another node if this one fails."""
         request = Request("GET", "/v1/events", {"follow": True}, timeout=float("inf"))
-        return Events(self._session.open(request, opened))
+        return Events(self._session, self._session.open(request, opened))

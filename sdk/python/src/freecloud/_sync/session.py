@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -48,10 +49,19 @@ class Session:
             raise UsageError("timeout must be positive, and retry_for cannot be negative")
         self.addresses, self._current = addresses, addresses[0]
         self._token, self._timeout, self._retry_for = token, timeout, retry_for
-        if token is None:
-            self._transport = httpx.HTTPTransport(uds=addresses[0].socket_path, verify=False)
-        else:
-            self._transport = httpx.HTTPTransport(verify=pinned_context(token), socket_options=_KEEPALIVE)
+        self._pool = os.getpid(), self._new_transport()
+
+    def _new_transport(self) -> httpx.HTTPTransport:
+        if self._token is None:
+            return httpx.HTTPTransport(uds=self.addresses[0].socket_path, verify=False)
+        return httpx.HTTPTransport(verify=pinned_context(self._token), socket_options=_KEEPALIVE)
+
+    @property
+    def _transport(self) -> httpx.HTTPTransport:
+        """The connections of this process. After a fork, those of the parent would mix up the responses of both."""
+        if self._pool[0] != os.getpid():
+            self._pool = os.getpid(), self._new_transport()
+        return self._pool[1]
 
     def close(self) -> None:
         self._transport.close()

@@ -22,13 +22,14 @@ from freecloud._request import OPERATION_S, Request
 from freecloud._runtime import run_blocking
 from freecloud._sync.responses import Response, Stream
 from freecloud._sync.session import Session
-from freecloud._sync.streams import RESUMES_MAX, opened, run_operation
+from freecloud._sync.streams import opened, run_operation
 from freecloud.documents.files import Bucket, ObjectPage, ObjectRemoved, RenameProgress, Share, StoredObject
 from freecloud.errors import ConflictError, FreecloudError, MissingError, StreamCutError, UnavailableError, UsageError
 
 DEFAULT_BUCKET = "files"
 OBJECT = "/v1/buckets/{}/{}"
 UPLOAD_S = 600.0
+RESUMES_MAX = 5
 
 
 class Download(Stream[bytes]):
@@ -182,7 +183,7 @@ class Storage:
         request = Request("POST", route("/v1/renames/{}", bucket), body={"key": key, "to": to}, timeout=OPERATION_S)
         return cast("RenameProgress", run_operation(self._session, request, None, lambda line: line["done"]))
 
-    def share(self, key: str, *, bucket: str = DEFAULT_BUCKET, expires_in: timedelta = timedelta(hours=1)) -> Share:
+    def share(self, key: str, *, bucket: str = DEFAULT_BUCKET, expires_in: timedelta = timedelta(days=1)) -> Share:
         """Create a link through which anyone can download an object."""
         body = {"bucket": bucket, "key": key, "life_ms": expires_in // timedelta(milliseconds=1)}
         return cast("Share", self._session.post("/v1/shares", body, repeatable=True))

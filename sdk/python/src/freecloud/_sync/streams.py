@@ -7,20 +7,22 @@ import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any
+from typing import Any, Protocol, TypeVar
 
-from freecloud._log_cursor import LINES_MAX, LogCursor
+from freecloud._cursors import LINES_MAX, EventCursor, LogCursor
 from freecloud._request import Request
+from freecloud._runtime import sleep
 from freecloud._sync.responses import Response, Stream
 from freecloud._sync.session import Session
 from freecloud.documents.apps import LogLine
 from freecloud.documents.system import Event
-from freecloud.errors import FreecloudError, StreamCutError
+from freecloud.errors import FreecloudError
 
-RESUMES_MAX = 5
-"""The most breaks in a row, each within `STABLE_S` of the last."""
+T = TypeVar("T")
 
-STABLE_S = 30.0
+RECONNECT_DELAYS_S = (0, 0.25, 1, 2, 4, 8, 15)
+STABLE_S = 10.0
+"""After a connection that lasted this long, the delays start again."""
 
 
 def opened(response: Response) -> Response:
@@ -47,53 +49,65 @@ def _first_line(response: Response) -> Response:
     return response
 
 
-class Events(Stream[Event]):
-    """The events of one node. Each node numbers its own, so the stream cannot continue at another."""
-
-    def _next(self) -> Event:
-        event: Event | None = self._response.line()
-        if event is None or event["kind"] == "lagged":
-            raise self._response.cut(event["text"] if event else "the node closed the stream")
-        return event
+class _Cursor(Protocol[T]):
+    def rewind(self, cause: str) -> T: ...
+    def take(self, item: T, /) -> list[T]: ...
 
 
-class Logs(Stream[LogLine]):
-    """The lines of an app's log. A followed log continues at another node, and says so in a `freecloud` line."""
+class _Followed(Stream[T]):
+    """A stream that continues at another node if it is followed. `replay` has the query for the earlier items."""
+
+    def __init__(self, session: Session, response: Response, cursor: _Cursor[T], **replay: object) -> None:
+        super().__init__(response)
+        self._session, self._cursor = session, cursor
+        self._replay = replace(response.request, query={**response.request.query, **replay})
+        self._items: deque[T] = deque()
+        self._failures, self._opened_at = 0, time.monotonic()
+
+    def _next(self) -> T | None:
+        if not self._replay.query["follow"]:
+            item: T | None = self._response.line()
+            return item
+        while not self._items:
+            try:
+                if (item := self._response.line()) is None:
+                    raise self._response.cut("the node closed the stream")
+                self._items.extend(self._cursor.take(item))
+            except FreecloudError as error:
+                self._resume(error)
+        return self._items.popleft()
+
+    def _resume(self, failure: FreecloudError) -> None:
+        old = self._response
+        old.close()
+        if time.monotonic() - self._opened_at > STABLE_S:
+            self._failures = 0
+        while self._replay.may_move_on(failure):
+            if self._failures == len(RECONNECT_DELAYS_S):
+                raise old.cut(f"no node continued it: {failure}") from failure
+            sleep(RECONNECT_DELAYS_S[self._failures])
+            self._failures += 1
+            self._session.avoid(old.address)
+            try:
+                self._response = self._session.open(self._replay, opened)
+            except FreecloudError as error:
+                failure = error
+                continue
+            self._opened_at = time.monotonic()
+            self._items.append(self._cursor.rewind(f"lost {old.address} and continued at {self._response.address}"))
+            return
+        raise failure
+
+
+class Events(_Followed[Event]):
+    """Followed events. One of the kind `reconnected` marks the change to another node."""
 
     def __init__(self, session: Session, response: Response) -> None:
-        super().__init__(response)
-        self._session = session
-        self._cursor = LogCursor()
-        self._lines: deque[LogLine] = deque()
-        self._breaks: deque[float] = deque(maxlen=RESUMES_MAX)
+        super().__init__(session, response, EventCursor())
 
-    def _next(self) -> LogLine | None:
-        if not self._response.request.query["follow"]:
-            line: LogLine | None = self._response.line()
-            return line
-        while not self._lines:
-            try:
-                if (line := self._response.line()) is None:
-                    raise self._response.cut("the node closed the stream")
-                self._lines.extend(self._cursor.take(line))
-            except StreamCutError as cut:
-                self._resume(cut)
-        return self._lines.popleft()
 
-    def _resume(self, cut: StreamCutError) -> None:
-        old, now = self._response, time.monotonic()
-        if self._breaks and now - self._breaks[-1] > STABLE_S:
-            self._breaks.clear()
-        if len(self._breaks) == RESUMES_MAX:
-            raise cut
-        self._breaks.append(now)
-        self._session.avoid(old.address)
-        request = replace(old.request, query={**old.request.query, "lines": LINES_MAX})
-        try:
-            self._response = self._session.open(request, opened)
-        except FreecloudError as error:
-            raise old.cut(f"{cut.cause}; {error}") from error
-        self._cursor.rewind()
-        at = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-        text = f"lost {old.address} and continued at {self._response.address}; nodes that are down send no lines"
-        self._lines.append({"at": at, "node": "", "replica": None, "stream": "freecloud", "text": text})
+class Logs(_Followed[LogLine]):
+    """The lines of an app's log. A followed log continues at another node, and says so in a `freecloud` line."""
+
+    def __init__(self, session: Session, response: Response, tail: int) -> None:
+        super().__init__(session, response, LogCursor(tail), lines=LINES_MAX)

@@ -318,7 +318,7 @@ def test_a_worker_does_not_get_the_database_of_a_namesake(cloud, tmp_path) -> No
     cloud.apps.deploy(main)
     with pytest.raises(freecloud.ConflictError, match="cannot share the database of blog"):
         cloud.apps.deploy(worker, process="worker")
-    cloud.apps.deploy(worker, process="worker", name="blog-worker")
+    cloud.apps.deploy(main, process="worker")
     assert cloud.apps.get("blog-worker")["database"] == "blog"
     for name in ("blog-worker", "blog"):
         cloud.apps.remove(name)

@@ -24,7 +24,7 @@ BLUEPRINT = """
 databases: [{name: db}]
 services:
   - {name: web, type: web, runtime: python, startCommand: python3 app.py, envVars: [URL]}
-  - {name: worker, type: worker, runtime: python, startCommand: python3 app.py, envVars: [URL]}
+  - {name: worker, type: worker, runtime: python, startCommand: sleep 3600, envVars: [URL]}
 """.replace("URL", "{key: DATABASE_URL, fromDatabase: {name: db, property: connectionString}}")
 
 
@@ -41,10 +41,10 @@ def write_app(folder: Path, manifest: str | None = None, code: str = SERVER) -> 
 
 
 def write_namesakes(folder: Path) -> tuple[str, str]:
-    """Write two unrelated projects named blog: one with a database, and one whose worker asks for a database."""
-    other = folder / "other" / "blog"
-    other.parent.mkdir()
-    write_app(other, None, "import os, time\nos.environ['DATABASE_URL']\ntime.sleep(3600)\n")
-    (other / "Procfile").unlink()
-    (other / "render.yaml").write_text(BLUEPRINT)
-    return write_app(folder / "blog", "database: true"), str(other)
+    """Write two unrelated projects named blog, each with a web app and a worker that share a database."""
+    first, second = (folder / name / "blog" for name in ("first", "second"))
+    for project in (first, second):
+        project.mkdir(parents=True)
+        (project / "app.py").write_text(SERVER)
+        (project / "render.yaml").write_text(BLUEPRINT)
+    return str(first), str(second)

@@ -34,9 +34,8 @@ class Outage:
         return self.began <= request.ended and request.began <= self.recovered
 
     def excuses(self, request: Request) -> bool:
-        """Return whether a read may be stale because it could reach a PostgreSQL primary that was cut off."""
-        is_cut_off = f"partition of {request.node}" in self.name or f"pause of {request.node}" in self.name
-        return request.store == "PostgreSQL" and is_cut_off and self.overlaps(request)
+        """Return whether a read may be stale because it could reach a PostgreSQL primary that had just resumed."""
+        return request.store == "PostgreSQL" and f"pause of {request.node}" in self.name and self.overlaps(request)
 
 
 @dataclass(frozen=True, slots=True)

@@ -184,7 +184,7 @@ class Trial:
         wrong = [each for each in self._requests() if each.wrong]
         stale = [each for each in wrong if any(outage.excuses(each) for outage in self._outages)]
         self._count("wrong reads", [str(each) for each in wrong if each not in stale], f"of {reads}")
-        self._run.figure(Figure("stale PostgreSQL reads", len(stale), "", "on a node that was cut off, as documented"))
+        self._run.figure(Figure("stale PostgreSQL reads", len(stale), "", "on a node that was paused, as documented"))
         self._mesh.net.cluster.wait_applied()
         now, changes = time.time(), sum(client.history.acknowledged() for client in self._clients)
         problems = [f"{each} on {node.name}" for node in self._mesh.trusted for each in self._check(node, now, now)]

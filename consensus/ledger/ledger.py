@@ -172,6 +172,11 @@ class Ledger:
         return self._group.is_leader
 
     @property
+    def is_full(self) -> bool:
+        """Whether this node's disk is too full to store new entries."""
+        return self._group.is_full
+
+    @property
     def term(self) -> int:
         return self._group.status().term
 

@@ -12,6 +12,7 @@ from consensus.ledger.ledger_packages import LockedFile
 from consensus.ledger.postgres_records import Member, Origin, Server, Settings
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.data_directory import DataDirectory
+from daemon.postgres.isolation import wait_for_isolation
 from daemon.postgres.postmaster import start_postmaster
 from daemon.postgres.replication import Replication
 from daemon.postgres.running_member import STALE, RunningMember, machine_of
@@ -174,11 +175,19 @@ class MemberDriver:
             failure = FailedError("PostgreSQL was stopped", why=f"its data directory {self.directory.data} is missing")
             nursery.cancel_scope.cancel()
 
+        async def watch_isolation() -> None:
+            nonlocal failure
+            why = await wait_for_isolation(self._context, running)
+            failure = FailedError("PostgreSQL was stopped so that it cannot serve old rows", why=why)
+            self._crashes = 0
+            nursery.cancel_scope.cancel()
+
         try:
             self.running = running
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(watch_exit)
                 nursery.start_soon(watch_data)
+                nursery.start_soon(watch_isolation)
                 nursery.start_soon(running.run)
                 await self._wait_for_change()
                 nursery.cancel_scope.cancel()

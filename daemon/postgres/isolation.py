@@ -1,0 +1,57 @@
+"""Notices when a primary can no longer tell whether it was replaced, so that its node can stop it.
+
+A replaced primary cannot commit, but it would answer reads with old rows until its node learned of the promotion. A
+node that is cut off, or whose disk is too full for the Raft log, may not learn of it for hours.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+import trio
+
+from daemon.postgres.context import PostgresContext
+from daemon.postgres.running_member import RunningMember
+from mesh.errors import FreecloudError
+
+CHECK_EVERY_S = 0.5
+DOUBT_S, CONFIRM_S = 2.0, 4.0
+"""The time without the leader before the primary asks, and the time for an answer. A promotion takes longer."""
+
+FULL_CONFIRM_S = 1.0
+
+
+async def wait_for_isolation(context: PostgresContext, running: RunningMember) -> str:
+    """Return the reason when this is a primary whose place neither the leader nor its standby confirms."""
+    ledger = context.core.ledger
+    while True:
+        await trio.sleep(CHECK_EVERY_S)
+        server = context.server
+        # With fewer than three voters, nothing is promoted without this node.
+        if not (running.is_serving and server and server.standby) or len(ledger.configuration.all_voters()) < 3:
+            continue
+        if ledger.is_full:
+            # The standby proves nothing here, because the leader replaces such a primary while both are connected.
+            if not await _any_returns(FULL_CONFIRM_S * context.patience, context.read_barrier):
+                return "this node's disk is too full to follow the cluster state"
+        elif ledger.age() > DOUBT_S and not await _any_returns(
+            CONFIRM_S * context.patience, context.read_barrier, running.barriers.wait
+        ):
+            return "this node reaches neither a quorum nor the standby"
+
+
+async def _any_returns(seconds: float, *checks: Callable[[], Awaitable[None]]) -> bool:
+    async def run(check: Callable[[], Awaitable[None]]) -> None:
+        with suppress(FreecloudError):  # a failed check counts like one that timed out
+            await check()
+            passed.set()
+
+    passed = trio.Event()
+    async with trio.open_nursery() as nursery:
+        for check in checks:
+            nursery.start_soon(run, check)
+        with trio.move_on_after(seconds):
+            await passed.wait()
+        nursery.cancel_scope.cancel()
+    return passed.is_set()

@@ -1,4 +1,4 @@
-"""Three nodes of the released version are upgraded by the steps of the operations guide while clients use them."""
+"""Three nodes of each released version are upgraded by the steps of the operations guide while clients use them."""
 
 from __future__ import annotations
 
@@ -21,13 +21,12 @@ from tests.e2e.inserter import Inserter
 from tests.e2e.steady import MIXED, copy_with
 from tests.e2e.steady_client import Shot, SteadyClient
 from tests.e2e.teller import connect
-from tests.earlier import SECOND_RELEASE
+from tests.earlier import RELEASED, SECOND_RELEASE
 from tests.tools.deploy_homes import APP, check_pending_secrets, deploy_word
 
 pytestmark = [pytest.mark.soak, pytest.mark.deadline(900)]
 
-RELEASED_LEVEL = 12
-OLD, NEW = f"0.1.0 (level {RELEASED_LEVEL})", f"{VERSION} (level {FEATURE_LEVEL})"
+NEW = f"{VERSION} (level {FEATURE_LEVEL})"
 
 
 @pytest.fixture
@@ -45,29 +44,32 @@ def wait_for_writes(inserters: Sequence[Inserter], filers: Sequence[Filer]) -> N
     wait_until("more uploads", lambda: sum(each.changes for each in filers) > changes + 10, limit_s=120)
 
 
-def check_progress(new: Sequence[Daemon], old: Sequence[Daemon]) -> None:
+def check_progress(new: Sequence[Daemon], old: Sequence[Daemon], level: int) -> None:
     """Check what both versions of the command print about both versions of the daemon."""
-    waiting = [node.name for node in old]
-    expected = {"feature_level": RELEASED_LEVEL, "target_level": FEATURE_LEVEL, "waiting_for": waiting, "outdated": []}
+    waiting, former = [node.name for node in old], f"0.1.0 (level {level})"
+    expected = {"feature_level": level, "target_level": FEATURE_LEVEL, "waiting_for": waiting, "outdated": []}
     for node in new:
         wait_until("the upgrade is shown", lambda node=node: node.status()["upgrade"] == expected)
-    sentence = f"the mesh is at feature level {RELEASED_LEVEL}; to reach {FEATURE_LEVEL}, upgrade {waiting[0]}"
+    sentence = f"the mesh is at feature level {level}; to reach {FEATURE_LEVEL}, upgrade {waiting[0]}"
     done = new[0].run("status")
-    assert f"{NEW} on {', '.join(node.name for node in new)}; {OLD} on {', '.join(waiting)}" in done.out, done
+    assert f"{NEW} on {', '.join(node.name for node in new)}; {former} on {', '.join(waiting)}" in done.out, done
     assert sentence in done.out and "this command" not in done.err, done
     done = new[0].run("nodes", "list")
-    assert (done.out.count(NEW), done.out.count(OLD), sentence in done.err) == (len(new), len(old), True), done
+    assert (done.out.count(NEW), done.out.count(former), sentence in done.err) == (len(new), len(old), True), done
     done = freecloud("status", home=old[0].home)
-    assert f"the mesh is at feature level {RELEASED_LEVEL}" in done.out and "runs an older daemon" in done.err, done
-    assert freecloud("nodes", "list", "-v", home=old[0].home).out.count("0.1.0") == 3
+    warning = "runs an older daemon" if level == 12 else f"runs {former}"  # the first release reports no level
+    assert f"the mesh is at feature level {level}" in done.out and warning in done.err, done
+    listed = freecloud("nodes", "list", "-v", home=old[0].home).out
+    assert (listed.count("0.1.0"), listed.count(VERSION)) == (len(old), len(new)), listed
     for words in (("status",), ("nodes", "list"), ("nodes", "show", old[0].name)):
         for node in (new[0], old[0]):
             done = freecloud(*words, home=node.home, extra=old[0].environment)
             assert done.status == 0, done
 
 
-def test_a_rolling_upgrade_under_load_loses_nothing_and_shows_its_progress(mesh: Cluster, tmp_path: Path) -> None:
-    use_released_version(mesh, tmp_path)
+@pytest.mark.parametrize(("commit", "level"), [(RELEASED, 12), (SECOND_RELEASE, 21)], ids=["first", "second"])
+def test_a_rolling_upgrade_under_load_loses_nothing_and_shows_its_progress(mesh, tmp_path, commit, level):
+    use_released_version(mesh, tmp_path, commit)
     nodes = mesh.start(3)
     mesh.wait_voters()
     done = nodes[0].run("deploy", "--manifest", copy_with(tmp_path, 3))
@@ -89,7 +91,7 @@ def test_a_rolling_upgrade_under_load_loses_nothing_and_shows_its_progress(mesh:
                 wait_until("every node is alive", lambda: all(mesh.alive(each) == 3 for each in nodes))
                 wait_for_writes(inserters, filers)
                 if count < len(nodes):
-                    check_progress(nodes[:count], nodes[count:])
+                    check_progress(nodes[:count], nodes[count:], level)
                 else:
                     wait_until("the upgrade is over", lambda: all(each.status()["upgrade"] is None for each in nodes))
                     wait_for_writes(inserters, filers)

@@ -15,7 +15,7 @@ from typing import Any, NoReturn
 import pytest
 import trio
 import trio.testing
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
@@ -42,8 +42,10 @@ ONE_MESH = (
 """The tests of each of these folders share a mesh, so one worker runs them."""
 
 # `make test` says the same of the same code, on however slow a machine; `make fuzz` explores
-settings.register_profile("suite", derandomize=True, deadline=None, max_examples=40)
-settings.register_profile("soak", derandomize=True, deadline=None)
+settings.register_profile(
+    "suite", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow], max_examples=40
+)
+settings.register_profile("soak", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -12,17 +12,20 @@ import struct
 import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
 
+from bench.meshes import scratch
 from cli.commands.pack import pack
 from daemon.api.app import OPERATIONS
 from daemon.config.home import Home
 from daemon.web.answers import LINES
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.leftovers import processes_of
+from tests.e2e.managed_postgres import connect, postgres_cluster, wait_for_copies
 from tests.e2e.receivers import webhook_double
 from tests.e2e.s3 import create_key, s3_client
 from tests.providers.double import NO_PROVIDERS
@@ -71,6 +74,12 @@ def lasting(bundle: str) -> list[Call]:
         Call("POST", "/v1/bundles", "the beginning", missing=1000),
         Call("POST", "/v1/db/query", '{"sql": "SELECT generate_series(1, 1000000000)"}', until='"rows"'),
         Call("POST", "/v1/uploads/{bucket}/complete?key=a&id=b", '{"parts_etag": ""}', until="problem"),
+        Call("POST", "/v1/renames/{bucket}", '{"key": "a", "to": "b"}', until="problem"),
+        # This mesh has no Git server, project or table, so these four cover only a caller that leaves before an error.
+        Call("POST", "/v1/git/deploys", '{"url": "https://127.0.0.1:9/absent.git"}'),
+        Call("POST", "/v1/projects", json.dumps({"bundle": bundle, "name": "absent"})),
+        Call("GET", "/v1/projects/listener/logs?follow=1"),
+        Call("POST", "/v1/db/postgres/moves/{name}", '{"to": "postgres"}'),
         Call("POST", "/v1/telemetry/webhook/test"),
         Call("GET", "/v1/telemetry"),
         Call("PUT", "/v1/cdn/site", json.dumps(CDN)),
@@ -79,6 +88,17 @@ def lasting(bundle: str) -> list[Call]:
         Call("POST", "/v1/services/lock", until="true"),  # it is held only once the previous caller's was released
         Call("POST", "/v1/daemon/stop", '{"drain": true}', until="moving apps"),
     ]
+
+
+def lasting_on_postgres() -> list[Call]:
+    bodies = {
+        "restore": {"database": "first", "at": datetime.now(UTC).isoformat(), "name": "copy"},
+        "settings": {"settings": {"max_connections": "120"}},
+        "upgrade": {},
+        "recover": {},
+        "switchover": {},
+    }
+    return [Call("POST", f"/v1/db/postgres/{name}", json.dumps(body), until="{") for name, body in bodies.items()]
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,6 +170,7 @@ def test_a_caller_that_hangs_up_leaves_no_traceback_and_nothing_running(served: 
     calls = lasting(served.bundle)
     streamed = {operation.path for operation in OPERATIONS if operation.media_type == LINES}
     streamed = {path for path in streamed if not path.startswith("/v1/volumes/")}  # see test_volume_warnings.py
+    streamed -= {call.path for call in lasting_on_postgres()}
     assert streamed <= {re.sub("/(listener|n1)/", "/{name}/", call.path.partition("?")[0]) for call in calls}
     calls[:0] = [
         Call(each.method, each.path.replace("{name}", "nothing").replace("{id}", "x"), '{"no-such-field": 1}')
@@ -194,3 +215,19 @@ def test_an_s3_client_that_hangs_up_stores_nothing_and_leaves_no_traceback(serve
     assert [each["Key"] for each in client.list_objects_v2(Bucket=bucket)["Contents"]] == ["large"]
     assert not client.list_parts(**upload).get("Parts")
     assert "Traceback" not in Home(node.home).daemon_log.read_text()
+
+
+@pytest.mark.deadline(600)
+def test_a_caller_that_hangs_up_on_postgresql_operations_leaves_a_working_server() -> None:
+    with scratch() as folder, postgres_cluster(folder, 3) as mesh:
+        node = mesh.nodes[0]
+        with connect(node) as session:
+            session.execute("CREATE TABLE kept AS SELECT 1")
+        token = new_token(node)
+        for call in lasting_on_postgres():
+            hang_up(node, token, call, rudely=True)
+            wait_for_copies(mesh, 3)
+        wait_until("the node has closed the connections", lambda: not half_closed(node))
+        read = ("db", "query", "--database", "first", "SELECT count(*) + 41 FROM kept")
+        wait_until("the row is readable", lambda: "42" in node.run(*read).out)
+        assert not [each.name for each in mesh.nodes if "Traceback" in Home(each.home).daemon_log.read_text()]

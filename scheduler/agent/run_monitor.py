@@ -12,7 +12,7 @@ from mesh.machine import BEAT_S, on_beat
 from scheduler.agent import evidence
 from scheduler.agent.diagnosis import Cause, children_out_of_memory, explain_status
 from scheduler.agent.health import Failure, HealthProbe, Probe
-from scheduler.agent.health_gate import HealthGate
+from scheduler.agent.health_gate import START_S_MAX, HealthGate
 from scheduler.agent.start_record import CRASHES_MAX, STUCK_S, IdleTimer, StartRecord
 from scheduler.ports import ContainerPort, LocalPort
 from scheduler.runtimes.capacity import node_quota
@@ -82,7 +82,8 @@ class RunMonitor:
         self._began = trio.current_time()
         self._slowdown = slowdown(node_quota().cpus)
         self._own_probe = own_probe(plan.health.timeout_s * self._slowdown)
-        self._accept_until = self._began + (ACCEPT_S_MAX * self._slowdown if plan.fails_fast and not is_proven else 0.0)
+        has_time = plan.fails_fast or plan.start_s_max > START_S_MAX  # a short `rollout.deadline` may leave none
+        self._accept_until = self._began + (ACCEPT_S_MAX * self._slowdown if has_time and not is_proven else 0.0)
         self._host = plan.domains[0] if plan.domains else f"{plan.app}.localhost"
         self._has_command = plan.container is not None and bool(plan.container.health_command)
         self._idle = IdleTimer()

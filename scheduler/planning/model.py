@@ -50,6 +50,7 @@ class Progress:
     healthy_max: int
     at: float
     preparing: bool = False  # a node was fetching or building at `at`
+    failed_on: frozenset[NodeId] = frozenset()  # the nodes where it has kept failing since it reached that number
 
 
 @dataclass(frozen=True, slots=True)

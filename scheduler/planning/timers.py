@@ -7,6 +7,7 @@ timers are neither replicated nor stored. A new leader restarts them, which only
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from consensus.ledger.ledger_sleep import Phase
 from consensus.ledger.records import Assignment, ReleaseState
@@ -31,6 +32,9 @@ from scheduler.planning.rollout import start_failure
 TROUBLE_RESTARTS = 5
 """Restarts after which a replica that still is not healthy tries another node: with the default back-off (1, 2, 4, 8,
 16 s) that is half a minute, longer than any hiccup of a dependency that a move would not cure either."""
+
+FAILED_NODES_MAX = 2
+"""Once a release has kept failing on this many nodes, its builds on further ones do not extend its deadline."""
 
 TROUBLE_S = 600.0
 """How long a node is avoided for a release that failed there; a broken app makes one tour of the mesh in that time."""
@@ -104,9 +108,11 @@ def _progress(before: LeaderObservations, view: ClusterView) -> Mapping[str, Pro
         count = healthy.get(name, 0)
         if last is None or last.release != app.current or count > last.healthy_max:
             last = Progress(app.current, count, view.now, name in preparing)
-        elif name in preparing or last.preparing:  # the build may have lasted until just now
-            last = Progress(app.current, last.healthy_max, view.now, name in preparing)
-        found[name] = last
+        elif (name in preparing or last.preparing) and len(last.failed_on) < FAILED_NODES_MAX:
+            last = replace(last, at=view.now, preparing=name in preparing)  # the build may have lasted until just now
+        current = (each for each in view.assignments.values() if (each.app, each.release) == (name, app.current))
+        failing = {each.node for each in current if _is_in_trouble(view, each)}
+        found[name] = replace(last, failed_on=last.failed_on | failing)
     return found
 
 

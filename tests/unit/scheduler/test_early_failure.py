@@ -14,6 +14,7 @@ from scheduler.agent.start_record import StartRecord
 from scheduler.manifest.manifest import Resources
 from scheduler.planning.dry_run import forecast_deploy
 from scheduler.planning.model import INSTALLING, LONG_SEEN, PREPARING_RETRIES_MAX
+from scheduler.planning.timers import TROUBLE_RESTARTS
 from tests.unit.scheduler.cluster import GIB, Cluster
 from tests.unit.scheduler.test_reconcile import WEB, cluster_of, running
 
@@ -175,6 +176,25 @@ def test_the_whole_deadline_remains_after_a_build() -> None:
         cluster.act()
         assert cluster.facts.apps["web"].current == current
         cluster.now += deadline_s - 1
+
+
+def test_a_release_that_crashes_on_node_after_node_meets_its_deadline() -> None:
+    manifest = replace(WEB, replicas=1, deadline_set=True, rollout=replace(WEB.rollout, deadline_s=240))
+    cluster = running(manifest, count=8)
+    cluster.deploy(manifest)
+    cluster.act()
+    began = cluster.now
+    while cluster.state("web") is ReleaseState.ROLLING:
+        assert cluster.now - began <= 2 * 100 + 240
+        (replica,) = (name for name, each in cluster.facts.assignments.items() if each.release == 2)
+        for detail in (INSTALLING, "started"):
+            cluster.details[replica] = detail
+            cluster.act()
+        cluster.now += 100
+        cluster.restarts[replica] = TROUBLE_RESTARTS
+        report(cluster, "exited with status 3", replica)
+        cluster.act()
+    assert (cluster.facts.apps["web"].current, cluster.state("web")) == (1, ReleaseState.FAILED)
 
 
 def test_one_replica_of_three_is_not_enough_but_two_are() -> None:

@@ -75,3 +75,23 @@ async def test_a_small_cpu_quota_extends_the_time_limits(monkeypatch, cpus, fact
     run = SimpleNamespace(facts=SimpleNamespace(shim_pid=0))
     monitor = RunMonitor(plan, run, port=1, owner=None, starts=None, is_proven=False, report=lambda *_: None)
     assert await monitor.check_health() == f"not healthy within {60 * factor} s: no response within {factor} s"
+
+
+@pytest.mark.autojump
+@pytest.mark.parametrize(("start_s_max", "waits"), [(60, False), (240, True)])
+async def test_a_long_deadline_keeps_the_wait_for_the_app_to_accept(monkeypatch, start_s_max, waits) -> None:
+    trio.lowlevel.current_clock().autojump_threshold = 0
+
+    async def only_listens(probe: HealthProbe, *, must_accept: bool) -> Failure | None:
+        return Failure("not accepted") if must_accept else None
+
+    monkeypatch.setattr(HealthProbe, "check", only_listens)
+    monkeypatch.setattr(run_monitor, "INSPECT_AFTER_S", 60)
+    health = HealthCheck(path="", interval_s=1.0, timeout_s=1.0, healthy_after=1, unhealthy_after=3)
+    plan = SimpleNamespace(container=None, is_service=False, app="web", domains=(), worker=False, health=health)
+    plan.fails_fast, plan.start_s_max = False, start_s_max
+    run = SimpleNamespace(facts=SimpleNamespace(shim_pid=0))
+    monitor = RunMonitor(plan, run, port=1, owner=None, starts=None, is_proven=False, report=lambda *_: None)
+    with trio.move_on_after(30):
+        await monitor.check_health()
+    assert (monitor.healthy_since >= run_monitor.ACCEPT_S_MAX) == waits

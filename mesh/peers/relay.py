@@ -142,9 +142,9 @@ class LinkRelay:
         server.register_tunnel(LANDING, Role.MEMBER, self._serve_landing)
 
     def paths_to(self, to: NodeId) -> list[Path]:
-        """List the members that could relay a connection to this peer: trusted ones first, then by lowest latency."""
+        """List the possible relays to this peer: always-on, part-time and then untrusted ones, each by latency."""
         paths = [path for one in sorted(self._links.linked()) if (path := self.path_through(one, to))]
-        paths.sort(key=lambda path: (path.untrusted, path.head_start_s))
+        paths.sort(key=lambda path: (path.untrusted, self._is_part_time(path.target), path.head_start_s))
         optional = [path for path in paths[NEAREST:] if path.target not in self.gateways]
         left_out = set(self._rng.sample(optional, max(0, min(len(optional), len(paths) - TRIED_MAX))))
         return [path for path in paths if path not in left_out]
@@ -183,6 +183,10 @@ class LinkRelay:
         """Let every relay be asked for a peer at once, because it has just been linked."""
         for refusals in self._refusals.values():
             refusals.pop(node_id, None)
+
+    def _is_part_time(self, node_id: str) -> bool:
+        peer = self._trust.get(NodeId(node_id))
+        return peer is not None and peer.is_part_time
 
     def _is_trusted(self, node_id: NodeId) -> bool:
         return self._trust.role_ok(node_id, Role.TRUSTED)

@@ -135,6 +135,20 @@ async def test_a_trusted_relay_is_preferred_to_an_untrusted_one(tmp_path, monkey
         assert one.peers.path_status(other.id).relay == other.peers.path_status(one.id).relay == trusted.id
 
 
+@pytest.mark.parametrize("part_time", [0, 1])
+async def test_an_always_on_relay_is_preferred_to_a_part_time_one(tmp_path, monkeypatch, part_time):
+    monkeypatch.setattr(relay, "HEAD_START_S", 20.0)
+    async with network(tmp_path, 4) as ((*relays, one, other), net):
+        for each in relays:
+            await meet_at(net, each)
+            for node in (one, other):
+                await both_use(node, each, Transport.WEBSOCKET)
+        laptop = relays.pop(part_time)
+        one.knows(replace(laptop.member(), is_part_time=True), *(node.member() for node in (*relays, one, other)))
+        await call(one, other)
+        assert one.peers.path_status(other.id).relay == relays[0].id
+
+
 async def test_an_untrusted_node_behind_nat_is_reached_through_a_trusted_gateway_and_asks_for_no_relay(tmp_path):
     async with network(tmp_path, 3) as ((untrusted, gateway, home), net):
         net.distrust(untrusted)

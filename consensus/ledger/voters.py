@@ -2,8 +2,8 @@
 
 There are 1, 2, 3 or 5 voters, chosen from the always-on trusted members. No zone holds a majority if that can be
 avoided. A voter that is down for ten seconds is replaced, but only if another node can take over, because merely
-dropping it would not make a quorum easier to reach. A leader that becomes part-time first removes the other unwanted
-voters and then transfers leadership, so that its successor is an always-on node and removes it.
+dropping it would not make a quorum easier to reach. A leader that is drained or becomes part-time first removes the
+other unwanted voters and then transfers leadership, so that its successor is a node that stays, and removes it.
 
 A voter that is stopped with `freecloud down` keeps its vote if fewer than three voters would remain. Otherwise a mesh
 that is shut down node by node would end with one voter, and could not restart without that machine.
@@ -75,8 +75,7 @@ def next_step(
     new_voters = (wanted & voters) | frozenset(ready)
     if len(new_voters) < len(voters) and not gone and len(wanted) >= len(voters):
         return None  # the newcomers have not caught up yet; the old ones stay until then
-    is_part_time = me in candidates and candidates[me].member.is_part_time
-    if me not in new_voters and (new_voters - voters or (is_part_time and new_voters)):
+    if me not in new_voters and (new_voters - voters or (_is_retiring(candidates.get(me)) and new_voters)):
         new_voters |= {me}  # the leader cannot remove itself, but must still add others: it may be the only voter
     if not new_voters or (new_voters == voters and not stale):
         return None
@@ -91,12 +90,21 @@ def next_step(
 
 
 def should_hand_over(me: NodeId, candidates: Mapping[NodeId, Candidate], voters: frozenset[NodeId]) -> bool:
-    """Return whether this leader is part-time, and the other voters are always-on nodes that can take over."""
-    if me not in candidates or not candidates[me].member.is_part_time:
+    """Return whether this leader must give up its vote, and the other voters can take over."""
+    if not _is_retiring(candidates.get(me)):
         return False
     others = voters - {me}
     is_clean = all(node in candidates and candidates[node].member.is_always_on for node in others)
+    if not candidates[me].member.is_part_time:  # another drained node would hand the leadership back
+        is_clean = is_clean and all(is_eligible(candidates[node].member) for node in others)
     return is_clean and _lives(others, candidates)
+
+
+def _is_retiring(one: Candidate | None) -> bool:
+    """Return whether a member is part-time, or was drained with `freecloud nodes drain`."""
+    if one is None:
+        return False
+    return one.member.is_part_time or (one.member.status is MemberStatus.DRAINING and not is_stopping(one.member))
 
 
 def _wanted(me: NodeId, candidates: Mapping[NodeId, Candidate], voters: frozenset[NodeId]) -> frozenset[NodeId]:

@@ -137,3 +137,16 @@ def test_a_drain_by_hand_releases_the_vote_of_a_stopped_node() -> None:
     assert mesh.drain("n3", through="n1")
     mesh.run_for(WITHIN_S)
     assert mesh.voters("n1") == {frozenset({"n1", "n2"})}
+
+
+@pytest.mark.parametrize("kept", ["n1", "n2", "n3"])
+def test_drained_nodes_give_up_their_votes_even_if_one_of_them_leads(kept: str) -> None:
+    mesh = Mesh(0, 3)
+    drained = [name for name in mesh.names if name != kept]
+    for name in drained:
+        assert mesh.drain(name, through=kept)
+    mesh.run_for(WITHIN_S)
+    assert mesh.voters(kept) == {frozenset({kept})}
+    for name in drained:
+        mesh.world.kill(mesh.world.hosts[name], "stopped")
+    assert mesh.has_quorum(kept)

@@ -19,6 +19,7 @@ import apsw
 
 from consensus.fsm.encrypted_sqlite import connect_to_read
 from query.context import interrupts
+from query.errors import SqlUnavailable
 from query.spill.files import MIB, Spill, SpillFile
 
 RUN_BYTES = 4 * MIB
@@ -40,7 +41,11 @@ class Connections(apsw.VFS):
 
     def connect(self) -> apsw.Connection:
         """See `Access.connect`."""
-        connection = connect_to_read(self._path, self._key, vfs=self._name)
+        try:
+            connection = connect_to_read(self._path, self._key, vfs=self._name)
+        except apsw.CantOpenError as error:
+            detail = "Their file is being replaced by another node's copy, or the node has too many open files."
+            raise SqlUnavailable("57P03", "cannot open this node's tables", detail=detail) from error
         connection.pragma("cache_size", -(self._run_bytes // 1024))  # the sorter goes by main's
         # `temp` never comes here: a write that fails within Python takes its transaction with it.
         connection.pragma("cache_size", 2, schema="temp")  # for more, 20 pages are set aside at once

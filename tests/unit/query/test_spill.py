@@ -22,6 +22,7 @@ from query.execution.uncommitted.uninterruptible_writes import UninterruptibleWr
 from query.limits import Limit
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
+from query.spill.connections import Connections
 from query.spill.files import BLOCK_BYTES, MIB, SEALED_BYTES, Spill, SpillFile, SpillLimits
 from query.store.standalone import StandaloneStore
 from tests.e2e.cluster import wait_until
@@ -247,3 +248,10 @@ async def test_a_node_sorts_more_than_its_memory_and_a_killed_process_leaves_not
 
     async with served(tmp_path, limits, program=(sys.executable, "-m", "query.process")) as node:
         await trio.to_thread.run_sync(ask)
+
+
+def test_a_state_file_that_was_replaced_is_a_temporary_sql_error(tmp_path: Path) -> None:
+    connections = Connections(str(tmp_path / "replaced.state"), bytes(32), Spill(tmp_path, SpillLimits()))
+    with pytest.raises(SqlError, match="cannot open this node's tables") as raised:
+        connections.connect()
+    assert raised.value.sqlstate == "57P03"

@@ -98,7 +98,7 @@ class DutyLoop:
         return await (self._hand_over() if plan.hands_over else self._change_voters(plan.step)) and is_done
 
     async def _hand_over(self) -> bool:
-        self._note("ledger.voters", "transferring leadership, because this node is part-time")
+        self._note("ledger.voters", "transferring leadership, because this node is drained or part-time")
         try:
             await self._ledger.transfer_leadership(deadline=trio.current_time() + PROPOSE_S)
         except FreecloudError as error:

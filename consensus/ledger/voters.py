@@ -95,8 +95,8 @@ def should_hand_over(me: NodeId, candidates: Mapping[NodeId, Candidate], voters:
         return False
     others = voters - {me}
     is_clean = all(node in candidates and candidates[node].member.is_always_on for node in others)
-    if not candidates[me].member.is_part_time:  # another drained node would hand the leadership back
-        is_clean = is_clean and all(is_eligible(candidates[node].member) for node in others)
+    if not candidates[me].member.is_part_time:  # another drained node, if it runs, would hand the leadership back
+        is_clean = is_clean and all(is_eligible(candidates[node].member) for node in others if candidates[node].alive)
     return is_clean and _lives(others, candidates)
 
 

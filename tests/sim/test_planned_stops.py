@@ -150,3 +150,16 @@ def test_drained_nodes_give_up_their_votes_even_if_one_of_them_leads(kept: str) 
     for name in drained:
         mesh.world.kill(mesh.world.hosts[name], "stopped")
     assert mesh.has_quorum(kept)
+
+
+@pytest.mark.parametrize(("drained", "kept"), [("n4", "n5"), ("n5", "n4")])
+def test_a_drained_leader_gives_up_its_vote_while_another_voter_is_stopped(drained: str, kept: str) -> None:
+    mesh = Mesh(0, 5)
+    for name in ("n1", "n2", "n3"):
+        mesh.down(name)
+    assert mesh.drain(drained)
+    mesh.up(["n1"])
+    assert mesh.drain("n1", on=False)
+    mesh.run_for(WITHIN_S)
+    mesh.world.kill(mesh.world.hosts[drained], "stopped")
+    assert mesh.has_quorum(kept)

@@ -34,6 +34,9 @@ SEND_WHOLE = ("method", "feature.behind", "limit.quota", "limit.uploads", "uploa
 """Errors after which a single request may succeed: a node is too old, the bucket has no room for parts beside the
 object that they replace, or another client is uploading to the same key."""
 
+BUSY = ("limit.auth-failures", "limit.connections", "limit.proposals", "limit.streams")
+"""Limits that pass by themselves. After any other, the parts are deleted to free their space."""
+
 
 class PartUpload:
     """One attempt to upload one file."""
@@ -52,7 +55,8 @@ class PartUpload:
             return self._complete(list(self._send_parts(file, upload)))
         except FreecloudError as error:
             is_retried = isinstance(error, MissingError) or error.stable_code in SEND_WHOLE
-            if self._query and (is_retried or isinstance(error, FileChanged | ExhaustedError)):
+            is_full = isinstance(error, ExhaustedError) and error.stable_code not in BUSY
+            if self._query and (is_retried or is_full or isinstance(error, FileChanged)):
                 with suppress(FreecloudError):  # the first error matters, and the parts expire anyway
                     self._client.delete(f"{self._path}?{self._query}")
             if is_retried:

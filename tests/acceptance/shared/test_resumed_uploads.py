@@ -16,7 +16,7 @@ from cli.storage import part_uploads
 from cli.storage.attributes import Attributes
 from cli.storage.object_store import ObjectStore
 from daemon.client import Client, segment
-from mesh.errors import FreecloudError, UsageError
+from mesh.errors import ExhaustedError, FreecloudError, UsageError
 from storage.objects.resumable import PART_BYTES, part_bytes_for
 from tests.e2e.cluster import Cluster, Daemon
 from tests.e2e.s3 import create_key, s3_client
@@ -93,6 +93,17 @@ def test_only_the_missing_part_is_sent_also_through_another_node(transfer: Trans
     transfer.interrupt()
     assert [(each["key"], each["size_bytes"]) for each in transfer.incomplete()] == [(KEY, PART_BYTES)]
     transfer.node = mesh.nodes[1]
+    assert transfer.finish() == [1000]
+
+
+def test_the_parts_are_kept_when_the_node_is_busy(transfer: Transfer) -> None:
+    def refuse() -> None:
+        raise ExhaustedError("too many changes are waiting to be committed", code="limit.proposals")
+
+    transfer.after_first_part(refuse)
+    with pytest.raises(ExhaustedError):
+        transfer.run()
+    transfer.before_body = lambda: None
     assert transfer.finish() == [1000]
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import re
 import sys
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -110,14 +111,20 @@ def query(options: argparse.Namespace) -> int:
     return _show(options, text, options.parameters or None)
 
 
-def _print_csv(options: argparse.Namespace, text: str) -> int:
+def _csv_blocks(options: argparse.Namespace, text: str) -> Iterator[bytes]:
     from cli.db.scripts import statements_in
+    from daemon.sql.csv_lines import csv_line
 
+    client, body = client_of(options), {"sql": text, "parameters": options.parameters} | place_of(options)
     if options.escape_formulas and any(each.words[:1] == ("copy",) for each in statements_in([text])):
-        why = "COPY chooses its own delimiter and quotes"
-        raise UsageError("--escape-formulas cannot be used with COPY", why=why, hint="use SELECT instead")
-    body, written = {"sql": text, "parameters": options.parameters} | place_of(options), 0
-    blocks = client_of(options).content("POST", "/v1/db/query", body=body, accept="text/csv", timeout=None)
+        # COPY chooses its own delimiter and quotes, so a line can be escaped only as a single cell.
+        parts = client.lines("POST", "/v1/db/query", body=body)
+        return ("".join(map(csv_line, part["rows"])).encode() for part in parts)
+    return client.content("POST", "/v1/db/query", body=body, accept="text/csv", timeout=None)
+
+
+def _print_csv(options: argparse.Namespace, text: str) -> int:
+    blocks, written = _csv_blocks(options, text), 0
     try:
         for piece in escape_formulas(blocks) if options.escape_formulas else blocks:
             written += sys.stdout.buffer.write(piece)

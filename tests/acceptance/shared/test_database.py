@@ -139,9 +139,11 @@ def test_copy_over_http_gives_the_bytes_that_psql_gives(mesh: Cluster, form: str
     assert printed(*COMMAND, "db", "query", text, "--home", node.home) == expected
 
 
-def test_formulas_are_not_promised_to_be_escaped_in_the_output_of_copy(mesh: Cluster) -> None:
-    refused = mesh.nodes[0].run("db", "query", "copy (SELECT 1, '=1') TO STDOUT", "--csv", "--escape-formulas")
-    assert (refused.status, refused.out) == (2, "") and "cannot be used with COPY" in refused.err
+def test_with_escaped_formulas_each_line_of_copy_is_one_cell_as_in_the_second_release(mesh: Cluster) -> None:
+    text = """copy (VALUES ('a"'), ('=1'), ('b,=2')) TO STDOUT"""
+    assert piped(mesh, b"", "query", text, "--csv", "--escape-formulas") == b'"a"""\n\'=1\n"b,=2"\n'
+    refused = mesh.nodes[0].run("db", "query", f"{text}; SELECT 1", "--csv", "--escape-formulas")
+    assert (refused.status, refused.out) == (2, "") and "only one statement" in refused.err
 
 
 def test_a_read_only_request_for_arrow_cannot_write(mesh: Cluster) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 
 _COMPOUND = re.compile(r"[;&|<>()`\n{}]|\bexec\b")
-_ASSIGNMENTS = re.compile(r"^(?:[A-Za-z_][A-Za-z0-9_]*=[^\s'\"$\\]*\s+)+")
-
+_WORD = r"""(?:[^\s'"\\]|\\.|'[^']*'|"(?:[^"\\]|\\.)*")*"""
+_ASSIGNMENTS = re.compile(rf"^(?:[A-Za-z_][A-Za-z0-9_]*={_WORD}\s+)+")
 
 _BUILTINS = frozenset(
     (

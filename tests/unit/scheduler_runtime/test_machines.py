@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import subprocess
 from dataclasses import replace
 from itertools import pairwise
 from math import inf
@@ -262,3 +263,18 @@ def test_following_the_plan_leads_to_what_is_assigned_and_never_to_two_lives(
 )
 def test_a_plain_command_replaces_its_shell(command: str, line: str) -> None:
     assert shell_command(command) == ("/bin/sh", "-c", line)
+
+
+@pytest.mark.parametrize(
+    ("assignments", "value"),
+    [
+        ("A=$PORT", "80"),
+        ('A="-x $PORT"', "-x 80"),
+        ("B=1 A='a \" b' C=$PORT", 'a " b'),
+        (r'A=a\ b"\" c"', 'a b" c'),
+    ],
+)
+def test_a_command_can_start_with_quoted_or_expanded_assignments(assignments, value):
+    command = shell_command(f"{assignments} printenv A")
+    assert command[-1] == f"{assignments} exec printenv A"
+    assert subprocess.check_output(command, env={"PORT": "80"}, text=True) == f"{value}\n"

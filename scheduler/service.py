@@ -485,7 +485,12 @@ class Scheduler:
         own = manifest.created_secrets
         unset = [name for name in manifest.secrets if name not in own and name not in self._ledger.state.secrets]
         if unset:
-            raise MissingError(f"secret {unset[0]} is not set", hint=f"run `freecloud secrets set {unset[0]}`")
+            raise MissingError(
+                f"secret {unset[0]} is not set",
+                why="`secrets:` lists only secrets of the whole mesh",
+                hint=f"run `freecloud secrets set {unset[0]}`; if it is the app's own secret, as from --env-file, "
+                "remove it from `secrets:`",
+            )
 
     def _app(self, name: str) -> App:
         app = self._ledger.state.apps.get(name)

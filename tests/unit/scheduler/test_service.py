@@ -265,7 +265,7 @@ async def test_wrong_wishes_are_refused_before_anything_is_proposed(tmp_path: Pa
         await setting.scheduler.deploy("name: Web", source(), deadline=soon)
     with pytest.raises(MissingError, match="not stored on this node"):
         await setting.scheduler.deploy(TEXT, "0" * 64, deadline=soon)
-    with pytest.raises(MissingError, match="secret KEY is not set"):
+    with pytest.raises(MissingError, match=r"secret KEY is not set.*whole mesh.*--env-file"):
         await setting.scheduler.deploy(TEXT + "secrets: [KEY]\n", source(), deadline=soon)
     for call in (setting.scheduler.why, setting.scheduler.debts):
         with pytest.raises(MissingError, match="app 'web' not found"):

@@ -104,9 +104,11 @@ def _quorum_warnings(services: Services) -> list[str]:
                 f". To keep {names(running)} writable instead, start this node, run `freecloud nodes drain NAME` for "
                 f"{names(stopped)}, and stop it again"
             )
+        voters = names(quorum.voters)
+        needed = f"{voters} is" if len(quorum.voters) == 1 else f"{quorum.needed} of the voters {voters} are"
         return [
             f"the mesh has no quorum without this node: running apps keep serving, but writes fail until "
-            f"{quorum.needed} of the voters {names(quorum.voters)} are running{cure}"
+            f"{needed} running{cure}"
         ]
     if slots := services.groups.leaning_on(me, living):
         return [f"the buckets in index group {', '.join(map(str, slots))} have no quorum until this node returns"]

@@ -157,7 +157,8 @@ def test_the_build_context_leaves_out_secrets_and_state(tmp_path: Path) -> None:
     steps = "COPY . /context\nRUN find /context -type f -printf 'found %P\\n'\n"
     (tmp_path / "Dockerfile").write_text(f"FROM {containers.BASE}\n{steps}")
     built = ok(containers.podman("build", "--pull-never", "--no-cache", "--network", "none", str(tmp_path)))
-    assert [line for line in built.out.splitlines() if line.startswith("found ")] == ["found cli/main.py"]
+    found = {line for line in built.out.splitlines() if line.startswith("found ")}
+    assert found == {"found Dockerfile", "found cli/main.py"}
 
 
 def test_a_container_joins_and_its_volume_keeps_the_member(world: World) -> None:

@@ -73,6 +73,20 @@ def world() -> Iterator[World]:
         yield World(laptop, net.machine("open"), render, railway, fly, str(folder / "app.yaml"))
 
 
+@pytest.mark.soak
+def test_fly_makes_nothing_without_an_image_and_consent_to_its_cost(world: World) -> None:
+    """This test comes first, because the mesh reuses the image of an earlier `nodes add`."""
+    world.log_in("fly")
+    for source, text in (
+        ((), "fly deploy --build-only"),
+        (("--repo", "github.com/a/b"), "fly apps create"),
+        (SOURCES["fly"][:2], "$4 a month"),
+    ):
+        done = world.laptop.run("nodes", "add", "--provider", "fly", *source)
+        assert done.status != 0 and text in done.err
+    assert world.fly.resources() == []
+
+
 @pytest.mark.parametrize("provider", ["render", "railway", "fly"])
 def test_an_app_answers_at_the_nodes_url_and_removal_leaves_nothing(world: World, provider: str) -> None:
     double, laptop = world.log_in(provider), world.laptop
@@ -133,16 +147,3 @@ def test_a_failed_build_shows_its_log_and_the_next_attempt_succeeds(world: World
     assert done.status != 0 and BUILD_ERROR in done.err
     ok(world.laptop, *world.adding("railway"))
     world.remove(world.railway)
-
-
-@pytest.mark.soak
-def test_fly_makes_nothing_without_an_image_and_consent_to_its_cost(world: World) -> None:
-    world.log_in("fly")
-    for source, text in (
-        ((), "fly deploy --build-only"),
-        (("--repo", "github.com/a/b"), "fly apps create"),
-        (SOURCES["fly"][:2], "$4 a month"),
-    ):
-        done = world.laptop.run("nodes", "add", "--provider", "fly", *source)
-        assert done.status != 0 and text in done.err
-    assert world.fly.resources() == []

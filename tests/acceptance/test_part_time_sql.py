@@ -241,6 +241,7 @@ def test_changes_of_role_and_the_removal_of_a_part_time_node_lose_no_row(mesh: C
         done = server.run("nodes", "set", laptop.name, flag)
         assert done.status == 0, done.err
         if flag == "--part-time":
+            sql(server, "SELECT count(*) FROM notes")  # ends a deferred SQLite commit, which `stored` cannot see
             assert not stored(server).map.assigned(holder_id(laptop))
             wait_copied(mesh, server, laptop)
         else:

@@ -122,6 +122,7 @@ async def _postgres_on(services: Services, member: Member) -> tuple[str, list[st
 
 async def _left_on(services: Services, member: Member) -> NodeLeaving:
     postgres, postgres_warnings = await _postgres_on(services, member)
+    shards = await services.shards.left_on(member)
     state = services.ledger.state
     replicas = _replicas_on(services, member)
     table = state.layout.table
@@ -133,7 +134,6 @@ async def _left_on(services: Services, member: Member) -> NodeLeaving:
     beside = [others.intersection(holders) for holders in held if member.node_id in holders]
     partitions = sum(len(some) < max(min(ENOUGH, len(others)), min(COPIES, len(takers | some))) for some in beside)
     groups = len(list(_moving_from(services, member)))
-    shards = services.shards.left_on(member)
     volumes, warnings = 0, list[str]()
     if state.volumes.folders_on(member.node_id):
         from daemon.api.apps.volumes_hooks import drain_progress

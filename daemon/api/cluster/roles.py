@@ -100,7 +100,7 @@ async def _role_document(services: Services, member: Member) -> NodeRole:
         places = range(len(table.places)) if table is not None and member.node_id in table.nodes else ()
         if table is not None and (held := sum(member.node_id in table.holders(at) for at in places)):
             pending.append(f"{held} file partitions")
-        if shards := services.shards.left_on(member):
+        if shards := await services.shards.left_on(member):
             pending.append(f"{shards} SQL shards")
         if state.apps or state.volumes.apps:
             from daemon.api.apps.volumes_hooks import departing_replicas, part_time_warnings

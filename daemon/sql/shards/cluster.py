@@ -135,8 +135,8 @@ class Cluster:
     def warnings(self) -> list[str]:
         return shard_warnings(self._latest())
 
-    def left_on(self, member: Member) -> int:
-        return left_on(self._latest(), member.node_id)
+    async def left_on(self, member: Member) -> int:
+        return left_on(await self.facts(), member.node_id)
 
     def part_time_lag(self, node: str) -> int:
         facts = self._latest()

@@ -68,9 +68,9 @@ class Shards:
     def warnings(self) -> list[str]:
         return [] if (cluster := self.cluster()) is None else cluster.warnings()
 
-    def left_on(self, member: Member) -> int:
+    async def left_on(self, member: Member) -> int:
         """Count the shards that have yet to be copied from a draining or part-time node."""
-        return 0 if (cluster := self.cluster()) is None else cluster.left_on(member)
+        return 0 if (cluster := await self.between_entries()) is None else await cluster.left_on(member)
 
     def part_time_lag(self, node_id: NodeId) -> int:
         """Count the shards of which a part-time node has no current copy, as far as the shard map knows."""

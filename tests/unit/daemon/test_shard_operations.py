@@ -7,14 +7,16 @@ from functools import cache
 from math import inf
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import msgpack
 import pytest
+import trio
 
 from daemon.sql.shards import adopting, operations
 from daemon.sql.shards.cluster import Cluster
 from daemon.sql.shards.operations import Forgotten, forget, overview, pin
+from daemon.sql.shards.service import Shards
 from mesh.errors import MissingError, RefusedError, UnreachableError
 from query.shards.keys import named_shard
 from query.shards.messages import ExtraPoll, Poll, Sizes
@@ -154,3 +156,20 @@ async def test_forget_continues_from_an_older_extra_copy_and_recovery_names_what
 def test_shard_numbers_are_listed_as_a_bounded_number_of_ranges() -> None:
     assert adopting.listed([9, 0, 1, 2, 7, 10]) == "0-2, 7, 9-10"
     assert adopting.listed(range(0, 100, 2)).endswith(", 38 and 30 more")
+
+
+@pytest.mark.autojump
+async def test_a_nodes_shards_are_counted_after_the_entry_that_is_being_applied(mesh, monkeypatch):
+    mesh.world.change("n1", is_part_time=True, is_eligible=False)
+    monkeypatch.setattr(Cluster, "_read", lambda self, with_marks: mesh.world.facts())
+    monkeypatch.setattr(Cluster, "_nodes", lambda self: {})
+    store = MagicMock(applied=1, wanted=0, is_changing=True)
+
+    async def finish_entry():
+        await trio.sleep(1)
+        store.is_changing = False
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(finish_entry)
+        left = await Shards(Mock(), store, Mock()).left_on(mesh.member("n1"))
+    assert left == len(mesh.world.map.assigned("n1")) > 0

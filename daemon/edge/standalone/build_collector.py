@@ -38,11 +38,14 @@ RETRY_FIRST_S, RETRY_MAX_S = 2.0, 1800.0
 ROUNDS_BURST, ROUND_EVERY_S = 30, 20.0
 """An untrusted node decides how often its replicas change, and each round may upload."""
 
+STOPPING_FIRST_S, STOPPING_S_MAX = 10.0, 600.0
+"""A withdrawn replica uses its build until it exits, which no event signals. The node is asked again for this long."""
+
 
 class BuildCollector:
     """Keeps the builds in one folder equal to those that its node uses.
 
-    It asks the node only when the link, its replicas or the index have changed, so an idle node costs no traffic.
+    It asks the node only after the link, its replicas or the index have changed, so an idle node costs no traffic.
 
     Args:
         contents: Returns the cluster state's record of the folder.
@@ -72,6 +75,8 @@ class BuildCollector:
         self._replicas = replicas
         self._doubt = doubt
         self._asked_for: object = None
+        self._ordered: set[int] = set()
+        self._withdrawn_at = -inf
 
     def ask_again(self) -> None:
         self._asked_for = None
@@ -88,11 +93,19 @@ class BuildCollector:
             self._asked_for = cause
             if await self._round():
                 backoff.reset()
-                retry_at = inf
+                retry_at = self._recheck_at()
             else:
                 retry_at = deadline_in(backoff.failed())
             self._core.pulse.beat()
             await trio.sleep_until(pace.take(trio.current_time()))
+
+    def _recheck_at(self) -> float:
+        """Return when to ask whether a withdrawn replica has released its build. The pauses double."""
+        now, ordered = trio.current_time(), set(self._replicas())
+        if self._ordered - ordered:
+            self._withdrawn_at = now
+        self._ordered, waited_s = ordered, now - self._withdrawn_at
+        return now + max(STOPPING_FIRST_S, waited_s) if waited_s < STOPPING_S_MAX else inf
 
     def _cause(self) -> object:
         """Return a value that changes when the node should be asked again, or None while it cannot be asked."""

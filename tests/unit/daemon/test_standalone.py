@@ -8,11 +8,13 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 import trio
 
 from consensus.ledger.ledger_standalone import Contents, SavedObject
+from daemon.base.changes import ChangeSignal
 from daemon.edge.hosted.startup import read_variables
 from daemon.edge.standalone import index as layout
 from daemon.edge.standalone.build_collector import BuildCollector
@@ -208,6 +210,37 @@ async def test_a_build_stays_while_its_replica_starts_and_counts_as_unsaved_once
     assert (writer.objects, collector.built) == ({}, set())
     too_many = tuple((f"build{number}", "web") for number in range(BUILDS_MAX + 1))
     assert "more than" in (await collector._save(replace(starting, builds=too_many)))[0]
+
+
+@pytest.mark.autojump
+async def test_a_build_is_dropped_when_its_withdrawn_replica_has_exited():
+    builds = tuple(SavedObject(name, "web", 10, b"p" * 32) for name in ("old", "new"))
+    writer, replicas = FolderWriter(MemoryBucket(), "far", FOLDER, builds, lambda: 1000), {7: "web", 8: "web"}
+    core = MagicMock(pulse=ChangeSignal())
+    call = core.peers.call = AsyncMock(return_value=BuildList(FOLDER, (("old", "web"), ("new", "web")), (7, 8)))
+    collector = BuildCollector(
+        core,
+        NodeId("box"),
+        FOLDER,
+        writer,
+        contents=lambda: Contents(bytes(replicas), objects=builds),
+        replicas=lambda: replicas,
+        doubt=lambda: None,
+    )
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(collector.run)
+        await trio.sleep(1)
+        del replicas[7]
+        core.pulse.beat()
+        await trio.sleep(70)
+        assert writer.objects.keys() == {"old", "new"}
+        call.return_value = BuildList(FOLDER, (("new", "web"),), (8,))
+        await trio.sleep(3600)
+        assert writer.objects.keys() == {"new"}
+        call.reset_mock()
+        await trio.sleep(24 * 3600)
+        call.assert_not_called()
+        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.parametrize("serve", [S3Double, SupabaseDouble])

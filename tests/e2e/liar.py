@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import sys
-from typing import Any, cast
+from unittest.mock import patch
 
 import trio
 
-import daemon.edge.untrusted.node
 from daemon.__main__ import main
 from mesh.rpc.server import Caller
 from storage.replication.chunk_calls import ChunkKept
@@ -32,5 +31,5 @@ class Liar(UntrustedStore):
 
 
 if __name__ == "__main__":
-    cast(Any, daemon.edge.untrusted.node).GuestStore = Liar
-    sys.exit(main(sys.argv[1:]))
+    with patch("daemon.edge.untrusted.node.UntrustedStore", Liar):
+        sys.exit(main(sys.argv[1:]))

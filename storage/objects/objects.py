@@ -33,8 +33,11 @@ from storage.objects.cache import DecryptedChunk
 from storage.objects.reader import CHUNK_S, ChunkReader
 from storage.replication.replicator import ChunkReplicator
 
-AHEAD = 8
-"""Chunks of one object on their way at once."""
+AHEAD_MIN, AHEAD = 2, 8
+"""The bounds of an upload's window: the number of its chunks that are in flight at once."""
+
+SLOW_CHUNK_S = 3.0
+"""A slower chunk resets the window and a faster one grows it, so that chunks do not time out queueing for a link."""
 
 RUN = 4
 """Chunks that are read in one way to a thread."""
@@ -241,7 +244,7 @@ class Objects:
         finally:
             self._transfers -= 1
 
-    def _ahead(self, most: int = AHEAD) -> int:
+    def _ahead(self, most: int) -> int:
         """How many chunks of each of them may be on their way at once."""
         return max(1, min(most, TOGETHER // self._transfers))
 
@@ -251,16 +254,20 @@ class Objects:
 
     async def _keep_each(self, chunks: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> list[ChunkRef]:
         refs: list[ChunkRef | None] = []
-        room = trio.CapacityLimiter(self._ahead())
+        window = AHEAD_MIN
+        room = trio.CapacityLimiter(self._ahead(window))
 
         async def keep(place: int, chunk: bytes) -> None:
+            nonlocal window
+            slow_at = trio.current_time() + SLOW_CHUNK_S
             try:
                 sealed = await self._work.do(len(chunk), partial(cipher.seal, chunk))
                 del chunk  # while the copies are awaited
                 await self._keep(sealed)
                 refs[place] = sealed.ref
+                window = min(AHEAD, window + 1) if trio.current_time() < slow_at else AHEAD_MIN
             finally:
-                room.total_tokens = self._ahead()  # others have come meanwhile, or gone
+                room.total_tokens = self._ahead(window)  # others have come meanwhile, or gone
                 room.release_on_behalf_of(place)
 
         try:

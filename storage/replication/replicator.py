@@ -62,7 +62,7 @@ KEEP_S = 10.0
 """For one node to take a chunk before the next one is asked in its place."""
 
 SLOW_KEEP_S = 25.0
-"""The same without a TCP link. Eight chunks of an upload then share one connection, often a home's uplink."""
+"""The same without a TCP link. The chunks of an upload then share one connection, often a home's uplink."""
 
 QUICK_S = 0.025
 """Who takes a copy within so long is near, and the way to it is wide enough for one more."""

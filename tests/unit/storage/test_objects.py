@@ -101,6 +101,7 @@ async def test_who_came_first_makes_do_with_less_when_others_have_come(monkeypat
     copies: Any = kept
     objects = Objects(copies)
     monkeypatch.setattr(objects_module, "_cut", lambda pieces: pieces)
+    monkeypatch.setattr(objects_module, "AHEAD_MIN", AHEAD)  # as if the windows had already grown
 
     async def stream(number: int) -> AsyncIterator[bytes]:
         for place in range(100):

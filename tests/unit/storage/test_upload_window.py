@@ -37,6 +37,6 @@ async def test_a_fast_link_gets_the_whole_window():
     assert max(link.in_flight) == AHEAD
 
 
-@pytest.mark.parametrize("seconds", [[4] * 40, [number / 10 for number in range(40)]], ids=["slow", "slowing"])
+@pytest.mark.parametrize("seconds", [[4] * 40, [number / 20 for number in range(80)]], ids=["slow", "slowing"])
 async def test_no_chunk_times_out_on_a_slow_link(seconds):
-    assert len(await upload(Link(seconds))) == 40
+    assert len(await upload(Link(seconds))) == len(seconds)

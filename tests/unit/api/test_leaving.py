@@ -57,7 +57,7 @@ def services_of(
         files=SimpleNamespace(buckets=lambda: [SimpleNamespace(objects=objects, old_versions=old_versions)]),
         groups=SimpleNamespace(hosted={}, wait_news=trio.sleep_until),
         census=SimpleNamespace(spare=AsyncMock(return_value=RemovalCheck())),
-        shards=SimpleNamespace(left_on=lambda member: 0),
+        shards=SimpleNamespace(left_on=AsyncMock(return_value=0)),
         pulse=ChangeSignal(),
     )
     return cast(Services, cast(Any, services))

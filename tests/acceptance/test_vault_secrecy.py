@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import WAIT_S, cluster, wait_until
-from tests.e2e.secret_search import files_in, found_in, memory_of, record_commands
+from tests.e2e.secret_search import files_in, forms_of, found_in, memory_of, record_commands
 from tests.providers.double import cloud
 from tests.providers.render import RenderDouble
 
@@ -24,8 +24,10 @@ def succeed(node, *words, stdin=""):
     return (done.out + done.err).encode()
 
 
-def test_the_search_finds_each_encoding_at_each_alignment():
-    secret = secrets.token_bytes(24)
+@pytest.mark.parametrize("size", [9, 10, 11, 24])
+def test_the_search_finds_each_encoding_at_each_alignment(size):
+    secret = secrets.token_bytes(size)
+    assert min(map(len, forms_of(secret))) == size, "a shorter form would occur in ciphertext by chance"
     for prefix in (b"", b"a", b"ab"):
         for encode in (bytes, base64.b64encode, base64.urlsafe_b64encode, lambda raw: raw.hex().encode()):
             assert found_in([encode(prefix + secret + b"rest")], {"it": secret, "other": secret[::-1]}) == {"it"}

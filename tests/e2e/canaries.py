@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import re
 import zlib
 from collections.abc import Iterator, Mapping
@@ -10,6 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import zstandard
+
+from tests.e2e.secret_search import base64_forms
 
 UNPACKED_BYTES_MAX = 1 << 20
 """Of one packed piece: what is packed in a process is small, or begins with what is looked for."""
@@ -21,8 +22,7 @@ PACKED = re.compile(rb"\x28\xb5\x2f\xfd|\x1f\x8b\x08|\x78[\x01\x5e\x9c\xda]")
 def forms(word: str) -> list[bytes]:
     """The word raw, as UTF-16, in hexadecimal, and what of its base64 is the same wherever it stands in a text."""
     raw = word.encode()
-    shifted = [base64.b64encode(b"\0" * before + raw)[4 if before else 0 :][:-4] for before in range(3)]
-    return [raw, word.encode("utf-16-le"), word.encode("utf-16-be"), raw.hex().encode(), *shifted]
+    return [raw, word.encode("utf-16-le"), word.encode("utf-16-be"), raw.hex().encode(), *base64_forms(raw)]
 
 
 def found_in(content: bytes, words: Mapping[str, str]) -> set[str]:

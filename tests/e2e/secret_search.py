@@ -6,6 +6,7 @@ import base64
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from math import ceil
 from pathlib import Path
 
 from scheduler.runtimes.procfs import numbers_in
@@ -25,11 +26,21 @@ sys.addaudithook(record)
 """
 
 
+def base64_forms(secret: bytes) -> list[bytes]:
+    """Return, for each of the three alignments, all characters of the base64 that no neighbouring byte affects.
+
+    Dropping more would leave so little of a short secret that it occurs in ciphertext by chance.
+    """
+    return [
+        base64.b64encode(bytes(shift) + secret)[ceil(shift * 8 / 6) : (shift + len(secret)) * 8 // 6]
+        for shift in range(3)
+    ]
+
+
 def forms_of(secret: bytes) -> set[bytes]:
     """Return a secret as it is, in hex, and as it appears at each of the three alignments in base64."""
     forms = {secret, secret.hex().encode()}
-    for shift in range(3):
-        encoded = base64.b64encode(bytes(shift) + secret)[4:-4]  # the ends depend on the neighbouring bytes
+    for encoded in base64_forms(secret):
         forms |= {encoded, encoded.replace(b"+", b"-").replace(b"/", b"_")}
     return forms
 

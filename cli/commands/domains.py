@@ -13,6 +13,9 @@ from mesh.errors import UsageError
 if TYPE_CHECKING:
     from daemon.documents.domains import Domain, DomainRemoved, Domains
 
+ADD_TIMEOUT_S = 90.0
+"""The node waits up to a minute while another app's deploy has a claim on the domain."""
+
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     example = "freecloud domains add shop.example.com --app shop"
@@ -31,7 +34,8 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def add_domain(options: argparse.Namespace) -> int:
-    domain: Domain = client_of(options).call("POST", "/v1/domains", body={"name": options.name, "app": options.app})
+    body = {"name": options.name, "app": options.app}
+    domain: Domain = client_of(options).call("POST", "/v1/domains", body=body, timeout=ADD_TIMEOUT_S)
     if options.json:
         output.result(domain)
         return 0

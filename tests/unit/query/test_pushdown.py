@@ -244,7 +244,7 @@ async def test_a_holder_stops_a_fragment_that_nobody_waits_for(
         if cause == "silence":
             assert not pair.sent(CancelFragment)
             for job in service._fragments._jobs.values():  # type: ignore[union-attr]
-                job.expires = 0.0
+                job.deadline.at = 0.0
             assert not service.is_busy
         await trio.to_thread.run_sync(has_ended.wait, abandon_on_cancel=True)
         assert outcomes[0] == serving._stopped()

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import signal
+import subprocess
+import sys
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
@@ -73,6 +75,13 @@ async def test_a_process_that_outlasts_the_grace_period_is_killed(which: Sandbox
         assert (await run.stop(0.2)).reason == "stopped"
         await caller.wait_dead()
     assert "killing the processes that did not exit in time after SIGTERM" in log_of(launch)
+
+
+def test_the_cut_off_report_of_a_stopped_sandbox_is_a_value_error_without_the_json_package() -> None:
+    script = "import sys; from scheduler.runtimes.shim_wire import decode; decode(sys.argv[1])"
+    command = [sys.executable, "-S", "-c", script, '{"child-pid": 7']
+    done = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, timeout=60)
+    assert done.stderr.splitlines()[-1].startswith(("ValueError", "json.decoder.JSONDecodeError"))
 
 
 @pytest.mark.soak

@@ -77,9 +77,12 @@ def next_step(
         return None  # the newcomers have not caught up yet; the old ones stay until then
     if me not in new_voters and (new_voters - voters or (_is_retiring(candidates.get(me)) and new_voters)):
         new_voters |= {me}  # the leader cannot remove itself, but must still add others: it may be the only voter
-    if not new_voters or (new_voters == voters and not stale):
+    if me not in new_voters:
         return None
-    if not _lives(new_voters, candidates) or me not in new_voters:
+    if not _lives(new_voters, candidates):
+        # The unwanted voters stay for now. A node that lost its log must still leave before it can return.
+        new_voters = voters.difference(gone) | {me}
+    if not _lives(new_voters, candidates) or (new_voters == voters and not stale):
         return None
     changes = {
         "added as voter": new_voters - voters,

@@ -145,8 +145,12 @@ class AllGroups:
         leader = max((each for each in copies if each.group.is_leader), key=lambda each: each.group.status().term)
         configuration = leader.group.configuration
         wish = wished_voters(leader.slot, ledger, configuration.voters)
-        if not wish <= configuration.voters | {node_id(name) for name in core}:
+        reachable = {node_id(name) for name in core}
+        if not wish <= configuration.voters | reachable:
             return ""  # its leader waits for somebody who is gone, and not out
+        may_return = any(member.relearn for node, member in ledger.active_members().items() if node in reachable)
+        if wish and wish < configuration.voters and not is_quorum(reachable, wish) and not may_return:
+            return ""  # an unwanted voter must stay, because the others have no live majority
         if wish and (configuration.voters != wish or configuration.is_joint or configuration.learners):
             return f"the voters are {sorted(leader.configurations()[0])}, and others are wished for"
         options = self._world.options

@@ -45,6 +45,8 @@ def test_every_seed_is_green_and_long_enough() -> None:
 
 FINDINGS = {
     146: "a part that was not synced",
+    188: "a drained voter that the majority still needs",
+    246: "a wiped learner behind a blocked change of voters",
     505: "reads behind a fetched part",
     1222: "a survivor that is alone with a piece",
     1_000_016: "an observer that falls asleep over a dead peer",

@@ -256,6 +256,17 @@ def test_no_step_without_a_living_majority_of_the_new_voters() -> None:
     assert next_step(ME, gone, ids(1, 2, 3), frozenset()) is None
 
 
+@pytest.mark.parametrize(("voters", "learners"), [((1, 2, 3), (4,)), ((1, 2, 3, 4), ())])
+def test_a_node_that_lost_its_log_leaves_while_a_drained_voter_must_stay(voters, learners) -> None:
+    known = candidates(4, dead=(2,))
+    for changed in (replace(member(3), status=MemberStatus.DRAINING), replace(member(4), relearn=True)):
+        known[changed.node_id] = replace(known[changed.node_id], member=changed)
+    step = next_step(ME, known, ids(*voters), ids(*learners))
+    assert step is not None
+    assert (step.voters, step.learners) == (ids(1, 2, 3), frozenset())
+    assert next_step(ME, known, step.voters, step.learners) is None
+
+
 def test_voters_spread_over_zones_where_they_can() -> None:
     step = next_step(ME, candidates(4, zones="aabc"), ids(1), frozenset())
     assert step is not None

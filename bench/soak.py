@@ -49,6 +49,7 @@ def parts(smoke: bool) -> tuple[Part, ...]:
     runs = ("--seeds", "4") if smoke else ("--seeds", "20000", "--keep", ".soak/sim.run")
     of_files = ("--first", "1000000", *(runs if smoke else ("--seeds", "20000", "--keep", ".soak/sim.files")))
     of_tables = ("--first", "2000000", *(runs if smoke else ("--seeds", "20000", "--keep", ".soak/sim.tables")))
+    of_shards = ("--first", "3000000", *(runs if smoke else ("--seeds", "20000", "--keep", ".soak/sim.shards")))
     schedules = ("--seeds", "20") if smoke else ("--seeds", "100000", "--keep", ".soak/sim.collecting")
     talks = ("-m", "tests.acceptance.shared.test_sql_sessions", *(("-k", "savepoint") if smoke else ()))
     suite = ("-m", "pytest", "-n", "3", "--dist", "loadscope", "--hypothesis-profile", "soak", "--full-size")
@@ -57,6 +58,7 @@ def parts(smoke: bool) -> tuple[Part, ...]:
         sim("run", "Whole nodes under faults, every checker on.", *runs),
         Part("sim.files", ("-m", "tests.sim.run", *of_files), "Five nodes that are asked for files alone, and killed."),
         Part("sim.tables", ("-m", "tests.sim.run", *of_tables), "SQL alone, and leadership is lost at every step."),
+        Part("sim.shards", ("-m", "tests.sim.run", *of_shards), "The SQL seeds' faults, with sharded tables."),
         sim("hunt", "Each planted bug, and the first seed that catches it.", *(("--budget", "2") if smoke else ())),
         sim("effects", "In how many seeds each kind of fault changes an outcome.", "--seeds", "2" if smoke else "300"),
         sim("branches", "Branches of the cores that seeds take by themselves.", "--seeds", "1" if smoke else "200"),

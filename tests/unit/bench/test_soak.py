@@ -10,7 +10,7 @@ from bench.soak import Part, checkout_digest, parts, resume, run_all
 
 def test_every_claim_and_every_run_of_the_simulator_is_a_part() -> None:
     names = [part.name for part in parts(smoke=False)]
-    simulated = ["sim.run", "sim.files", "sim.tables", "sim.hunt", "sim.effects", "sim.branches"]
+    simulated = ["sim.run", "sim.files", "sim.tables", "sim.shards", "sim.hunt", "sim.effects", "sim.branches"]
     simulated += ["sim.cut_graphs", "sim.collecting"]
     answers = ["sql.sqllogictest", "sql.generated", "sql.generated_sessions", "sql.regression_statements"]
     answers += ["sql.function_calls", "sql.listed", "sql.clients.suites", "sql.conversations"]

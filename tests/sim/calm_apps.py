@@ -33,6 +33,9 @@ STEADY_S = 2.0
 PROPOSE_S = 5.0
 WELL = (("START_S", "0.2"),)
 
+ROLLOUT_S = 40.0
+"""Long enough for a slow start. A rollback would bring back a release that may fail by itself."""
+
 
 class CalmApps:
     """The last act of a run in which apps are followed.
@@ -79,7 +82,8 @@ class CalmApps:
         return not are_out and not disagreements(views, self._core & set(views), others)
 
     def _deploy(self, manifest: Manifest) -> None:
-        wanted = replace(manifest, env=WELL, resources=Resources(cpu=0.01))
+        rollout = replace(manifest.rollout, deadline_s=ROLLOUT_S)
+        wanted = replace(manifest, env=WELL, resources=Resources(cpu=0.01), rollout=rollout)
         self._agree(lambda state: deploy(state, wanted))
 
     def _agree(self, entry: Callable[[LedgerState], Entry]) -> None:

@@ -48,6 +48,7 @@ FINDINGS = {
     188: "a drained voter that the majority still needs",
     246: "a wiped learner behind a blocked change of voters",
     505: "reads behind a fetched part",
+    983: "a slow start that brought back an unhealthy release",
     1222: "a survivor that is alone with a piece",
     1_000_016: "an observer that falls asleep over a dead peer",
     1_001_073: "a copy that is too old to be taken for one",

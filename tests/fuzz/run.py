@@ -29,7 +29,7 @@ FLOOR = 0.85
 """Of the branches of each file."""
 
 WARM_UP = 2_000
-"""Caches with a bound are filled by then."""
+"""Caches with a bound are filled by then. A shorter run warms up for half of its inputs."""
 
 SWOLLEN_EVERY = 200
 FINDINGS_MAX = 5
@@ -60,7 +60,7 @@ def hammer(target: Target, count: int, seed: int) -> Found:
     found = Found(target.name, 0, 0.0, 0.0, [])
     before = resident_mib()
     for number in range(count):
-        if number == WARM_UP:
+        if number == min(WARM_UP, count // 2):
             gc.collect()
             before = resident_mib()
         raw = target.another(inputs, rng)
@@ -116,7 +116,8 @@ def main() -> int:
     context.set_forkserver_preload(["tests.fuzz.corpus"])
     with context.Pool(maxtasksperchild=1) as pool:
         results = pool.starmap(hammer, shared_out(arguments.inputs, arguments.seed), chunksize=1)
-    failed = sum(found.growth_mib for found in results) > GROWTH_MIB_MAX
+    growth_mib = sum(found.growth_mib for found in results)
+    failed = growth_mib > GROWTH_MIB_MAX
     print(f"{'parser':<12}{'inputs':>10}{'slowest':>10}{'repeated':>10}{'growth':>10}  branches by what is kept")
     for target, found in zip(TARGETS, results, strict=True):
         files = branches(target)
@@ -129,6 +130,7 @@ def main() -> int:
             print(f"FOUND {finding}")
         for each in short:
             print(f"  not taken in {each.file}: {' '.join(each.missing)}")
+    print(f"memory grew by {growth_mib:.0f} MiB in all; the limit is {GROWTH_MIB_MAX:.0f} MiB")
     return 1 if failed else 0
 
 

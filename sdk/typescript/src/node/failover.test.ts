@@ -67,6 +67,21 @@ test.each([
   expect((await reading.cloud.db.with({ timeoutMs, readOnly: true }).query("x")).rows).toEqual([{ n: 1 }]);
 });
 
+test("a large upload that is refused does not send its body", async () => {
+  const server = createServer().on("checkContinue", (_, response: ServerResponse) => {
+    response.writeHead(404).end(JSON.stringify({ code: "bucket.missing", title: "no bucket", status: 404 }));
+  });
+  const received = new Promise<number>((resolve) =>
+    server.on("connection", (socket) => socket.on("close", () => resolve(socket.bytesRead))),
+  );
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  onTestFinished(() => server.close().closeAllConnections());
+  const cloud = connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`, { token });
+  const upload = cloud.storage.upload(Buffer.alloc(1e6), { bucket: "none", key: "a" });
+  await expect(upload).rejects.toMatchObject({ code: "bucket.missing" });
+  expect(await received).toBeLessThan(1000);
+});
+
 test("a write that was refused unperformed moves on, unless its stream is used up", async () => {
   expect((await (await meshOf(unavailable("no-quorum"), done)).cloud.db.query("x")).count).toBe(1);
   const { cloud, seen } = await meshOf(unavailable("no-quorum"), answer({}));

@@ -13,6 +13,10 @@ import { chunksOf } from "../streams.js";
 const IDLE_MS = 2000;
 const IDLE_CONNECTIONS_MAX = 8;
 const TCP_KEEPALIVE_MS = 15_000;
+/** A node that refuses a request resets the connection after 256 KiB of its body, which can lose the response. */
+const UNANNOUNCED_BYTES_MAX = 128 * 1024;
+/** After this time the body is sent anyway, because a proxy may ignore the Expect header. */
+const CONTINUE_MS = 5000;
 
 /** An agent whose connections all come from `open`. A request is written only after `open` has returned. */
 class Pool extends Agent {
@@ -59,7 +63,9 @@ export class HttpEndpoint implements Endpoint {
     await setImmediate();
     const source = sourceOf(body);
     const framing = source?.size === undefined ? { "transfer-encoding": "chunked" } : { "content-length": source.size };
-    const headers = { ...rest.headers, ...this.#headers, ...(source && framing) };
+    const isLarge = source !== undefined && (source.size ?? Infinity) > UNANNOUNCED_BYTES_MAX;
+    const expectation = isLarge && { expect: "100-continue" };
+    const headers = { ...rest.headers, ...this.#headers, ...(source && framing), ...expectation };
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       let isConnected = false;
       let received: IncomingMessage | undefined;
@@ -75,7 +81,7 @@ export class HttpEndpoint implements Endpoint {
       };
       outgoing.on("error", fail).once("socket", () => {
         isConnected = true;
-        writeBody(outgoing, source, onSent).catch(fail);
+        writeBody(outgoing, source, !isLarge || isBodyWanted(outgoing), onSent).catch(fail);
       });
       signal.addEventListener("abort", () => fail(signal.reason as Error));
       if (signal.aborted) fail(signal.reason as Error);
@@ -91,13 +97,28 @@ function sourceOf(body: HttpRequest["body"]): Body | undefined {
   return typeof body === "string" ? { size: Buffer.byteLength(body), open: () => [Buffer.from(body)] } : body;
 }
 
+/** Wait for 100 Continue. Return false if the request is refused or closed instead. */
+function isBodyWanted(outgoing: ClientRequest): Promise<boolean> {
+  let timer: NodeJS.Timeout;
+  return new Promise<boolean>((resolve) => {
+    timer = setTimeout(resolve, CONTINUE_MS, true);
+    outgoing.once("continue", () => resolve(true)).once("close", () => resolve(false));
+    outgoing.once("response", ({ statusCode = 0 }) => resolve(statusCode < 300));
+  }).finally(() => clearTimeout(timer));
+}
+
 /** Write one chunk at a time. If the source fails, the request stays incomplete, and the node stores nothing. */
-async function writeBody(outgoing: ClientRequest, source: Body | undefined, onSent: () => void): Promise<void> {
+async function writeBody(
+  outgoing: ClientRequest,
+  source: Body | undefined,
+  isWanted: boolean | Promise<boolean>,
+  onSent: () => void,
+): Promise<void> {
   let wake = () => {};
   outgoing.once("close", () => wake());
   try {
     for await (const chunk of source?.open() ?? []) {
-      if (outgoing.destroyed) return;
+      if (!(await isWanted) || outgoing.destroyed) return;
       // A failed write is reported by the request's error event.
       await new Promise<void>((resolve) => {
         wake = resolve;

@@ -2,8 +2,8 @@
 
 VERSION = "0.2.0"
 
-FEATURE_LEVEL = 29
-"""Raise this with each change that writes something an older version cannot read, or applies an entry differently.
+FEATURE_LEVEL = 30
+"""Rises once for each release, with the first change that the previous release cannot read or would apply differently.
 
-Add the new level to the table in docs/compatibility.md#feature-levels.
+Describe the level in the table in docs/compatibility.md#feature-levels.
 """

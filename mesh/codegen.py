@@ -17,6 +17,7 @@ from functools import cache
 from types import MemberDescriptorType
 from typing import Any
 
+from mesh.added_fields import added_defaults
 from mesh.errors import ProtocolError
 
 Convert = Callable[[Any], Any]
@@ -135,7 +136,14 @@ class _EncoderSource(_Source):
 
     def fields(self, cls: type, record: str) -> str:
         with self.writing(cls) as fields:
-            return f"[{', '.join([self._value(hint, f'{record}.{name}') for name, hint in fields])}]"
+            values = f"[{', '.join([self._value(hint, f'{record}.{name}') for name, hint in fields])}]"
+        defaults = _raw_defaults(cls, self._kinds)
+        return f"{self.know(_without_defaults)}({values}, {self.know(defaults)})" if defaults else values
+
+    def default(self, hint: Any, value: Any) -> Any:
+        """Return a field's default as msgpack would read it back."""
+        self.line(f"return {self._value(hint, 'value')}")
+        return _as_lists(self.function("value")(value))
 
     def _value(self, hint: Any, value: str) -> str:
         hint, origin, arguments = _parts_of(hint)
@@ -177,6 +185,8 @@ class _DecoderSource(_Source):
 
     def record(self, cls: type, raw: str) -> str:
         with self.writing(cls) as fields:
+            if defaults := _raw_defaults(cls, self._kinds):
+                self.line(f"{raw} = {self.know(_with_defaults)}({raw}, {len(fields)}, {self.know(defaults)})")
             parts = self._parts(len(fields), raw)
             values = [self._value(hint, part) for part, (_, hint) in zip(parts, fields, strict=True)]
         if not _has_slots_alone(cls, [name for name, _ in fields]):
@@ -268,6 +278,36 @@ def _parts_of(hint: Any) -> tuple[Any, Any, tuple[Any, ...]]:
     if origin not in (typing.Union, tuple, frozenset) and not is_type:
         raise AssertionError(f"no wire form for {hint!r}")
     return hint, origin, typing.get_args(hint)
+
+
+def _raw_defaults(cls: type, kinds: Mapping[type, Kind]) -> list[Any]:
+    """Return the encoded defaults of a dataclass's added fields."""
+    if not (defaults := added_defaults(cls)):
+        return []
+    hints, fields = typing.get_type_hints(cls), dataclasses.fields(cls)[-len(defaults) :]
+    return [
+        None if default is None else _EncoderSource(kinds).default(hints[field.name], default)
+        for field, default in zip(fields, defaults, strict=True)
+    ]
+
+
+def _as_lists(value: Any) -> Any:
+    return [_as_lists(item) for item in value] if isinstance(value, list | tuple) else value
+
+
+def _without_defaults(fields: list[Any], defaults: list[Any]) -> list[Any]:
+    """Remove the trailing added fields that have their defaults."""
+    for default in reversed(defaults):
+        if fields[-1] != default and (type(default) is not list or _as_lists(fields[-1]) != default):
+            break
+        fields.pop()
+    return fields
+
+
+def _with_defaults(fields: Any, count: int, defaults: list[Any]) -> Any:
+    """Append the added fields that are missing. The caller rejects anything that still has another length."""
+    missing = count - len(fields) if type(fields) is list else 0
+    return [*fields, *defaults[-missing:]] if 0 < missing <= len(defaults) else fields
 
 
 def _is_record(cls: type) -> bool:

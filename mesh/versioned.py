@@ -1,9 +1,11 @@
 """Versioned msgpack serialization of frozen dataclasses, for the network and the disk.
 
 A message is `[kind, version, [field, …]]`. Fields are positional and are validated against the dataclass on decoding,
-so no value of a wrong type or size reaches a state machine. A new field needs a default and a higher version. Newer
-code reads older versions through `upgrades`, and older code raises `UpgradeNeeded` for a newer version. A nested
-dataclass that is not a message is written as just its fields.
+so no value of a wrong type or size reaches a state machine. A nested dataclass that is not a message is written as just
+its fields.
+
+A new trailing field is declared with `mesh.added_fields.added`. Any other change needs a higher version. Newer code
+reads older versions through `upgrades`, and older code raises `UpgradeNeeded` for a newer version.
 
 Encoding is canonical (sets are sorted), so equal values give equal bytes, which can be signed or hashed.
 
@@ -90,7 +92,7 @@ class Codec:
 
         Args:
             kind: The stable name, unique in this codec.
-            version: Must be increased whenever the fields change.
+            version: Must be increased when the fields change, except by `added`.
             upgrades: For each older version, a function that converts its raw fields to those of the next version.
             downgrades: For `encode_oldest`, the inverse of each upgrade that does more than append fields.
         """

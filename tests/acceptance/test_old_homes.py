@@ -11,6 +11,7 @@ import hashlib
 import http.client
 import json
 import os
+import re
 import shutil
 import subprocess
 import tarfile
@@ -50,7 +51,6 @@ from daemon.monitoring.export.service import RECORD
 from daemon.providers.vault import open_as_keeper, open_with_passphrase
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
-from daemon.version import FEATURE_LEVEL
 from mesh.security import key_file
 from mesh.security.identity import load_identity
 from query.attached.address import parse_url
@@ -96,6 +96,9 @@ REKEYS = sorted(HOMES.glob("rekey-*.tar.xz"))
 
 FIRST_FORMS = [HOMES / f"{name}.tar.xz" for name in ("buckets-3-82bb9f8c7a", "buckets-3-c7fd07cf83")]
 """The index within the ledger's snapshot, and in its first tables: see `storage.index.migrate_v1`."""
+
+RELEASES = (Path(__file__).parents[2] / "docs/compatibility.md").read_text().partition("## Releases")[2]
+RELEASED_LEVELS = [int(level) for level in re.findall(r"^\| \d+\.\d.*\| (\d+) \|$", RELEASES, re.MULTILINE)]
 
 REMOTE_ENTRY = f"remote-{s3_homes.REMOTE}"
 
@@ -337,8 +340,9 @@ def under_old_keys(node: Daemon) -> int:
     return objects
 
 
-def test_there_is_a_home_of_todays_feature_level() -> None:
-    assert FEATURE_LEVEL in map(level_of, HOMES.glob("level-*")), "commit, and run `python -m tests.tools.homes HEAD`"
+def test_every_released_feature_level_has_a_home() -> None:
+    missing = set(RELEASED_LEVELS) - set(map(level_of, HOMES.glob("level-*")))
+    assert not missing, "commit, and run `python -m tests.tools.homes HEAD`"
 
 
 @pytest.mark.parametrize("fixture", FIXTURES, ids=short)
@@ -476,7 +480,7 @@ def test_the_index_of_chunks_is_used_as_it_is_and_says_what_a_scan_finds(home: H
     assert len(found[0]) >= 3
 
 
-@pytest.mark.soak_except(f"^level-{FEATURE_LEVEL}-")  # the releases have meshes of their own
+@pytest.mark.soak_except(f"^level-{max(RELEASED_LEVELS)}-")  # the releases have meshes of their own
 @pytest.mark.parametrize("fixture", FIXTURES, ids=short)
 def test_a_daemon_starts_on_it_and_has_everything(
     node: Daemon, home: Home, remote: S3Double | None, fixture: Path, tmp_path: Path

@@ -15,6 +15,7 @@ from pathlib import Path
 from daemon.base.child_env import child_env
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, UsageError
+from mesh.loop.linux_calls import memory_file
 
 PROGRAM = (sys.executable, "-P", "-m", "daemon.config.certificate_tool")
 CHILD_S = 30.0
@@ -76,7 +77,7 @@ def _context(certificate: Certificate, what: str) -> ssl.SSLContext:
     context.set_alpn_protocols(["http/1.1"])
     try:
         # The `ssl` module reads keys only from a path, and this key must not reach a disk.
-        with os.fdopen(os.memfd_create("pem"), "w") as file:
+        with os.fdopen(memory_file("pem"), "w") as file:
             file.write(certificate.chain_pem + certificate.key_pem)
             file.flush()
             context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")

@@ -16,7 +16,7 @@ import trio
 
 from daemon.postgres.programs import Command, Programs
 from mesh.errors import FailedError
-from mesh.loop.linux_calls import memory_file, process_descriptor
+from mesh.loop.linux_calls import memory_file, process_descriptor, signal_process
 from query.attached.commit_watch import CommitWatch
 from scheduler.runtimes.runtime import Run, Stdio
 from scheduler.runtimes.shim_log import RotatedLog
@@ -109,7 +109,7 @@ class Postmaster:
 
     def _signal(self, number: int) -> None:
         with suppress(ProcessLookupError):  # `wait_exit` reports it
-            signal.pidfd_send_signal(self.watch.process, number)
+            signal_process(self.watch.process, number)
 
 
 @asynccontextmanager

@@ -1,13 +1,14 @@
-"""Linux system calls that portable Python builds, such as conda's and uv's, omit from `os`.
+"""Linux system calls that portable Python builds, such as conda's and uv's, omit from `os` and `signal`.
 
-The shim that supervises each app imports this module, so it imports only `os` until a fallback is needed.
+Ruff's `banned-api` rule keeps other modules from using the omitted names. The shim that supervises each app imports
+this module, so it imports only `os` until a fallback is needed.
 """
 
 from __future__ import annotations
 
 import os
 
-_PIDFD_OPEN = 434  # on every architecture
+_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # on every architecture
 
 
 def memory_file(name: str) -> int:
@@ -18,10 +19,7 @@ def memory_file(name: str) -> int:
     """
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name)
-    import ctypes
-
-    libc = ctypes.CDLL(None, use_errno=True)
-    return _checked(libc.memfd_create(name.encode(), 1), ctypes.get_errno())  # MFD_CLOEXEC
+    return _call("memfd_create", name.encode(), 1)  # MFD_CLOEXEC
 
 
 def process_descriptor(pid: int) -> int:
@@ -32,13 +30,44 @@ def process_descriptor(pid: int) -> int:
     """
     if hasattr(os, "pidfd_open"):
         return os.pidfd_open(pid)
+    return _call("syscall", _PIDFD_OPEN, pid, 0)
+
+
+def signal_process(descriptor: int, number: int) -> None:
+    """Send a signal to the process of a pidfd.
+
+    Raises:
+        ProcessLookupError: The process has ended.
+    """
+    import signal
+
+    if hasattr(signal, "pidfd_send_signal"):
+        signal.pidfd_send_signal(descriptor, number)
+    else:
+        _call("syscall", _PIDFD_SEND_SIGNAL, descriptor, number, 0, 0)
+
+
+def copy_range(source: int, target: int, count: int) -> int:
+    """Copy up to `count` bytes between two files in the kernel, from their offsets. Return how many were copied.
+
+    Raises:
+        OSError: As copy_file_range(2). ENOSYS also means that the C library lacks the call.
+    """
+    if hasattr(os, "copy_file_range"):
+        return os.copy_file_range(source, target, count)
+    return _call("copy_file_range", source, 0, target, 0, count, 0)
+
+
+def _call(name: str, *arguments: int | bytes) -> int:
+    """Call a function of the C library whose result fits an int. Numbers are passed as longs, so 0 is also NULL."""
     import ctypes
+    import errno
 
-    libc = ctypes.CDLL(None, use_errno=True)
-    return _checked(libc.syscall(_PIDFD_OPEN, pid, 0), ctypes.get_errno())
-
-
-def _checked(descriptor: int, errno: int) -> int:
-    if descriptor < 0:
-        raise OSError(errno, os.strerror(errno))
-    return descriptor
+    function = getattr(ctypes.CDLL(None, use_errno=True), name, None)
+    if function is None:
+        raise OSError(errno.ENOSYS, f"the C library has no {name}")
+    words = [ctypes.c_long(each) if isinstance(each, int) else each for each in arguments]
+    while (result := int(function(*words))) < 0:
+        if (code := ctypes.get_errno()) != errno.EINTR:
+            raise OSError(code, os.strerror(code))
+    return result

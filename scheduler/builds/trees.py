@@ -13,6 +13,7 @@ import shutil
 import stat
 from pathlib import Path
 
+from mesh.loop.linux_calls import copy_range
 from scheduler.agent.closed_folders import open_up
 
 CHUNK_BYTES = 1 << 30
@@ -103,7 +104,7 @@ def _copy_file(source: str, target: str) -> None:
     with open(source, "rb", buffering=0) as reader, open(target, "xb") as writer:
         status = os.fstat(reader.fileno())
         try:
-            while os.copy_file_range(reader.fileno(), writer.fileno(), CHUNK_BYTES):
+            while copy_range(reader.fileno(), writer.fileno(), CHUNK_BYTES):
                 continue
         except OSError as error:
             if error.errno not in NO_RANGE_COPY:

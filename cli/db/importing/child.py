@@ -24,6 +24,7 @@ from daemon.providers.keeper import child
 from daemon.sql.sql_access import OWNER
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import FailedError, FreecloudError
+from mesh.loop.linux_calls import memory_file
 
 NOTES_MAX = 50
 NOTE_CHARS_MAX = 300
@@ -39,7 +40,7 @@ def run(job: dict[str, Any]) -> dict[str, Any]:
     has_none = given["header_line"] == 0
     layout = {"no_header": has_none, "header_line": None if has_none else given["header_line"]}
     options = argparse.Namespace(**given | layout, file=given["name"])
-    with os.fdopen(os.memfd_create("upload"), "wb") as file, redirect_stderr(io.StringIO()) as printed:
+    with os.fdopen(memory_file("upload"), "wb") as file, redirect_stderr(io.StringIO()) as printed:
         child.send(ready=True)
         _receive(file)
         try:

@@ -31,6 +31,7 @@ from josepy.jwa import ES256
 from josepy.jwk import JWKEC
 
 from daemon.version import VERSION
+from mesh.loop.linux_calls import memory_file
 
 REQUEST_S = 20
 DETAIL_CHARACTERS_MAX = 500
@@ -45,7 +46,7 @@ class Session:
         self._key = JWKEC.load(request["account_key"].encode())
         self._network = client.ClientNetwork(self._key, alg=ES256, user_agent=f"freecloud/{VERSION}", timeout=REQUEST_S)
         if request["ca_bundle"]:
-            bundle = os.memfd_create("ca-bundle")
+            bundle = memory_file("ca-bundle")
             os.write(bundle, request["ca_bundle"].encode())
             # The library passes this on to requests, which also accepts the path of a bundle.
             self._network.verify_ssl = f"/proc/self/fd/{bundle}"  # type: ignore[assignment]

@@ -19,6 +19,7 @@ from daemon.apps.domains.renewal import Issued
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, MissingError
+from mesh.loop import linux_calls
 from mesh.versioned import Codec
 
 logger = logging.getLogger(__name__)
@@ -45,7 +46,7 @@ class StoredCertificate:
 @contextmanager
 def memory_file(content: bytes) -> Iterator[str]:
     """Yield a path from which this process can read the content, without writing it to a disk."""
-    with os.fdopen(os.memfd_create("pem"), "wb") as file:
+    with os.fdopen(linux_calls.memory_file("pem"), "wb") as file:
         file.write(content)
         file.flush()
         yield f"/proc/self/fd/{file.fileno()}"

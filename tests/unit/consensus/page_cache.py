@@ -28,7 +28,7 @@ def nothing_in_memory() -> Iterator[None]:
     real = os.preadv
 
     def preadv(descriptor: int, buffers: Any, offset: int, flags: int = 0) -> int:
-        if flags & os.RWF_NOWAIT:
+        if flags & getattr(os, "RWF_NOWAIT", 0):
             raise BlockingIOError
         return real(descriptor, buffers, offset, flags)
 

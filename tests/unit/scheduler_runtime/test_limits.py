@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from mesh.loop.linux_calls import process_descriptor
 from scheduler.runtimes.cgroups import find_control_groups, folder_of
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.procfs import boottime, numbers_in
@@ -156,7 +157,7 @@ time.sleep(600)
         await caller.hear()
         hidden = [pid for pid in numbers_in(f"{run.facts.cgroups[0]}/cgroup.procs") if pid != run.facts.pid]
         assert hidden
-        handles = [os.pidfd_open(pid) for pid in hidden]
+        handles = [process_descriptor(pid) for pid in hidden]
         os.kill(run.facts.shim_pid, signal.SIGKILL)
         assert (await run.wait_exit()).reason == "its supervisor process exited unexpectedly"
         for handle in handles:

@@ -1,5 +1,7 @@
 """Supervises the background tasks of optional features, so that a bug in one of them does not stop the node.
 
+It also reports the failures of single replicas, builds and requests, which `mesh.faults.Isolation` catches.
+
 Raft, gossip and the stores do not run here: a node must not continue after an unexpected failure in those.
 """
 
@@ -8,12 +10,11 @@ from __future__ import annotations
 import logging
 import traceback
 from collections.abc import Awaitable, Callable, Iterable
-from pathlib import Path
 
 import trio
 
 from mesh.backoff import Backoff
-from mesh.errors import DamagedError, FencedError, FreecloudError
+from mesh.faults import FATAL, REPORTER, describe
 from mesh.rpc.failures import leaves_of
 
 logger = logging.getLogger(__name__)
@@ -22,6 +23,9 @@ RESTART_FIRST_S, RESTART_MAX_S = 1.0, 300.0
 
 STABLE_S = 600.0
 """A task that has not failed for this long is considered healthy: its warning ends, and its backoff is reset."""
+
+REPEAT_S = 60.0
+"""A replica or request that keeps failing in the same place is logged once in this time."""
 
 Work = Callable[[], Awaitable[object]]
 
@@ -37,11 +41,12 @@ class BackgroundTasks:
 
     def __init__(self, note: Callable[[str, str], object]) -> None:
         self._note = note
-        self._failures: dict[str, tuple[float, str]] = {}  # by task name: the time and text of the last one
+        self._failures: dict[str, tuple[float, str]] = {}  # by subject: the time and text of the last one
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Host the tasks until cancelled. It must have started before the first call of `start`."""
         async with trio.open_nursery() as self._nursery:
+            REPORTER.set(self._report_isolated)
             task_status.started()
             await trio.sleep_forever()
 
@@ -58,7 +63,7 @@ class BackgroundTasks:
         return scope
 
     def warnings(self) -> list[str]:
-        """Describe the tasks that have failed recently."""
+        """Describe the tasks and other work that have failed recently."""
         now = trio.current_time()
         return [
             f"{text}; this is a bug, and the node's log has the traceback"
@@ -74,20 +79,26 @@ class BackgroundTasks:
                 try:
                     await work()
                     return
-                except* (FencedError, DamagedError):
+                except* FATAL:
                     raise
                 except* Exception as group:
-                    self._report(name, leaves_of(group), restarts)
+                    outcome = ", and restarts automatically" if restarts else ""
+                    self._report(f"the background task {name!r}", leaves_of(group), outcome)
                 if not restarts:
                     return
                 await trio.sleep(backoff.failed(trio.current_time() - started_at))
 
-    def _report(self, name: str, errors: list[BaseException], restarts: bool) -> None:
-        for error in errors:
-            logger.error("Traceback of the background task %r:\n%s", name, _format(error))
-        text = f"the background task {name!r} failed with {_describe(errors[0])}"
-        text += ", and restarts automatically" if restarts else ""
-        self._failures[name] = trio.current_time(), text
+    def _report_isolated(self, what: str, errors: list[BaseException], *, is_logged: bool = False) -> None:
+        failed_at, text = self._failures.get(what, (0.0, ""))
+        if not text.endswith(describe(errors[0])) or trio.current_time() - failed_at >= REPEAT_S:
+            self._report(what, errors, is_logged=is_logged)
+
+    def _report(self, what: str, errors: list[BaseException], outcome: str = "", *, is_logged: bool = False) -> None:
+        for error in () if is_logged else errors:
+            logger.error("Traceback of %s:\n%s", what, _format(error))
+        now, text = trio.current_time(), f"{what} failed with {describe(errors[0])}{outcome}"
+        self._failures = {each: last for each, last in self._failures.items() if now - last[0] < STABLE_S}
+        self._failures[what] = now, text
         self._note("task.failed", text)
 
 
@@ -96,21 +107,10 @@ def warnings_of(feature: str, read: Callable[[], Iterable[str]]) -> list[str]:
     try:
         return list(read())
     except Exception as error:
-        return [f"cannot check the state of {feature}: {_describe(error)}"]
+        return [f"cannot check the state of {feature}: {describe(error)}"]
 
 
 def _format(error: BaseException, causes: int = 3) -> str:
-    text = "".join(traceback.format_tb(error.__traceback__)) + _describe(error)
+    text = "".join(traceback.format_tb(error.__traceback__)) + describe(error)
     cause = error.__cause__ or error.__context__
     return f"{text}\nCaused by:\n{_format(cause, causes - 1)}" if cause and causes else text
-
-
-def _describe(error: BaseException) -> str:
-    """Return an exception's type and location. Its message is left out, because it may quote a secret."""
-    text = type(error).__name__
-    if isinstance(error, FreecloudError):
-        text += f" ({error.stable_code})"
-    elif isinstance(error, OSError) and error.strerror:
-        text += f" ({error.strerror})"
-    frames = traceback.extract_tb(error.__traceback__)
-    return f"{text} at {Path(frames[-1].filename).name}:{frames[-1].lineno}" if frames else text

@@ -10,6 +10,7 @@ import trio
 
 from daemon.config.home import NameListFile
 from mesh.errors import FailedError
+from mesh.faults import Isolation
 from mesh.http.streams import ByteStream, SocketByteStream
 
 CONNECTIONS_MAX = 256
@@ -37,8 +38,10 @@ class LoopbackPort:
 
         async def serve_one(stream: trio.SocketStream) -> None:
             try:
-                await serve(SocketByteStream.over(stream))
+                with Isolation("a connection of an app"):
+                    await serve(SocketByteStream.over(stream))
             finally:
+                stream.socket.close()
                 room.release()
 
         listener = trio.SocketListener(trio.socket.from_stdlib_socket(self._listener))

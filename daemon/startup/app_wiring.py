@@ -172,14 +172,14 @@ class AppServices:
         self._runs_apps = True
         await self._start_ingress(nursery)
         tasks.start("services", self._shim_server.run)
-        nursery.start_soon(self._own.run)
+        tasks.start("gossip record", self._own.run)
         nursery.start_soon(self._remote_apps.run)
-        nursery.start_soon(self._leader.run)
+        tasks.start("scheduler", self._leader.run)
         tasks.start("published ports", self._ports.run)
         tasks.start("autoscaling", self._autoscaling.run)
         views, wait, note = self._mesh.views.view, self._mesh.pulse.reader(), self._mesh.events.add
         tasks.start("replica events", partial(watch_replicas, views, wait, note))
-        nursery.start_soon(self._scheduler.settle_debts, self._mesh.pulse.reader())
+        tasks.start("source copies", partial(self._scheduler.settle_debts, self._mesh.pulse.reader()))
         tasks.start("source mirror", partial(self._scheduler.mirror_sources, self._mesh.pulse.reader()))
 
     async def _start_ingress(self, nursery: trio.Nursery) -> None:
@@ -215,7 +215,7 @@ class AppServices:
             nursery.start_soon(self._start_ingress_late, nursery)
         await nursery.start(self._storage.run)
         self._start_features()
-        nursery.start_soon(self._untrusted_peers.run)
+        self._mesh.tasks.start("untrusted nodes", self._untrusted_peers.run)
         nursery.start_soon(self._api.watch_members)
         nursery.start_soon(self._core.vault_key.run)
         listeners = self._mesh.listeners

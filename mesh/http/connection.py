@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 
 import trio
 
+from mesh.faults import report_logged
 from mesh.http.exchange import Exchange, FastPathRequest, Handler, date, linger, see_off, send_bounded
 from mesh.http.http1 import RequestReader
 from mesh.http.limits import HttpLimits
@@ -262,6 +263,7 @@ class HttpConnection:
                 raise PeerGone("the client disconnected during the response") from None
             self._counts.failed += 1
             logger.exception("handling %s %r failed", exchange.request.method, exchange.request.path)
+            report_logged("an HTTP request", error)
             await exchange.fail()
         finally:
             if exchange.underway is not None:
@@ -369,8 +371,9 @@ class HttpConnection:
                 self._underway = shortcut(self, request)
         except OSError:
             pass  # the task will hit the same error and report it
-        except Exception:
+        except Exception as error:
             logger.exception("fast-path request handling failed")
+            report_logged("an HTTP request", error)
         if self._underway is None:
             stream.rouse()
         else:

@@ -16,6 +16,7 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError
+from mesh.faults import Isolation
 from mesh.http.admission import Admission, AdmittedConnection
 from mesh.http.backlog import Backlog
 from mesh.http.connection import Counts, HttpConnection, Shortcut
@@ -251,7 +252,7 @@ class HttpServer:
             stream.socket.close()
             return
         try:
-            with visitor.scope:
+            with Isolation("an HTTP connection"), visitor.scope:
                 try:
                     secured = await self._secure(stream, tls)
                 except OSError:  # this user's limit of epoll watches is reached

@@ -20,7 +20,8 @@ from typing import Any, cast
 import trio
 
 from mesh.dataclass import dataclass
-from mesh.errors import LIMIT, DeadlineError, FreecloudError, ProtocolError, RefusedError
+from mesh.errors import LIMIT, DeadlineError, FailedError, FreecloudError, ProtocolError, RefusedError
+from mesh.faults import Isolation
 from mesh.link.link_streams import MuxStream, StreamBroken
 from mesh.link.methods import ANSWER, FAILURE, RPC, Call, OpenTunnel, RequestT, ResponseT, deadline_in, failure_of
 from mesh.link.methods import Caller as Caller
@@ -281,8 +282,8 @@ class RpcServer:
                 return ANSWER + method.codec.encode(await self._methods[method.name][1](caller, request))
             except FreecloudError as error:
                 return self._failure(error)
-            except (OSError, BaseExceptionGroup) as error:
-                return self._failure(sole_error(error))
+            except (Exception, BaseExceptionGroup) as error:
+                return self._failure(self._error_for(question.method, error))
         return None
 
     def _read_question(self, trust: TrustStore, caller: Caller, question: UnaryRequest) -> tuple[Method[Any, Any], Any]:
@@ -290,6 +291,14 @@ class RpcServer:
         if method.lane is not question.lane:
             raise ProtocolError(f"{method.name} was called with the wrong priority")
         return method, method.codec.decode(question.request, method.request)
+
+    def _error_for(self, name: str, error: BaseException) -> FreecloudError:
+        """Return the error for a remote caller. A bug in an `early` method, as of Raft or gossip, stops the node."""
+        if name in self._methods and self._methods[name][0].early:
+            return sole_error(error)
+        with Isolation("a request from another node") as isolation:
+            return sole_error(error)
+        return FailedError("internal error on the remote node", why=isolation.failure, hint="see that node's log")
 
     def _failure(self, error: FreecloudError) -> bytes:
         self._failed += 1
@@ -360,8 +369,10 @@ class RpcServer:
                 raise _late(name)
         except FreecloudError as error:
             await self._fail(stream, error, deadline)
-        except (OSError, BaseExceptionGroup) as error:
-            await self._fail(stream, sole_error(error), deadline)
+        except StreamBroken:
+            raise
+        except (Exception, BaseExceptionGroup) as error:
+            await self._fail(stream, self._error_for(name, error), deadline)
 
     async def _answer_tunnel(
         self, trust: TrustStore, caller: Caller, kind: str, header: bytes, stream: MuxStream
@@ -385,11 +396,11 @@ class RpcServer:
             await self._fail_tunnel(tunnel, stream, error, caller.deadline)
         except trio.BrokenResourceError:
             stream.reset(ResetReason.FAILED)
-        except (OSError, BaseExceptionGroup) as error:
+        except (Exception, BaseExceptionGroup) as error:
             if all(isinstance(leaf, trio.BrokenResourceError) for leaf in leaves_of(error)):
                 stream.reset(ResetReason.FAILED)
             else:
-                await self._fail_tunnel(tunnel, stream, sole_error(error), caller.deadline)
+                await self._fail_tunnel(tunnel, stream, self._error_for(kind, error), caller.deadline)
 
     async def _fail_tunnel(
         self, tunnel: RemoteTunnel, stream: MuxStream, error: FreecloudError, deadline: float

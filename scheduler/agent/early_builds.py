@@ -14,6 +14,7 @@ import trio
 
 from consensus.ledger.records import Assignment, ReleaseState
 from mesh.errors import FreecloudError
+from mesh.faults import Isolation
 from scheduler.agent.context import ReplicaContext, fetch_source
 from scheduler.runtimes.messages import ReplicaPlan
 
@@ -47,7 +48,8 @@ class EarlyBuilds:
             if (run := state.runs.of(old.app).active("")) is not None and run.node == old.node:
                 continue  # the release command builds it here
             scope = self._begun[old.app, release] = trio.CancelScope()
-            with suppress(FreecloudError):  # a replica of the release reports the same error
+            # A replica of the release reports the same error.
+            with Isolation(f"a build of {old.app}"), suppress(FreecloudError):
                 plan = self._plan_for(Assignment(old.replica_id, old.app, release, old.node, old.index, 0, ""))
                 if plan.has_build:
                     fetch = partial(fetch_source, plan, self._around)
@@ -58,7 +60,8 @@ class EarlyBuilds:
     async def _fetch_image(self, plan: ReplicaPlan, scope: trio.CancelScope) -> None:
         from scheduler.agent.container_launch import find_image
 
-        with scope, suppress(FreecloudError, OSError):  # a replica of the release reports the same error
+        # A replica of the release reports the same error.
+        with Isolation(f"fetching the image of {plan.app}"), scope, suppress(FreecloudError, OSError):
             await find_image(plan, self._around)
 
     def cancel_all(self) -> None:

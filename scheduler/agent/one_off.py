@@ -21,6 +21,7 @@ from consensus.ledger.ledger_runs import ClaimRun, EndRun, RunChange, RunRecord,
 from consensus.ledger.records import Assignment
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, MissingError
+from mesh.faults import Isolation
 from mesh.loop.sleep import beat
 from mesh.versioned import Codec
 from scheduler import ports
@@ -109,6 +110,7 @@ class OneOff:
         started: Started | None = None,
     ) -> None:
         self.record = record
+        self.subject = f"{'a cron job' if record.job else 'the release command'} of {record.app}"
         self.started = started
         self._folder = folder
         self._ledger = ledger
@@ -129,8 +131,13 @@ class OneOff:
 
     async def run(self) -> None:
         """Run or adopt the command, and report its result."""
-        result = await self._start() if self.started is None else await self._adopt(self.started)
-        await release_volumes(self._around, self.record.app)
+        with Isolation(self.subject) as isolation:
+            result = await self._start() if self.started is None else await self._adopt(self.started)
+        with Isolation(self.subject):
+            if isolation.failure:
+                result = self._ended(RunState.FAILED, f"met an internal error on its node: {isolation.failure}")
+                await self._around.runtime.abandon(self._folder.run)
+            await release_volumes(self._around, self.record.app)
         self.finished.set()
         with suppress(ConflictError):  # the leader has ended the run already
             await _retry(lambda: self._propose(result))

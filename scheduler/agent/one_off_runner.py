@@ -10,6 +10,7 @@ import trio
 
 from consensus.ledger.ledger_runs import RunRecord
 from consensus.ledger.records import Assignment
+from mesh.faults import Isolation
 from mesh.names import NodeId
 from scheduler.agent.context import ReplicaContext, remove_folder
 from scheduler.agent.local_plan import runs_on, stop_reason
@@ -59,7 +60,8 @@ class OneOffRunner:
 
             started = await trio.to_thread.run_sync(read_started, ReplicaFolder(path))
             if started is None:
-                await self._remove(ReplicaFolder(path))
+                with Isolation("removing the folder of a run"):
+                    await self._remove(ReplicaFolder(path))
             else:
                 self._begin(nursery, started.run, started)
 
@@ -96,11 +98,12 @@ class OneOffRunner:
         nursery.start_soon(self._live, run, folder)
 
     async def _live(self, run: OneOff, folder: ReplicaFolder) -> None:
-        await run.run()
-        await self._remove(folder)
-        if run.record.app in self._ledger.state.apps:
-            logs = self._around.folders.logs
-            await trio.to_thread.run_sync(_prune_run_logs, logs, run.record, self.kept_logs() | self._runs.keys())
+        with Isolation(run.subject):
+            await run.run()
+            await self._remove(folder)
+            if run.record.app in self._ledger.state.apps:
+                logs = self._around.folders.logs
+                await trio.to_thread.run_sync(_prune_run_logs, logs, run.record, self.kept_logs() | self._runs.keys())
         self._reported.add(run.record.run_id)
         del self._runs[run.record.run_id]
         self._ended.set()

@@ -23,6 +23,7 @@ import trio
 
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.errors import FreecloudError, UnavailableError
+from mesh.faults import Isolation
 from mesh.loop.sleep import beat
 from scheduler import ports
 from scheduler.agent import evidence, replica_files
@@ -68,6 +69,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 START_S_MAX = 20.0
+
+RECOVER_AFTER_S = 1.0
+"""The pause after an unexpected exception, which keeps a failure of the recovery itself from becoming a busy loop."""
 
 LEAVE_S = 1.0
 """Between saying "stopping" and the drain: by then other nodes' ingress has heard it and sends nothing new. Gossip
@@ -268,9 +272,31 @@ class Replica:
 
     async def run(self) -> None:
         """Live until retired and stopped. Cancellation leaves the app to the next daemon, even while it stops."""
+        failure = ""
         with self._life:
-            await self._live()
+            while True:
+                with Isolation(f"a replica of {self.plan.app}") as isolation:
+                    if failure:
+                        await self._recover(failure)
+                    await self._live()
+                failure = isolation.failure
+                await trio.sleep(RECOVER_AFTER_S)
         await self._end()
+
+    async def _recover(self, failure: str) -> None:
+        """Stop the run that an unexpected exception has left unsupervised, and back off as after a crash."""
+        cause = Cause(f"internal error on its node: {failure}", crash=True, explained=True)
+        run, self._run, self._port = self._run, None, 0  # if stopping it fails too, the next attempt kills it
+        self._is_yielding, self._door_open = False, True
+        self._tell(ReplicaHealth.UNHEALTHY, cause.text)
+        if run is not None:
+            await run.stop(self.plan.stop.grace_s)
+        await self._around.runtime.abandon(self._folder.run)
+        await release_volumes(self._around, self.plan.app)
+        if self.plan.container is not None:
+            await self._insist(self._clear_container)
+        await self._note(cause.text)
+        await self._wait_before_restart(cause, None)
 
     async def _live(self) -> None:
         if self._record is None:

@@ -24,6 +24,7 @@ from consensus.ledger.records import Assignment
 from gossip.record import ReplicaReport
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError
+from mesh.faults import Isolation
 from mesh.loop.sleep import Sleep, next_beat
 from mesh.names import NodeId
 from scheduler.agent import replica_files
@@ -162,11 +163,10 @@ class Runner:
         records = await trio.to_thread.run_sync(self._look_around)
         async with trio.open_nursery() as nursery, self._source.watch() as changes:
             for replica_id, record in records.items():
+                with Isolation(f"adopting the replica {replica_id}"):
+                    await (self._around.builder.adopt_replica(record.plan) if record else self._forget(replica_id))
                 if record is not None:
-                    await self._around.builder.adopt_replica(record.plan)
                     self._begin(nursery, record.plan, record)
-                else:
-                    await self._forget(replica_id)
             if self._runs is not None:
                 await self._runs.adopt(nursery)
             if self._ledger is not None:
@@ -264,10 +264,13 @@ class Runner:
                 replica.hurry()  # its app was removed and deployed again
         self._refused.clear()
         for assignment in () if self._stopping else plan.start:
-            try:
-                self._begin(nursery, self._source.plan_for(assignment), None)
-            except FreecloudError as error:
-                self._refused[assignment.replica_id] = str(error)
+            with Isolation(f"a replica of {assignment.app}") as isolation:
+                try:
+                    self._begin(nursery, self._source.plan_for(assignment), None)
+                except FreecloudError as error:
+                    self._refused[assignment.replica_id] = str(error)
+            if isolation.failure:
+                self._refused[assignment.replica_id] = f"internal error: {isolation.failure}"
         if self._ledger is not None and not self._stopping:
             self._early.compare(nursery, self._ledger.state, assigned.values())
 
@@ -301,7 +304,12 @@ class Runner:
         self._on_change()
 
     async def _live(self, replica: Replica) -> None:
-        await replica.run()
+        what = f"stopping a replica of {replica.plan.app}"
+        with Isolation(what) as isolation:
+            await replica.run()
+        if isolation.failure:  # its folder may hold data of its volumes, so it stays until the daemon's next start
+            with Isolation(what):
+                await self._around.runtime.abandon(replica.folder.run)
         del self._replicas[replica.plan.replica_id]
         self._around.builder.forget_replica(replica.plan.replica_id)
         self._gone.set()
@@ -359,7 +367,8 @@ class Runner:
     async def _prune(self) -> None:
         while True:
             living = frozenset(self._replicas).union(() if self._runs is None else self._runs.kept_logs())
-            await trio.to_thread.run_sync(prune_logs, self._folders.logs, living, time.time())
+            with Isolation("removing old logs"):
+                await trio.to_thread.run_sync(prune_logs, self._folders.logs, living, time.time())
             await trio.sleep(PRUNE_EVERY_S)
 
     def _look_around(self) -> dict[str, ReplicaRecord | None]:

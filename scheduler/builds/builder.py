@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from mesh.errors import FailedError, FreecloudError, MissingError
+from mesh.faults import Isolation
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders, read_built, user_of, write_built
 from scheduler.builds import store
@@ -209,13 +210,14 @@ class Builder:
                     early.is_built = True
 
         async def run() -> None:
-            try:
-                with scope:
-                    await build()
-            except (FreecloudError, OSError) as error:
-                early.error = error
-            finally:
-                early.done.set()
+            with Isolation(f"a build of {plan.app}"):
+                try:
+                    with scope:
+                        await build()
+                except (FreecloudError, OSError) as error:
+                    early.error = error
+                finally:
+                    early.done.set()
 
         nursery.start_soon(run)
 
@@ -268,7 +270,8 @@ class Builder:
         """
         while True:
             self._prune_wanted = trio.Event()
-            with suppress(OSError):  # a full or failing disk, which the node reports itself; the next round retries
+            # The node reports a full or failing disk itself, and the next round retries.
+            with Isolation("removing old builds"), suppress(OSError):
                 await self.prune(frozenset(apps()))
             with trio.move_on_after(PRUNE_EVERY_S):
                 await self._prune_wanted.wait()

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from mesh.faults import report_logged
 from mesh.http.connection import HttpConnection
 from mesh.http.forwarding import Address, prefixed_fields, upstream_head
 from mesh.http.messages import Endpoints, Framing, RequestHead, ResponseHead, Via
@@ -197,8 +198,9 @@ class FastPathRequest:
             stream.acknowledge()
         except OSError:
             pass  # the task meets the same, and says so
-        except Exception:
+        except Exception as error:
             logger.exception("forwarding a response failed")
+            report_logged("an HTTP request", error)
         self._client.hand_over()
 
     def _pass_on(self, stream: ReplicaStream, upstream: Upstream, head: ResponseHead, body: bytes) -> None:

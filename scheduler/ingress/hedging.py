@@ -22,6 +22,7 @@ from functools import partial
 import trio
 
 from mesh.errors import FreecloudError
+from mesh.faults import Isolation, report_logged
 from mesh.http.disconnects import while_waited_for
 from mesh.http.exchange import Exchange
 from mesh.http.relay import RelayLimits, Upstream
@@ -166,8 +167,9 @@ class Hedging:
                 await self._listen(runner, runner.upstream, math.inf)
         except (FreecloudError, *BROKEN) as error:
             runner.detail = str(error) or "the replica is unreachable"
-        except Exception:
+        except Exception as error:
             logger.exception("request to a replica failed")  # one request's fault is not to end those of others
+            report_logged("an HTTP request", error)
             runner.detail = "the request to the replica failed"
         finally:
             runner.over.set()
@@ -205,7 +207,8 @@ class Hedging:
         try:
             with trio.move_on_after(wait_s):
                 await runner.over.wait()
-            self._account(runner, patient=wait_s > 0.0)
+            with Isolation("an HTTP request"):
+                self._account(runner, patient=wait_s > 0.0)
         except BaseException:
             self._balancer.release(runner.target)
             raise

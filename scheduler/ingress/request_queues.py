@@ -14,6 +14,7 @@ from typing import NamedTuple
 import trio
 
 from mesh.errors import FreecloudError, NoQuorumError, OutcomeUnknown
+from mesh.faults import Isolation
 from mesh.http.disconnects import while_waited_for
 from mesh.http.exchange import Exchange
 from mesh.http.relay import WATCH_AFTER_S
@@ -85,19 +86,21 @@ class RequestQueues:
             if route is not None and route.is_at_zero and self._wake_app is not None and not queue.is_waking:
                 queue.is_waking = True
                 self._nursery.start_soon(self._wake, self._wake_app, app, queue)
-            if route is not None and not route.ready and context.wake is not None:
-                any(context.wake(node, app) for node in route.sleeping)
-            queue.dispatch()
+            with Isolation(f"the request queue of {app}"):
+                if route is not None and not route.ready and context.wake is not None:
+                    any(context.wake(node, app) for node in route.sleeping)
+                queue.dispatch()
             await queue.wait_check()
         meter.on_room = None
         del self._queues[app]
 
     async def _wake(self, wake_app: WakeApp, app: str, queue: Queue) -> None:
-        try:
-            await wake_app(app)
-            queue.wake_error = None
-        except FreecloudError as error:
-            queue.wake_error = error
+        with Isolation(f"waking {app}"):
+            try:
+                await wake_app(app)
+                queue.wake_error = None
+            except FreecloudError as error:
+                queue.wake_error = error
         await trio.sleep(CHECK_EVERY_S)  # the routes follow the cluster state a moment later
         queue.is_waking = False
 

@@ -15,6 +15,7 @@ from consensus.ledger.records import App, Assignment, Release
 from gossip.members import MemberState
 from gossip.record import ReplicaReport
 from gossip.view import MemberView
+from mesh.faults import Isolation
 from mesh.names import NodeId
 from scheduler.ingress.routes import Endpoint, ReportedReplicas, RouteTable, Scaling, build_routes
 from scheduler.manifest.manifest import AppKind, Http, Manifest, decode_manifest
@@ -87,12 +88,16 @@ class RouteWatcher:
             with self._gossip.watch() as events:
                 nursery.start_soon(self._listen, entries)
                 nursery.start_soon(self._listen, events)
-                self._publish(self.table())
+                self._update()
                 task_status.started()
                 while True:
                     await self._woken.wait()
                     self._woken = trio.Event()
-                    self._publish(self.table())
+                    self._update()
+
+    def _update(self) -> None:
+        with Isolation("updating the routes"):  # the previous table stays until the next change
+            self._publish(self.table())
 
     def table(self) -> RouteTable:
         """The table of this moment."""

@@ -175,7 +175,7 @@ class Daemon:
         remove_groups(known)
         with suppress(OSError):  # the test may have removed the log
             log = Home(self.home).daemon_log.read_text(errors="replace")
-            found = re.findall(r"Traceback of the background task.*\n(?: .*\n)*(?!InjectedFault| ).*", log)
+            found = re.findall(r"Traceback of .*\n(?: .*\n)*(?!InjectedFault| ).*", log)
             TASK_FAILURES.extend(f"{self.name}: {text}" for text in found[:3])
 
     def get(self, app: str, path: str = "/", *, timeout: float = 10.0) -> tuple[int, dict[str, str], bytes]:

@@ -9,10 +9,10 @@ class InjectedFault(Exception):
     pass
 
 
-def environment(folder):
-    """Return the variables that make a daemon load this file as `sitecustomize`."""
+def environment(folder, source=__file__):
+    """Return the variables that make a daemon load this file, or another, as `sitecustomize`."""
     folder.mkdir(exist_ok=True)
-    (folder / "sitecustomize.py").write_text(Path(__file__).read_text())
+    (folder / "sitecustomize.py").write_text(Path(source).read_text())
     return {"PYTHONPATH": str(folder)}
 
 

@@ -22,6 +22,7 @@ from daemon.edge.untrusted.local_apps import LocalApps
 from daemon.local.headroom import Headroom
 from daemon.local.refusals import Refusals
 from mesh.errors import FreecloudError
+from mesh.faults import Isolation
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from scheduler.ingress.ingress import Ingress
@@ -137,6 +138,10 @@ class UntrustedGateway:
                     await self._peers.call(random.choice(linked), REPORT_DEMAND, report, deadline=deadline)
 
     def _publish(self) -> None:
+        with Isolation("updating the routes"):
+            self._set_routes()
+
+    def _set_routes(self) -> None:
         public = self._apps.orders.public if self._apps.orders else ()
         trusted = tuple(map(trusted_target, self._peers.dependable(self._peers.linked())))
         self._is_fresh &= not trusted

@@ -12,6 +12,7 @@ from daemon.edge.untrusted.order_sender import OrderSender
 from daemon.edge.untrusted.reports import AWAIT_REPORT, HOLD_S, AwaitReport, Liveness, Report, TokenBucket, check_report
 from mesh.backoff import Backoff
 from mesh.errors import FreecloudError, ProtocolError, UnavailableError
+from mesh.faults import Isolation
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
 
@@ -68,8 +69,12 @@ class Follower:
                 nursery.start_soon(self._keep_time)
                 nursery.start_soon(self._keep_ordered)
                 while True:
-                    with trio.CancelScope() as self._attempt:
+                    isolation = Isolation(f"reading the reports of untrusted node {self.node_id}")
+                    with isolation, trio.CancelScope() as self._attempt:
                         await self._follow()
+                    if isolation.failure:
+                        self._lose_source()
+                        await trio.sleep(RETRY_S_MAX)
 
     def stop(self) -> None:
         self._life.cancel()
@@ -100,11 +105,14 @@ class Follower:
                 if self.heard_at != heard_at:
                     backoff.reset()
                     break
-            if self.source is not None:
-                self.source = None
-                self.liveness.lost(trio.current_time())
-                self._changed()
+            self._lose_source()
             await trio.sleep(backoff.failed())
+
+    def _lose_source(self) -> None:
+        if self.source is not None:
+            self.source = None
+            self.liveness.lost(trio.current_time())
+            self._changed()
 
     async def _read(self, source: NodeId) -> None:
         """Take reports from one source until it fails."""
@@ -136,6 +144,13 @@ class Follower:
                 self._changed()
 
     async def _keep_ordered(self) -> None:
+        while True:
+            with Isolation(f"sending the orders of untrusted node {self.node_id}"):
+                await self._offer_orders()
+            await trio.sleep(OFFER_EVERY_S)
+            self._check_orders.set()
+
+    async def _offer_orders(self) -> None:
         """Offer orders whenever the report names others. That also repairs a node that was restarted or wiped."""
         pace = TokenBucket(OFFERS_BURST, OFFER_EVERY_S)
         while True:

@@ -29,6 +29,7 @@ from daemon.local.ready import say
 from daemon.sql.replica_secrets import replica_variables
 from daemon.sql.untrusted_tunnel import UntrustedTunnel
 from gossip.record import ReplicaHealth, ReplicaReport
+from mesh.faults import Isolation
 from mesh.http.streams import ByteStream
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
@@ -280,7 +281,7 @@ class LocalApps:
         while True:
             needed = {plan.bundle for plan in self._held.plans.values()}
             if self.orders is not None:
-                with suppress(OSError):  # a failing disk, which the node reports itself
+                with Isolation("removing old sources"), suppress(OSError):  # the node reports a failing disk itself
                     await self._bundles.keep_only(needed)
             await wait(trio.current_time() + KEPT_S_MIN if set(self._bundles.list()) - needed else inf)
 

@@ -25,6 +25,7 @@ from gossip.members import MemberState
 from gossip.record import ReplicaHealth
 from gossip.view import MemberView
 from mesh.errors import ExhaustedError, FreecloudError, RefusedError, UnavailableError
+from mesh.faults import Isolation
 from mesh.names import NodeId
 from mesh.peers.peers import LinkOpened, LinksLagged, Peers
 from mesh.rpc.server import Caller, RpcServer
@@ -151,6 +152,10 @@ class RemoteApps:
         return random.sample(trusted, min(FORWARDERS_MAX, len(trusted)))
 
     def _publish(self, node_id: NodeId) -> None:
+        with Isolation(f"reading the reports of untrusted node {node_id}"):
+            self._set_view(node_id)
+
+    def _set_view(self, node_id: NodeId) -> None:
         state = self._ledger.state
         follower, member = self._followers.get(node_id), state.members.get(node_id)
         if follower is None or member is None:

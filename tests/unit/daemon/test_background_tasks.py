@@ -6,8 +6,9 @@ from itertools import pairwise
 import pytest
 import trio
 
-from daemon.base.tasks import RESTART_MAX_S, STABLE_S, BackgroundTasks, warnings_of
+from daemon.base.tasks import REPEAT_S, RESTART_MAX_S, STABLE_S, BackgroundTasks, warnings_of
 from mesh.errors import DamagedError, FencedError
+from mesh.faults import Isolation
 from mesh.rpc.failures import leaves_of
 
 pytestmark = pytest.mark.autojump
@@ -65,6 +66,44 @@ async def test_fencing_and_damage_stop_the_node(error):
             tasks.start("metrics", lambda: fail(ExceptionGroup("both", [ValueError(), error])))
             await trio.sleep(60)
     assert leaves_of(raised.value) == [error]
+
+
+async def test_isolated_work_that_keeps_failing_is_reported_once_a_minute_without_its_message(caplog):
+    events, secret = [], "hunter2"
+    async with running(events) as tasks:
+        for _ in range(int(REPEAT_S) + 2):
+            with Isolation("a replica of web") as isolation:
+                await fail(KeyError(secret))
+            await trio.sleep(1)
+        [warning] = tasks.warnings()
+    assert warning.startswith(f"a replica of web failed with {isolation.failure};")
+    assert len(events) == caplog.text.count("Traceback of a replica of web") == 2
+    assert secret not in f"{caplog.text} {events} {warning}"
+
+
+@pytest.mark.parametrize("error", [FencedError("removed"), DamagedError("corrupt")])
+async def test_fencing_and_damage_pass_through_isolation(error):
+    async with running(events := []):
+        with pytest.raises(type(error)), Isolation("a build"):
+            raise error
+        with pytest.raises(ExceptionGroup) as raised, Isolation("a build"):
+            await fail(ExceptionGroup("both", [ValueError(), error]))
+    assert (leaves_of(raised.value), len(events)) == ([error], 1)
+
+
+async def test_isolation_does_not_absorb_a_cancellation_that_comes_with_a_failure():
+    async with running(events := []):
+        with trio.move_on_after(1) as scope, Isolation("a build"):
+            try:
+                await trio.sleep_forever()
+            except trio.Cancelled as cancelled:
+                raise BaseExceptionGroup("both", [cancelled, ValueError()]) from None
+    assert (scope.cancelled_caught, len(events)) == (True, 1)
+
+
+async def test_an_exception_that_nobody_would_report_is_not_suppressed():
+    with pytest.raises(KeyError), Isolation("a build"):
+        raise KeyError
 
 
 def test_a_feature_that_cannot_list_its_warnings_becomes_a_warning():

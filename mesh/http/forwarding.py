@@ -1,9 +1,9 @@
 """Header rewriting for the reverse proxy, in both directions. It does no I/O.
 
 To prevent spoofing, proxy headers that a client sends (X-Forwarded-*, Forwarded, X-Real-IP, X-Freecloud-*) are dropped,
-and the proxy writes its own. Only a trusted proxy's X-Forwarded-* headers are kept. Hop-by-hop headers, and those that
-Connection names, are dropped (RFC 9110 7.6.1). Only valid WebSocket upgrades pass, because h2c allows request
-smuggling.
+and the proxy writes its own. Only a trusted proxy's X-Forwarded-* headers are kept, and of its X-Forwarded-For only the
+entries from the visitor on, because the visitor wrote the earlier ones. Hop-by-hop headers, and those that Connection
+names, are dropped (RFC 9110 7.6.1). Only valid WebSocket upgrades pass, because h2c allows request smuggling.
 """
 
 from __future__ import annotations
@@ -46,8 +46,10 @@ def upstream_head(request: RequestHead, endpoints: Endpoints, address: Address, 
     if fields.onward is None:
         fields.onward = encode_lines(_passed_on(fields.headers))
     client = endpoints.client[0] if endpoints.client is not None else "127.0.0.1"
+    if client.startswith("::ffff:") and "." in client:  # an IPv4 client of a dual-stack listener
+        client = client.removeprefix("::ffff:")
     if endpoints.is_proxy:
-        told = _told_for_proxy(request, client, endpoints.scheme, address)
+        told = _told_for_proxy(request, ", ".join(endpoints.forwarded_for) or client, endpoints.scheme, address)
     else:
         told = _told(client, endpoints.scheme, request.host, address.prefix, address.extra)
     framing, length = body
@@ -82,9 +84,10 @@ def _told(client: str, scheme: str, host: bytes, prefix: bytes, extra: tuple[tup
     return encode_lines([*_own_fields(client, scheme, host, prefix).items(), *extra])
 
 
-def _told_for_proxy(request: RequestHead, client: str, scheme: str, address: Address) -> bytes:
-    """Encode the headers added to a request from a trusted proxy, whose X-Forwarded-* values take precedence."""
-    fields = _own_fields(client, scheme, request.host, b"") | forwarded_fields(request)
+def _told_for_proxy(request: RequestHead, clients: str, scheme: str, address: Address) -> bytes:
+    """Encode the headers added to a request from a trusted proxy, whose other X-Forwarded-* values are kept."""
+    fields = _own_fields(clients, scheme, request.host, b"") | forwarded_fields(request)
+    fields[b"x-forwarded-for"] = clients.encode()
     if address.prefix:
         fields[b"x-forwarded-prefix"] = _proxy_prefix(fields) + address.prefix
     return encode_lines([*fields.items(), *address.extra])

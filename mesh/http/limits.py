@@ -73,6 +73,7 @@ class HttpLimits:
     backlog_s: float = 0.25  # the longest wait in the accept queue while clients are abandoning it
     connections_max: int = 10_000
     connections_an_address_max: int = 100  # loopback and trusted proxies are exempt
+    visitor_wait_s: float = 30.0  # on a gateway, a proxied request's wait while its visitor has that many open
     trusted_proxies: tuple[IPv4Network | IPv6Network, ...] = ()  # their X-Forwarded-* headers are trusted
     gateway: GatewayMode | None = None
     descriptors_kept: int = KEPT  # reserved file descriptors, which this server's connections never use

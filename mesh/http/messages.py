@@ -132,6 +132,7 @@ class Endpoints:
     is_proxy: bool = False  # the client is one of the server's trusted proxies
     via: Via | None = None  # set if each request names its visitor
     visitor: str = ""  # the address that one request names; `client` then has it too
+    forwarded_for: tuple[str, ...] = ()  # the visitor, and the trusted proxies that X-Forwarded-For lists after it
     gateway: str = ""  # the node id, for `Via.GATEWAY`
     visitor_header: bytes = b""  # for `Via.EDGE`, the header that the edge overwrites with the visitor's address
 

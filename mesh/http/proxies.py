@@ -10,10 +10,19 @@ from mesh.http.messages import Endpoints, RequestHead, tokens_of
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
+def plain_address(address: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+    """Parse an IP address without its zone. A dual-stack listener reports 10.0.0.1 as ::ffff:10.0.0.1.
+
+    Raises:
+        ValueError: It is not an IP address.
+    """
+    parsed = ipaddress.ip_address(address.partition("%")[0])
+    return getattr(parsed, "ipv4_mapped", None) or parsed
+
+
 def is_within(address: str, networks: Iterable[Network]) -> bool:
     """Check whether the address of a connection's peer belongs to one of the networks."""
-    parsed = ipaddress.ip_address(address.partition("%")[0])
-    plain = getattr(parsed, "ipv4_mapped", None) or parsed  # a dual-stack listener reports ::ffff:10.0.0.1
+    plain = plain_address(address)
     return any(plain in network for network in networks)
 
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import socket
 import ssl
-from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import replace
@@ -28,6 +27,7 @@ from mesh.http.proxies import is_within
 from mesh.http.reactor import Reactor, reacting
 from mesh.http.streams import ByteStream, SocketByteStream, TlsStream, endpoints_of
 from mesh.http.tls_choice import ChooseContext, choose_context, is_local_plain
+from mesh.http.visitor_limit import VisitorLimit
 from mesh.http.visitors import counted_address, is_private
 from mesh.loop.accepting import accept_all
 
@@ -81,7 +81,8 @@ class HttpServer:
     ) -> None:
         self._is_exempt = is_exempt
         if limits.gateway is not None:
-            handler = _limiting_visitors(handler, limits.connections_an_address_max)
+            visitors = VisitorLimit(handler, limits)
+            handler, shortcut = visitors.handle, shortcut and visitors.guard(shortcut)
         handler = handler if shed is None else _shedding(handler, shed)
         self._handler = handler if reserved is None else _reserving(handler, reserved)
         self._shortcut = shortcut if shortcut is None or shed is None else _unless(shed, shortcut)
@@ -309,7 +310,7 @@ def _with_proxies(endpoints: Endpoints, limits: HttpLimits) -> Endpoints:
     if gateway is not None and gateway.is_https:
         endpoints = replace(endpoints, scheme="https")
     if limits.trusted_proxies and is_within(peer, limits.trusted_proxies):
-        return replace(endpoints, is_proxy=True, via=None if gateway is None else Via.PROXY)
+        return replace(endpoints, is_proxy=True, via=Via.PROXY)
     if gateway is not None and gateway.private_peers_are_edge and is_private(peer):
         return replace(endpoints, via=Via.EDGE, visitor_header=gateway.visitor_header)
     return endpoints
@@ -319,32 +320,6 @@ def _reserving(handler: Handler, reserved: Handler) -> Handler:
     async def handle(exchange: Exchange) -> None:
         is_reserved = exchange.request.path.startswith(RESERVED_PREFIX) and exchange.endpoints.via is not Via.GATEWAY
         await (reserved if is_reserved else handler)(exchange)
-
-    return handle
-
-
-def _limiting_visitors(handler: Handler, requests_max: int) -> Handler:
-    """Wrap a handler to reject, with 429, a client behind a proxy that has too many concurrent requests.
-
-    The limit equals the number of connections that a direct client may have.
-    """
-    requests: Counter[str] = Counter()
-
-    async def handle(exchange: Exchange) -> None:
-        address = counted_address(exchange.endpoints) if exchange.endpoints.visitor else ""
-        if not address:
-            await handler(exchange)
-            return
-        if requests[address] >= requests_max:
-            what, why = "too many requests from this address", f"the limit is {requests_max} at a time"
-            raise HttpRefused(what, status=429, why=why, code="limit.connections-an-address")
-        requests[address] += 1
-        try:
-            await handler(exchange)
-        finally:
-            requests[address] -= 1
-            if not requests[address]:
-                del requests[address]
 
     return handle
 

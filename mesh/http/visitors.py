@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from dataclasses import replace
 from functools import lru_cache
 
 from mesh.http.messages import Endpoints, RequestHead, Via, tokens_of
-from mesh.http.proxies import Network, is_within
+from mesh.http.proxies import Network, is_within, plain_address
 from mesh.security.handshake_limits import LOOPBACK, source_of
 
 VISITOR_FIELD = b"x-freecloud-visitor"
@@ -36,7 +35,7 @@ def visitor_endpoints(request: RequestHead, endpoints: Endpoints, proxies: tuple
 def claimed_address(request: RequestHead) -> str:
     """Return the client address that the last X-Forwarded-For entry claims, or "". Any client can forge it."""
     hops = _hops(request)
-    return _address(hops[-1]) if hops else ""
+    return hop_address(hops[-1]) if hops else ""
 
 
 def counted_address(endpoints: Endpoints) -> str:
@@ -53,8 +52,7 @@ def counted_address(endpoints: Endpoints) -> str:
 
 def is_private(address: str) -> bool:
     """Check whether an IP address is outside the public internet, as the addresses inside a provider's network are."""
-    parsed = ipaddress.ip_address(address.partition("%")[0])
-    return not (getattr(parsed, "ipv4_mapped", None) or parsed).is_global
+    return not plain_address(address).is_global
 
 
 def _named_by_edge(request: RequestHead, endpoints: Endpoints) -> tuple[bytes, ...]:
@@ -67,7 +65,7 @@ def _named_by_edge(request: RequestHead, endpoints: Endpoints) -> tuple[bytes, .
 
 @lru_cache(maxsize=256)
 def _is_public(hop: bytes) -> bool:
-    address = _address(hop)
+    address = hop_address(hop)
     return bool(address) and not is_private(address)
 
 
@@ -80,22 +78,24 @@ def _resolve(endpoints: Endpoints, hops: tuple[bytes, ...], proxies: tuple[Netwo
     """Return the endpoints with the client set to the last X-Forwarded-For hop that is not a proxy."""
     if scheme in (b"http", b"https"):
         endpoints = replace(endpoints, scheme=scheme.decode())
-    visitor = ""
+    chain: list[str] = []
     for hop in reversed(hops):
-        if not (address := _address(hop)):
+        if not (address := hop_address(hop)):
             break
-        visitor = address
+        chain.insert(0, address)
         if not (is_private(address) if endpoints.via is Via.EDGE else is_within(address, proxies)):
             break
-    return replace(endpoints, client=(visitor, 0), visitor=visitor) if visitor else endpoints
+    if not chain:
+        return endpoints
+    return replace(endpoints, client=(chain[0], 0), visitor=chain[0], forwarded_for=tuple(chain))
 
 
-def _address(hop: bytes) -> str:
+def hop_address(hop: bytes) -> str:
     """Return the IP address of one X-Forwarded-For entry without its port, or "" if the entry is invalid."""
     text = hop.decode("latin-1")
     if found := _WITH_PORT.fullmatch(text):
         text = found[1] or found[2] or ""
     try:
-        return str(ipaddress.ip_address(text.partition("%")[0]))
+        return str(plain_address(text))
     except ValueError:
         return ""

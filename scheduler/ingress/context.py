@@ -11,6 +11,7 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.http.limits import HttpLimits
+from mesh.http.proxies import Network
 from mesh.http.relay import RelayLimits
 from mesh.names import NodeId
 from scheduler.ingress.balance import IN_FLIGHT_MAX, RETRIES_PERCENT, Balancer, RetryBudget
@@ -28,7 +29,7 @@ HELD_MAX = 100
 """Requests that may wait for a replica that is coming, all apps together: as many as one replica may have."""
 
 WAKE_HOLD_S = 30.0
-"""A request's wait for a node that sleeps, for a gateway's link, or for a replica of an autoscaled app."""
+"""A request's wait for a node that sleeps, for a gateway's link, or for a place at a replica."""
 
 HOLD_FIELD = b"x-freecloud-hold-ms"
 """The part of `WAKE_HOLD_S` that is left when a gateway passes a request on."""
@@ -53,6 +54,7 @@ class IngressConfig:
     in_flight_max: int = IN_FLIGHT_MAX  # at one replica
     uploads_percent: int = UPLOADS_PERCENT  # of these
     uploads_bytes_a_second: int = CROWD_BYTES_A_SECOND  # of many together, while others ask
+    inside: tuple[Network, ...] | None = None  # the visitors who get private apps; None treats all visitors alike
     http: HttpLimits = field(default_factory=HttpLimits)
     relay: RelayLimits = field(default_factory=RelayLimits)
 

@@ -21,13 +21,11 @@ class Meter:
     A request waits from `begin` until `add_waiting(now, -1)`, and ends with `close`.
     """
 
-    __slots__ = ("_waiting", "begun", "on_room", "open", "refused", "waiting_s")
+    __slots__ = ("_waiting", "begun", "open", "refused", "waiting_s")
 
     def __init__(self) -> None:
         self.begun = self.refused = self.open = self._waiting = 0
         self.waiting_s = 0.0  # end times minus start times, so it is complete only in `take`
-        self.on_room: Callable[[], None] | None = None
-        """Set while requests are held, and called when a replica may have room for one."""
 
     def begin(self, now: float) -> None:
         self.begun += 1
@@ -39,13 +37,8 @@ class Meter:
         self._waiting += requests
         self.waiting_s -= requests * now
 
-    def note_room(self) -> None:
-        if self.on_room is not None:
-            self.on_room()
-
     def close(self) -> None:
         self.open -= 1
-        self.note_room()
 
     def take(self, now: float) -> Demand:
         demand = Demand(max(0.0, self.waiting_s + self._waiting * now), self.refused, self.begun, self.open)
@@ -58,6 +51,13 @@ class Demands:
 
     def __init__(self) -> None:
         self.meters: dict[str, Meter] = {}
+        self.on_room: dict[str, Callable[[], None]] = {}
+        """Has an entry for every app, autoscaled or not, while requests are held for it."""
+
+    def note_room(self, app: str) -> None:
+        """Tell the app's held requests, if it has any, that a replica may have room for one."""
+        if self.on_room and (dispatch := self.on_room.get(app)) is not None:
+            dispatch()
 
     def follow(self, apps: Collection[str]) -> None:
         """Measure these apps, and no others, from now on."""

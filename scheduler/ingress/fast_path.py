@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Callable
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
@@ -17,18 +18,17 @@ import trio
 from mesh.faults import report_logged
 from mesh.http.connection import HttpConnection
 from mesh.http.forwarding import Address, prefixed_fields, upstream_head
-from mesh.http.messages import Endpoints, Framing, RequestHead, ResponseHead, Via
+from mesh.http.messages import Endpoints, Framing, RequestHead, ResponseHead
 from mesh.http.relay import Upstream
 from mesh.http.server import RESERVED_PREFIX
 from mesh.http.visitors import visitor_endpoints
-from scheduler.ingress.balance import Balancer, RetryBudget
+from scheduler.ingress.context import IngressContext
 from scheduler.ingress.demand import Meter
 from scheduler.ingress.local import ReplicaStream
-from scheduler.ingress.public_names import CHALLENGE_PATH, PublicNames, needs_https
+from scheduler.ingress.public_names import CHALLENGE_PATH, needs_https
 from scheduler.ingress.request_log import End, RequestLog, RequestRecord
-from scheduler.ingress.routes import AppMatch, RouteTable, Target, find_app
+from scheduler.ingress.routes import AppMatch, Target, find_app
 from scheduler.ingress.sticky import named_replica, token_in
-from scheduler.ingress.upstreams import UpstreamPool
 
 if TYPE_CHECKING:
     from mesh.tracing.context import TraceContext
@@ -44,44 +44,47 @@ NO_BODY = (Framing.NONE, 0)
 
 
 class IngressFastPath:
-    """Forwards simple GET requests on the fast path, sharing the ingress's balancer, pool and request log."""
+    """Forwards simple GET requests on the fast path, sharing the ingress's balancer, pool and request log.
+
+    Args:
+        shared: Any context of the ingress, for the parts that all of them share.
+        context_for: Returns the context with the routes that a request's visitor may use.
+    """
 
     def __init__(
         self,
-        names: PublicNames,
-        pool: UpstreamPool,
-        balancer: Balancer,
-        budget: RetryBudget,
+        shared: IngressContext,
+        context_for: Callable[[RequestHead, Endpoints], IngressContext],
         accounts: RequestLog,
         *,
         is_gateway: bool = False,
     ) -> None:
         self._left_paths = (CHALLENGE_PATH, RESERVED_PREFIX) if is_gateway else (CHALLENGE_PATH,)
-        self.routes = RouteTable()
-        self.names = names
-        self.pool = pool
-        self.balancer = balancer
+        self._context_for = context_for
+        self._proxies = shared.config.http.trusted_proxies
+        self._budget = shared.budget
+        self.pool = shared.pool
+        self.balancer = shared.balancer
+        self.demands = shared.demands
         self.accounts = accounts
         self.tracer: IngressTracer | None = None
-        self.meters: dict[str, Meter] = {}
-        self._budget = budget
 
     def take(self, client: HttpConnection, request: RequestHead) -> FastPathRequest | None:
         """Pass the request on, if it is one of the many; None leaves it to the ingress."""
         if request.method != "GET":
             return None
-        hosts = self.names.hosts
-        asked = find_app(request.host, request.path, self.names.suffixes, hosts)
-        if not isinstance(asked, AppMatch) or (route := self.routes.apps.get(asked.app)) is None:
-            return None
         endpoints = client.endpoints
-        if hosts:  # always so on a gateway
-            if request.path.startswith(self._left_paths) or needs_https(
-                asked, request, endpoints, self.names.secure_host
-            ):
-                return None
-            if endpoints.via is Via.EDGE:
-                endpoints = visitor_endpoints(request, endpoints, ())
+        if endpoints.via is not None:
+            endpoints = visitor_endpoints(request, endpoints, self._proxies)
+        context = self._context_for(request, endpoints)
+        names = context.names
+        asked = find_app(request.host, request.path, names.suffixes, names.hosts)
+        if not isinstance(asked, AppMatch) or (route := context.routes.apps.get(asked.app)) is None:
+            return None
+        if names.hosts and (  # a gateway always has some
+            request.path.startswith(self._left_paths) or needs_https(asked, request, endpoints, names.secure_host)
+        ):
+            return None
         now, targets = client.now, route.ready
         if route.http is not None and route.http.sticky:
             if (named := named_replica(token_in(request, route.name), targets)) is None:
@@ -93,9 +96,9 @@ class IngressFastPath:
         self.accounts.begin()
         self._budget.note_request(now)
         self.balancer.begin(target)
-        taken = FastPathRequest(self, client, endpoints, request, asked, target, now)
+        taken = FastPathRequest(self, context, client, endpoints, request, asked, target, now)
         if route.scaling is not None:
-            meter = taken.meter = self.meters[route.name]
+            meter = taken.meter = self.demands.meters[route.name]
             meter.begin(now)
         if self.tracer is not None:
             taken.trace = self.tracer.sample(now, request)
@@ -119,6 +122,7 @@ class FastPathRequest:
         "asked",
         "at_ms",
         "began",
+        "context",
         "meter",
         "request",
         "target",
@@ -128,6 +132,7 @@ class FastPathRequest:
     def __init__(
         self,
         shortcut: IngressFastPath,
+        context: IngressContext,
         client: HttpConnection,
         endpoints: Endpoints,
         request: RequestHead,
@@ -140,6 +145,7 @@ class FastPathRequest:
         self._endpoints = endpoints
         self._upstream: Upstream | None = None
         self._stream: ReplicaStream | None = None
+        self.context = context
         self.request = request
         self.asked = asked
         self.target = target
@@ -218,6 +224,7 @@ class FastPathRequest:
         if self.meter is not None:
             self.meter.add_waiting(now, -1)
             self.meter.close()
+        self._shortcut.demands.note_room(target.app)
         self._shortcut.accounts.end(
             RequestRecord(
                 self.at_ms,

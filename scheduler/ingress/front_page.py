@@ -1,4 +1,4 @@
-"""The HTML list of public apps that a gateway (an internet-facing node) shows at `/` if there are several."""
+"""The HTML list of public apps that an outside visitor gets at `/` if there are several."""
 
 from __future__ import annotations
 

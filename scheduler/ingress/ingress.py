@@ -15,9 +15,10 @@ import trio
 
 from mesh.http.exchange import Exchange, Handler
 from mesh.http.head import LENGTH_MAX
-from mesh.http.messages import Endpoints, HttpRefused, PeerGone
+from mesh.http.messages import Endpoints, HttpRefused, PeerGone, RequestHead, Via
 from mesh.http.server import HttpServer, HttpStatistics, Shed
 from mesh.http.streams import BROKEN, ByteStream
+from scheduler.ingress.access import InsideRule
 from scheduler.ingress.balance import Balancer, RetryBudget, TargetStatistics
 from scheduler.ingress.context import IngressConfig, IngressContext, Wake, WakeApp
 from scheduler.ingress.demand import Demands
@@ -26,7 +27,7 @@ from scheduler.ingress.hedging import Hedging
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.public_names import PublicNames, names_of_apps
 from scheduler.ingress.request_log import End, IngressStatistics, RequestLog, RequestRecord
-from scheduler.ingress.routes import AppRoute, RouteTable, Target
+from scheduler.ingress.routes import AppRoute, RouteTable, Target, host_name
 from scheduler.ingress.serving import ProxyRequest
 from scheduler.ingress.uploads import Uploads
 from scheduler.ingress.upstreams import UpstreamPool, Upstreams
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
 
 
 class Ingress:
-    """Serves every app of the mesh on this node's ingress port, or only the public apps if the node is a gateway.
+    """Serves the apps of the mesh on this node's ingress port. `context_for` decides which ones a visitor gets.
 
     Args:
         rng: The balancer's source of randomness.
@@ -80,9 +81,9 @@ class Ingress:
         self._all = IngressContext(*shared, names=PublicNames(suffixes=config.suffixes))
         self._public = IngressContext(*shared, is_public=True, not_retried=self._all.not_retried)
         self.context = self._all if gateway is None else self._public
-        self._shortcut = IngressFastPath(
-            self.context.names, self.pool, self.balancer, self.budget, self.accounts, is_gateway=gateway is not None
-        )
+        self._is_gateway = gateway is not None
+        self._inside = None if config.inside is None else InsideRule(config.inside)
+        self._shortcut = IngressFastPath(self.context, self.context_for, self.accounts, is_gateway=self._is_gateway)
         # The body limit depends on the app, so `ProxyRequest` applies it.
         limits = replace(config.http, body_bytes_max=LENGTH_MAX, allows_raw_targets=True)
         self._server = HttpServer(
@@ -103,7 +104,6 @@ class Ingress:
         self._public.reroute(replace(routes, apps=routes.public, endpoints={}))
         scaled = (*routes.apps.values(), *(endpoint.route for endpoint in routes.endpoints.values()))
         self.demands.follow({route.name for route in scaled if route.scaling is not None})
-        self._shortcut.meters = self.demands.meters
         self._share()
         if self._holding is not None:
             self._holding.dispatch()
@@ -128,16 +128,31 @@ class Ingress:
         self._share()
 
     def _share(self) -> None:
-        """Derive the public apps' names, and give the fast path what the port serves."""
+        """Derive the public apps' names."""
         self._public.names = names_of_apps(self._all.names, self._public.routes.apps)
-        self._shortcut.routes, self._shortcut.names = self.context.routes, self.context.names
+
+    def context_for(self, request: RequestHead, endpoints: Endpoints) -> IngressContext:
+        """Return the routes and names that a request's visitor may use: those of all apps, or of the public ones.
+
+        One connection from a proxy carries many visitors, so every request is decided anew.
+        """
+        if endpoints.via is not None and endpoints.via is not Via.PROXY:
+            return self._public
+        if self._inside is None:
+            return self.context
+        if self._inside.admits(request, endpoints):
+            return self._all
+        names, host = self._all.names, host_name(request.host)
+        # A host that names an app decides alone, so no path leads from there to another app.
+        is_own_domain = host in names.own_domains and names.hosts[host].app in self._all.routes.apps
+        return self._all if is_own_domain and not self._is_gateway else self._public
 
     def private_copy(self, target: Target) -> Ingress:
         """Return an ingress with the same host names and its own counters, which reaches only this replica.
 
         It keeps no connection open, so it need not be run.
         """
-        copy = Ingress(self.config, self._upstreams, random.Random())
+        copy = Ingress(replace(self.config, inside=None), self._upstreams, random.Random())
         copy.set_routes(RouteTable({target.app: AppRoute(target.app, (target,), (), 0)}))
         copy.set_names(self._all.names)
         copy.pool.drop_others(())
@@ -184,7 +199,7 @@ class Ingress:
         assert taken is None or isinstance(taken, FastPathRequest)
         if taken is None:
             self.accounts.begin()
-        context = self.context if exchange.endpoints.via is None else self._public
+        context = self.context_for(exchange.request, exchange.endpoints) if taken is None else taken.context
         tracer = self._shortcut.tracer
         serving = (tracer and tracer.serving(context, exchange, taken)) or self._serving(context, exchange, taken)
         try:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Container, Mapping
 from dataclasses import field, replace
 
 from mesh.dataclass import dataclass
@@ -23,6 +23,7 @@ class PublicNames:
     https_port: int = 0  # of this node; 0 if it serves no HTTPS
     answer_challenge: Callable[[str, str], Awaitable[str | None]] | None = None  # takes the name and the token
     secure_host: str = ""  # the host of this gateway's public URL, once the node has a certificate for it
+    own_domains: Container[str] = ()  # the hosts that were given to an app, and do not come from a suffix
 
 
 def names_of_apps(names: PublicNames, apps: Collection[str]) -> PublicNames:

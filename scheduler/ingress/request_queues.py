@@ -1,7 +1,7 @@
-"""Holds the requests of an autoscaled app until a replica can take them, and wakes an app that is scaled to zero.
+"""Holds an app's requests until a replica can take them, and wakes an app that is scaled to zero.
 
 Each app has one queue. A free place at a replica is reserved for the oldest request that can use it, so a thousand held
-requests do not all run whenever one place is free. Only an ingress with an autoscaled app imports this module.
+requests do not all run whenever one place is free. An ingress imports this module when it first holds a request.
 """
 
 from __future__ import annotations
@@ -19,7 +19,6 @@ from mesh.http.disconnects import while_waited_for
 from mesh.http.exchange import Exchange
 from mesh.http.relay import WATCH_AFTER_S
 from scheduler.ingress.context import IngressContext, WakeApp
-from scheduler.ingress.demand import Meter
 from scheduler.ingress.request_log import End
 from scheduler.ingress.routes import AppRoute, Target
 
@@ -49,7 +48,7 @@ class Refusal(NamedTuple):
 
 
 class RequestQueues:
-    """The per-app queues of requests that wait for a replica of an autoscaled app.
+    """The per-app queues of requests that wait for a replica.
 
     Args:
         context: The state of the ingress, with the routes of all apps.
@@ -74,13 +73,13 @@ class RequestQueues:
     def _queue(self, app: str) -> Queue:
         if app not in self._queues:
             self._queues[app] = Queue()
-            self._nursery.start_soon(self._serve_queue, app, self._context.demands.meters.get(app) or Meter())
+            self._nursery.start_soon(self._serve_queue, app)
         return self._queues[app]
 
-    async def _serve_queue(self, app: str, meter: Meter) -> None:
+    async def _serve_queue(self, app: str) -> None:
         """Dispatch, and wake what the requests wait for, until the queue is empty."""
         queue, context = self._queues[app], self._context
-        meter.on_room = queue.dispatch
+        context.demands.on_room[app] = queue.dispatch
         while queue.holds or queue.reserved:
             route = context.routes.apps.get(app)
             if route is not None and route.is_at_zero and self._wake_app is not None and not queue.is_waking:
@@ -91,8 +90,7 @@ class RequestQueues:
                     any(context.wake(node, app) for node in route.sleeping)
                 queue.dispatch()
             await queue.wait_check()
-        meter.on_room = None
-        del self._queues[app]
+        del context.demands.on_room[app], self._queues[app]
 
     async def _wake(self, wake_app: WakeApp, app: str, queue: Queue) -> None:
         with Isolation(f"waking {app}"):
@@ -106,7 +104,7 @@ class RequestQueues:
 
 
 class Queue:
-    """The HTTP requests that wait for a free replica of one autoscaled app, oldest first."""
+    """The HTTP requests that wait for a free replica of one app, oldest first."""
 
     def __init__(self) -> None:
         self.holds: dict[Hold, None] = {}
@@ -149,7 +147,7 @@ class Queue:
 
 
 class Hold:
-    """Keeps one HTTP request queued until a replica of its autoscaled app can take it.
+    """Keeps one HTTP request queued until a replica of its app can take it.
 
     The request waits again if the replica that it got cannot be reached.
     """
@@ -170,13 +168,13 @@ class Hold:
         self._since = trio.current_time()
         self._skipped: dict[Target, float] = {}  # until when
         self._place: Target | None = None
-        self._was_held = self._found_queue_full = False
+        self._found_queue_full = False
         self._wake_error: FreecloudError | None = None
         self.is_upload = False
         self.released = trio.Event()
 
-    def skip(self, target: Target) -> None:
-        self._skipped[target] = trio.current_time() + TRY_AGAIN_S
+    def skip(self, target: Target, for_s: float = TRY_AGAIN_S) -> None:
+        self._skipped[target] = trio.current_time() + for_s
 
     def is_selective(self, now: float) -> bool:
         """Check whether the request may leave a free place unused, because it skips a replica or stays on one."""
@@ -199,7 +197,7 @@ class Hold:
         if len(queue.holds) >= HELD_PER_APP_MAX:
             self._found_queue_full = True
             return None
-        self._was_held, self.released = True, trio.Event()
+        self.released = trio.Event()
         queue.holds[self] = None
         try:
             await self._wait()
@@ -223,13 +221,13 @@ class Hold:
     def is_in_vain(self, now: float, wake_error: FreecloudError | None) -> bool:
         """Check, when no replica can take the request, whether waiting would not change that."""
         route = self._route()
-        if route is None or route.scaling is None:
+        if route is None:
             return True
         if route.is_at_zero:
             return wake_error is not None and now >= self._since + NO_QUORUM_S
         if self._has_untried(route, now):  # they are full
-            return not self._was_held and len(route.ready) >= route.scaling.maximum
-        return route.is_failing
+            return False
+        return route.scaling is None or route.is_failing
 
     def refusal(self) -> Refusal | None:
         """Explain why `find` returned None. Return None if the app's replicas were busy or unreachable."""
@@ -273,7 +271,7 @@ class Hold:
         for targets in () if route is None else (route.ready, route.suspected):
             usable = [target for target in targets if target not in skipped and context.pool.has_room(target)]
             if self.is_upload:
-                usable = list(filter(context.uploads.has_room, usable))
+                usable = context.uploads.choices(usable, self._exchange)
             if (target := context.balancer.choose(now, usable)) is not None:
                 return target
         return None

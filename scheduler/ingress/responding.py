@@ -1,4 +1,4 @@
-"""The responses that the ingress writes itself: errors, redirects, ACME challenges and a gateway's front page."""
+"""The responses that the ingress writes itself: errors, redirects, ACME challenges and the list of public apps."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from mesh.http.exchange import Exchange
 from mesh.http.forwarding import SAFE_METHODS
-from mesh.http.messages import Headers
+from mesh.http.messages import Headers, Via
 from mesh.http.relay import Outcome, RelayLimits, RelayStatus
 from mesh.http.responses import problem
 from scheduler.ingress import front_page, waking_page
@@ -94,7 +94,7 @@ class IngressResponder:
         await self._answer(End.NO_APP, 404, title, "ingress.no-app", hint=hint)
 
     async def _answer_visitor(self, asked: AppMatch | None) -> None:
-        """Answer a gateway's visitor who names no public app. Nothing here depends on whether a private one exists."""
+        """Answer an outside visitor who names no public app. Nothing here depends on whether a private one exists."""
         request, apps = self._request, sorted(self._context.routes.apps)
         is_front = request.path == b"/" and request.method in ("GET", "HEAD")
         names_an_app = asked is not None or host_name(request.host).endswith(".localhost")
@@ -102,6 +102,8 @@ class IngressResponder:
             self._app = asked.app if asked is not None else ""
             title = f"app {self._app} not found" if self._app else "this URL does not match any app"
             hint = "a gateway serves only apps with `public: true`, at /apps/NAME/ and at their domains"
+            if self._context.config.http.gateway is None and self._exchange.endpoints.via is not Via.GATEWAY:
+                hint = "outside visitors get only apps with `public: true`, and other apps at their own domains"
             await self._answer(End.NO_APP, 404, title, "ingress.no-app", hint=hint)
         elif len(apps) == 1:
             await self._redirect(Redirect(PATH_PREFIX + apps[0].encode() + b"/"), 302)

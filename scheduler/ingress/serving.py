@@ -172,6 +172,7 @@ class ProxyRequest(IngressResponder):
                 self._count_as_waiting(False)
                 meter.refused += self.end is End.BUSY
                 meter.close()
+            self._context.demands.note_room(self._app)
 
     def _apply_settings(self) -> None:
         """Apply the app's `sticky` and `http` keys to this request.
@@ -229,17 +230,18 @@ class ProxyRequest(IngressResponder):
         self._search_until = trio.current_time() + self._context.config.connect_s
 
     async def _find(self) -> Target | None:
-        """The next replica; while there is none and one is coming, it is waited for."""
+        """The next replica; while all are full, or there is none and one is coming, it is waited for."""
         if self._meter is not None:
             return await self._find_or_hold()
         patience = min(self._search_until, trio.current_time() + self._context.config.hold_s)
         while True:
             target = self._choose()
+            if self._must_queue(target):
+                target = await self._wait_for_place()
+                patience = trio.current_time() + self._context.config.hold_s
             route = self._route()
-            if target is not None or route is None or not (route.coming or route.sleeping):
+            if target is not None or route is None or not (route.coming or route.sleeping) or self._is_busy():
                 return target
-            if not set(self._tried).issuperset((*route.ready, *route.suspected)):
-                return None  # there is one, and it is full
             wake = self._context.wake
             self._is_waking = wake is not None and any(wake(node, route.name) for node in route.sleeping)
             if self._is_waking:
@@ -251,16 +253,40 @@ class ProxyRequest(IngressResponder):
             elif not route.coming or not await self._context.wait_rerouted(patience):
                 return None
 
+    def _is_busy(self) -> bool:
+        """Check, after `_choose` found nothing, whether a replica was skipped because it is full."""
+        route = self._route()
+        return route is not None and not set(self._tried).issuperset((*route.ready, *route.suspected))
+
+    def _must_queue(self, chosen: Target | None) -> bool:
+        """Check whether the replicas are full, or the chosen one has no room for this upload."""
+        if chosen is None:
+            return trio.current_time() < self._search_until and self._is_busy()
+        return not self._exchange.body_complete and not self._context.uploads.has_room(chosen)
+
+    async def _wait_for_place(self) -> Target | None:
+        """Queue for a replica that has not been tried. Return None if none gets room in time, or none is left."""
+        hold = self._own_hold()
+        for tried in self._tried:
+            hold.skip(tried, math.inf)
+        target = await hold.find()
+        self._allow_search()
+        return target or self._choose()  # an upload without room is then refused by its own limit
+
+    def _own_hold(self) -> Hold:
+        if self._hold is None:
+            deadline = self._began + self._wake_hold_s()
+            self._hold = self._context.holding().hold(self._exchange, self._route, self._app, deadline)
+        return self._hold
+
     async def _find_or_hold(self) -> Target | None:
         """Choose a replica of an autoscaled app, and hold the request while one may still start or have room."""
         if self._exchange.body_complete and (target := self._choose()) is not None:
             return target
-        if self._hold is None:
-            deadline = self._began + self._wake_hold_s()
-            self._hold = self._context.holding().hold(self._exchange, self._route, self._app, deadline)
+        hold = self._own_hold()
         if self._tried:
-            self._hold.skip(self._at)
-        target = await self._hold.find()
+            hold.skip(self._at)
+        target = await hold.find()
         if target is None and not self._exchange.body_complete and not self._tried:
             self._allow_search()
             return self._choose()  # a slow upload may be evicted for this one
@@ -315,9 +341,8 @@ class ProxyRequest(IngressResponder):
         def answers() -> None:
             self._answered = True
             self._context.balancer.answers(self._at)
-            if self._meter is not None:
-                self._count_as_waiting(False)
-                self._meter.note_room()
+            self._count_as_waiting(False)
+            self._context.demands.note_room(self._app)
 
         if self._may_hedge:
             upstream = await self._quickest(upstream, asked)

@@ -121,12 +121,7 @@ class GatewayProxyRequest(ProxyRequest):
                 break
             await self._context.wait_rerouted(min(self._search_until, trio.current_time() + TRY_AGAIN_S))
             self._tried = [tried for tried in self._tried if tried.replica_id]
-        return target
-
-    def _is_busy(self) -> bool:
-        """Check, after `_choose` found nothing, whether a target was skipped because it is full."""
-        route = self._route()
-        return not set(self._tried).issuperset((*route.ready, *route.suspected))
+        return await self._wait_for_place() if self._must_queue(target) else target
 
     async def _give_up(self) -> None:
         if self._outcome is not None:

@@ -2,7 +2,8 @@
 
 A body that is too large to buffer is streamed, so the client controls how long it holds a slot. When uploads have used
 up their share, a new upload evicts one that is too slow, or else one from an address that has more uploads than the new
-client would have. Otherwise it is refused. nginx spools bodies to disk instead, which prevents streaming.
+client would have. Otherwise it waits in its app's queue, and is refused if that takes too long. nginx spools bodies to
+disk instead, which prevents streaming.
 """
 
 from __future__ import annotations
@@ -71,6 +72,11 @@ class Uploads:
         """Whether one more can begin there with nobody giving way."""
         return len(self._unfinished(target)) < self._uploads_max
 
+    def choices(self, targets: list[Target], exchange: Exchange) -> list[Target]:
+        """Return the replicas that have room for this upload, or else those at which another would give way."""
+        source = _source(exchange)
+        return list(filter(self.has_room, targets)) or [each for each in targets if self._would_admit(each, source)]
+
     @contextmanager
     def place(self, target: Target, exchange: Exchange) -> Iterator[None]:
         """Hold a place within this block; it counts until the body has ended or the answer has begun.
@@ -108,16 +114,25 @@ class Uploads:
     def _unfinished(self, target: Target) -> list[Exchange]:
         return [each for each in self._at.get(target, ()) if not each.body_complete and not each.started]
 
-    def _make_room(self, target: Target, source: str) -> None:
+    def _leaver(self, target: Target, source: str) -> tuple[bool, Exchange | None]:
+        """Return whether an upload must give way to a new one from this source, and which one would."""
         unfinished = self._unfinished(target)
         staying = [each for each in unfinished if not self._at[target][each].cancel_called]
         if len(staying) < self._uploads_max:
-            return
+            return False, None
         self._overrun_until = trio.current_time() + REMEMBERED_S
-        leaver = _who_gives_way(staying, source) if len(unfinished) < self._with_leaving_max else None
-        if leaver is None:
+        return True, _who_gives_way(staying, source) if len(unfinished) < self._with_leaving_max else None
+
+    def _would_admit(self, target: Target, source: str) -> bool:
+        is_full, leaver = self._leaver(target, source)
+        return not is_full or leaver is not None
+
+    def _make_room(self, target: Target, source: str) -> None:
+        is_full, leaver = self._leaver(target, source)
+        if leaver is not None:
+            self._at[target][leaver].cancel()
+        elif is_full:
             raise self._refused("too many uploads in progress", 503)
-        self._at[target][leaver].cancel()
 
     def _refused(self, what: str, status: int) -> HttpRefused:
         return HttpRefused(

@@ -31,7 +31,6 @@ LOW = {
 COUNTED_AS = {
     "crowds": ("limit.connections-an-address",),
     "silence": ("limit.handshakes-an-address", "limit.handshake-time"),
-    "hangers": ("ingress.busy", "ingress.timeout"),
     "stayers": ("http_keep_alive_s",),
     "quiet-websockets": ("websocket_idle_s",),
 }

@@ -93,7 +93,7 @@ EXCESSES = (
     Attack("silence", "mesh", 400, harm.idle, CLOSED, CLOSED),
     *(Attack("stayers", door, 200, harm.stays, ARRIVED, CLOSED) for door in BOTH),
     refused("followers", "http", harm.follower, "limit.streams"),
-    Attack("hangers", "ingress", 200, harm.never_answered, "ingress.busy", "ingress.timeout"),
+    Attack("hangers", "ingress", 200, harm.never_answered, ARRIVED, "ingress.timeout", ("ingress.busy",)),
     Attack("quiet-websockets", "ingress", 200, harm.quiet_websocket, "101", DROPPED, ("ingress.busy",)),
     refused("many-files", "http", harm.deploys(11, 1), "limit.archive-entries", "limit.streams"),
     refused("large-files", "http", harm.deploys(1, 3 << 20, is_noise=True), "limit.archive-bytes", "limit.streams"),

@@ -14,7 +14,7 @@ from mesh.http.limits import HttpLimits
 from mesh.http.reactor import EPOLL
 from mesh.http.relay import RelayLimits
 from scheduler.ingress.context import IngressConfig
-from scheduler.ingress.routes import RouteTable, Scaling
+from scheduler.ingress.routes import RouteTable
 from scheduler.ingress.sticky import token_of
 from scheduler.manifest.manifest import Http
 from tests.unit.http.client import ClientConnection
@@ -103,7 +103,7 @@ async def test_a_slow_request_is_not_hedged(http):
     assert held.asked == 1
 
 
-async def test_a_full_replica_keeps_its_visitors_and_holds_up_no_others():
+async def test_a_full_replica_keeps_its_visitors_and_holds_up_no_others(monkeypatch):
     async with field_of(IngressConfig(in_flight_max=1)) as field, trio.open_nursery() as nursery:
         held, other, answers = Held(), Held(), []
 
@@ -115,10 +115,11 @@ async def test_a_full_replica_keeps_its_visitors_and_holds_up_no_others():
         publish(field, STICKY, table_of(ONE, TWO))
         nursery.start_soon(stay, ONE)
         await settled(lambda: held.asked == 1)
-        busy = await visit(field, "/", HOST, cookie=cookie(ONE))
+        with monkeypatch.context() as patch:
+            patch.setattr("scheduler.ingress.serving.WAKE_HOLD_S", 0.2)
+            busy = await visit(field, "/", HOST, cookie=cookie(ONE))
         assert (busy.status, busy.json["title"], given(busy)) == (503, "this visitor's replica of web is busy", "")
 
-        publish(field, STICKY, table_of(ONE, TWO), scaling=Scaling(2, 4))  # now requests wait for a place
         for target in (ONE, TWO, TWO):
             nursery.start_soon(stay, target)
             await trio.sleep(0.05)

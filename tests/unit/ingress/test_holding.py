@@ -288,7 +288,7 @@ async def test_a_request_that_races_with_a_scale_down_waits_for_the_replica_that
 
 
 @virtual_time
-async def test_full_replicas_hold_requests_only_below_the_maximum() -> None:
+async def test_full_replicas_hold_requests_also_at_the_maximum() -> None:
     async with node_of(places=2) as node:
         node.publish(ONE, maximum=2)
         answers = node.send(4, "/40")
@@ -296,13 +296,62 @@ async def test_full_replicas_hold_requests_only_below_the_maximum() -> None:
         node.publish(ONE, TWO, maximum=2)
         await trio.sleep(1)
         refused = await node.ask()
-        assert (refused.json["code"], trio.current_time()) == ("ingress.busy", pytest.approx(6))
-        assert "autoscale.max" in refused.json["hint"]
-        node.publish(ONE, TWO, maximum=3)
-        refused = await node.ask()
         assert (refused.json["code"], trio.current_time()) == ("ingress.busy", pytest.approx(6 + WAKE_HOLD_S))
+        assert "autoscale.max" in refused.json["hint"]
         await trio.sleep(10)
-        assert (statuses(answers), node.demand().refused) == ([200] * 4, 2)
+        assert (statuses(answers), node.demand().refused) == ([200] * 4, 1)
+
+
+@virtual_time
+@pytest.mark.parametrize("body", [b"", b"x", bytes(100_000)], ids=["GET", "POST", "upload"])
+async def test_a_burst_waits_for_an_app_without_autoscale(body: bytes) -> None:
+    async with node_of(places=10) as node:
+        node.publish(ONE, scaling=None)
+        answers = node.send(35, "/4", body)
+        await trio.sleep(16.01)  # four rounds: a free place is taken at once
+        assert (statuses(answers), node.busiest, node.ingress.demands.on_room) == ([200] * 35, 10, {})
+
+
+@virtual_time
+async def test_the_queue_of_an_app_without_autoscale_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(request_queues, "HELD_PER_APP_MAX", 3)
+    async with node_of(places=1) as node:
+        node.publish(ONE, scaling=None)
+        answers = node.send(6, "/50")
+        await trio.sleep(1)
+        assert [answer.json["code"] for answer in answers] == ["ingress.busy"] * 2
+        await trio.sleep(WAKE_HOLD_S)
+        assert [answer.json["code"] for answer in answers] == ["ingress.busy"] * 5
+        await trio.sleep(20)
+        assert answers[-1].status == 200
+
+
+@virtual_time
+async def test_waiting_requests_follow_a_rollout_and_leave_when_no_replica_is_left() -> None:
+    async with node_of(places=1) as node:
+        node.publish(ONE, scaling=None)
+        answers = node.send(3, "/20")
+        await trio.sleep(10)
+        node.publish(scaling=None, coming=1)
+        await trio.sleep(1)
+        node.publish(TWO, scaling=None)
+        await trio.sleep(1)
+        node.publish(scaling=None)
+        await trio.sleep(1)
+        assert [answer.json["code"] for answer in answers] == ["ingress.no-replica"]
+        await trio.sleep(20)
+        assert statuses(answers).count(200) == 2
+
+
+@virtual_time
+async def test_a_burst_waits_on_an_untrusted_gateway() -> None:
+    async with node_of(places=2) as back, node_of(places=2, serving=GatewayProxyRequest) as front:
+        front.behind = back
+        back.publish(ONE, scaling=None)
+        front.publish(scaling=None)
+        answers = front.send(6, "/4")
+        await trio.sleep(13)
+        assert statuses(answers) == [200] * 6
 
 
 @virtual_time

@@ -11,7 +11,7 @@ import trio.testing
 
 from mesh.http.exchange import Exchange
 from mesh.http.relay import RelayLimits, RequestBody
-from scheduler.ingress import upstreams
+from scheduler.ingress import serving, upstreams
 from scheduler.ingress.balance import IN_FLIGHT_MAX, RetryBudget
 from scheduler.ingress.context import IngressConfig
 from scheduler.ingress.request_log import End
@@ -347,7 +347,8 @@ async def test_a_replica_that_goes_away_finishes_what_it_has_and_gets_nothing_ne
     assert answers == [b"old"]
 
 
-async def test_a_full_replica_is_not_asked_and_says_so() -> None:
+async def test_a_full_replica_is_not_asked_and_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(serving, "WAKE_HOLD_S", 0.2)
     go_on = trio.Event()
     waiting: list[int] = []
     full = trio.Event()
@@ -401,6 +402,7 @@ async def test_an_app_that_hangs_on_another_node_leaves_that_nodes_others_reacha
 ) -> None:
     """All of them, and its logs, come over one link."""
     monkeypatch.setattr(upstreams, "TUNNELS_MAX", 10)
+    monkeypatch.setattr(serving, "WAKE_HOLD_S", 0.2)
     other = target_of("other-1", app="other", node=ONE.node)
     asked = [trio.Event() for _ in range(5)]
     waiting = iter(asked)

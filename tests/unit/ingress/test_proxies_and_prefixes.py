@@ -49,7 +49,7 @@ def trusting(*networks):
 
 async def test_a_trusted_proxy_keeps_its_forwarded_headers():
     head = b"GET /apps/web/ HTTP/1.1\r\nHost: example.test\r\n" + FROM_PROXY
-    seen, answers = await exchange(trusting("127.0.0.0/8"), head, times=2)
+    seen, answers = await exchange(trusting("127.0.0.0/8", "10.0.0.1"), head, times=2)
     for request in seen:
         assert b"\r\nx-forwarded-proto: https\r\n" in request
         assert b"\r\nx-forwarded-for: 203.0.113.9, 10.0.0.1\r\n" in request
@@ -57,6 +57,23 @@ async def test_a_trusted_proxy_keeps_its_forwarded_headers():
         assert b"\r\nx-forwarded-prefix: /outer/apps/web\r\n" in request
         assert b"forged" not in request
     assert b"location: /outer/apps/web/login\r\n" in answers[0]
+
+
+@pytest.mark.parametrize(
+    ("sent", "received"),
+    [
+        (b"192.168.1.2, 203.0.113.5", b"203.0.113.5"),
+        (b"192.168.1.2, 203.0.113.5:4711, 10.0.0.1", b"203.0.113.5, 10.0.0.1"),
+        (b"10.0.0.1, ::ffff:203.0.113.5", b"203.0.113.5"),
+        (b"<script>, [2001:DB8::5]:80", b"2001:db8::5"),
+        (b"192.168.1.2, unknown", b"127.0.0.1"),
+        (b"192.168.1.2, unknown, 10.0.0.1", b"10.0.0.1"),
+    ],
+)
+async def test_an_app_gets_the_forwarded_addresses_from_the_visitor_on(sent, received):
+    head = b"GET / HTTP/1.1\r\nHost: web.localhost\r\nX-Forwarded-For: " + sent + b"\r\n"
+    seen, _ = await exchange(trusting("127.0.0.1", "10.0.0.1"), head, times=3)
+    assert [request.count(b"\r\nx-forwarded-for: " + received + b"\r\n") for request in seen] == [1, 1, 1]
 
 
 @pytest.mark.parametrize("networks", [(), ("10.0.0.0/8", "::1")])

@@ -61,7 +61,8 @@ async def test_others_ask_and_upload_beside_bodies_that_never_arrive(said: bytes
         assert [replica.failures for replica in field.ingress.target_statistics()] == [0]
 
 
-async def test_uploads_that_keep_the_pace_stay_and_one_more_is_refused_before_it_sends() -> None:
+async def test_uploads_that_keep_the_pace_stay_and_one_more_is_refused_before_it_sends(monkeypatch) -> None:
+    monkeypatch.setattr("scheduler.ingress.serving.WAKE_HOLD_S", 0.2)
     async with crowded(AT_PACE, PLACES) as field, await field.connect() as late:
         await late.send_all(EXPECTING)
         told = await late.receive_some(1000)

@@ -1,0 +1,50 @@
+"""Decides whether a visitor is inside, and so may reach apps that are not public. No I/O.
+
+A proxy or tunnel on a private address makes all of its visitors look inside. A request that shows signs of a proxy is
+therefore outside, unless the proxy is trusted and names an inside visitor.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from mesh.http.messages import Endpoints, RequestHead, Via, tokens_of
+from mesh.http.proxies import Network, is_within
+from mesh.http.visitors import HOPS_MAX, hop_address
+
+FORWARDING_PREFIXES = (b"x-forwarded", b"x-original-forwarded-")
+FORWARDING_HEADERS = frozenset(
+    (
+        *(b"forwarded", b"via", b"cdn-loop", b"x-real-ip", b"x-client-ip", b"x-cluster-client-ip", b"true-client-ip"),
+        *(b"cf-connecting-ip", b"fastly-client-ip", b"fly-client-ip", b"x-envoy-external-address"),
+        b"tailscale-funnel-request",
+    )
+)
+"""Headers that proxies, CDNs and tunnels add, and that browsers do not send."""
+
+
+class InsideRule:
+    """Tells inside visitors from outside ones.
+
+    Args:
+        networks: The addresses of inside visitors.
+    """
+
+    def __init__(self, networks: tuple[Network, ...]) -> None:
+        self._has = lru_cache(maxsize=256)(lambda address: bool(address) and is_within(address, networks))
+
+    def admits(self, request: RequestHead, endpoints: Endpoints) -> bool:
+        """Check whether a request's visitor is inside. `endpoints` must come from `visitor_endpoints`."""
+        if endpoints.via not in (None, Via.PROXY) or endpoints.client is None:
+            return False  # an untrusted node or a provider's edge could claim any address
+        if not endpoints.visitor:
+            return self._has(endpoints.client[0]) and not _is_forwarded(request)
+        # Entries before the visitor's show that it is itself a proxy, which nobody declared.
+        hops = tokens_of(request.headers, b"x-forwarded-for")
+        earlier = hops[: -len(endpoints.forwarded_for)]
+        is_near = len(hops) <= HOPS_MAX and all(self._has(hop_address(hop)) for hop in earlier)
+        return is_near and self._has(endpoints.visitor)
+
+
+def _is_forwarded(request: RequestHead) -> bool:
+    return any(name in FORWARDING_HEADERS or name.startswith(FORWARDING_PREFIXES) for name, _ in request.headers)

@@ -214,3 +214,17 @@ def duration_ms(text: str) -> int:
     if unit not in units or not (number.isascii() and number.isdigit() and len(number) < 10) or int(number) == 0:
         raise UsageError(f"invalid duration {text!r}", hint="use a number and a unit, such as 90s, 10m, 1h or 7d")
     return int(number) * units[unit]
+
+
+def add_exposure_flags(group: Any) -> None:
+    """Add the node settings that decide who reaches which apps."""
+    group.add_argument(
+        "--expose",
+        metavar="WHICH",
+        help="apps for outside visitors: public (public apps, and others at their own domains) or all (default)",
+    )
+    group.add_argument(
+        "--inside",
+        metavar="ADDRESS[,...]",
+        help="addresses or ranges whose visitors get every app: also `private` (the default) or `none`",
+    )

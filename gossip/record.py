@@ -11,6 +11,7 @@ from dataclasses import replace
 from enum import Enum
 from math import inf
 
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, ProtocolError, UpgradeNeeded
 from mesh.names import NodeId
@@ -28,6 +29,9 @@ API_URL_LEVEL = 14
 
 PRESSURE_LEVEL = 18
 """The feature level from which all nodes can read a record with `pressures` and `conditions`."""
+
+EXPOSE_LEVEL = 30
+"""The feature level from which all nodes can read a record with `expose` and `is_ingress_open`."""
 
 CONDITIONS_MAX = 16
 CONDITION_BYTES_MAX = 96
@@ -104,6 +108,9 @@ class NodeRecord:
     why_no_services: str = ""  # why it cannot run apps with `uses`; empty: it can
     architecture: str = ""  # as images name it; empty: the node runs no containers
     why_no_containers: str = ""  # empty if it can run them, or does not know them
+
+    expose: str = added(30, "")  # "public" if private apps are only for inside visitors, "all", or "" if not chosen
+    is_ingress_open: bool = added(30, False)  # to other machines, perhaps by HTTPS or a proxy; False: see its address
 
 
 @dataclass(frozen=True, slots=True)

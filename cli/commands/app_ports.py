@@ -34,14 +34,19 @@ def _row(port: PublishedPort) -> list[str]:
 
 
 def _note_access(app: str, ports: Sequence[PublishedPort]) -> None:
-    if any(each["state"] == "open" for each in ports):
+    opened = [each for each in ports if each["state"] == "open"]
+    if any(not each.get("inside_only") for each in opened):
         output.note(f"anyone who can reach an open address reaches {app}; the mesh asks for no password or token")
+    elif opened:
+        output.note(f"every inside visitor reaches {app} there, without a password; `public: true` admits all others")
 
 
 def _detail(port: PublishedPort) -> str:
     if port["state"] != "open":
         return port["detail"] if port["state"] == "closed" else "see the warning"
     host = (port["address"] or "").rpartition(":")[0].strip("[]")
+    if port.get("inside_only") and (host in WILDCARDS or not is_local_host(host)):
+        return "only for inside visitors (see --expose)"
     if host in WILDCARDS:
         return "at every address of its machine"
     return "only from its machine (see --ingress)" if is_local_host(host) else ""

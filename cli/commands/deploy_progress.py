@@ -98,5 +98,7 @@ def _report(final: DeployLine, streamed: Sequence[str], urls: Sequence[str]) -> 
         is_first = urls[0].endswith(f"/apps/{final['app']}/")
         advice = "use relative links, or give the app a domain" if is_first else "prefer the first URL"
         output.note(f"under /apps/{final['app']}/, links that start with / break; {advice}")
+    if access := final.get("access"):
+        output.note(access)
     if survival := final.get("survival"):
         output.note(survival["summary"] + f"; see `freecloud apps why {final['app']}`" * bool(survival["obstacles"]))

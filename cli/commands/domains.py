@@ -43,6 +43,10 @@ def add_domain(options: argparse.Namespace) -> int:
     output.note(f"added {domain['name']} to app {domain['app']}; point its DNS record to a node of this mesh")
     if domain["certificate"]["state"] == "pending":
         output.note("a certificate is being ordered; see `freecloud domains list`")
+    if access := domain.get("access"):
+        output.note(access)
+    for warning in domain.get("warnings", ()):
+        output.warn(warning)
     return 0
 
 
@@ -63,7 +67,7 @@ def list_domains(options: argparse.Namespace) -> int:
             retry = f"; next attempt at {certificate['next_attempt_at']}" if certificate["next_attempt_at"] else ""
             output.warn(f"{domain['name']}: {certificate['error']} ({certificate['hint']}{retry})")
     if rows and answer["acme_directory"] is None:
-        output.note("HTTPS is off; start a node with `--https 0.0.0.0:443` to get certificates")
+        output.note("HTTPS is off; start a node with `--https 0.0.0.0:443 --expose public` to get certificates")
     return 0
 
 

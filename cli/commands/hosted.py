@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.commands.node_traffic import allowance_note
-from cli.options import about, client_of, verb
+from cli.options import about, add_exposure_flags, client_of, verb
 from cli.providers.connect import add_token_flags
 from daemon.client import segment
 from mesh.errors import FreecloudError, UpgradeNeeded, UsageError
@@ -31,7 +31,7 @@ PROVIDER_FLAGS = (
 )
 SSH_FLAGS = (
     *("ssh_port", "ssh_identity", "ssh_config", "remote_home", "remote_python", "no_service"),
-    *("untrusted", "listen", "advertise", "http", "ingress"),
+    *("untrusted", "listen", "advertise", "http", "ingress", "expose", "inside"),
 )
 
 
@@ -117,6 +117,7 @@ def _add_ssh_flags(group: Any) -> None:
     group.add_argument("--advertise", metavar="HOST:PORT", help="address that other nodes connect to, if it differs")
     group.add_argument("--http", metavar="HOST:PORT", help="address of its HTTP API (default: 127.0.0.1:6780)")
     group.add_argument("--ingress", metavar="HOST:PORT", help="address that serves apps (default: 127.0.0.1:6781)")
+    add_exposure_flags(group)
 
 
 def add_remove_flags(parser: argparse.ArgumentParser) -> None:

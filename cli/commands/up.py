@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
 from cli import output
-from cli.options import home_of, require_linux, text_of
+from cli.options import add_exposure_flags, home_of, require_linux, text_of
 from daemon.base.child_env import child_env
 from daemon.config.join_secret import read_join_key
 from mesh.errors import FailedError, UsageError
@@ -30,7 +30,7 @@ TOKEN_CHARS_MAX = 4096
 
 FLAGS = (
     *("name", "zone", "provider", "listen", "advertise", "http", "ingress", "sql", "s3", "trusted_proxies"),
-    *("domain_suffix", "https", "acme_directory", "acme_email", "acme_ca_bundle"),
+    *("expose", "inside", "domain_suffix", "https", "acme_directory", "acme_email", "acme_ca_bundle"),
     *("names", "s3_url", "tls_cert", "tls_key"),
     *("public_url", "stun", "webrtc", "discovery", "timing", "peers"),
     *("local_registries", "insecure_registries", "registry_ca", "docker_hub_mirror", "local_git_hosts"),
@@ -81,6 +81,10 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     )
     parser.add_argument("--detach", action="store_true", help="run in the background and return when the node is ready")
     parser.add_argument("--json", action="store_true", help="with --detach, print the addresses as JSON")
+    group = parser.add_argument_group(
+        "who reaches the apps", "These are remembered for later starts.\nThe value `off` clears one."
+    )
+    add_exposure_flags(group)
     _configure_domains(parser)
     _configure_api(parser)
     _configure_registries(parser)

@@ -130,6 +130,8 @@ def _report(last: ProjectLine) -> None:
     ]
     output.table(["service", "app", "state", "release", "url"], rows)
     print_published_by_app({each["app"]: each["published"] for each in last["services"]})
+    for access in last.get("access", ()):
+        output.note(access)
     for warning in last["warnings"]:
         output.warn(warning)
     for each in last["services"]:

@@ -17,7 +17,9 @@ from cli.ssh import wheels
 from cli.ssh.connection import Connection, connect, ssh_command
 from cli.ssh.platforms import Platform, download
 from daemon.client import Client, segment
-from daemon.config.config import is_loopback, is_unspecified, split_address
+from daemon.config.config import is_loopback, is_unspecified, parse_inside, split_address
+from daemon.config.network_settings import check_expose
+from daemon.config.remembered import OFF
 from daemon.version import FEATURE_LEVEL, VERSION
 from mesh.errors import (
     DeadlineError,
@@ -74,7 +76,11 @@ def add_node(options: argparse.Namespace) -> int:
 
 def _daemon_flags(options: argparse.Namespace) -> dict[str, str]:
     """Return the settings for the other daemon, checked here so that a typo does not stop a running node."""
-    flags = {name: value for name in ("name", "zone", *ADDRESS_FLAGS) if (value := getattr(options, name)) is not None}
+    names = ("name", "zone", "expose", "inside", *ADDRESS_FLAGS)
+    flags = {name: value for name in names if (value := getattr(options, name)) is not None}
+    check_expose(flags.get("expose", ""))
+    if flags.get("inside", OFF) != OFF:
+        parse_inside(flags["inside"])
     if "name" in flags:
         check_name(flags["name"])
     check_text("zone", flags.get("zone", ""))

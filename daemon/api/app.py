@@ -42,7 +42,7 @@ from daemon.api.files import audit, buckets, cdn, remotes, renames, s3_keys, sha
 from daemon.api.git import routes as git
 from daemon.api.large_bodies import LargeBodies
 from daemon.api.monitoring import alerts, events, metrics, telemetry
-from daemon.api.operations import AGE, FAILURE, OPERATION, Call, Operation, openapi
+from daemon.api.operations import AGE, FAILURE, OPERATION, REACHED_AT, Call, Operation, openapi
 from daemon.api.projects import routes as projects
 from daemon.api.providers import node_services, provider_tasks, providers, sites, vault
 from daemon.api.services import Services
@@ -69,6 +69,7 @@ from daemon.web.failures import keep_names_out_of_the_log
 from daemon.web.problems import MEDIA_TYPE, problem
 from mesh.errors import FreecloudError, MissingError, RefusedError, UsageError
 from mesh.http.asgi import Receive, Scope, Send
+from mesh.http.messages import first_value
 from storage.objects.conditions import NoSuchPart
 
 if TYPE_CHECKING:
@@ -186,6 +187,8 @@ class Api:
         await self._auth.origins.watch_members()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        host = first_value(scope["headers"], b"host") if scope.get("client") else None
+        REACHED_AT.set((host or b"").decode("latin-1"))
         if scope["type"] == "websocket":
             await self._websocket(scope, receive, send)
         elif health.is_probe(scope):  # a probe may use any Host header

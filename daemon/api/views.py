@@ -14,12 +14,16 @@ from daemon.api.apps.run_views import cron_documents, latest_runs
 from daemon.api.apps.uses import port_of, used_services, users_of, uses_warnings
 from daemon.api.cluster.link_views import link_document
 from daemon.api.cluster.upgrade import reported_level
+from daemon.api.operations import REACHED_AT
 from daemon.api.providers.sites import site_documents
 from daemon.api.services import Services
 from daemon.apps.autoscaling.settings import autoscale_settings
+from daemon.apps.domains.ownership import is_public
 from daemon.base.clock import when
 from daemon.cluster.member_status import observed, state_of
 from daemon.cluster.views import with_names
+from daemon.config.api_urls import ingress_address
+from daemon.config.exposure import serves_only_public
 from daemon.documents.apps import App, AppContainer, AppSummary, Release, Replica
 from daemon.documents.git import CommitDetails
 from daemon.documents.nodes import Node
@@ -262,9 +266,8 @@ def app_urls(services: Services, name: str) -> list[str]:
     state = services.ledger.state
     if decode_manifest(state.releases[name, state.apps[name].current].manifest).kind is not AppKind.WEB:
         return []
-    address = services.addresses["ingress"]
+    is_private = not is_public(state, name)
+    address = ingress_address(services.config, services.addresses, REACHED_AT.get(), is_private=is_private)
     port = address.rpartition(":")[2]
     local = [f"http://{name}.localhost:{port}/", f"http://{address}/apps/{name}/"]
-    return ordered_urls(
-        state, name, domain_urls(services, name), local, is_gateway=bool(services.config.network.public_url)
-    )
+    return ordered_urls(state, name, domain_urls(services, name), local, is_gateway=serves_only_public(services.config))

@@ -14,6 +14,7 @@ import trio
 from daemon.cluster.roles import BATTERY, has_battery
 from daemon.config.api_urls import api_origin
 from daemon.config.config import Config
+from daemon.config.exposure import exposure_of, is_ingress_open
 from daemon.documents.status import Addresses
 from daemon.local.node_usage import CpuUse
 from daemon.version import FEATURE_LEVEL, VERSION
@@ -21,6 +22,7 @@ from gossip.record import (
     API_URL_LEVEL,
     CONDITION_BYTES_MAX,
     CONDITIONS_MAX,
+    EXPOSE_LEVEL,
     PRESSURE_LEVEL,
     NodeRecord,
     ReplicaPressure,
@@ -202,6 +204,9 @@ class OwnRecord:
             machine = os.uname().machine
             architecture = ARCHITECTURES.get(machine, machine)
             record = replace(record, architecture=architecture, why_no_containers=self._why_no_containers)
+        if level >= EXPOSE_LEVEL:
+            is_open = is_ingress_open(self._config, self._addresses)
+            record = replace(record, expose=exposure_of(self._config), is_ingress_open=is_open)
         # Use the five-minute average, because the replicas that are placed by it run for hours.
         load_percent = self._cpu.load_percent(quota)
         return replace(record, load_percent=load_to_tell(load_percent, self._last.load_percent if self._last else None))

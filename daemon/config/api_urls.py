@@ -1,4 +1,4 @@
-"""The URLs at which browsers reach this node's API and S3 port, for links and for failover."""
+"""The URLs at which browsers reach this node's API, S3 port and ingress, for links and for failover."""
 
 from __future__ import annotations
 
@@ -6,13 +6,17 @@ import fcntl
 import ipaddress
 import socket
 import struct
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from daemon.config.addresses import is_ip_address
 from daemon.config.api_settings import split_name
 from daemon.config.config import Config, is_loopback, is_unspecified, split_address
+from daemon.config.exposure import inside_networks
 from daemon.documents.status import Addresses
+from mesh.http.proxies import is_within
 
 HTTPS_PORT = 443
 SIOCGIFADDR = 0x8915
@@ -63,6 +67,42 @@ def s3_origin(config: Config, addresses: Addresses, reached_at: str = "") -> str
         return _https_origin(hosts[0], split_address(address)[1])
     guessed = api_origin(config, {**addresses, "http": address}, reached_at)
     return _https_origin(urlsplit(guessed).hostname or "localhost", split_address(address)[1])
+
+
+def ingress_address(config: Config, addresses: Addresses, reached_at: str = "", *, is_private: bool = False) -> str:
+    """Return the ingress's HOST:PORT for URLs, with a host that a browser can open in place of a wildcard.
+
+    Args:
+        reached_at: The Host header of a request to the API's TCP port. That client reaches this machine by that host.
+        is_private: The URL is for an app that is not public, so a client on this machine must not seem to be outside.
+    """
+    address = addresses["ingress"]
+    if not is_unspecified(address):
+        return address
+    has_ipv6, port = address.startswith("["), split_address(address)[1]
+    host = ""
+    with suppress(ValueError):  # a malformed header is no help
+        host = urlsplit(f"//{reached_at}").hostname or ""
+    if not host or not _is_usable(host, has_ipv6=has_ipv6):
+        inside = inside_networks(config) if is_private else None
+        own = (each for each in _own_hosts(config, addresses, ipv6=has_ipv6) if _is_usable(each, has_ipv6=has_ipv6))
+        fitting = (each for each in own if inside is None or not is_ip_address(each) or is_within(each, inside))
+        host = next(fitting, "127.0.0.1")
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def _own_hosts(config: Config, addresses: Addresses, *, ipv6: bool) -> Iterator[str]:
+    """Yield this machine's names and addresses, best first. With the API on loopback, `names` are those of a proxy."""
+    if not is_loopback(addresses["http"]):
+        yield from (split_name(name)[0] for name in config.api.names)
+    yield from (
+        split_address(each)[0] for each in (config.advertise, addresses["mesh"]) if each and _is_reachable(each)
+    )
+    yield from machine_addresses(ipv6=ipv6)
+
+
+def _is_usable(host: str, *, has_ipv6: bool) -> bool:
+    return not is_unspecified(f"{host}:0") and (has_ipv6 or ":" not in host) and "%" not in host
 
 
 def s3_hosts(config: Config, addresses: Addresses) -> list[str]:

@@ -36,6 +36,12 @@ DEFAULT_ADDRESS = {
 
 PEERS_MAX = 64
 
+PRIVATE_NETWORKS = tuple(
+    ipaddress.ip_network(each)
+    for each in ("127.0.0.0/8", "::1", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
+)
+"""The default of `inside`: loopback, RFC 1918, the shared range that VPNs use (RFC 6598), and RFC 4193."""
+
 SANDBOXES = ("auto", "bubblewrap", "uid", "landlock", "none")
 
 WAIT_VARIABLE = "FREECLOUD_WAIT_FOR_ADDRESS"
@@ -94,6 +100,7 @@ class Config:
     unsandboxed: bool = False
     part_time: bool = False  # used only to join; afterwards the cluster state has the role
     trusted_proxies: tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...] = ()
+    inside: tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...] | None = None  # None if it is not set
     domains: DomainSettings = field(default_factory=DomainSettings)
     api: ApiSettings = field(default_factory=ApiSettings)
     network: NetworkSettings = field(default_factory=NetworkSettings)
@@ -158,6 +165,7 @@ def load_config(flags: Mapping[str, object], environment: Mapping[str, str]) -> 
         unsandboxed=_truth("unsandboxed", setting("unsandboxed")),
         part_time=_truth("part_time", setting("part_time")),
         trusted_proxies=_networks("trusted_proxies", network.trusted_proxies),
+        inside=None if network.inside is None else parse_inside(network.inside),
         domains=load_domain_settings(root, flags, environment, toml, _address),
         api=load_api_settings(root, flags, environment, toml),
         network=network,
@@ -271,18 +279,30 @@ def _labels(value: object) -> tuple[tuple[str, str], ...]:
     return tuple(sorted(pairs.items()))
 
 
+def parse_inside(value: object) -> tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...]:
+    """Read the `inside` setting: `none`, or addresses and ranges, among which `private` stands for the default ones."""
+    items = [str(item).strip() for item in (value if isinstance(value, list | tuple) else str(value).split(","))]
+    if items == ["none"]:
+        return ()
+    named = _networks("inside", [item for item in items if item != "private"])
+    return (*PRIVATE_NETWORKS, *named) if "private" in items else named
+
+
 def _networks(setting: str, value: object) -> tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...]:
     """Read addresses and CIDR ranges, given as a list or separated by commas."""
     items = value if isinstance(value, list | tuple) else str(value or "").split(",")
     networks = []
     for text in filter(None, (str(item).strip() for item in items)):
         try:
-            networks.append(ipaddress.ip_network(text, strict=False))
+            network = ipaddress.ip_network(text, strict=False)
         except ValueError as error:
             raise UsageError(
                 f"invalid address {text!r} in {setting}",
                 hint="give IP addresses or ranges, such as 127.0.0.1 or 10.0.0.0/8",
             ) from error
+        if (mapped := getattr(network.network_address, "ipv4_mapped", None)) is not None:
+            network = ipaddress.ip_network((mapped, network.prefixlen - 96))  # clients are compared in this form
+        networks.append(network)
     return tuple(networks)
 
 

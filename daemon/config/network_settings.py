@@ -1,4 +1,4 @@
-"""A node's settings for other networks: its public URL, WebRTC, LAN discovery, timing, mirrors and registries.
+"""A node's settings for other networks: public URL, visitors, WebRTC, LAN discovery, timing, mirrors and registries.
 
 Like the node's addresses, a value given by flag or environment variable is saved for later starts. The value `off`
 clears a saved setting.
@@ -20,6 +20,7 @@ from mesh.transports.address import parse_public_url
 
 NETWORK_SETTINGS = (
     *("public_url", "trusted_proxies", "stun", "webrtc", "discovery", "timing", "package_mirror", "local_git_hosts"),
+    *("expose", "inside"),
     *REGISTRY_SETTINGS,
 )
 REMEMBERED = "network.json"
@@ -31,6 +32,8 @@ SWITCHES = {"webrtc": "auto", "discovery": "mdns"}
 NO_MIRROR = "none"
 """The value of `package_mirror` that turns downloads from conda-forge off."""
 
+EXPOSURES = ("public", "all")
+
 TIMING_NAMES = ("default", "patient")
 """The profiles of `consensus.timing`, which commands and untrusted nodes do not import."""
 
@@ -39,6 +42,8 @@ TIMING_NAMES = ("default", "patient")
 class NetworkSettings:
     public_url: str = ""  # http(s)://HOST[:PORT]; makes the node a gateway
     trusted_proxies: object = None  # as given; `Config.trusted_proxies` has them parsed
+    expose: str = ""  # one of `EXPOSURES`, or "" if the owner has not chosen, which acts like "all"
+    inside: object = None  # as given; `Config.inside` has them parsed
     stun: str = ""  # HOST:PORT
     webrtc: bool = True
     mdns: bool = True
@@ -70,6 +75,8 @@ def load_network_settings(
     return NetworkSettings(
         public_url=parse_public_url(url) if url else "",
         trusted_proxies=None if values.get("trusted_proxies") == OFF else values.get("trusted_proxies"),
+        expose=check_expose(values.get("expose", "")),
+        inside=None if values.get("inside") in ("", OFF) else values.get("inside"),
         stun=_stun(stun) if stun else "",
         webrtc=_is_on("webrtc", values.get("webrtc", "")),
         mdns=_is_on("discovery", values.get("discovery", "")),
@@ -83,6 +90,12 @@ def load_network_settings(
 
 def remember_network_settings(home: Path, settings: NetworkSettings) -> None:
     write_remembered(home / REMEMBERED, settings.remembered)
+
+
+def check_expose(value: object) -> str:
+    if value not in ("", OFF, *EXPOSURES):
+        raise UsageError(f"invalid expose setting {str(value)[:80]!r}", hint=f"use {' or '.join(EXPOSURES)}")
+    return "" if value == OFF else str(value)
 
 
 def _is_on(name: str, value: object) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Literal, NotRequired, TypedDict
 
 from daemon.documents.git import CommitDetails, FollowedBranch
-from daemon.documents.ingress import ReplicaScore
+from daemon.documents.ingress import Exposure, ReplicaScore
 from daemon.documents.volumes import Volume
 
 AppState = Literal["rolling", "stable", "failed"]
@@ -243,6 +243,7 @@ class PublishedPort(TypedDict):
     address: str | None  # HOST:PORT, with the host of the node's ingress; null if that is unknown
     state: Literal["open", "failed", "closed"]  # closed if the node is down, or is a gateway and the app is not public
     detail: str  # Why it is not open; otherwise empty
+    inside_only: NotRequired[bool]  # Whether the node accepts only inside visitors there; absent if it accepts all
 
 
 class UsedService(TypedDict):
@@ -394,6 +395,8 @@ class DeployLine(TypedDict):
     service: NotRequired[str]  # NAME:PORT of a private service once it is healthy; absent for other apps
     changes: NotRequired[list[SettingChange]]  # Settings that change; only in the line that announces the release
     published: NotRequired[list[PublishedPort]]  # The app's published ports once it is healthy; absent if it has none
+    access: NotRequired[str]  # Who can reach a healthy web app, if an ingress is open and its node has `expose`
+    exposure: NotRequired[Exposure]  # Once it is healthy, if an open node lacks `expose`; also in `warnings`
     survival: NotRequired[Survival]  # Once it is healthy, if the mesh has a hosted node or the app allows one
 
 

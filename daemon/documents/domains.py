@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 DomainSource = Literal["manifest", "command", "suffix"]
 CertificateState = Literal["off", "pending", "failed", "valid", "expired"]
@@ -26,6 +26,8 @@ class Domain(TypedDict):
     source: DomainSource  # Where the name comes from
     url: str  # The app's URL under this name
     certificate: Certificate  # Its certificate
+    access: NotRequired[str]  # Who can now reach the app; only from adding a domain, if an ingress is open
+    warnings: NotRequired[list[str]]  # Only from adding a domain, such as the apps that anyone can reach
 
 
 class Domains(TypedDict):

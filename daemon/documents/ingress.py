@@ -79,3 +79,11 @@ class Ingress(TypedDict):
     ends: dict[RequestEnd, int]  # Number of requests by outcome
     targets: list[Target]  # Replicas that this node forwards to
     failed: list[FailedRequest]  # Most recent failed requests, oldest first
+
+
+class Exposure(TypedDict):
+    """The apps that anyone can reach, because a node with an open ingress has no `expose` setting."""
+
+    nodes: list[str]  # Names of those nodes
+    apps: list[str]  # Names of the running apps that they serve at a URL or a published port
+    warning: str  # The same as one sentence, with the remedy

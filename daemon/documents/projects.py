@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from daemon.documents.apps import AppRemoved, AppSummary, DeployLine, LogLine, PublishedPort
 from daemon.documents.volumes import Volume
@@ -77,6 +77,7 @@ class ProjectLine(TypedDict):
     services: list[ServiceResult]  # Empty except in the last line
     notes: list[str]  # Ignored keys and other things to know, one sentence each
     warnings: list[str]  # Problems, one sentence each
+    access: NotRequired[list[str]]  # Who can reach each web app; only in the last line, if an ingress is open
 
 
 class ProjectSummary(TypedDict):

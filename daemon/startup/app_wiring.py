@@ -32,9 +32,11 @@ from daemon.cluster.leaders_clock import LeadersClock
 from daemon.cluster.own_record import OwnRecord
 from daemon.cluster.shutdown import Shutdown
 from daemon.config.config import is_loopback, split_address
+from daemon.config.exposure import setting_notices
 from daemon.config.listeners import trio_listener
 from daemon.config.serving_limits import FOR_OWNER, for_api, for_archives, for_replicas, hit_in_ingress
 from daemon.config.tls import ApiTls
+from daemon.edge.gateway.exposure import unchosen_exposure
 from daemon.edge.gateway.settings import gateway_notices
 from daemon.edge.gateway.trusted import make_ingress
 from daemon.edge.quota.counter import TrafficCounter
@@ -202,9 +204,12 @@ class AppServices:
         why = "the mesh has not readmitted it yet"
         return HttpRefused("this node is not ready", status=503, why=why, code="not-ready")
 
-    def gateway_notices(self) -> list[str]:
+    def ingress_notices(self) -> list[str]:
         mesh, record = self._mesh, self._mesh.ledger.state.mesh
-        return gateway_notices(mesh.config, mesh.listeners.addresses, record.feature_level if record else None)
+        notices = gateway_notices(mesh.config, mesh.listeners.addresses, record.feature_level if record else None)
+        if exposure := unchosen_exposure(self._core):
+            notices.append(f"warning: {exposure['warning']}")
+        return [*notices, *setting_notices(mesh.config)]
 
     async def start_api(self, nursery: trio.Nursery) -> None:
         """Start the API, S3 and SQL servers, the file store and the optional features."""
@@ -364,6 +369,7 @@ class AppServices:
             sealed=mesh.secrets,
             publish=self._ingress.set_names,
             is_gateway=bool(mesh.config.network.public_url),
+            has_inside=bool(mesh.config.inside),
             note=mesh.events.add,
         )
 

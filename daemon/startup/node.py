@@ -438,7 +438,7 @@ class Node:
 
     def _tell_ready(self, serving: AppServices) -> None:
         notices = [*self._listeners.notices, *self._story, *self._join_notices]
-        notices += [*self._confinement.report.warnings(), *serving.api_tls.warnings(), *serving.gateway_notices()]
+        notices += [*self._confinement.report.warnings(), *serving.api_tls.warnings(), *serving.ingress_notices()]
         if notice := self._registration.notice():
             notices.append(notice)
         self._ready.tell(self.identity.node_id, self._listeners.addresses, notices)

@@ -14,6 +14,7 @@ from daemon.apps.domains.renewal import CERTIFICATES_MAX, Issued, cure
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.domains import Certificate, Domain, DomainRemoved, Domains
+from daemon.edge.gateway.exposure import access_note, unchosen_exposure
 from daemon.web.validation import schema
 from mesh.errors import ManifestError, MissingError, RefusedError, UpgradeNeeded, UsageError
 from scheduler.manifest.domain_names import normalize_domain
@@ -87,7 +88,12 @@ async def add_domain(call: Call) -> Domain:
     if not serves_http(state, state.apps[app]):
         raise UsageError(f"cannot add a domain to app {app}", why="it is a worker or a service, and has no URL")
     await claim_domains(ledger, app, [name], by_command=True)
-    return _document(call.services, name, app, call.services.domains.certificates.issued())
+    domain = _document(call.services, name, app, call.services.domains.certificates.issued())
+    if exposure := unchosen_exposure(call.services):
+        domain["warnings"] = [exposure["warning"]]
+    if access := access_note(call.services, app):
+        domain["access"] = access
+    return domain
 
 
 async def remove_domain(call: Call) -> DomainRemoved:

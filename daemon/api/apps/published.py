@@ -6,6 +6,7 @@ from daemon.apps.ports.publications import publications
 from daemon.apps.ports.service import PublishedPorts
 from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
+from daemon.config.exposure import exposure_of
 from daemon.documents.apps import PublishedPort
 from daemon.edge.gateway.urls import gateway_url
 
@@ -28,7 +29,12 @@ def port_documents(core: NodeCore, ports: PublishedPorts, app: str) -> list[Publ
             }
             if publication.is_loopback:
                 document["address"] = f"127.0.0.1:{port}"
-            if gateway_url(state, member.node_id) and not (publication.is_public or publication.is_loopback):
+            is_private = not (publication.is_public or publication.is_loopback)
+            is_me = member.node_id == core.identity.node_id
+            expose = exposure_of(core.config) if is_me else seen.record.expose if seen.record else ""
+            if is_private and expose == "public":
+                document["inside_only"] = True
+            if is_private and expose != "public" and gateway_url(state, member.node_id):
                 document |= {"state": "closed", "detail": "a gateway opens it only with `public: true`"}
             elif seen.state not in ("alive", "suspect"):
                 document |= {"state": "closed", "detail": f"the node's state is {seen.state}"}

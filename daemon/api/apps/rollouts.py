@@ -23,7 +23,7 @@ from daemon.documents.apps import (
     Outcome,
     Survival,
 )
-from daemon.edge.gateway.urls import exposure_warnings
+from daemon.edge.gateway.exposure import add_access
 from daemon.monitoring.replicas import replica_document, report_of
 from daemon.web.answers import Emit
 from mesh.errors import ConflictError, FreecloudError, MissingError, UnavailableError
@@ -214,12 +214,10 @@ class _Rollout:
         if app.current == release and app.state is ReleaseState.STABLE:
             told = app_document(services, app.name)
             kills = [f"{each['id']}: {each['detail']}" for each in told["placed"] if OUT_OF_MEMORY in each["detail"]]
-            is_gateway = bool(services.config.network.public_url)
             warnings = [
                 *told["debts"],
                 *kills,
                 *await _promote_secrets(services, app.name),
-                *exposure_warnings(services.ledger.state, app.name, is_gateway=is_gateway),
                 *await self._try_front_page(told["urls"]),
             ]
             await self._relay.drain()
@@ -231,6 +229,7 @@ class _Rollout:
                 )
             text = f"release {release} is running"
             line = deploy_line(app.name, release, text, "healthy", urls=told["urls"], debts=warnings)
+            add_access(services, line)
             if "service" in told:
                 line["service"] = told["service"]
             if "published" in told:

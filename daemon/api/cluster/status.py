@@ -27,6 +27,7 @@ from daemon.cluster.roles import size_warning
 from daemon.documents.apps import AppSummary
 from daemon.documents.nodes import NodeState
 from daemon.documents.status import AppCounts, DatabaseUse, NodeCounts, Quorum, SandboxProblem, SeenNode, Status
+from daemon.edge.gateway.exposure import unchosen_exposure
 from daemon.edge.hosted.notices import hosted_warnings
 from daemon.edge.quota.documents import quota_warnings
 from daemon.edge.sleep.documents import sleep_warnings
@@ -85,6 +86,9 @@ def status_document(services: Services) -> Status:
         "alerted_warnings": [],
     }
     add_availability(services, status)
+    if (exposure := unchosen_exposure(services)) and exposure["apps"]:
+        status["exposure"] = exposure
+        status["warnings"].append(exposure["warning"])
     if (postgres := services.postgres.health()) is not None:
         status["postgres"] = postgres.notice()
     if services.alerts.monitor is not None:

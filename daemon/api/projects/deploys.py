@@ -18,6 +18,7 @@ from daemon.api.views import app_summary
 from daemon.apps.projects.schedule import Schedule, Step
 from daemon.documents.apps import DeployLine
 from daemon.documents.projects import ProjectLine, ServiceResult, ServiceState
+from daemon.edge.gateway.exposure import access_note, unchosen_exposure
 from daemon.web.answers import Emit, Lines
 from mesh.errors import FreecloudError, UsageError
 from mesh.rpc.failures import sole_error
@@ -154,7 +155,8 @@ class _ProjectDeploy:
         except (FreecloudError, BaseExceptionGroup) as error:
             return "failed", str(sole_error(error))
         outcome, text = lines[0]["outcome"], lines[0]["text"].removeprefix(f"{planned.app}: ")
-        self._warnings[planned.service] = [each for each in lines[0]["warnings"] if not each.startswith(PEER_WARNING)]
+        told_once = (PEER_WARNING, *([lines[0]["exposure"]["warning"]] if "exposure" in lines[0] else []))
+        self._warnings[planned.service] = [each for each in lines[0]["warnings"] if not each.startswith(told_once)]
         if outcome == "healthy":
             return "completed" if planned.must_complete else "healthy", ""
         if outcome == "stopped" and not planned.must_complete:
@@ -173,6 +175,10 @@ class _ProjectDeploy:
         line["warnings"] = [
             f"{name}: {text}" for name, texts in self._warnings.items() for text in dict.fromkeys(texts)
         ]
+        if (exposure := unchosen_exposure(self._services)) and exposure["apps"]:
+            line["warnings"].append(exposure["warning"])
+        if access := [note for app in apps.values() if (note := access_note(self._services, app))]:
+            line["access"] = access
         return line
 
     def _result(self, service: str, app: str, skipped: str) -> ServiceResult:

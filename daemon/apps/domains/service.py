@@ -15,6 +15,7 @@ from consensus.ledger.ledger_facts import LEDGER_LIMITS
 from daemon.apps.domains.certificates import PREFIX, Certificates
 from daemon.apps.domains.ownership import (
     PendingClaims,
+    custom_domains,
     gateway_hosts,
     is_public,
     listed_domains,
@@ -55,6 +56,7 @@ class Domains:
         publish: Passes the current domain names to the reverse proxy.
         note: Adds an event.
         is_gateway: Whether this node has a public URL. It then presents no certificate of a private app.
+        has_inside: Whether it serves private apps to inside visitors, and so needs their certificates after all.
     """
 
     def __init__(
@@ -68,7 +70,9 @@ class Domains:
         publish: Callable[[PublicNames], None],
         note: Callable[[str, str], None],
         is_gateway: bool = False,
+        has_inside: bool = False,
     ) -> None:
+        self._has_inside = has_inside
         self._is_gateway = is_gateway
         self._me = me
         self._ledger = ledger
@@ -78,6 +82,7 @@ class Domains:
         self._settings = _for_ledger(settings, addresses)
         self._http_port = split_address(addresses["ingress"])[1]
         self._names: Mapping[str, str] = {}
+        self._own_domains: frozenset[str] = frozenset()
         self._names_at = -1
         self._catching_up = 0
         self._claims = PendingClaims()
@@ -129,6 +134,7 @@ class Domains:
         state = self._ledger.state
         if self._names_at != state.news:
             self._names, self._names_at = public_names(state), state.news
+            self._own_domains = frozenset(custom_domains(state))
         return self._names
 
     def _refresh(self) -> dict[tuple[str, str, object], tuple[str, str]]:
@@ -138,13 +144,13 @@ class Domains:
         hosts = {name: AppMatch(app, b"", bool(https_port) and name in issued) for name, app in names.items()}
         suffixes = tuple(dict.fromkeys(filter(None, (self._settings.suffix, *wildcard_suffixes(state)))))
         own_host = gateway_hosts(state).get(self._me, "") if self._is_gateway else ""
-        if self._is_gateway:
+        if self._is_gateway and not self._has_inside:
             public = {app for app in state.apps if is_public(state, app)}
             self.certificates.served = {own_host, *(name for name, app in names.items() if app in public)}
         else:
             self.certificates.served = {*names, *gateway_hosts(state).values()}
         secure_host = own_host if own_host in issued else ""
-        self._publish(PublicNames(hosts, suffixes, https_port, self._answer_challenge, secure_host))
+        self._publish(PublicNames(hosts, suffixes, https_port, self._answer_challenge, secure_host, self._own_domains))
         return self._facts(issued)
 
     def _facts(self, issued: Mapping[str, Issued]) -> dict[tuple[str, str, object], tuple[str, str]]:

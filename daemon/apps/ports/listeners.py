@@ -12,11 +12,13 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from daemon.apps.ports.publications import publications
+from daemon.apps.ports.publications import Publication, publications
 from daemon.apps.ports.service import RETRY_S
 from daemon.config.config import split_address
+from daemon.config.exposure import inside_networks, serves_only_public
 from daemon.config.listeners import BACKLOG, PRIVILEGED_BELOW
 from mesh.errors import ExhaustedError, FreecloudError
+from mesh.http.proxies import is_within
 from mesh.http.streams import endpoints_of
 from mesh.http.visitors import counted_address
 from mesh.loop.accepting import accept_all
@@ -58,23 +60,24 @@ class Listeners:
         self._report = report
         self._host = split_address(core.addresses["ingress"])[0]
         self._wanted: dict[int, tuple[str, str]] = {}  # the app and the host of each port that this node should open
-        self._app_ports: dict[int, int] = {}
+        self._inside = inside_networks(core.config)
+        self._listed: dict[int, Publication] = {}  # a port that is closing keeps its last entry
         self._open: dict[int, tuple[tuple[str, str], trio.CancelScope, trio.Event]] = {}  # with the app and the host
         self._failures: dict[int, str] = {}
 
     async def run(self) -> None:
         """Serve until cancelled."""
         core, wait, retry_at = self._core, self._core.pulse.reader(), inf
-        is_gateway = bool(core.config.network.public_url)
+        is_public_only = serves_only_public(core.config)
         async with trio.open_nursery() as nursery:
             while True:
                 listed = publications(core.ledger.state)
                 wanted = {
                     port: (each.app, "127.0.0.1" if each.is_loopback else self._host)
                     for port, each in listed.items()
-                    if each.is_public or each.is_loopback or not is_gateway
+                    if each.is_public or each.is_loopback or not is_public_only
                 }
-                self._app_ports |= {port: each.app_port for port, each in listed.items()}
+                self._listed |= listed
                 if wanted != self._wanted or trio.current_time() >= retry_at:
                     self._wanted = wanted
                     await self._reconcile(nursery)
@@ -123,7 +126,7 @@ class Listeners:
         clients: Counter[str] = Counter()
 
         def admit(_: trio.SocketListener, stream: trio.SocketStream) -> None:
-            address = self._admit(stream, clients)
+            address = self._admit(stream, clients) if self._may_connect(stream, app, port) else None
             if address is None:
                 stream.socket.close()
             else:
@@ -132,7 +135,7 @@ class Listeners:
 
         async def relay(stream: trio.SocketStream, address: str) -> None:
             try:
-                await self._relay(stream, app, self._app_ports[port])
+                await self._relay(stream, app, self._listed[port].app_port)
             finally:
                 stream.socket.close()
                 clients[address] -= 1
@@ -147,6 +150,18 @@ class Listeners:
         finally:
             listener.socket.close()
             self._open.pop(port)[2].set()
+
+    def _may_connect(self, stream: trio.SocketStream, app: str, port: int) -> bool:
+        """Check whether the port is for this client: that of an app that is not public may be for inside ones only."""
+        listed = self._listed[port]
+        if listed.app != app:  # the port is passing to another app
+            return False
+        if self._inside is None or listed.is_public or listed.is_loopback:
+            return True
+        try:
+            return is_within(stream.socket.getpeername()[0], self._inside)
+        except OSError:  # the client has disconnected already
+            return False
 
     def _admit(self, stream: trio.SocketStream, clients: Counter[str]) -> str | None:
         """Return the address under which a new connection counts, or None to close it."""

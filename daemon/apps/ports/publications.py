@@ -14,7 +14,7 @@ class Publication:
 
     app: str
     app_port: int
-    is_public: bool  # gateways open the port too
+    is_public: bool  # gateways open the port too, and outside visitors may use it
     is_loopback: bool = False  # nodes open it only on 127.0.0.1
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from daemon.config.addresses import is_ip_address
-from daemon.config.config import Config, is_loopback, split_address
+from daemon.config.config import Config, is_loopback, is_unspecified, split_address
+from daemon.config.exposure import inside_networks
 from daemon.config.serving_limits import for_ingress
 from daemon.documents.status import Addresses
 from mesh.http.limits import GatewayMode
@@ -23,7 +24,7 @@ def ingress_config(config: Config, addresses: Addresses) -> IngressConfig:
 
     A hosted node's edge has no fixed address. Unless `trusted_proxies` is set, any private address counts as that edge.
     """
-    ingress = for_ingress(config.limits, config.trusted_proxies)
+    ingress = replace(for_ingress(config.limits, config.trusted_proxies), inside=inside_networks(config))
     if not config.network.public_url:
         return ingress
     has_edge = config.hosted and not config.trusted_proxies
@@ -43,6 +44,7 @@ def gateway_notices(config: Config, addresses: Addresses, feature_level: int | N
     notices = [
         f"this node is a gateway at {url}: other nodes join and connect there, and its ingress serves only apps with "
         f"`public: true`, at {url}/apps/NAME/ and at their domains"
+        + ("; visitors from --inside get all apps" if config.inside else "")
     ]
     if feature_level is not None and feature_level < URLS_LEVEL:
         notices.append(
@@ -70,8 +72,9 @@ def _route_notices(config: Config, addresses: Addresses) -> list[str]:
     if mistaken:
         notices.append(f"warning: port {port} is this node's {mistaken[0]} port, but {url} must lead to {listener}")
     elif is_behind_edge(config, addresses):
+        target = f"127.0.0.1:{split_address(listener)[1]}" if is_unspecified(listener) else listener
         notices.append(
-            f"a proxy must accept {url} and forward it, with WebSocket upgrades, to http://{listener}"
+            f"a proxy must accept {url} and forward it, with WebSocket upgrades, to http://{target}"
             + (", which only this machine can reach (see --ingress)" if is_loopback(listener) else "")
         )
         if not config.trusted_proxies:

@@ -70,7 +70,7 @@ class UntrustedGateway:
 
             serving = StandaloneProxyRequest
         self._ingress = Ingress(
-            replace(ingress_config(config, addresses), connect_s=HOLD_S, connect_try_s=OPEN_S),
+            replace(ingress_config(config, addresses), connect_s=HOLD_S, connect_try_s=OPEN_S, inside=None),
             GatewayUpstreams(peers, apps.local),
             random.Random(),
             headroom.refusal,

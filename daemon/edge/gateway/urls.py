@@ -44,7 +44,7 @@ def ordered_urls(state: LedgerState, app: str, domains: list[str], local: list[s
     """Merge an app's URLs at the gateways with those on this node, the most useful first.
 
     Args:
-        is_gateway: Whether this node is one, so that its own URLs do not work for a private app.
+        is_gateway: Whether this node is one, and its own URLs do not work for a private app.
     """
     if is_gateway and not is_public(state, app):
         return []
@@ -54,14 +54,15 @@ def ordered_urls(state: LedgerState, app: str, domains: list[str], local: list[s
     return list(dict.fromkeys((*whole_hosts, *certified, *public, *domains, *local)))
 
 
-def exposure_warnings(state: LedgerState, app: str, *, is_gateway: bool) -> list[str]:
+def exposure_warnings(state: LedgerState, app: str, *, is_gateway: bool, is_open: bool = False) -> list[str]:
     """Explain why a web app lacks a URL that its owner may expect.
 
     Args:
-        is_gateway: Whether the node that answers is one.
+        is_gateway: Whether the node that answers is one, and serves no private apps.
+        is_open: Whether other machines may reach the ingress of some node that is not a gateway.
     """
     if is_public(state, app):
-        if any(gateway_url(state, node_id) for node_id in state.active_members()):
+        if is_open or any(gateway_url(state, node_id) for node_id in state.active_members()):
             return []
         return [f"{app} is public, but the mesh has no gateway; start a node with --public-url"]
     if is_gateway and serves_http(state, state.apps[app]):

@@ -3,6 +3,7 @@
 import errno
 import socket
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -14,19 +15,20 @@ from daemon.apps.ports import listeners
 from daemon.apps.ports.listeners import Listeners
 from daemon.apps.ports.publications import Publication
 from daemon.base.changes import ChangeSignal
+from daemon.config.config import load_config
 from daemon.config.limits import NodeLimits
 from daemon.local.refusals import Refusals
 from mesh.errors import UsageError
 
 
 class NodeDouble:
-    def __init__(self, monkeypatch, *, public_url="", replica_ports=(), **limits):
+    def __init__(self, monkeypatch, *, replica_ports=(), settings=None, **limits):
         self.published, self.failures, self.pulse = {}, {}, ChangeSignal()
         self.refusals = Refusals(lambda kind, text: None)
         monkeypatch.setattr(listeners, "publications", lambda state: self.published)
         core = SimpleNamespace(
             addresses={"ingress": "127.0.0.1:6781", "sql": "127.0.0.9:6782"},
-            config=SimpleNamespace(network=SimpleNamespace(public_url=public_url), limits=NodeLimits(**limits)),
+            config=replace(load_config({"home": "/nonexistent", **(settings or {})}, {}), limits=NodeLimits(**limits)),
             ledger=SimpleNamespace(state=None),
             events=SimpleNamespace(add=lambda kind, text: None),
             headroom=SimpleNamespace(refusal=lambda: None),
@@ -64,9 +66,10 @@ def port():
 
 
 @asynccontextmanager
-async def greeted(port):
+async def greeted(port, source="127.0.0.1"):
     """Connect, and yield the name of the app that answers; b"" if the node closes the connection."""
     with trio.socket.socket() as sock:
+        await sock.bind((source, 0))
         await sock.connect(("127.0.0.1", port))
         yield await sock.recv(10), sock
 
@@ -102,13 +105,22 @@ async def test_ports_that_apps_may_reach_by_number_stay_closed(monkeypatch, port
 
 
 async def test_a_gateway_opens_only_the_ports_of_public_apps(monkeypatch, port):
-    async with NodeDouble(monkeypatch, public_url="http://127.0.0.1:6781").running() as node:
+    async with NodeDouble(monkeypatch, settings={"public_url": "http://127.0.0.1:6781"}).running() as node:
         await node.publish([port])
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection(("127.0.0.1", port))
         await node.publish([port], is_public=True)
         async with greeted(port) as (name, _):
             assert name == b"a"
+
+
+@pytest.mark.parametrize("settings", [{"expose": "public"}, {"public_url": "http://127.0.0.1:6781"}])
+async def test_the_port_of_a_private_app_is_only_for_inside_clients(monkeypatch, port, settings):
+    async with NodeDouble(monkeypatch, settings=settings | {"inside": "127.0.0.1"}).running() as node:
+        for is_public, expected in ((False, b""), (True, b"a"), (False, b"")):
+            await node.publish([port], is_public=is_public)
+            async with greeted(port) as (inside, _), greeted(port, "127.0.0.2") as (outside, _):
+                assert (inside, outside) == (b"a", expected)
 
 
 @pytest.mark.parametrize("code", ["limit.published-connections", "limit.connections-an-address"])

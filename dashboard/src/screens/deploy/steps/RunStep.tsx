@@ -177,6 +177,11 @@ function Success({ name, run, result }: OutcomeProps) {
             ))}
           </div>
         )}
+        {result.access && (
+          <p className="text-[13px] text-muted-foreground">
+            <Sentence text={result.access} />
+          </p>
+        )}
         <ProblemAlert error={error} />
         <div className="flex flex-wrap gap-2">
           <Button asChild size="sm">

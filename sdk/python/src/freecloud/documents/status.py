@@ -6,6 +6,7 @@ from __future__ import annotations
 from typing import Literal, NotRequired, TypedDict
 
 from freecloud.documents.alerts import Alert
+from freecloud.documents.ingress import Exposure
 from freecloud.documents.nodes import NodeState, Upgrade
 
 RefusalKind = Literal[
@@ -176,6 +177,7 @@ class Status(TypedDict):
     limits_hit: dict[str, int]  # Rejections by a limit since the daemon started, by error code
     limits_reached: dict[str, int]  # Delays and closures by limits that reject nothing, by limit name
     warnings: list[str]  # Problems that need attention, one sentence each
+    exposure: NotRequired[Exposure]  # Absent unless it has apps; its warning is also in `warnings`
     suggestions: NotRequired[list[str]]  # Advice that needs no action, one sentence each; absent if there is none
     alerts: NotRequired[list[Alert]]  # The open alerts; absent on an untrusted node
     alerted_warnings: NotRequired[list[str]]  # The entries of `warnings` that an open alert repeats

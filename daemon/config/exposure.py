@@ -1,0 +1,49 @@
+"""What a node's `expose` and `inside` settings mean for its ingress and its published ports. No I/O."""
+
+from __future__ import annotations
+
+from daemon.config.config import PRIVATE_NETWORKS, Config, is_loopback
+from daemon.documents.status import Addresses
+from mesh.http.proxies import Network, is_within
+
+
+def inside_networks(config: Config) -> tuple[Network, ...] | None:
+    """Return the addresses of the visitors who get private apps, or None if the node treats all visitors alike.
+
+    A gateway's proxy or tunnel often has a private address, so a gateway has no inside unless the owner names one.
+    """
+    if config.network.public_url:
+        return config.inside
+    if config.network.expose != "public":
+        return None
+    return PRIVATE_NETWORKS if config.inside is None else config.inside
+
+
+def serves_only_public(config: Config) -> bool:
+    """Check whether the node is a gateway without inside visitors, which serves private apps to nobody."""
+    return bool(config.network.public_url) and config.inside is None
+
+
+def exposure_of(config: Config) -> str:
+    """Return "public" if the node tells inside visitors from others, "all" if it is set not to, and otherwise ""."""
+    if inside_networks(config) is not None:
+        return "public"
+    return "" if config.network.public_url else config.network.expose
+
+
+def is_ingress_open(config: Config, addresses: Addresses) -> bool:
+    """Check whether other machines may reach the ingress: at its port, at the HTTPS port, or through a proxy."""
+    listening = (addresses["ingress"], addresses.get("https", addresses["ingress"]))
+    return bool(config.trusted_proxies) or not all(map(is_loopback, listening))
+
+
+def setting_notices(config: Config) -> list[str]:
+    """Warn about values of `expose` and `inside` that do not do what they seem to."""
+    networks, notices = inside_networks(config), []
+    if config.network.public_url and config.network.expose == "all":
+        notices.append("warning: --expose all has no effect on a gateway; name visitors of private apps with --inside")
+    if networks is None and config.inside is not None:
+        notices.append("warning: --inside has no effect without --expose public")
+    if networks and not is_within("127.0.0.1", networks):
+        notices.append("--inside does not list 127.0.0.1, so this machine is outside too; add it, or add `private`")
+    return notices

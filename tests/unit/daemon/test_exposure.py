@@ -1,0 +1,120 @@
+"""The settings `expose` and `inside`, what the owner is told about them, and the host in an app's URLs."""
+
+from ipaddress import ip_network
+from types import SimpleNamespace
+
+import pytest
+
+from cli.main import main
+from daemon.config import api_urls
+from daemon.config.config import PRIVATE_NETWORKS, load_config
+from daemon.config.exposure import exposure_of, inside_networks, is_ingress_open, setting_notices
+from daemon.config.network_settings import remember_network_settings
+from daemon.edge.gateway import exposure
+from daemon.edge.gateway.settings import gateway_notices
+from mesh.errors import UsageError
+
+URL = "https://gw.example.com"
+OFFICE = ip_network("203.0.113.0/24")
+ADDRESSES = {"mesh": "127.0.0.1:6700", "http": "127.0.0.1:6780", "ingress": "127.0.0.1:6781", "sql": "127.0.0.1:6754"}
+
+
+def start(home, environment=None, **flags):
+    config = load_config({"home": home, **flags}, environment or {})
+    remember_network_settings(home, config.network)
+    return config
+
+
+@pytest.mark.parametrize(
+    ("flags", "networks", "reported", "notice"),
+    [
+        ({}, None, "", ""),
+        ({"expose": "all"}, None, "all", ""),
+        ({"expose": "public"}, PRIVATE_NETWORKS, "public", ""),
+        ({"expose": "public", "inside": "private, 203.0.113.9/24"}, (*PRIVATE_NETWORKS, OFFICE), "public", ""),
+        ({"expose": "public", "inside": "::ffff:203.0.113.0/120"}, (OFFICE,), "public", "this machine is outside"),
+        ({"expose": "public", "inside": "none"}, (), "public", ""),
+        ({"inside": "private"}, None, "", "no effect without --expose public"),
+        ({"public_url": URL, "expose": "public"}, None, "", ""),
+        ({"public_url": URL, "expose": "all"}, None, "", "no effect on a gateway"),
+        ({"public_url": URL, "inside": "private"}, PRIVATE_NETWORKS, "public", ""),
+    ],
+)
+def test_the_settings_decide_who_is_inside_and_are_remembered(tmp_path, flags, networks, reported, notice):
+    for config in (start(tmp_path, **flags), start(tmp_path)):
+        assert (inside_networks(config), exposure_of(config)) == (networks, reported)
+        assert [notice in each for each in setting_notices(config)] == [True] * bool(notice)
+    assert inside_networks(start(tmp_path, expose="off", inside="off")) is None
+
+
+def test_the_environment_and_the_file_set_them_too(tmp_path):
+    (tmp_path / "freecloud.toml").write_text('expose = "public"\ninside = ["203.0.113.0/24"]')
+    assert inside_networks(start(tmp_path)) == (OFFICE,)
+    assert inside_networks(start(tmp_path, {"FREECLOUD_INSIDE": "private"})) == PRIVATE_NETWORKS
+    assert exposure_of(start(tmp_path, {"FREECLOUD_EXPOSE": "all"})) == "all"
+
+
+@pytest.mark.parametrize(("name", "value"), [("expose", "private"), ("inside", "lan"), ("inside", "none,10.0.0.1")])
+def test_a_bad_value_is_refused_also_before_a_login_over_ssh(tmp_path, capsys, name, value):
+    with pytest.raises(UsageError, match=f"invalid .*{name}"):
+        start(tmp_path, **{name: value})
+    assert main(["nodes", "add", "--ssh", "root@127.0.0.1", f"--{name}", value, "--home", str(tmp_path)]) == 2
+    assert value.partition(",")[0] in capsys.readouterr().err
+
+
+def test_https_and_a_proxy_open_an_ingress_on_loopback(tmp_path):
+    assert not is_ingress_open(start(tmp_path), ADDRESSES)
+    assert is_ingress_open(start(tmp_path), ADDRESSES | {"https": "[::]:443"})
+    assert is_ingress_open(start(tmp_path, trusted_proxies="127.0.0.1"), ADDRESSES)
+
+
+@pytest.mark.parametrize(
+    ("level", "record", "found"),
+    [
+        (30, {}, [("b", "", True)]),
+        (30, {"expose": "public"}, [("b", "public", True)]),
+        (30, {"ingress_address": "127.0.0.1:6781"}, []),
+        (30, {"ingress_address": "127.0.0.1:6781", "is_ingress_open": True}, [("b", "", False)]),
+        (29, {"feature_level": 29}, [("b", "", True)]),
+        (29, {}, []),  # it may have chosen, and cannot say so yet
+    ],
+)
+def test_another_nodes_ingress_is_known_from_its_record(tmp_path, monkeypatch, level, record, found):
+    fields = {"ingress_address": "0.0.0.0:80", "feature_level": 30, "expose": "", "is_ingress_open": False} | record
+    monkeypatch.setattr(exposure, "observed", lambda core, node_id: SimpleNamespace(record=SimpleNamespace(**fields)))
+    monkeypatch.setattr(exposure, "gateway_url", lambda state, node_id: URL * (node_id == "gateway"))
+    members = {name: SimpleNamespace(node_id=name, name=name, trusted=True) for name in ("a", "b", "gateway")}
+    state = SimpleNamespace(active_members=lambda: members, mesh=SimpleNamespace(feature_level=level))
+    core = SimpleNamespace(
+        ledger=SimpleNamespace(state=state),
+        config=start(tmp_path),
+        identity=SimpleNamespace(node_id="a"),
+        addresses=ADDRESSES,
+    )
+    assert exposure.open_ingresses(core) == found
+
+
+@pytest.mark.parametrize(
+    ("addresses", "flags", "reached_at", "host"),
+    [
+        ({"ingress": "192.168.1.5:80"}, {}, "box:6780", "192.168.1.5"),
+        ({}, {}, "", "198.51.100.7"),
+        ({}, {}, "box.example:6780", "box.example"),
+        ({}, {}, "0.0.0.0:6780", "198.51.100.7"),
+        ({}, {}, "[2001:db8::1]:6780", "198.51.100.7"),
+        ({"ingress": "[::]:80"}, {}, "[2001:db8::1]:6780", "[2001:db8::1]"),
+        ({"mesh": "192.168.1.5:6700"}, {}, "", "192.168.1.5"),
+        ({"mesh": "0.0.0.0:6700"}, {"advertise": "node1:6700"}, "", "node1"),
+        ({"http": "0.0.0.0:6780"}, {"names": "localhost:6780"}, "", "localhost"),
+        ({}, {"expose": "public"}, "", "127.0.0.1"),  # from its public address, the machine itself is outside
+    ],
+)
+def test_an_apps_url_has_no_wildcard_address(tmp_path, monkeypatch, addresses, flags, reached_at, host):
+    monkeypatch.setattr(api_urls, "machine_addresses", lambda ipv6: ["198.51.100.7"])
+    listening = ADDRESSES | {"ingress": "0.0.0.0:80"} | addresses
+    assert api_urls.ingress_address(start(tmp_path, **flags), listening, reached_at, is_private=True) == f"{host}:80"
+
+
+def test_a_gateways_proxy_is_not_sent_to_a_wildcard_address(tmp_path):
+    notices = gateway_notices(start(tmp_path, public_url=URL), ADDRESSES | {"ingress": "[::]:6781"})
+    assert any(notice.endswith("to http://127.0.0.1:6781") for notice in notices)

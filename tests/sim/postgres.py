@@ -85,8 +85,9 @@ class Process:
 
 
 class Node:
-    def __init__(self, world, number):
-        self.world, self.record = world, replace(member(number), feature_level=LEVEL)
+    def __init__(self, world, number, zone):
+        self.world, self.record = world, replace(member(number), feature_level=LEVEL, zone=zone)
+        self.unfit = ""
         self.id, self.folders = self.record.node_id, {}
         self.until = Counter()  # the end of each fault: dead, paused, frozen, lagging, cut, or the id of a cut peer
         self.boot(0)
@@ -126,7 +127,8 @@ class Node:
 
     def report(self):
         if (process := self.process) is None or self.has("frozen"):
-            return Report(self.member.id if self.member else "", self.state, is_disk_full=self.has("full"))
+            member_id = self.member.id if self.member else ""
+            return Report(member_id, self.state, is_disk_full=self.has("full"), unfit=self.unfit)
         is_primary, is_streaming = not process.folder.is_standby, process.upstream is not None
         position = len(process.folder.wal) << 20
         return Report(
@@ -257,12 +259,12 @@ class Node:
 class World:
     """The log, the leader, the acknowledged commits, a user, and faults."""
 
-    def __init__(self, seed, size, rules=Rules(), *, changes_roles=False):
+    def __init__(self, seed, size, rules=Rules(), *, changes_roles=False, zones=None):
         self.changes_roles = changes_roles
         self.rng, self.rules, self.records = random.Random(seed), rules, count()
         self.now, self.in_flight, self.is_faulty = 0.0, [], True
         self.acknowledged, self.steps = [], Counter()
-        self.nodes = [Node(self, number) for number in range(1, size + 1)]
+        self.nodes = [Node(self, number, zone) for number, zone in enumerate(zones or "z" * size, 1)]
         self.script = Script(founder=self.nodes[0].record)
         self.state, self.scripts, self.views = self.script.state, {}, []
         self.script.invite(uses=size)

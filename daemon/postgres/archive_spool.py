@@ -18,7 +18,8 @@ import trio
 
 from daemon.postgres.sessions import Session
 from mesh.errors import DamagedError, DeadlineError
-from scheduler.postgres.archive import SEGMENT, SEGMENT_BYTES, segment_number
+from scheduler.postgres.archive import SEGMENT, SEGMENT_BYTES, segment_number, timeline_of
+from scheduler.postgres.wal import end_of_segment
 
 READY, DONE = ".ready", ".done"
 DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
@@ -68,6 +69,17 @@ class Spool:
                 os.close(descriptor)
                 raise DamagedError(f"pg_wal/{name} is not a valid WAL file")
             return os.fdopen(descriptor, "rb")
+
+    def end(self) -> tuple[int, int]:
+        """Return the latest timeline and the position at which its WAL ends, or zeros if there is no WAL."""
+        with self._directory() as wal:
+            names = sorted(filter(SEGMENT.fullmatch, _names(wal)), reverse=True)
+        for name in names:
+            if (file := self.open(name)) is not None:
+                with file:
+                    if position := end_of_segment(name, file.read):
+                        return timeline_of(name), position
+        return 0, 0
 
     def release(self, name: str) -> None:
         """Let PostgreSQL delete a file."""

@@ -9,13 +9,17 @@ import trio
 
 from consensus.ledger.postgres_records import Member, Retired
 from daemon.base.clock import deadline_in
-from daemon.postgres.context import REPORT_S, PostgresContext
+from daemon.postgres.archive_spool import Spool
+from daemon.postgres.context import PostgresContext
 from daemon.postgres.data_directory import DataDirectory
 from daemon.postgres.postmaster import LOG_NAME
 from daemon.postgres.service import INSPECT, Inspect, Inspection
-from mesh.errors import FreecloudError
+from mesh.errors import DamagedError, FreecloudError
 from mesh.names import NodeId
 from scheduler.runtimes.logs import read_tail
+
+INSPECT_S = 10.0
+"""A recovery passes over a copy whose node has not answered by then."""
 
 LOG_BYTES_MAX = 100_000
 """The most of a log that one answer carries."""
@@ -32,13 +36,20 @@ async def inspect_here(context: PostgresContext, request: Inspect) -> Inspection
     def read() -> Inspection:
         records = read_tail(programs.root / LOG_NAME, request.lines, LOG_BYTES_MAX)[0] if request.lines > 0 else []
         log = "".join(each.text + "\n" * (not each.continued) for each in records).encode()[-LOG_BYTES_MAX:]
-        return Inspection(str(programs.root), tuple(id_ for id_ in ids if DataDirectory(programs, id_).exists()), log)
+        found = tuple(id_ for id_ in ids if DataDirectory(programs, id_).exists())
+        return Inspection(str(programs.root), found, log, tuple((id_, *wal_end(id_)) for id_ in found))
+
+    def wal_end(copy_id: str) -> tuple[int, int]:
+        try:
+            return Spool(DataDirectory(programs, copy_id).data, programs.owner).end()
+        except (OSError, DamagedError):  # a recovery then tries this copy after the readable ones
+            return 0, 0
 
     return await trio.to_thread.run_sync(read)
 
 
 async def inspect(context: PostgresContext, node: NodeId, lines: int = 0) -> Inspection:
-    deadline = deadline_in(REPORT_S * context.patience * (5 if lines else 1))
+    deadline = deadline_in(INSPECT_S * context.patience)
     return await context.core.peers.call(node, INSPECT, Inspect(lines), deadline=deadline)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Sequence
+from dataclasses import replace
 
 import trio
 
@@ -63,9 +64,12 @@ async def _choose(node: PostgresNode, health: Health, on: NodeId | None) -> Sour
     nodes = {each.node for each in server.chain} | {each.node for each in retired}
     found = await inspect_all(context, node.watch.reachable(nodes))
     on_disk = {copy for each in found.values() for copy in each.copies}
-    for source in sources(health, retired, on_disk):
-        if on in (None, source.member.node) and not is_hopeless(health, source):
-            return source
+    ends = {copy: (timeline, position) for each in found.values() for copy, timeline, position in each.wal_ends}
+    usable = [each for each in sources(health, retired, on_disk, ends) if not is_hopeless(health, each)]
+    for source in usable:
+        if on in (None, source.member.node):
+            is_behind = source != usable[0] and ends.get(source.member.id) != ends.get(usable[0].member.id)
+            return replace(source, loss=f"{source.loss}; the better copy is {usable[0].what}") if is_behind else source
     members = context.core.ledger.state.members
     able = sorted(each for each in living_in(context.core) if members[each].is_always_on)
     target = on or (able[0] if able and context.me not in able else context.me)

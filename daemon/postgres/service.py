@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from daemon.cluster.leader_wait import change_deadline
+from mesh.added_fields import added, at_level
 from mesh.dataclass import dataclass
 from mesh.errors import MissingError
 from mesh.link.priorities import Priority
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 
 SESSION_TUNNEL, REPLICATION_TUNNEL = "postgres-session", "postgres-replication"
 DUMP_TUNNEL = "postgres-dump"
+
+T = TypeVar("T")
 
 
 @MESSAGES.message("postgres.get-report")
@@ -51,6 +54,7 @@ class Inspection:
     root: str
     copies: tuple[str, ...]  # the ids of its members and former members that have a data directory
     log: bytes = b""
+    wal_ends: tuple[tuple[str, int, int], ...] = added(30, ())  # a copy's id, timeline and position
 
 
 INSPECT = Method("postgres.inspect", Inspect, Inspection, MESSAGES, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
@@ -138,6 +142,11 @@ class PostgresService:
         if self._loaded is not None:
             await self._loaded.stop()
 
+    def _readable_by(self, caller: Caller, answer: T) -> T:
+        """Leave out the fields that the caller's version lacks."""
+        member = self._core.ledger.state.members.get(caller.node_id)
+        return at_level(answer, 0 if member is None else member.feature_level)
+
     async def _serve_report(self, caller: Caller, request: GetReport) -> Report:
         return self.node.report()
 
@@ -148,7 +157,7 @@ class PostgresService:
     async def _serve_inspection(self, caller: Caller, request: Inspect) -> Inspection:
         from daemon.postgres.inspection import inspect_here
 
-        return await inspect_here(self.node.context, request)
+        return self._readable_by(caller, await inspect_here(self.node.context, request))
 
     async def _serve_session(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         await self.node.router.serve_tunnel(header, tunnel)

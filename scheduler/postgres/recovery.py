@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import groupby
+from types import MappingProxyType
 
 from consensus.ledger.postgres_records import Keep, Member, Origin, Retired
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.postgres.health import Health
 from scheduler.postgres.model import State
+
+WalEnds = Mapping[str, tuple[int, int]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,21 +46,45 @@ def why_not_needed(health: Health, *, has_choice: bool) -> str:
     return health.trouble(server.primary) if is_starting and not has_choice else ""
 
 
-def sources(health: Health, retired: Sequence[Retired], on_disk: Collection[str]) -> Iterator[Source]:
+def sources(
+    health: Health, retired: Sequence[Retired], on_disk: Collection[str], wal_ends: WalEnds = MappingProxyType({})
+) -> Iterator[Source]:
     """Yield the copies that can be reached, the best first.
+
+    A role says nothing about a copy's commits until the primary has confirmed its standby: a spare that is far behind
+    may just have taken that place, and the former standby may even have left the chain.
 
     Args:
         on_disk: The ids of the copies whose data directories their nodes have found.
+        wal_ends: The timeline and position of each copy's WAL. A node of an older version gives none.
     """
-    server = health.server
-    members = [each for each in server.chain if each.id in on_disk]
-    yield from (_of_member(health, each) for each in members if health.is_up(each))
-    yield from (_of_member(health, each) for each in members if not health.is_up(each) and not _fails(health, each))
-    for copy in reversed(retired):
-        if copy.keep is not Keep.NO and copy.id in on_disk:
-            what = f"the former copy on {health.hosts[copy.node].name}"
-            yield Source(Member(copy.id, copy.node), what, "the commits since it left the server are lost")
-    yield from (_of_member(health, each) for each in members if not health.is_up(each) and _fails(health, each))
+    members = [each for each in health.server.chain if each.id in on_disk]
+    running = [each for each in members if health.is_up(each)]
+    if health.server.primary in running:
+        running.remove(health.server.primary)
+        yield _of_member(health, health.server.primary)
+    running.sort(key=lambda each: health.report(each).position, reverse=True)
+    broken = [each for each in members if health.report(each).state is State.BROKEN]
+    # A member that starts after a reboot may still report an earlier problem, such as the lack of a quorum.
+    starting = [each for each in members if not health.is_up(each) and each not in broken]
+    starting.sort(key=lambda each: _fails(health, each))
+    former = [each for each in reversed(retired) if each.id in on_disk]
+    current = [
+        *(_of_member(health, each) for each in (*running, *starting)),
+        *(_of_retired(health, each) for each in former if each.keep is Keep.UNTIL_IN_SYNC),
+    ]
+    yield from _most_wal_first(current, wal_ends)
+    # Timeline numbers repeat after a recovery, so only copies that were kept together can be compared.
+    for _, kept in groupby((each for each in former if each.keep is Keep.ALWAYS), lambda each: each.since_ms):
+        yield from _most_wal_first([_of_retired(health, each) for each in kept], wal_ends)
+    yield from _most_wal_first([_of_member(health, each) for each in broken], wal_ends)
+
+
+def _most_wal_first(copies: list[Source], wal_ends: WalEnds) -> list[Source]:
+    """Order copies by their WAL if that is known for all of them. Equal ones keep their order."""
+    if all(each.member.id in wal_ends for each in copies):
+        return sorted(copies, key=lambda each: wal_ends[each.member.id], reverse=True)
+    return copies
 
 
 def is_hopeless(health: Health, source: Source) -> bool:
@@ -76,6 +104,11 @@ def _of_member(health: Health, member: Member) -> Source:
     if health.report(member).state is State.BROKEN:
         return Source(member, what, f"it may lack commits, because {health.report(member).problem}")
     return Source(member, what, "the commits that it has not received are lost")
+
+
+def _of_retired(health: Health, copy: Retired) -> Source:
+    what = f"the former copy on {health.hosts[copy.node].name}"
+    return Source(Member(copy.id, copy.node), what, "the commits since it left the server are lost")
 
 
 def from_archive(member_id: str, node: NodeId, name: str, until: str) -> Source:

@@ -1,6 +1,7 @@
 """The managed server follows its mesh through growth, stops, power cuts and full disks, and loses no row."""
 
 import shutil
+import signal
 import threading
 from contextlib import contextmanager, suppress
 from itertools import count
@@ -11,11 +12,12 @@ import pytest
 
 from bench.meshes import scratch
 from daemon.config.home import Home
+from daemon.postgres.archive_spool import Spool
 from tests.acceptance.postgres.test_operations import printed
 from tests.e2e.cluster import wait_until
 from tests.e2e.managed_postgres import COPIES_S, PATH, connect, postgres_cluster, wait_for_copies
 from tests.e2e.mounts import can_mount, fill, small_disk
-from tests.e2e.postgres_clients import frozen
+from tests.e2e.postgres_clients import frozen, processes_of, send_signal
 
 pytestmark = pytest.mark.soak
 
@@ -254,6 +256,26 @@ def test_a_recovery_continues_from_the_best_copy_and_keeps_the_others(folder):
         assert "pass --yes" in refused(primary, "db", "postgres", "discard", *ids)
         assert len(printed(primary, "discard", "--yes", *ids)["copies"]) == 2
         wait_until("they are deleted", lambda: not [path for each in ids for path in folder.glob(f"*/postgres/{each}")])
+
+
+def test_a_recovery_passes_over_a_standby_that_has_not_caught_up(folder):
+    with postgres_cluster(folder, 3) as mesh:
+        primary, standby, spare = wait_for_copies(mesh, 3)
+        (receiver,) = (pid for pid, title in processes_of(spare).items() if "walreceiver" in title)
+        send_signal([receiver], signal.SIGSTOP)
+        with connect(primary) as session:
+            session.execute("CREATE TABLE orders AS SELECT 7 AS id")
+            (flushed,) = session.execute("SELECT pg_current_wal_flush_lsn() - '0/0'").fetchone()
+        standby.destroy()
+        assert Spool(*data_of(spare), None).end() < (1, flushed) <= Spool(*data_of(standby), None).end()
+        wait_until("the spare is the standby", lambda: spare.client.get(PATH)["members"][1]["node"] == spare.name)
+        primary.destroy()
+        assert standby.up().status == 0
+        wait_until("it runs", lambda: spare.client.get(PATH)["members"][2]["state"] == "waiting", COPIES_S)
+        assert "the better copy is the spare" in refused(standby, "db", "postgres", "recover", "--on", spare.name)
+        assert f"the spare on {standby.name}" in printed(standby, "recover", "--accept-loss")["text"]
+        with connect(standby) as session:
+            assert session.execute("TABLE orders").fetchall() == [(7,)]
 
 
 def test_a_lost_single_copy_returns_from_the_archive_and_an_empty_server_can_be_destroyed(folder):

@@ -2,6 +2,7 @@
 
 import io
 import os
+import struct
 import tarfile
 
 import pytest
@@ -127,3 +128,25 @@ def test_a_base_backup_cannot_write_outside_its_directory(tmp_path, name, kind):
     with pytest.raises(DamagedError, match="invalid entry"):
         unpack(io.BytesIO(packed.getvalue()), tmp_path / "data")
     assert list(tmp_path.rglob("*")) == [tmp_path / "data"]
+
+
+def wal_pages(number, pages, records):
+    """Write the beginning of a segment. Its last page has the rest of a record, and then this many of 34 bytes."""
+    content = b""
+    for page in range(pages):
+        header = struct.pack("=8xQI", number * SEGMENT_BYTES + page * 8192, 5).ljust(24 if page else 40, b"\0")
+        content = content.ljust(page * 8192, b"\1") + header + bytes(8)
+    for _ in range(records):
+        content += struct.pack("=I4xQ", 34, number * SEGMENT_BYTES + len(content) - 40).ljust(40, b"\0")
+    return content
+
+
+@pytest.mark.parametrize(("pages", "records"), [(1, 0), (1, 3), (4, 1), (4, 2)])
+def test_the_end_of_the_wal_is_found_among_the_remains_of_reused_files(tmp_path, pages, records):
+    (wal := tmp_path / "pg_wal").mkdir()
+    assert Spool(tmp_path, None).end() == (0, 0)
+    old, new = wal_pages(1, 4, 50).ljust(SEGMENT_BYTES, b"\0"), wal_pages(3, pages, records)
+    (wal / segment_name(1, 4)).write_bytes(wal_pages(4, 1, 1).ljust(SEGMENT_BYTES, b"\0"))
+    (wal / segment_name(2, 3)).write_bytes(new + old[len(new) :])
+    (wal / segment_name(2, 4)).write_bytes(old)
+    assert Spool(tmp_path, None).end() == (2, 3 * SEGMENT_BYTES + len(new))

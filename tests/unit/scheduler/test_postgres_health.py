@@ -119,6 +119,32 @@ def test_a_recovery_prefers_running_members_and_then_the_latest_kept_copy():
     assert [each.member.id for each in found] == ["c", "new", "old", "b"]
 
 
+@pytest.mark.parametrize(
+    ("changes", "ends", "order"),
+    [
+        ({}, {"b": (1, 10), "c": (1, 90), "d": (1, 5)}, "cbd"),
+        ({}, {"b": (1, 90), "c": (1, 90), "d": (1, 90)}, "bcd"),
+        ({"c": {"state": State.STARTING, "problem": "no quorum"}}, {"b": (1, 10), "c": (1, 90), "d": (1, 5)}, "cbd"),
+        ({"b": {"position": 10}, "c": {"position": 5}}, {"b": (1, 10), "c": (1, 90), "d": (1, 5)}, "cbd"),
+        ({}, {"b": (1, 10), "c": (1, 5), "d": (1, 90)}, "dbc"),
+        ({}, {"b": (2, 10), "c": (1, 5), "d": (1, 90)}, "bdc"),
+        ({"c": BROKEN}, {"b": (1, 10), "c": (1, 90), "d": (1, 5)}, "bdc"),
+        ({"b": {"position": 10}, "c": {"position": 90}}, {"b": (1, 10)}, "cbd"),
+    ],
+    ids=["spare", "equal", "starting", "still replaying", "just replaced", "promoted", "broken", "older node"],
+)
+def test_a_recovery_continues_from_the_copy_with_the_most_wal(changes, ends, order):
+    state = health(3, 4, silent="a", in_sync=False, **changes)
+    found = sources(state, [Retired("d", "d", Keep.UNTIL_IN_SYNC)], set("bcd"), ends)
+    assert "".join(each.member.id for each in found) == order
+
+
+def test_a_recovery_keeps_a_running_primary_and_compares_only_copies_that_were_kept_together():
+    retired = [Retired(name, "d", Keep.ALWAYS, since_ms) for name, since_ms in (("x", 1), ("y", 2), ("z", 2))]
+    ends = {"a": (1, 10), "b": (1, 11), "x": (9, 9), "y": (1, 8), "z": (1, 7)}
+    assert "".join(each.member.id for each in sources(health(2, 4), retired, set(ends), ends)) == "abyzx"
+
+
 def with_part_time(state, name):
     return replace(state, hosts={**state.hosts, name: Host(name, Standing.LEAVING, False, is_part_time=True)})
 

@@ -1,0 +1,47 @@
+"""Finds where the WAL in a segment file ends, so that copies can be compared without starting them.
+
+PostgreSQL reuses old segment files under new names, so only a page that has its own address belongs to the WAL.
+
+Source: PostgreSQL 18, `xlog_internal.h` (XLogPageHeaderData) and `xlogrecord.h` (XLogRecord).
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+
+from scheduler.postgres.archive import SEGMENT_BYTES, segment_number
+
+PAGE_BYTES = 8192
+
+PAGE = struct.Struct("=8xQI4x")
+"""A page's address, and the remaining length of the record that continues on it."""
+
+FIRST_PAGE_HEADER_BYTES = 40
+
+RECORD = struct.Struct("=I4xQ")
+"""A record's length, and the position of the record before it."""
+
+RECORD_BYTES_MIN = 24
+
+
+def end_of_segment(name: str, read: Callable[[int], bytes]) -> int:
+    """Return the position after the last record that begins or continues in a segment, or 0 if it has none."""
+    start = segment_number(name) * SEGMENT_BYTES
+    address, last = start, b""
+    while len(page := read(PAGE_BYTES)) == PAGE_BYTES and PAGE.unpack_from(page)[0] == address:
+        address, last = address + PAGE_BYTES, page
+    if not last:
+        return 0
+    address -= PAGE_BYTES
+    at: int = (FIRST_PAGE_HEADER_BYTES if address == start else PAGE.size) + _aligned(PAGE.unpack_from(last)[1])
+    while at + RECORD.size <= PAGE_BYTES:
+        length, previous = RECORD.unpack_from(last, at)
+        if length < RECORD_BYTES_MIN or not 0 < address + at - previous < SEGMENT_BYTES:
+            break
+        at += _aligned(length)
+    return address + min(at, PAGE_BYTES)
+
+
+def _aligned(length: int) -> int:
+    return (length + 7) & ~7

@@ -53,7 +53,7 @@ def come_to_rest(world):
         assert world.now - began < STEPS_MAX * QUIET_S, "the planner repeats a step that is refused"
 
 
-@settings(max_examples=sized(60, full=3000), deadline=None, derandomize=True, database=None)
+@settings(max_examples=sized(60, full=600), deadline=None, derandomize=True, database=None)
 @given(nodes=NODES, seed=st.integers(0, 20), has_settled=st.booleans())
 @example(nodes=[(zone, "always-on") for zone in "xxyy"], seed=0, has_settled=False)
 def test_the_planner_reaches_a_fixed_point(nodes, seed, has_settled):

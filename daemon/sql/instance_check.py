@@ -58,6 +58,12 @@ def _warnings(client: InstanceClient, address: Address, *, is_holder: bool, has_
         found.append(f"rows are stored unencrypted at {address.place}, so whoever runs that server can read them")
     elif client.protocol.parameters.get("is_superuser") == "on":
         found.append(f"{address.user} is a superuser there, and every role or app that may connect acts as that user")
+    if address.is_pooled and not is_holder:
+        found.append(
+            "apps do not get pgbouncer=true, because most drivers refuse it, and without it Prisma fails behind a "
+            "transaction pooler; attach the URL of a session pooler (port 5432 at Supabase) or of the server itself, "
+            "or let the app add the parameter to DATABASE_URL"
+        )
     if ip_address(client.peer[0]).is_loopback:
         if has_other_nodes:
             found.append(f"each node connects to {address.place} itself, so nodes on other machines will not reach it")

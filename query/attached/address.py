@@ -53,6 +53,7 @@ class Address:
     options: str = field(default="", repr=False)  # some providers accept a password here
     application_name: str = ""
     connect_s: int = CONNECT_S
+    is_pooled: bool = field(default=False, compare=False)  # the URL had pgbouncer=true, which `url` leaves out
 
     @property
     def place(self) -> str:
@@ -106,6 +107,7 @@ def parse_url(text: str, roots: str = "") -> Address:
         values.get("options", ""),
         values.get("application_name", ""),
         _number(values, "connect_timeout", CONNECT_S, CONNECT_S_MAX, is_capped=True),
+        values.get("pgbouncer", "").lower() == "true",
     )
     if len(address.url()) > URL_BYTES_MAX:
         raise _too_long()
@@ -137,7 +139,7 @@ def _split(text: str) -> dict[str, str]:
     values = {"user": user, "password": password, "host": host, "port": found["port"] or "", "dbname": database}
     for parameter in filter(None, query.split("&")):
         name, equals, value = parameter.partition("=")
-        if name in KNOWN and equals:
+        if (name in KNOWN or name == "pgbouncer") and equals:
             values[name] = value
         elif name not in IGNORED:
             shown = (

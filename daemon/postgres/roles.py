@@ -20,12 +20,9 @@ from daemon.sql.replica_secrets import role_of
 from mesh.errors import FreecloudError
 from query.errors import SqlError
 from query.pgwire.scram import SALT_BYTES, make_verifier
-from scheduler.postgres.settings import RESERVED_CONNECTIONS
+from scheduler.postgres.settings import RESERVED_CONNECTIONS, connection_limit
 
 CHECK_S, STATEMENT_S = 2.0, 30.0
-
-CONNECTION_SHARE = 0.8
-"""The share of `max_connections` that one database may use while the server has others."""
 
 _ROLES = """
 SELECT rolname, rolpassword, rolconnlimit, current_setting('max_connections') FROM pg_authid WHERE rolcanlogin
@@ -46,11 +43,6 @@ def password_of(context: PostgresContext, name: str) -> str:
 def verifier_of(password: str) -> str:
     """Return the stored form of a role's password, which is the same on every node."""
     return str(make_verifier(password, hmac.digest(password.encode(), b"salt", "sha256")[:SALT_BYTES]))
-
-
-def connection_limit(max_connections: int, databases: int) -> int:
-    """Return the limit of each role, or -1 for none."""
-    return int(max_connections * CONNECTION_SHARE) if databases > 1 else -1
 
 
 async def keep_roles(context: PostgresContext, running: Callable[[str], RunningMember | None]) -> None:

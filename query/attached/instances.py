@@ -9,14 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
-from query.catalog.definitions import CATALOG, Instance
+from query.catalog.definitions import BACKEND, CATALOG, HOLDER, MANAGED, Instance
 from query.store.entries import SQL, Commit, ObjectChange
 from query.types import Value
 
 __all__ = ["BACKEND", "HOLDER", "MANAGED", "Instance", "change_entry", "read_instances", "read_versions"]
-
-BACKEND, HOLDER, MANAGED = "database", "holder", "managed"
-"""The values of `Instance.role`. The last is for a database on the mesh's own PostgreSQL server."""
 
 _DATABASES = "SELECT entry, definition FROM names JOIN objects USING (oid) WHERE space = 'databases' ORDER BY name"
 

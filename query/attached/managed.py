@@ -28,6 +28,9 @@ from query.pgwire.framing import FatalError
 WAIT_S = 45.0
 """The time for which a new connection waits for a primary, as during a promotion."""
 
+SESSIONS_MAX = 520
+"""The sessions of one node, including those that wait. It is above the highest `max_connections`."""
+
 PACKET_BYTES_MAX = 32 * 1024
 DESCRIPTORS_MAX = 3
 HINT = "see `freecloud db postgres status`"

@@ -42,6 +42,8 @@ POLICY = LoginPolicy(iterations_max=ITERATIONS)
 class ManagedRelay(Relay):
     """A session on the managed server."""
 
+    has_own_limit = True
+
     def __init__(
         self,
         instance: Instance,
@@ -63,10 +65,10 @@ class ManagedRelay(Relay):
                 try:
                     self._route = await self._server.connect(self.instance.database, left_s)
                     with trio.move_on_after(limit_s):
-                        return await _authenticate(self._route, address, self._settings)
+                        return await _authenticate(self._route, address, self._startup)
                     failure, limit_s = unavailable("The primary does not answer."), 2 * limit_s
                 except SqlError as error:
-                    if error.sqlstate not in PASSING:
+                    if error.sqlstate not in PASSING and not self._drop_role_settings(error):
                         raise FatalError(error.sqlstate, error.what, detail=error.detail, hint=error.hint) from None
                     failure = error if self._route is None else unavailable(f"The last login failed: {error.what}.")
                 self._release()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 from abc import abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
@@ -18,6 +18,7 @@ from query.attached.managed import Gate
 from query.attached.urls import InstanceUrls
 from query.backend import Notice, TransactionStatus
 from query.catalog.definitions import Instance
+from query.context.parameter_values import parameter_named
 from query.errors import SqlError
 from query.pgwire import replies
 from query.pgwire.client_protocol import ClientProtocol
@@ -34,6 +35,11 @@ RESERVED = frozenset({"user", "database", "replication", "options"})
 """A client's `-c user=…` must not become a startup parameter that overrides the attached URL."""
 
 _LOGIN_CLASSES = ("08", "28", "3D")
+
+READ_ONLY = "default_transaction_read_only"
+
+_REFUSED_SETTING = ("08P01", "0A000", "22023", "42501", "42704", "55P02")
+"""The errors for a startup parameter. PgBouncer gives the first for every parameter that it does not track."""
 
 T = TypeVar("T")
 
@@ -61,12 +67,40 @@ class Relay(RelayedSession):
             raise SqlError("42704", f'unrecognized configuration parameter "{reserved[0]}"')
         self.instance = instance
         self._settings = {"client_encoding": "UTF8", **options}
+        self._role_settings: dict[str, str] = {}
+        self._notices: list[Notice] = []
         self._on_close = on_close
         self._login: Login | None = None
         self._forwarder: Forwarder | None = None
         self._connecting = trio.CancelScope()
         self._ending: FatalError | None = None
         self._is_cancelling = False
+
+    def add_role_settings(self, settings: Iterable[tuple[str, str]]) -> None:
+        """Start the session with what ALTER ROLE has set for the client's role. The client's own options win."""
+        taken = {name.lower() for name in self._settings}
+        for name, value in settings:
+            known, key = parameter_named(name), name.lower()
+            is_local = key in ("role", "session_authorization") or key.startswith(("freecloud.", "_pq_."))
+            if key not in taken and not is_local and (known is None or known.context == "user"):
+                self._role_settings[key] = value
+
+    @property
+    def _startup(self) -> dict[str, str]:
+        return self._role_settings | self._settings
+
+    def _drop_role_settings(self, refusal: SqlError) -> bool:
+        """Give up the role's settings if the server may have refused one. Return whether to log in again.
+
+        PostgreSQL also only warns of a role's invalid setting. A read-only role must not become writable, though.
+        """
+        dropped = sorted(self._role_settings.keys() - {READ_ONLY})
+        if not dropped or refusal.sqlstate not in _REFUSED_SETTING:
+            return False
+        self._role_settings = {name: value for name, value in self._role_settings.items() if name == READ_ONLY}
+        text = f"these settings of the role do not apply to this database: {', '.join(dropped)}"
+        self._notices.append(Notice("WARNING", "01000", text, detail=refusal.what))
+        return True
 
     @abstractmethod
     async def _log_in(self) -> Login: ...
@@ -95,7 +129,7 @@ class Relay(RelayedSession):
         if self._ending is not None:
             raise self._ending
         self._forwarder = Forwarder(line, login.socket, protocol.executed, self._lost(), login.gate)
-        for notice in login.notices:
+        for notice in (*self._notices, *login.notices):
             protocol.say(replies.notice_response(notice))
         for name, value in login.protocol.parameters.items():
             protocol.say(replies.parameter_status(name, value))
@@ -156,7 +190,7 @@ class AttachedRelay(Relay):
 
     async def _log_in(self) -> Login:
         def log_in() -> InstanceClient:
-            return InstanceClient(parse_url(self._urls.get(self.instance)), self._settings)
+            return InstanceClient(parse_url(self._urls.get(self.instance)), self._startup)
 
         what = f'cannot connect to attached database "{self.instance.name}"'
         try:
@@ -164,6 +198,8 @@ class AttachedRelay(Relay):
             with trio.move_on_after(QUEUE_S):
                 self._client = await _in_thread(log_in, self._logins)
         except SqlError as error:
+            if self._drop_role_settings(error):
+                return await self._log_in()
             # A client must not mistake a refusal of the attached user for a refusal of its own password.
             sqlstate = "08001" if error.sqlstate.startswith(_LOGIN_CLASSES) else error.sqlstate
             raise FatalError(sqlstate, what, detail=error.what, hint=error.hint) from None

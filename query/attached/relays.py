@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 import trio
 
 from query.attached.instances import HOLDER, MANAGED, Instance
-from query.attached.managed import ManagedServer
+from query.attached.managed import SESSIONS_MAX, ManagedServer
 from query.attached.managed_relay import ManagedRelay
 from query.attached.relay import AttachedRelay, Relay
 from query.attached.urls import InstanceUrls
@@ -31,19 +31,26 @@ class Relays:
         urls.on_removed = self._end_all
 
     def count(self, role: int) -> int:
-        return sum(each == role for each in self._roles.values())
+        """Count a role's sessions on attached servers."""
+        return sum(each == role and not relay.has_own_limit for relay, each in self._roles.items())
 
-    def begin(self, instance: Instance, role: int, options: Mapping[str, str]) -> Relay:
+    def begin(
+        self, instance: Instance, role: int, options: Mapping[str, str], role_settings: Iterable[tuple[str, str]] = ()
+    ) -> Relay:
         """Register a session for a role that has the CONNECT privilege. The caller must close it."""
         if instance.role == HOLDER:
             what = f'database "{instance.name}" is not currently accepting connections'
             raise SqlError("55000", what, detail="It is attached as a holder of shards.")
         relay: Relay
         if instance.role == MANAGED:
+            if sum(each.has_own_limit for each in self._roles) >= SESSIONS_MAX:
+                detail = f"This node has {SESSIONS_MAX} connections to the PostgreSQL server."
+                raise SqlError("53300", "sorry, too many clients already", detail=detail, hint="Use a connection pool.")
             relay = ManagedRelay(instance, options, self._roles.__delitem__, self._urls, self._managed)
         else:
             logins = self._logins.setdefault(instance.secret, trio.CapacityLimiter(THREADS_MAX))
             relay = AttachedRelay(instance, options, self._roles.__delitem__, self._urls, logins, self._cancels)
+        relay.add_role_settings(role_settings)
         self._roles[relay] = role
         return relay
 

@@ -54,6 +54,9 @@ class Database:
 
 INSTANCE_SECRET = "instance:"
 
+BACKEND, HOLDER, MANAGED = "database", "holder", "managed"
+"""The values of `Instance.role`. The last is for a database on the mesh's own PostgreSQL server."""
+
 
 @CATALOG.message("catalog.instance")
 @dataclass(frozen=True, slots=True)

@@ -57,6 +57,9 @@ LEAVING_S, LEAVING_AT_ONCE = 0.001, 20
 class RelayedSession(ABC):
     """A client session that is proxied to an external PostgreSQL server. The caller must always call `close`."""
 
+    has_own_limit = False
+    """Whether it is exempt from this server's limit on connections, because another one bounds it."""
+
     @abstractmethod
     async def connect(self) -> int:
         """Log in to that server, and return the session's process id there."""
@@ -127,7 +130,7 @@ class PgServer:
         self._reactor: Reactor | None = None
         self._sessions: dict[int, tuple[int, Session]] = {}  # of each session, to cancel what it does
         self._relayed: dict[tuple[int, int], RelayedSession] = {}  # by process id and cancel key
-        self._entered = 0
+        self._entered = self._exempt = 0
         self._left_at = -inf  # the last turn that was given
         self._met: Counter[str] = Counter()
         self._watches: set[IdleWatch] = set()
@@ -214,7 +217,7 @@ class PgServer:
     async def _accept_all(self, listeners: Sequence[trio.SocketListener], nursery: trio.Nursery) -> None:
         def admit(listener: trio.SocketListener, stream: trio.SocketStream) -> None:
             self._accepted += 1
-            if len(self._lines) >= CROWD * self._limits.connections_max:
+            if len(self._lines) - self._exempt >= CROWD * self._limits.connections_max:
                 self._met[Limit.CONNECTIONS.code] += 1
                 stream.socket.close()
             else:
@@ -272,12 +275,14 @@ class PgServer:
     async def _relay(self, protocol: ServerProtocol, line: SocketTransport, session: RelayedSession) -> None:
         """Clients see the other server's process id, as `pg_backend_pid` and NOTIFY report it, but our cancel key."""
         key = None
+        self._exempt += session.has_own_limit
         try:
             with line.while_connected():
                 key = await session.connect(), secrets.randbits(32)
             self._relayed[key] = session
             await session.run(protocol, line, replies.backend_key(*key))
         finally:
+            self._exempt -= session.has_own_limit
             if key is not None:
                 self._relayed.pop(key, None)
             await session.close()
@@ -313,7 +318,7 @@ class PgServer:
                 await session.close()
 
     def _check_room(self) -> None:
-        if self._entered >= self._limits.connections_max:
+        if self._entered - self._exempt >= self._limits.connections_max:
             raise FatalError("53300", "sorry, too many clients already", hint=Limit.CONNECTIONS.hint)
 
     async def _log_in(self, protocol: ServerProtocol, line: SocketTransport) -> Startup | None:

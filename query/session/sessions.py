@@ -12,7 +12,7 @@ import trio
 
 from query.access import Access, catch_up
 from query.catalog.catalog_reader import CatalogReader
-from query.catalog.definitions import Database, Instance, Role
+from query.catalog.definitions import MANAGED, Database, Instance, Role
 from query.catalog.privileges import may
 from query.errors import SqlError
 from query.execution.concurrency.locks import RowLocks
@@ -87,7 +87,7 @@ class Sessions:
             from query.attached.relays import Relays
 
             self._relays = Relays(self.access.instance_urls)
-        return self._relays.begin(found, role.oid, options)
+        return self._relays.begin(found, role.oid, options, role.settings)
 
     async def _admit(self, user: str, database: str) -> tuple[Connection, Database, Role]:
         await catch_up(self.access)
@@ -106,7 +106,8 @@ class Sessions:
         if not may(catalog, role, found, "c"):
             detail = "User does not have CONNECT privilege."
             raise SqlError("42501", f'permission denied for database "{database}"', detail=detail)
-        self._check_room(role)
+        if not (isinstance(found, Instance) and found.role == MANAGED):  # that server has its own limit
+            self._check_room(role)
         return connection, found, role
 
     def _begin(self, connection: Connection, found: Database, role: Role, options: Mapping[str, str]) -> SqlSession:

@@ -22,6 +22,12 @@ INT_MAX = 2**31 - 1
 RESERVED_CONNECTIONS = 20
 """Added to `max_connections` for the nodes' own sessions."""
 
+SUPERUSER_CONNECTIONS = 10
+"""Those of them that no client can take. PostgreSQL keeps this many free even while the nodes use the others."""
+
+CONNECTION_SHARE = 0.8
+"""The share of `max_connections` that one database may use while the server has others."""
+
 
 @dataclass(frozen=True, slots=True)
 class Setting:
@@ -59,7 +65,7 @@ FIXED = {
     "allow_alter_system": "off",
     "timezone": "UTC",
     "default_text_search_config": "pg_catalog.english",
-    "superuser_reserved_connections": str(RESERVED_CONNECTIONS),
+    "superuser_reserved_connections": str(SUPERUSER_CONNECTIONS),
     "shared_preload_libraries": "pg_stat_statements",
     # A restarted primary shows commits that its standby lacks, so its node must first hold the clients back.
     "restart_after_crash": "off",
@@ -137,6 +143,11 @@ def within_memory(name: str, value: int, memory_bytes: int) -> int:
     """Return the value that a member uses on a node where PostgreSQL may have this much memory."""
     share = SETTINGS[name].memory_share
     return min(value, int(memory_bytes * share) >> 10) if share else value
+
+
+def connection_limit(max_connections: int, databases: int) -> int:
+    """Return the number of connections that each database may have."""
+    return int(max_connections * CONNECTION_SHARE) if databases > 1 else max_connections
 
 
 def startup_values(server: Server, is_primary: bool) -> dict[str, int]:

@@ -54,17 +54,21 @@ def configure(place: Any) -> None:
 
 
 def status(options: argparse.Namespace) -> int:
+    from scheduler.postgres.settings import connection_limit
+
     with _newer_route():
         answer: PostgresStatus = client_of(options).get(PATH)
     if options.json:
         output.result(answer)
         return 0
+    share = connection_limit(answer["max_connections"], len(answer["databases"]))
+    cap = f", at most {share} for each database" * (share < answer["max_connections"])
     output.fields(
         {
             "server": f"PostgreSQL {answer['version']}",
             "guarantee": answer["guarantee"],
             "databases": ", ".join(answer["databases"]) or "none",
-            "connections": f"{answer['connections']} of {answer['max_connections']}",
+            "connections": f"{answer['connections']} of {answer['max_connections']}{cap}",
             "last change": f"{answer['changed_at']}: {answer['reason']}",
             **_archive_fields(answer["archive"]),
         }

@@ -2,9 +2,11 @@
 
 import json
 import textwrap
+from contextlib import ExitStack
 
 import psycopg
 import pytest
+from psycopg.conninfo import make_conninfo
 
 from mesh.errors import FreecloudError
 from scheduler.postgres.extensions import EXTENSIONS
@@ -209,6 +211,48 @@ def test_every_listed_extension_can_be_created_without_running_code_of_the_role(
         assert session.execute(one_degree).fetchone() == (111,)
         session.execute("DROP EXTENSION vector")
     node.client.call("DELETE", f"{DATABASES}/all-of-them", timeout=120)
+
+
+def login_to(node, role):
+    """Admit a new login to the database `first`, and return its URL."""
+    with connect(node, "freecloud") as owner:
+        owner.execute(f"CREATE ROLE {role} LOGIN PASSWORD 'word'; GRANT CONNECT ON DATABASE first TO {role}")
+    return make_conninfo(run(node, "db", "url", "--tcp").split()[0], user=role, password="word", dbname="first")
+
+
+def test_a_login_keeps_its_settings_and_may_turn_read_only_off(node):
+    url = login_to(node, "viewer")
+    with connect(node, "freecloud") as owner:
+        for setting in ("default_transaction_read_only = on", "statement_timeout = '7s'", 'search_path = a, "B c"'):
+            owner.execute(f"ALTER ROLE viewer SET {setting}")
+    with psycopg.connect(url, autocommit=True, options="-c statement_timeout=9s") as viewer:
+        shown = [viewer.execute(f"SHOW {name}").fetchone()[0] for name in ("statement_timeout", "search_path")]
+        assert shown == ["9s", 'a, "B c"']
+        with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
+            viewer.execute("CREATE TABLE public.by_viewer ()")
+        viewer.execute("SET default_transaction_read_only = off")
+        viewer.execute("CREATE TABLE public.by_viewer (); DROP TABLE public.by_viewer")
+
+
+@pytest.mark.soak
+def test_one_login_gets_all_the_connections_that_status_shows(node):
+    url = login_to(node, "pooled")
+    printed(node, "create", "beside")
+    printed(node, "set", "max_connections=300")
+    try:
+        assert "of 300, at most 240 for each database" in run(node, "db", "postgres", "status")
+        with connect(node) as session:
+            limit = "SELECT rolconnlimit FROM pg_roles WHERE rolname = current_user"
+            wait_until("the role has its limit", lambda: session.execute(limit).fetchone() == (240,))
+        wait_until("no client is connected", lambda: not node.client.get(PATH)["connections"])
+        with ExitStack() as pool:
+            for _ in range(240):
+                pool.enter_context(psycopg.connect(url))
+            with pytest.raises(psycopg.OperationalError, match="too many connections"):
+                psycopg.connect(url)
+            psycopg.connect(url, dbname="freecloud").close()
+    finally:
+        printed(node, "set", "--reset", "max_connections")
 
 
 @pytest.mark.soak

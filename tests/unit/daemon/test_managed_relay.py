@@ -69,12 +69,13 @@ class Node:
         self.barrier = trio.Event()
         self.has_primary = True
         self.requests = 0
+        self.role_settings = ()
 
     def _counter(self, user):
         return self.executed
 
     async def _begin(self, user, database, options):
-        return self.relays.begin(instance(database), ROLE, options)
+        return self.relays.begin(instance(database), ROLE, options, self.role_settings)
 
     async def serve_daemon(self, listener, nursery):
         while True:
@@ -97,9 +98,9 @@ class Node:
                     await channel.sendmsg([b"local 0"], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, rights)])
                 self._accepted.send_nowait(trio.SocketStream(trio.socket.from_stdlib_socket(mine)))
 
-    async def knock(self, database="shop"):
+    async def knock(self, database="shop", **options):
         client = await trio.open_unix_socket(self.path)
-        await client.send_all(requests.startup("me", database, {}))
+        await client.send_all(requests.startup("me", database, options))
         return client
 
     async def admit(self, client):
@@ -289,3 +290,42 @@ async def test_a_client_that_stops_reading_is_disconnected(tmp_path):
             await backend.send_all(message(b"d", bytes(5_000_000)))
         await trio.sleep(2)
         assert node.server.take_limits_met() == {Limit.SEND_TIME.code: 1}
+
+
+async def test_sessions_have_a_limit_of_their_own_instead_of_the_nodes(tmp_path, monkeypatch):
+    monkeypatch.setattr("query.attached.relays.SESSIONS_MAX", 8)
+    async with running(tmp_path, replace(DEFAULT_LIMITS, connections_max=2)) as node:
+        sessions = [await node.session() for _ in range(8)]
+        assert node.relays.count(ROLE) == 0
+        assert b"This node has 8 connections" in await read_rest(await node.knock())
+        assert node.server.statistics().sessions == len(sessions)
+
+
+async def startup_of(backend):
+    words = (await backend.receive_some())[8:].decode().split("\0")[:-2]
+    return {
+        name: value for name, value in zip(words[::2], words[1::2], strict=True) if name not in ("user", "database")
+    }
+
+
+async def test_a_roles_settings_are_passed_on_and_read_only_outlasts_their_refusal(tmp_path):
+    async with running(tmp_path) as node:
+        kept = {"client_encoding": "UTF8", "timezone": "UTC", "default_transaction_read_only": "on"}
+        node.role_settings = (
+            ("default_transaction_read_only", "on"),
+            ("statement_timeout", "5s"),
+            ("TimeZone", "Europe/Oslo"),
+            ("role", "other"),
+            ("log_statement", "all"),
+            ("freecloud.read_age_max", "1s"),
+        )
+        client, backend = await node.knock(timezone="UTC"), await node.backends.receive()
+        assert await startup_of(backend) == kept | {"statement_timeout": "5s"}
+        await backend.send_all(message(b"E", b"SFATAL\0C42704\0Munrecognized parameter\0\0"))
+        backend = await node.backends.receive()
+        assert await startup_of(backend) == kept
+        await backend.send_all(replies.AUTHENTICATION_OK + replies.backend_key(7, 8) + READY)
+        greeting = b""
+        while not greeting.endswith(READY):
+            greeting += await client.receive_some()
+        assert b"do not apply to this database: statement_timeout" in greeting

@@ -216,9 +216,11 @@ def restore(options: argparse.Namespace) -> int:
                 raise UsageError("the backup is in pg_dump's directory format", hint=CONVERT)
             try:
                 with script.open("rb") as file:
-                    tables, rows = (
-                        restore_from(file, session, folder) if folder else _restore_file(options, file, session)
-                    )
+                    if folder is None:
+                        tables, rows = _restore_file(options, file, session)
+                    else:
+                        is_managed = _managing_node(options) is not None
+                        tables, rows = restore_from(file, session, folder, is_managed=is_managed)
             except FileNotFoundError as error:
                 raise MissingError(f"{script} does not exist") from error
     told: Backup = {"path": options.file, "tables": tables, "rows": rows}
@@ -232,11 +234,11 @@ def restore(options: argparse.Namespace) -> int:
 def _restore_file(options: argparse.Namespace, file: IO[bytes], session: SqlSession) -> tuple[int, int]:
     """Restore a file, and return the numbers of its tables and rows."""
     start = file.read(START_BYTES)
-    if is_built_in_dump(start) or (client := _managing_node(options)) is None:
+    if (client := _managing_node(options)) is None or is_built_in_dump(start):
         if start.startswith(CUSTOM):
             managed = "restore it into a database of `freecloud db postgres create`"
             raise UsageError("the backup is in pg_dump's custom format", hint=f"{managed}, or {CONVERT}")
-        return restore_from(chain(io.BytesIO(start + file.readline()), file), session)
+        return restore_from(chain(io.BytesIO(start + file.readline()), file), session, is_managed=client is not None)
     progress = output.Progress()
 
     def show(sent_bytes: int) -> None:

@@ -19,6 +19,7 @@ from cli.db.row_batches import Batches, rows_in
 from cli.db.scripts import Statement, statements_in
 from cli.db.statements import mistake_at
 from cli.db.text_input import as_utf8
+from daemon.postgres.dump_extensions import EXTEND_SESSION_PATH, EXTEND_STORED_PATH, HIDDEN_SCHEMAS
 from mesh.errors import DamagedError, FreecloudError, UsageError
 
 if TYPE_CHECKING:
@@ -66,9 +67,16 @@ def is_built_in_dump(start: bytes) -> bool:
     return SETTINGS.splitlines()[0] in text and "-- PostgreSQL database dump" not in text
 
 
-def restore_from(file: Iterable[bytes], session: SqlSession, folder: Path | None = None) -> tuple[int, int]:
-    """How many tables and rows it had. `folder` has the files of CSV that it names."""
-    script = _Script(file, session)
+def restore_from(
+    file: Iterable[bytes], session: SqlSession, folder: Path | None = None, *, is_managed: bool = False
+) -> tuple[int, int]:
+    """Restore a backup, and return the numbers of its tables and rows.
+
+    Args:
+        folder: Has the CSV files that the backup names.
+        is_managed: The database is on the mesh's own PostgreSQL server, so its search path may be changed.
+    """
+    script = _Script(file, session, is_managed)
     try:
         return _restore(script, session, folder)
     except FreecloudError as error:
@@ -109,6 +117,7 @@ def _restore(script: _Script, session: SqlSession, folder: Path | None) -> tuple
             _refresh(last, script)
         elif (count := script.carry_out(last)) and not is_dump:
             counts.append(count)
+        script.find_extensions(words)
         if confined and words[0] in ("\\", "copy"):  # a generated column's function may have changed them
             script.carry_out(f"{SETTINGS} {BEFORE_ROWS}")
     if is_dump is not False and (statement.words or ENDS.isdisjoint(last.splitlines())):
@@ -119,6 +128,7 @@ def _restore(script: _Script, session: SqlSession, folder: Path | None) -> tuple
         _give_back([each for each in OWNS.findall(last) if each not in given], script, session)
     else:
         _note_app_schemas(OWNS.findall(last))
+        script.keep_extensions_visible()
     script.carry_out("COMMIT")
     return len(counts) if is_dump else tables, sum(counts)
 
@@ -199,13 +209,32 @@ def _copy_file(script: _Script, statement: Statement, folder: Path | None) -> in
 class _Script:
     """Reads a dump file in which SQL statements alternate with COPY data."""
 
-    def __init__(self, file: Iterable[bytes], session: SqlSession) -> None:
+    def __init__(self, file: Iterable[bytes], session: SqlSession, is_managed: bool) -> None:
         self._file = as_utf8(file, "the backup")
         self._session = session
         self._line = 0
         self._batches = Batches()
         self.is_ours = is_freecloud(session.rows)
         self.has_committed = False
+        self._is_managed, self._has_extensions = is_managed, False
+
+    def find_extensions(self, words: tuple[str, ...]) -> None:
+        """After a statement with these words, keep the operators of extensions on PostgreSQL's search path."""
+        self._has_extensions |= words[:2] == ("create", "extension") and not self.is_ours
+        if self._has_extensions and words[:2] in (("create", "extension"), ("set", "search_path")):
+            self.carry_out(EXTEND_SESSION_PATH)
+
+    def keep_extensions_visible(self) -> None:
+        """Put the extensions on the search path of later sessions. On an attached server, leave that to its owner."""
+        if self._has_extensions and self._is_managed:
+            self.carry_out(EXTEND_STORED_PATH)
+        elif self._has_extensions:
+            self.carry_out("RESET search_path")
+            ((hidden,),) = self._session.rows(HIDDEN_SCHEMAS)
+            if hidden:
+                ((path,),) = self._session.rows(EXTEND_SESSION_PATH)
+                what = f"the extensions in {hidden} are not on the search path, so queries miss their operators"
+                output.warn(output.one_line(f"{what}; run: ALTER ROLE CURRENT_USER SET search_path = {path}"))
 
     def statements(self) -> Iterator[Statement]:
         """Yield the statements. The definitions of a dump are ordered first, which version 0.1.0 did not do."""

@@ -14,6 +14,7 @@ from typing import cast
 import trio
 
 from daemon.postgres import dump_checks
+from daemon.postgres.dump_extensions import EXTEND_SESSION_PATH, EXTEND_STORED_PATH
 from daemon.postgres.dump_script import Splitter, Statement
 from daemon.postgres.dump_settings import literal, setting_statements, unquote, user_schema_statement
 from daemon.postgres.sessions import Session, quote_name
@@ -90,7 +91,8 @@ class ScriptLoad:
     """One load of a dump.
 
     Args:
-        source_role: The role of the managed database that was dumped, if that is known. Its privileges are kept.
+        source_role: The role of the managed database that was dumped, if that is known. Its privileges and its
+            search path are kept.
     """
 
     def __init__(self, client: PgClient, role: str, source_role: str, enable: EnableExtension) -> None:
@@ -104,6 +106,8 @@ class ScriptLoad:
         """Held back until the extensions exist, because the superuser's session cannot see an uncommitted schema."""
         self._created_schemas: list[str] = []
         self._path: str | None = None
+        self._bare_paths = {"", '""'}
+        """The values of a dump's empty search path, also with the extensions' schemas."""
         self._has_skipped_grants = self._has_set_checks_aside = False
         self.tables = self.rows = 0
         self.warnings: list[str] = []
@@ -130,6 +134,8 @@ class ScriptLoad:
             await self._set_path(self._path or "")
         for text in (*setting_statements(settings), *map(user_schema_statement, self._user_schemas)):
             await self._run(text.encode())
+        if not self._source_role:
+            await self._run(EXTEND_STORED_PATH.encode())
         await self._session.script("SET CONSTRAINTS ALL IMMEDIATE; SET synchronous_commit = on")
         if self._has_skipped_grants:
             self._warn("GRANT and REVOKE statements were left out; the database's own role owns everything")
@@ -162,7 +168,10 @@ class ScriptLoad:
         is_data = statement.has_rows or _begins(statement, ("insert",))
         if is_data and self._splitter.is_dump and not self._has_set_checks_aside:
             self._has_set_checks_aside = True
+            path = await self._current_path()
+            await self._set_path("")  # so that the saved names have their schemas
             await self._run(dump_checks.SET_ASIDE.encode())
+            await self._set_path(path)
         if statement.has_rows:
             await self._begin_rows(text)
         elif _begins(statement, ("refresh",)):  # its query must see what the app's own refresh would see
@@ -225,6 +234,10 @@ class ScriptLoad:
                 self._created_schemas.append(_plain(schema[1]))
             else:
                 await self._attempt(statement.text, statement.text)
+        if any(EXTENSION.match(statement.text) for statement in held):
+            is_bare = await self._current_path() in self._bare_paths
+            path = await self._session.value(EXTEND_SESSION_PATH)
+            self._bare_paths.update([path] * is_bare)
 
     async def _begin_rows(self, text: bytes) -> None:
         if self._splitter.is_dump:
@@ -234,8 +247,8 @@ class ScriptLoad:
 
     async def _widen_path(self) -> None:
         """Undo a dump's empty search path, because the functions of checks and generated columns may need one."""
-        self._path = await self._session.value("SELECT pg_catalog.current_setting('search_path')")
-        if self._path in ("", '""'):
+        self._path = await self._current_path()
+        if self._path in self._bare_paths:
             schemas = ("$user", *self._user_schemas, "public", *self._created_schemas)
             await self._set_path(", ".join(map(quote_name, schemas)))
 
@@ -246,6 +259,9 @@ class ScriptLoad:
             self.tables += self._splitter.is_dump
             if self._path is not None:
                 await self._set_path(self._path)
+
+    async def _current_path(self) -> str:
+        return await self._session.value("SELECT pg_catalog.current_setting('search_path')")
 
     async def _set_path(self, path: str) -> None:
         await self._session.script(f"SELECT pg_catalog.set_config('search_path', {literal(path)}, false)")

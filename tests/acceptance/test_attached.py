@@ -159,6 +159,33 @@ def test_a_role_needs_its_password_and_the_connect_privilege(mesh: Cluster) -> N
             connect(first, options=f"-c {name}=postgres")
 
 
+def test_a_login_keeps_its_settings_unless_the_engine_refuses_them(mesh: Cluster) -> None:
+    first = mesh.nodes[0]
+    with connect(first, "freecloud") as own:
+        own.execute("CREATE ROLE viewer LOGIN PASSWORD 'word'; GRANT CONNECT ON DATABASE pg TO viewer")
+        own.execute("ALTER ROLE viewer SET default_transaction_read_only = on; ALTER ROLE viewer SET work_mem = '9MB'")
+        shown = "SELECT current_setting('transaction_read_only'), current_setting('work_mem')"
+        with connect_as(first, "viewer") as viewer:
+            assert viewer.execute(shown).fetchone() == ("on", "9MB")
+        own.execute("ALTER ROLE viewer SET default_tablespace = missing")
+        with connect_as(first, "viewer") as viewer:
+            assert viewer.execute(shown).fetchone() == ("on", "7MB")
+
+
+def test_a_restore_warns_of_an_extension_that_is_not_on_the_engines_search_path(mesh: Cluster) -> None:
+    script = "CREATE SCHEMA aside;\nCREATE EXTENSION citext WITH SCHEMA aside;\n"
+    done = mesh.nodes[0].run("db", "restore", "-", "--database", "pg", stdin=script)
+    with connect(mesh.nodes[0]) as session:
+        session.execute("DROP SCHEMA aside CASCADE")
+    assert done.status == 0 and 'SET search_path = "$user", public, aside' in done.err, done.err
+
+
+def test_attach_warns_that_apps_do_not_get_the_hint_for_a_pooler(mesh: Cluster, engine: Engine) -> None:
+    answer = attach(mesh.nodes[0], "pooled", engine.create("pooled") + "?pgbouncer=true")
+    assert mesh.nodes[0].run("db", "detach", "pooled").status == 0
+    assert any("apps do not get pgbouncer=true" in text for text in answer["warnings"])
+
+
 def test_relayed_sessions_use_tls_and_count_against_the_roles_limit(mesh: Cluster) -> None:
     second = mesh.nodes[1]
     with connect(second, "freecloud") as own, ExitStack() as held:

@@ -27,6 +27,7 @@ from cli.db.dumping import SETTINGS, Contents, Dump
 from cli.db.other_engines import without_sharding
 from cli.db.postgres.comparison import Summary, first_difference
 from cli.db.restoring import BLOCK_BYTES
+from daemon.postgres.dump_extensions import EXTEND_SESSION_PATH, EXTEND_STORED_PATH
 from daemon.providers.keeper import child
 from daemon.sql.replica_secrets import role_of
 from daemon.sql.sql_access import OWNER
@@ -54,8 +55,6 @@ SELECT DISTINCT r.rolname FROM pg_catalog.pg_roles r, {_RELATIONS}
 WHERE n.nspname = '{{0}}' AND c.relkind IN ('r', 'v', 'm') AND r.rolname <> '{{0}}' AND NOT r.rolsuper
     AND has_schema_privilege(r.oid, n.oid, 'USAGE')
     AND has_any_column_privilege(r.oid, c.oid, 'SELECT, INSERT, UPDATE') ORDER BY 1"""
-
-ROLE_SETTINGS = "SELECT unnest(rolconfig) FROM pg_catalog.pg_roles WHERE rolname = '{0}'"
 
 OBJECTS = " UNION ALL ".join(
     f"SELECT {prefix}namespace::regnamespace::text, {prefix}name::text FROM pg_catalog.{catalog} "
@@ -91,7 +90,6 @@ class _Move:
             sentences = {
                 f"{self._app} may use these tables outside its schema, and loses access to them": OUTSIDE,
                 f"these roles may use the tables of {self._app}, and will go on seeing the old ones": GRANTEES,
-                f"these settings of the role {self._schema} are not copied": ROLE_SETTINGS,
             }
             found = {text: _column(source, query.format(self._schema)) for text, query in sentences.items()}
             omitted = [text.removesuffix(";") for text in default_privileges.of_app(source.rows, self._schema)[1]]
@@ -190,8 +188,11 @@ class _Move:
                 if with_rows or not statement.startswith("REFRESH "):
                     is_table = statement.startswith("CREATE TABLE ")
                     _load(target, without_sharding(statement) if is_table else statement)
+                if statement.startswith(("CREATE EXTENSION ", "SET search_path ")):
+                    _execute(target, EXTEND_SESSION_PATH)
         summary.tables, summary.rows = dump.tables, dump.rows
         _execute(target, f"CREATE SCHEMA IF NOT EXISTS {self._schema}")
+        _execute(target, EXTEND_STORED_PATH)
         for table in summary.contents:
             _load(target, f"ANALYZE {table}")
         _execute(target, SAME_TEXT)

@@ -137,6 +137,49 @@ def test_a_whole_mesh_backup_has_a_dump_that_can_be_extracted_and_restored(node,
         list(node.client.lines("GET", "/v1/backup/state", query={"section": "settings"}))
 
 
+CASELESS = """
+CREATE SCHEMA "Ext s";
+CREATE EXTENSION IF NOT EXISTS citext WITH SCHEMA "Ext s";
+CREATE TABLE public.people (email "Ext s".citext);
+CREATE TABLE public.guests (email "Ext s".citext);
+INSERT INTO public.people VALUES ('Zoe@example.com');
+INSERT INTO public.guests VALUES ('ZOE@example.com');
+CREATE VIEW public.known AS SELECT email FROM public.people JOIN public.guests USING (email);
+CREATE VIEW public.zoe AS SELECT email FROM public.people WHERE email = 'zoe@example.com';
+"""
+
+
+def check_caseless(node, database):
+    with connect(node, database) as session:
+        for query in ("SELECT * FROM people WHERE email = 'zoe@example.com'", "TABLE known", "TABLE zoe"):
+            assert session.execute(query).fetchall() == [("Zoe@example.com",)], query
+
+
+def test_citext_in_a_schema_of_its_own_still_ignores_case(node, tmp_path):
+    done = node.run("db", "restore", "-", "--database", create(node, "caseless"), stdin=CASELESS)
+    assert done.status == 0 and 'added "Ext s" to the search_path' in done.err, done.err
+    check_caseless(node, "caseless")
+    (path := tmp_path / "dump").write_bytes(b"".join(node.client.content("GET", f"{PATH}/databases/caseless/dump")))
+    with connect(node, create(node, "caseless-2")) as session:
+        session.execute("ALTER ROLE CURRENT_USER SET search_path = mine, public")
+    run(node, "db", "restore", str(path), "--database", "caseless-2")
+    check_caseless(node, "caseless-2")
+    assert values(node, "caseless-2", "SHOW search_path") == ['mine, public, "Ext s"']
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("flags", [(), ("--csv",)], ids=["sql", "csv"])
+def test_citext_from_the_built_in_engine_still_ignores_case(node, tmp_path, flags):
+    source, path = f"caseless_{len(flags)}", str(tmp_path / "dump")
+    run(node, "db", "query", f"CREATE DATABASE {source}")
+    run(node, "db", "restore", "-", "--database", source, stdin=CASELESS)
+    check_caseless(node, source)
+    run(node, "db", "backup", path, "--database", source, *flags)
+    run(node, "db", "restore", path, "--database", create(node, f"from-{source}"))
+    check_caseless(node, f"from-{source}")
+    run(node, "db", "query", f"DROP DATABASE {source}")
+
+
 @pytest.mark.soak
 def test_a_dump_of_another_server_loses_only_its_roles(node, tmp_path):
     (path := tmp_path / "dump.sql").write_text(FOREIGN, "latin-1")

@@ -28,6 +28,7 @@ CREATE SEQUENCE tickets START 100;
 CREATE FUNCTION shout() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.body := NEW.body || '!'; RETURN NEW; END $$;
 CREATE TRIGGER shouted BEFORE INSERT ON "Notes" FOR EACH ROW EXECUTE FUNCTION shout();
 CREATE VIEW happy AS SELECT email FROM people WHERE mood = 'ok';
+CREATE VIEW first AS SELECT id FROM people WHERE email = 'a@X.org';
 ALTER DEFAULT PRIVILEGES IN SCHEMA app_old_shop GRANT SELECT ON TABLES TO PUBLIC, freecloud;
 COMMENT ON TABLE people IS 'it''s everyone'
 """
@@ -82,6 +83,7 @@ def test_an_app_moves_with_everything_in_its_schema_and_stays(node, deploy):
     with session(node, "old-shop") as new, connect(node, "freecloud") as owner:
         assert new.execute("SELECT p::text FROM people p ORDER BY id").fetchall() == people
         assert new.execute("SELECT count(*) FROM happy WHERE email = 'a@X.org'").fetchone() == (1,)
+        assert new.execute("TABLE first").fetchall() == [(1,)]
         assert new.execute("INSERT INTO people (email) VALUES ('b@x.org') RETURNING id > 2").fetchone() == (True,)
         new.execute("INSERT INTO \"Notes\" (body) VALUES ('new')")
         assert new.execute('SELECT body FROM "Notes" ORDER BY id').fetchall() == [("tab\t, line\n\\. é!",), ("new!",)]

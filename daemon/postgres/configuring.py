@@ -10,6 +10,7 @@ import trio
 
 from consensus.ledger.ledger_packages import LockedFile
 from consensus.ledger.postgres_records import Configure, Member
+from daemon.cluster.level_check import require_level
 from daemon.documents.postgres import PostgresSetting, PostgresSettings
 from daemon.postgres.context import STATUS_HINT
 from daemon.postgres.node import PostgresNode
@@ -17,7 +18,7 @@ from daemon.postgres.progress import WAIT_S, Say, Work, wait_for
 from daemon.postgres.sessions import Session, quote_name
 from mesh.errors import FreecloudError, RefusedError, UsageError
 from scheduler.postgres.health import Health
-from scheduler.postgres.model import State
+from scheduler.postgres.model import INDEXES_LEVEL, IndexPhase, State
 from scheduler.postgres.settings import SETTINGS, find_setting, format_setting, parse_setting, within_memory
 
 RESTART_S = 180.0
@@ -117,18 +118,37 @@ def prepare_upgrade(node: PostgresNode) -> Work:
         result = f"PostgreSQL {old['postgresql']} with pgvector {old['pgvector']} is up to date"
         if set(files) != set(server.files) and not is_older:
             await _check_working(node)
+            changes = [f"{name} from {old[name]} to {new[name]}" for name in old if old[name] != new[name]]
+            if (old_icu := _icu(server.files)) != (new_icu := _icu(files)):
+                what = f"cannot upgrade PostgreSQL, because ICU {new_icu} needs indexes to be rebuilt"
+                require_level(context.core.ledger.state, INDEXES_LEVEL, what)
+                changes.append(f"ICU from {old_icu} to {new_icu}")
             if server.member_on(context.me) is not None:  # a failed download then changes nothing
                 await say(f"installing PostgreSQL {new['postgresql']}")
                 await context.programs.install(files)
             await say("restarting the members, which closes all connections")
             await context.propose(Configure(server.id, files=files))
-            changes = [f"{name} from {old[name]} to {new[name]}" for name in old if old[name] != new[name]]
             result = f"upgraded {' and '.join(changes or ['the libraries of PostgreSQL ' + server.version])}"
             context.core.events.add("postgres.upgraded", result)
         health, notices = await _until_current(node, say, WAIT_S)
+        health = await wait_for(node, say, _until_indexes_are_rebuilt)
+        notices += map(str, health.index_problems())
         return [result, *notices, *(await _update_extensions(node) if health.commits else ())]
 
     return work
+
+
+def _until_indexes_are_rebuilt(health: Health) -> str:
+    for each in health.report(health.server.primary).indexes:
+        if each.phase is IndexPhase.REBUILDING:
+            return f"rebuilding the indexes of {each.database} whose collation has changed"
+        if each.phase is IndexPhase.CHECKING:
+            return "checking the collations of the indexes"
+    return ""
+
+
+def _icu(files: tuple[LockedFile, ...]) -> str:
+    return next((file.parts[1] for file in files if file.parts[0] == "icu"), "none")
 
 
 async def _check_working(node: PostgresNode) -> None:

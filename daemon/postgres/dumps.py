@@ -180,7 +180,8 @@ async def _open(node: PostgresNode, request: Dump | Load, what: str) -> AsyncIte
     await context.read_barrier()
     if request.database not in context.core.ledger.state.postgres.databases:
         raise MissingError(f"no PostgreSQL database named {request.database!r}", hint=STATUS_HINT)
-    async with node.router.session():  # waits for a primary that admits clients
+    # This waits for a primary that admits clients. A dump reads no index, and so need not wait for a rebuild.
+    async with node.router.session(request.database if isinstance(request, Load) else "postgres"):
         primary = context.require_server().primary
     async with _while_primary(context, primary, what):
         header, deadline = MESSAGES.encode(request), deadline_in(OPEN_S)

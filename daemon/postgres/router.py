@@ -29,7 +29,7 @@ from mesh.http.reactor import Reactor, ReactorStream, reacting
 from mesh.loop.accepting import ACCEPT_RETRY_S, OUT_OF_RESOURCES
 from mesh.names import NodeId
 from mesh.rpc.tunnel import Tunnel
-from query.attached.managed import ALL_HELD, PACKET_BYTES_MAX, WAIT_S
+from query.attached.managed import ALL_HELD, PACKET_BYTES_MAX, SESSIONS_MAX, WAIT_S
 from scheduler.postgres.model import MESSAGES
 from scheduler.volumes.tools.workers import background
 
@@ -37,7 +37,7 @@ TRY_S, TRY_AGAIN_S = 3.0, 0.1
 REQUEST_S = 5.0
 BACKLOG = 1024
 
-TUNNELS_MAX = 500
+TUNNELS_MAX = SESSIONS_MAX
 """The sessions that one node may have on another node's primary. A link has 1,280 streams for all uses."""
 
 UNAVAILABLE = "postgres.unavailable"
@@ -97,17 +97,20 @@ class Router:
                 return
         raise UnavailableError("the PostgreSQL primary changed", hint="try again", code=UNAVAILABLE)
 
-    def local_primary(self) -> RunningMember:
-        """Return the primary's process if it runs on this node and admits clients; otherwise raise UnavailableError."""
+    def local_primary(self, database: str = "postgres") -> RunningMember:
+        """Return the primary's process if it runs here and admits a database's clients, or raise UnavailableError."""
         server = self._context.require_server()
         if (running := self._running(server.primary.id)) is not None and running.is_serving:
-            return running
-        report = None if running is None else running.report()
-        why = "is waiting for a standby" if report is not None and report.is_primary else "is starting"
+            if not running.collations.holds(database):
+                return running
+            why = f"is checking or rebuilding the indexes of {database}"
+        else:
+            why = "is waiting for a standby" if running is not None and running.report().is_primary else "is starting"
         raise UnavailableError(f"the primary on {self._context.name_of(server.primary.node)} {why}", code=UNAVAILABLE)
 
     async def serve_tunnel(self, header: bytes, tunnel: Tunnel) -> None:
-        wanted, running = MESSAGES.decode(header, OpenSession), self.local_primary()
+        wanted = MESSAGES.decode(header, OpenSession)
+        running = self.local_primary(wanted.database)
         if running is not self._running(wanted.member):
             raise UnavailableError("the primary has just changed", code=UNAVAILABLE)
         primary = self._context.require_server().primary
@@ -139,7 +142,7 @@ class Router:
                     raise ExhaustedError(what, code="limit.postgres-connections")
                 try:
                     if direct and primary.node == context.me:
-                        return primary, self.local_primary()
+                        return primary, self.local_primary(database)
                     header, deadline = MESSAGES.encode(OpenSession(primary.id, database)), deadline_in(TRY_S)
                     with self._while_primary(primary):
                         peers = context.core.peers

@@ -20,6 +20,7 @@ from daemon.base.clock import deadline_in
 from daemon.postgres.archive_spool import Spool
 from daemon.postgres.archiver import Archiver
 from daemon.postgres.barrier import Barriers, see_commit_wait
+from daemon.postgres.collations import CollationChecks
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.data_directory import DataDirectory
 from daemon.postgres.postmaster import Postmaster
@@ -104,6 +105,7 @@ class RunningMember:
         self._problems: dict[str, str] = {}
         self._probed = Report(member.id, State.STARTING)
         self.barriers = Barriers(self.session, lambda: self._duty.standby_name)
+        self.collations = CollationChecks(context, self.session)
         spool = Spool(directory.data, context.programs.owner)
         self.archiver = Archiver(context, member.id, spool, postmaster.port, lambda: self._probed.is_primary)
 
@@ -123,9 +125,8 @@ class RunningMember:
         problem = next(iter(self._problems.values()), "")
         if not (problem or self._duty.is_primary or self._probed.is_streaming):
             problem = self._replication.problem
-        return replace(
-            self.archiver.describe(self._probed), epoch=self._epoch, is_serving=self.is_serving, problem=problem
-        )
+        report = replace(self.archiver.describe(self._probed), epoch=self._epoch, problem=problem)
+        return replace(report, is_serving=True, indexes=self.collations.states()) if self.is_serving else report
 
     async def run(self) -> None:
         """Look after the process until cancelled."""
@@ -138,6 +139,7 @@ class RunningMember:
                 nursery.start_soon(self._repeat, "cannot change the settings", self._follow_settings)
                 nursery.start_soon(self._repeat, "cannot drop a replication slot", self._drop_old_slots)
                 nursery.start_soon(self.archiver.run)
+                nursery.start_soon(self._check_collations)
                 await self._follow_epochs()
         finally:
             self._has_passed_barrier, self._epoch = False, 0
@@ -210,6 +212,13 @@ class RunningMember:
             if not self._current()[0].in_sync:
                 await self._context.propose(ConfirmEpoch(self._member.id, duty.epoch))
             self._has_passed_barrier = True
+            self._context.core.pulse.beat()
+
+    async def _check_collations(self) -> None:
+        wait = self._context.core.pulse.reader()
+        while not self._has_passed_barrier:
+            await wait(inf)
+        await self.collations.run()
 
     async def _promote(self) -> None:
         """End recovery, if necessary. PostgreSQL first replays all the WAL that it has received."""

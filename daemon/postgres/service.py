@@ -148,11 +148,11 @@ class PostgresService:
         return at_level(answer, 0 if member is None else member.feature_level)
 
     async def _serve_report(self, caller: Caller, request: GetReport) -> Report:
-        return self.node.report()
+        return self._readable_by(caller, self.node.report())
 
     async def _serve_create(self, caller: Caller, request: Create) -> Report:
         await self.node.ensure_server(request.major, may_forward=False)
-        return self.node.report()
+        return self._readable_by(caller, self.node.report())
 
     async def _serve_inspection(self, caller: Caller, request: Inspect) -> Inspection:
         from daemon.postgres.inspection import inspect_here

@@ -8,10 +8,11 @@ from consensus.ledger.ledger_postgres import CHAIN_MAX
 from consensus.ledger.postgres_records import Member, Origin, Server
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
-from scheduler.postgres.model import Host, Report, Standing, State
+from scheduler.postgres.model import Host, IndexPhase, Report, Standing, State
 
 DOWN, NO_STANDBY, LAG = "postgres-down", "postgres-standby", "postgres-lag"
 FAILING, DISK_FULL, ARCHIVE = "postgres-member", "postgres-disk-full", "postgres-archive"
+INDEXES = "postgres-indexes"
 """The codes of the alerts."""
 
 LAG_BYTES_MAX = 128 << 20
@@ -178,7 +179,7 @@ class Health:
     def problems(self) -> list[Problem]:
         """List what is wrong, the most serious first. Too few nodes for a failover are not a problem."""
         found = [self._outage(), *map(self._full_disk, self.server.members), self._missing_copy()]
-        return [*filter(None, found), *self._member_problems(), *self._archive_problems()]
+        return [*filter(None, found), *self.index_problems(), *self._member_problems(), *self._archive_problems()]
 
     def _outage(self) -> Problem | None:
         server, primary = self.server, self.server.primary
@@ -243,6 +244,29 @@ class Health:
         if third is not None and third == self.server.joiner and self.is_up(third):
             return f"the new copy on {self.name(third)} is catching up"
         return self.trouble(third) if third else "no third node is ready for a copy"
+
+    def index_problems(self) -> Iterator[Problem]:
+        """Describe the databases whose indexes are being rebuilt, or cannot be, after a collation has changed."""
+        for each in self.report(self.server.primary).indexes:
+            name, more = each.database, f" and {each.count - 1} more" * (each.count > 1)
+            wrong = f"the index {each.index}{more} of the PostgreSQL database {name} can miss rows and admit duplicates"
+            if each.phase is IndexPhase.REBUILDING:
+                summary = f"the PostgreSQL database {name} admits no clients while its indexes are rebuilt"
+                yield Problem(INDEXES, name, summary, f"a collation of {each.index}{more} has changed", True)
+            elif each.phase is IndexPhase.DUPLICATES:
+                hint = (
+                    f"in `freecloud db shell --database {name}`, run `REINDEX INDEX {each.index}` to see a duplicate "
+                    "key, and delete the extra rows after `SET enable_indexscan = off; SET enable_bitmapscan = off`; "
+                    "repeat that until REINDEX succeeds"
+                )
+                yield Problem(INDEXES, name, f"{wrong}: its collation has changed, and it has duplicates", hint, True)
+            elif each.phase is IndexPhase.FAILED and each.index:
+                hint = f"run `freecloud db query --database {name} 'REINDEX INDEX {each.index}'`, and correct its error"
+                summary = f"{wrong}: its collation has changed, and the rebuild failed ({each.why})"
+                yield Problem(INDEXES, name, summary, hint, True)
+            elif each.phase is IndexPhase.FAILED:
+                summary = f"cannot check the collations of the PostgreSQL database {name}: {each.why}"
+                yield Problem(INDEXES, name, summary, "the node tries again; see `freecloud db postgres logs`")
 
     def _member_problems(self) -> Iterator[Problem]:
         members = self.server.members

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from consensus.ledger.postgres_records import Member, Server
 from consensus.ledger.records import MemberStatus
 from consensus.ledger.voters import is_stopping
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from mesh.versioned import Codec, Limits
@@ -28,6 +29,28 @@ class State(Enum):
     STARTING = "starting"  # or it has stopped answering
     RUNNING = "running"
     BROKEN = "broken"  # only a new copy can help
+
+
+class IndexPhase(Enum):
+    CHECKING = "checking"  # the database's clients wait
+    REBUILDING = "rebuilding"  # likewise
+    DUPLICATES = "duplicates"  # a rebuild has failed, because rows violate the index's constraint
+    FAILED = "failed"
+
+
+INDEXES_LEVEL = 30
+"""The first feature level whose primaries rebuild indexes after a collation has changed."""
+
+
+@dataclass(frozen=True, slots=True)
+class IndexState:
+    """A database whose indexes may have been built with another version of their collations."""
+
+    database: str
+    phase: IndexPhase = IndexPhase.CHECKING
+    index: str = ""  # the first of them, if they are known
+    count: int = 0
+    why: str = ""
 
 
 @MESSAGES.message("postgres.report")
@@ -55,6 +78,7 @@ class Report:
     archive_backlog: int = 0  # the complete WAL segments that it keeps because they are not known to be archived
     archive_lag_s: int = 0  # the age of the oldest of them
     base_backup_ms: int = 0  # on the primary, when the latest base backup ended; 0 if there is none or it is unknown
+    indexes: tuple[IndexState, ...] = added(INDEXES_LEVEL, ())  # on a primary that admits clients
 
 
 class Standing(Enum):

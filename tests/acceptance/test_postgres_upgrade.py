@@ -1,8 +1,5 @@
 """`db postgres upgrade` from an older minor version on conda-forge."""
 
-from pathlib import Path
-
-import psycopg
 import pytest
 
 from bench.meshes import scratch
@@ -10,7 +7,7 @@ from tests.acceptance.postgres.test_operations import printed
 from tests.e2e.cluster import cluster
 from tests.e2e.managed_postgres import connect, wait_for_copies
 from tests.e2e.offline_packages import conda_mirror
-from tests.e2e.postgres_clients import postmaster_of
+from tests.e2e.postgres_clients import superuser_on
 from tests.tools.postgres_mirror import FOLDER, mirror_environment
 
 pytestmark = [pytest.mark.soak, pytest.mark.usefixtures("uplink")]
@@ -20,10 +17,7 @@ VERSION = "SELECT extversion FROM pg_extension WHERE extname = 'vector'"
 
 def pretend_an_older_pgvector(node, database):
     """Lower the recorded version as the superuser, because conda-forge has no older pgvector for PostgreSQL 18."""
-    (server,) = postmaster_of(node)
-    found = dict(each.partition("=")[::2] for each in Path(f"/proc/{server}/environ").read_text().split("\0"))
-    login = {"host": "127.0.0.1", "port": found["PORT"], "user": "postgres", "password": found["PGPASSWORD"]}
-    with psycopg.connect(**login, dbname=database, autocommit=True) as session:
+    with superuser_on(node, database) as session:
         session.execute("UPDATE pg_extension SET extversion = '0.8.0' WHERE extname = 'vector'")
 
 
@@ -60,3 +54,26 @@ def test_an_upgrade_restarts_the_members_and_updates_pgvector():
         mirror.unlink()
         mirror.symlink_to(folder / "old")
         assert printed(second, "upgrade")["text"].endswith("is up to date")
+
+
+def test_an_upgrade_to_another_icu_rebuilds_the_indexes_that_it_sorts():
+    names = "SELECT CASE WHEN n % 100 = 0 THEN chr(129769) ELSE '' END || md5(n::text) FROM generate_series(1, 2000) n"
+    insert = f"INSERT INTO names {names} ON CONFLICT DO NOTHING"  # Unicode 16 moved that character
+    mirror_environment()
+    with scratch() as folder, cluster(folder) as mesh:
+        conda_mirror(folder / "old", "postgresql >=18,<19", "pgvector", "icu <76")
+        (mirror := folder / "mirror").symlink_to(folder / "old")
+        mesh.environment["FREECLOUD_PACKAGE_MIRROR"] = mirror.as_uri()
+        (node,) = mesh.start(1)
+        printed(node, "create", "first")
+        with connect(node) as session:
+            session.execute(f'CREATE TABLE names (name text COLLATE "en-x-icu" UNIQUE); {insert}')
+        mirror.unlink()
+        mirror.symlink_to(FOLDER)
+        result = printed(node, "upgrade")
+        assert "ICU from 75" in result["text"] and not result["notices"]
+        printed(node, "create", "later")
+        with connect(node) as session, connect(node, "later") as later:
+            assert session.execute(insert).rowcount == 0
+            outdated = "SELECT collname FROM pg_collation WHERE collversion <> pg_collation_actual_version(oid)"
+            assert session.execute(outdated).fetchall() == later.execute(outdated).fetchall() == []

@@ -45,6 +45,14 @@ def postmaster_of(node: Daemon) -> list[int]:
     return [pid for pid, title in processes_of(node).items() if title.endswith("/bin/postgres")]
 
 
+def superuser_on(node: Daemon, database: str) -> psycopg.Connection:
+    """Log in to a node's member directly, with the password that its process was given."""
+    (server,) = postmaster_of(node)
+    found = dict(each.partition("=")[::2] for each in Path(f"/proc/{server}/environ").read_text().split("\0"))
+    login = {"host": "127.0.0.1", "port": found["PORT"], "user": "postgres", "password": found["PGPASSWORD"]}
+    return psycopg.connect(**login, dbname=database, autocommit=True)
+
+
 def send_signal(pids: Iterable[int], number: signal.Signals) -> None:
     for pid in pids:
         with suppress(ProcessLookupError):

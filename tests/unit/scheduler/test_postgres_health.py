@@ -10,7 +10,7 @@ from daemon.monitoring.alerts.findings import Observation
 from daemon.monitoring.alerts.postgres_rules import check_postgres
 from scheduler.postgres.departures import drain_pending, drain_warnings, removal_obstacle, stop_pending, stop_warning
 from scheduler.postgres.health import Health
-from scheduler.postgres.model import Host, Report, Standing, State
+from scheduler.postgres.model import Host, IndexPhase, IndexState, Report, Standing, State
 from scheduler.postgres.recovery import sources, why_not_needed
 
 FILES = (LockedFile("linux-64/postgresql-18.1-h0.conda", b"", 1),)
@@ -63,6 +63,24 @@ def test_an_alert_stays_open_while_its_member_is_silent():
     check_postgres(seen, health(silent="b"), ())
     assert [each.severity for each in seen.found.values()] == ["critical"]
     assert {("postgres-disk-full", "b"), ("postgres-standby", "spare")} <= seen.unsure
+
+
+@pytest.mark.parametrize(
+    ("state", "says"),
+    [
+        (IndexState("shop", IndexPhase.REBUILDING, "public.a", 3), "admits no clients while its indexes are rebuilt"),
+        (IndexState("shop", IndexPhase.DUPLICATES, "public.a", 2), "`REINDEX INDEX public.a` to see a duplicate key"),
+        (IndexState("shop", IndexPhase.FAILED, "public.a", 1, "the disk is full"), "failed (the disk is full); run"),
+        (IndexState("shop", IndexPhase.FAILED, why="timed out"), "cannot check the collations"),
+    ],
+)
+def test_outdated_indexes_are_a_problem_until_a_primary_has_checked_them_again(state, says):
+    (problem,) = health(a={"indexes": (state,)}).problems()
+    key = ("postgres-indexes", "shop")
+    assert (problem.code, problem.subject) == key and says in str(problem)
+    for later, is_unsure in ((health(a={"indexes": (IndexState("shop"),)}), 1), (health(silent="a"), 1), (health(), 0)):
+        check_postgres(seen := Observation(), later, [key])
+        assert key not in seen.found and (key in seen.unsure) == is_unsure
 
 
 def test_a_stopping_node_waits_only_if_two_others_can_take_over():

@@ -1,0 +1,45 @@
+"""SQL that finds the indexes whose order was defined by another version of ICU or of the C library.
+
+Source: PostgreSQL 18, ALTER COLLATION (Notes).
+"""
+
+CHANGED_COLLATIONS = """\
+SELECT array_agg(oid) FROM pg_collation
+WHERE collprovider IN ('c', 'i') AND collversion <> pg_collation_actual_version(oid)"""
+
+DEPENDENT_INDEXES = r"""
+WITH RECURSIVE parts (part, whole) AS (
+    SELECT typelem, oid FROM pg_type UNION ALL SELECT typbasetype, oid FROM pg_type
+    UNION ALL SELECT rngsubtype, rngtypid FROM pg_range UNION ALL SELECT rngtypid, rngmultitypid FROM pg_range
+    UNION ALL SELECT atttypid, reltype FROM pg_attribute JOIN pg_class c ON c.oid = attrelid WHERE reltype <> 0
+), types (oid) AS (
+    SELECT rngtypid FROM pg_range WHERE rngcollation = ANY ($1::oid[])
+    UNION SELECT reltype FROM pg_attribute JOIN pg_class c ON c.oid = attrelid
+        WHERE attcollation = ANY ($1::oid[]) AND reltype <> 0
+    UNION SELECT whole FROM parts JOIN types ON part = types.oid
+)
+SELECT array_agg(c.relfilenode) FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+WHERE c.relkind = 'i' AND c.relpersistence <> 't' AND i.indisvalid AND (
+    i.indcollation::oid[] && $1::oid[]
+    OR EXISTS (
+        SELECT FROM pg_attribute a WHERE a.atttypid IN (TABLE types)
+            AND (a.attrelid = i.indexrelid OR a.attrelid = i.indrelid AND a.attnum = ANY (i.indkey)))
+    OR EXISTS (
+        SELECT FROM regexp_matches(concat(i.indexprs, i.indpred), '(collid|collOid|vartype) ([0-9]+)', 'g') AS used
+        WHERE used[2]::oid = ANY ($1::oid[]) OR used[1] = 'vartype' AND used[2]::oid IN (TABLE types)))"""
+"""Gives the indexes' file numbers, which any rebuild changes.
+
+An index can use a collation in a key, an expression or its predicate, or inside a range or a composite type. pg_depend
+would miss most of these, and has no entries for the collation `unicode`.
+"""
+
+NOT_REBUILT = """\
+SELECT oid::regclass FROM pg_class WHERE relfilenode = ANY ($1::oid[]) AND relkind = 'i' ORDER BY oid"""
+
+MARK_CHANGED = """\
+UPDATE pg_collation SET collversion = collversion || ' (outdated)'
+WHERE oid = ANY ($1::oid[]) AND collversion NOT LIKE '% (outdated)'"""
+"""A half-finished rebuild must also be noticed by a later primary that has the former library."""
+
+REFRESH = "UPDATE pg_collation SET collversion = pg_collation_actual_version(oid) WHERE oid = ANY ($1::oid[])"
+"""Does ALTER COLLATION … REFRESH VERSION for hundreds of collations at once."""

@@ -3,7 +3,7 @@
 import shutil
 import signal
 import threading
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
@@ -164,6 +164,18 @@ def test_the_server_returns_after_all_nodes_lose_power_and_after_restarts_for_se
             assert node.up().status == 0
         wait_for_copies(mesh, 3)
         writer.check(first)
+
+
+def test_the_nodes_own_sessions_take_none_of_the_clients_connections(folder):
+    with postgres_cluster(folder, 1) as mesh, ExitStack() as pool:
+        (node,) = mesh.nodes
+        printed(node, "set", "max_connections=10")
+        first, *_ = [pool.enter_context(connect(node)) for _ in range(10)]
+        limit = "SELECT rolconnlimit FROM pg_roles WHERE rolname = current_user"
+        wait_until("the role has its limit", lambda: first.execute(limit).fetchone() == (10,))
+        with pytest.raises(psycopg.OperationalError, match="too many connections"):
+            connect(node)
+        assert printed(node, "create", "second")["created"]
 
 
 @pytest.mark.parametrize("role", ["primary", "standby"])

@@ -58,6 +58,8 @@ class ReplicaReport:
     port: int  # the loopback port that ingress forwards to; 0: none yet
     restarts: int
     detail: str  # last reason, at most 120 characters
+    memory_mib: int = added(30, 0)  # its memory use, rounded up; 0 if unknown, or if it reserves a stated size
+    awaits_room: bool = added(30, False)  # it is built, and starts once the replica that it replaces has ended
 
 
 @dataclass(frozen=True, slots=True)
@@ -324,4 +326,5 @@ def _without_slow_facts(record: NodeRecord) -> NodeRecord:
 
     Changes to gauges are rate-limited; a change in any other field is published immediately.
     """
-    return replace(record, load_percent=0, disk_free_bytes=0, ledger_index=0, pressures=())
+    replicas = tuple(replace(each, memory_mib=0) if each.memory_mib else each for each in record.replicas)
+    return replace(record, load_percent=0, disk_free_bytes=0, ledger_index=0, pressures=(), replicas=replicas)

@@ -357,8 +357,12 @@ class Scheduler:
 
     async def plan(self, manifest_text: str, *, deadline: float) -> Forecast:
         """What a deploy of this manifest would do if all goes well, and why; nothing is proposed."""
-        manifest = with_pending_secrets(parse_manifest(manifest_text), self._ledger.state.secrets)
+        return await self.plan_manifest(parse_manifest(manifest_text))
+
+    async def plan_manifest(self, manifest: Manifest) -> Forecast:
+        manifest = with_pending_secrets(manifest, self._ledger.state.secrets)
         self.check(manifest)
+        manifest = fit_to_level(manifest, self._level())
         return forecast_deploy(await self.view_for(manifest), manifest)
 
     async def view_for(self, manifest: Manifest) -> ClusterView:

@@ -112,6 +112,7 @@ def assign(facts: Facts, entry: Assign, context: Context) -> Result:
         index=context.index,
         created_ms=context.time_ms,
         reason=entry.reason,
+        replaces=entry.replaces,
     )
     return done(replica_id)
 

@@ -22,6 +22,7 @@ from consensus.ledger.records import (
     Release,
     SecretRecord,
 )
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from mesh.versioned import Codec
@@ -247,6 +248,7 @@ class Assign:
     node: NodeId
     reason: str
     number: int
+    replaces: str = added(30, "")  # see `Assignment`
 
 
 @LEDGER.message("ledger.unassign")

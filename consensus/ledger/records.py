@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 from enum import Enum
 
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.names import MeshId, NodeId
 
@@ -181,6 +182,7 @@ class Assignment:
     index: int  # ledger index of the entry that made it
     created_ms: int
     reason: str
+    replaces: str = added(30, "")  # the replica on the same node whose room this one takes
 
 
 @dataclass(frozen=True, slots=True)

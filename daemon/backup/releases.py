@@ -73,14 +73,15 @@ async def restore_release(context: RestoreContext, fields: dict[str, Any]) -> li
 
 
 def _fitted(state: LedgerState, manifest: Manifest, is_stopped: bool) -> bytes | None:
-    """Refuse a release that an older node of this mesh could not run. Encode it anew if its origin must be dropped."""
+    """Refuse a release that an older node of this mesh could not run. Encode it anew if fields must be dropped."""
     level = state.mesh.feature_level if state.mesh else 0
     fitted = fit_to_level(manifest, level)
     if is_stopped or manifest.stored:
         require_settings_level("apps stop" if is_stopped else "apps set", level)
     for name in manifest.secrets:
         check_secret_level(state, name)
-    return None if (fitted.origin, fitted.commit) == (manifest.origin, manifest.commit) else encode_manifest(fitted)
+    encoded = encode_manifest(fitted)
+    return None if encoded == encode_manifest(manifest) else encoded
 
 
 def check_secret_level(state: LedgerState, name: str) -> None:

@@ -28,6 +28,7 @@ from gossip.record import (
     ReplicaPressure,
     ReplicaReport,
 )
+from mesh.added_fields import at_level
 from mesh.errors import ExhaustedError
 from mesh.loop.sleep import Sleep, next_beat
 from mesh.names import NodeId
@@ -42,6 +43,7 @@ from scheduler.runtimes.sandbox import SandboxLevel
 if TYPE_CHECKING:
     from consensus.ledger.ledger import Ledger
     from gossip.service import Gossip
+    from scheduler.agent.memory_gauge import MemoryGauge
     from scheduler.agent.pressure import PressureGauge
     from scheduler.agent.replica import Replica
 
@@ -101,6 +103,7 @@ class OwnRecord:
         self._why_no_containers = ""
         self._containers_due = 0.0
         self._gauge: PressureGauge | None = None
+        self._memory: MemoryGauge | None = None
         self._pressures: tuple[ReplicaPressure, ...] = ()
         self._conditions: tuple[str, ...] = ()
         self._battery = (BATTERY,) if has_battery() else ()
@@ -150,13 +153,15 @@ class OwnRecord:
     async def _measure_pressure(self) -> None:
         mesh = self._ledger.state.mesh
         if mesh is None or mesh.feature_level < PRESSURE_LEVEL or not (replicas := self._replicas()):
-            self._gauge, self._pressures = None, ()
+            self._gauge, self._memory, self._pressures = None, None, ()
             return
-        if self._gauge is None:
+        if self._gauge is None or self._memory is None:
+            from scheduler.agent.memory_gauge import MemoryGauge
             from scheduler.agent.pressure import PressureGauge
 
-            self._gauge = PressureGauge()
+            self._gauge, self._memory = PressureGauge(), MemoryGauge()
         self._pressures = await self._gauge.measure(replicas)
+        await self._memory.measure(replicas)
 
     def _publish(self, record: NodeRecord) -> None:
         """Publish the gossip record. If it is too large, log an event; the other nodes keep the previous record."""
@@ -192,7 +197,7 @@ class OwnRecord:
             ledger_index=state.applied // INDEX_STEP * INDEX_STEP,
             leader=leader or "",
             bundles=self._bundles_to_tell(),
-            replicas=self._reports(),
+            replicas=self._reports() if self._memory is None else tuple(map(self._memory.with_memory, self._reports())),
             # Older nodes cannot read a record that has these fields.
             programs=self._programs if level >= APPS_LEVEL else (),
             api_url=api_origin(self._config, self._addresses) if level >= API_URL_LEVEL else "",
@@ -209,7 +214,8 @@ class OwnRecord:
             record = replace(record, expose=exposure_of(self._config), is_ingress_open=is_open)
         # Use the five-minute average, because the replicas that are placed by it run for hours.
         load_percent = self._cpu.load_percent(quota)
-        return replace(record, load_percent=load_to_tell(load_percent, self._last.load_percent if self._last else None))
+        load_percent = load_to_tell(load_percent, self._last.load_percent if self._last else None)
+        return at_level(replace(record, load_percent=load_percent), level)
 
     def _bundles_to_tell(self) -> tuple[str, ...]:
         """Return the id prefixes of the local app bundles, as many as fit in the gossip record.

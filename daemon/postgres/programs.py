@@ -308,6 +308,7 @@ class Programs:
             entitled=boottime(),
             local_ports=tuple(command.local_ports),
             memory_advice="lower work_mem or shared_buffers with `freecloud db postgres set`",
+            is_essential=True,
             stdio=stdio,
             stop=Stop("SIGQUIT", 1.0),  # the only signal that all of a server's processes may get together
             lock=command.lock,

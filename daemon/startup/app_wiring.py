@@ -93,6 +93,7 @@ from scheduler.ingress.tunnel_handler import register_landing
 from scheduler.ingress.upstreams import MeshUpstreams
 from scheduler.leader import SchedulerLeader
 from scheduler.manifest.manifest import SERVICES_LEVEL
+from scheduler.runtimes.memory_guard import guard_memory
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
 from scheduler.service import Scheduler
@@ -180,6 +181,8 @@ class AppServices:
         tasks.start("published ports", self._ports.run)
         tasks.start("autoscaling", self._autoscaling.run)
         views, wait, note = self._mesh.views.view, self._mesh.pulse.reader(), self._mesh.events.add
+        if isinstance(runtime := self._runner.context.runtime, ProcessRuntime):
+            tasks.start("memory guard", partial(guard_memory, runtime))
         tasks.start("replica events", partial(watch_replicas, views, wait, note))
         tasks.start("source copies", partial(self._scheduler.settle_debts, self._mesh.pulse.reader()))
         tasks.start("source mirror", partial(self._scheduler.mirror_sources, self._mesh.pulse.reader()))

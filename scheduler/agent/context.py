@@ -24,7 +24,7 @@ from scheduler.agent.restart_delay import RetryFacts
 from scheduler.builds.builder import Builder
 from scheduler.builds.store import AppBuilds
 from scheduler.builds.toolchain import Toolchain, load_toolchain
-from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, STATIC
+from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, STATIC, MemoryUse
 from scheduler.planning.model import FETCHING
 from scheduler.runtimes.command import shell_command
 from scheduler.runtimes.logs import log_path
@@ -110,6 +110,7 @@ class ReplicaContext:
     allowance: NodeAppLimits
     rng: random.Random
     reached: Counter[str] = field(default_factory=Counter)  # how often replicas ran into a limit, by its name
+    end_of: Callable[[str], trio.Event | None] = lambda _: None  # set when this replica ends; None if it is not here
     s3_port: int = 0
     services_socket: Path | None = None
     volumes: Callable[[], Volumes] | None = None  # None on an untrusted node
@@ -295,7 +296,8 @@ def bare_launch(
         readable=(),
         writable=(),
         secrets_folder=None,
-        limits=around.allowance.limits(plan.cpu, plan.memory_bytes, plan.disk_bytes),
+        limits=around.allowance.limits(plan.cpu, plan.memory_limit_bytes, plan.disk_bytes),
+        memory_reserved_bytes=plan.memory_bytes if plan.memory_use is MemoryUse.STATED else plan.memory_reserved_bytes,
         exclusive=plan.exclusive,
         renewal_limit_s=EXCLUSIVE_LIMIT_S if plan.exclusive else RENEWAL_LIMIT_S,
         entitled=entitled,

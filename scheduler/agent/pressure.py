@@ -33,7 +33,7 @@ MEASURE_EVERY_S = 5.0
 
 @dataclass(slots=True)
 class Stepper:
-    """Rounds a replica's CPU or memory percentages down to a few fixed levels, with hysteresis. No I/O."""
+    """Rounds a replica's CPU or memory use down to a few fixed levels, with hysteresis. No I/O."""
 
     steps: tuple[int, ...]
     margin: float
@@ -78,7 +78,8 @@ class PressureGauge:
                 continue
             fresh = Stepper(CPU_STEPS, CPU_MARGIN), Stepper(MEMORY_STEPS, MEMORY_MARGIN)
             cpu, memory = self._steppers[run.run_id] = previous.get(run.run_id, fresh)
-            percents = cpu.add(now, usage.cpu_percent or 0.0), memory.add(now, usage.memory_percent)
+            memory_percent = usage.memory_percent if usage.replica.plan.memory_limit_bytes else 0.0
+            percents = cpu.add(now, usage.cpu_percent or 0.0), memory.add(now, memory_percent)
             if any(percents):
                 pressures.append(ReplicaPressure(usage.replica.plan.replica_id, *percents))
         self._pressures = tuple(

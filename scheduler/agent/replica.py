@@ -47,7 +47,7 @@ from scheduler.agent.restart_delay import RestartDelay
 from scheduler.agent.run_monitor import RunMonitor
 from scheduler.agent.start_record import DETAIL_CHARACTERS_MAX, StartRecord
 from scheduler.manifest.manifest import EXCLUSIVE_GRACE_S, STOP_GRACE_S, Stop
-from scheduler.planning.model import WAITING_FOR_VOLUMES
+from scheduler.planning.model import WAITING_FOR_ROOM, WAITING_FOR_VOLUMES
 from scheduler.runtimes.logs import BUILD_DONE, BUILD_STOPPED, append_note, first_note, log_path
 from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.procfs import boottime
@@ -81,7 +81,7 @@ DRAIN_S = 60.0
 """The default time for open requests to finish before the stop signal: as long as the ingress waits for a response."""
 
 VOLUME_DRAIN_S = 2.0
-"""The same for an app with volumes, which is unavailable meanwhile."""
+"""The same for an app with volumes, or one that is replaced in place, which is unavailable meanwhile."""
 
 
 class Replica:
@@ -115,6 +115,7 @@ class Replica:
         self._log = log_path(around.folders.logs, plan.app, plan.replica_id)
         self._is_built = False
         self._life = trio.CancelScope()
+        self.ended = trio.Event()
         self._retire_reason: str | None = None
         self._renewed = -inf  # the boot time from which the run's lease counts
         self._door_open = True
@@ -123,6 +124,7 @@ class Replica:
         self._reached: Counter[str] = Counter()  # what of the present run is in the node's sums
         self._flooded = False  # its folders have to be emptied before the next start
         self._disk: DiskWatch | None = None
+        self._awaits_room = False
         self._is_yielding = False  # its run is being stopped for an operation on its volumes
 
     @property
@@ -136,6 +138,7 @@ class Replica:
             port=self._port,
             restarts=self._backoff.restarts,
             detail=self._detail[:DETAIL_CHARACTERS_MAX],
+            awaits_room=self._awaits_room,
         )
 
     @property
@@ -370,9 +373,21 @@ class Replica:
         if plan.has_build and not self._is_built:
             self._is_built = True
             await self._note(BUILD_DONE)
+        await self._wait_for_room()
         run_id = secrets.token_hex(8)
         async with attach_volumes(plan, around, "replica", folder.work, folder.run, run_id, self._wait) as with_volumes:
             return await self._launch(run_id, prepared, with_volumes)
+
+    async def _wait_for_room(self) -> None:
+        """Wait until the replica that this one replaces has ended. The report makes the leader unassign it."""
+        if not self.plan.replaces or (ended := self._around.end_of(self.plan.replaces)) is None:
+            return
+        self._awaits_room = True
+        try:
+            self._tell(ReplicaHealth.STARTING, WAITING_FOR_ROOM)
+            await ended.wait()
+        finally:
+            self._awaits_room = False
 
     def _wait(self) -> None:
         if self._detail != WAITING_FOR_VOLUMES:

@@ -58,6 +58,9 @@ def plan_of(assignment: Assignment, release: Release) -> ReplicaPlan:
         container=manifest.container,
         container_port=manifest.network.port if manifest.container and manifest.kind is not AppKind.WORKER else 0,
         is_service=manifest.container is not None and manifest.kind is AppKind.SERVICE,
+        memory_use=manifest.resources.memory_use,
+        memory_reserved_bytes=manifest.resources.memory_reserved_bytes or 0,
+        replaces=assignment.replaces,
     )
 
 

@@ -34,7 +34,7 @@ from scheduler.agent.early_builds import EarlyBuilds
 from scheduler.agent.lease import ExclusiveLease
 from scheduler.agent.local_plan import Running, belongs, decide
 from scheduler.agent.one_off_runner import OneOffRunner
-from scheduler.agent.replica import DRAIN_S, Replica
+from scheduler.agent.replica import DRAIN_S, VOLUME_DRAIN_S, Replica
 from scheduler.agent.replica_files import ReplicaFolder, RunnerFolders
 from scheduler.builds.builder import Builder
 from scheduler.builds.toolchain import PackageSource
@@ -119,8 +119,7 @@ class Runner:
         if source is None:
             assert ledger is not None, "a runner needs a ledger or another source of assignments"
             source = LedgerAssignments(config.node_id, ledger)
-        self._me = config.node_id
-        self._source = source
+        self._me, self._source = config.node_id, source
         self._drain_s = config.drain_s
         self._ledger = ledger
         self._folders = folders
@@ -145,6 +144,7 @@ class Runner:
             entitled=self._entitled,
             confirm=self._confirm,
             ports_given=self._ports_given,
+            end_of=self._end_of,
             wait_idle=wait_idle or _at_once,
             node={"FREECLOUD_NODE": config.node_name, "FREECLOUD_ZONE": config.zone},
             database=config.database,
@@ -256,8 +256,10 @@ class Runner:
         }
         assigned = self._assigned()
         plan = decide(assigned, running, self._source.applied())
+        awaited = {replica.plan.replaces for replica in self._replicas.values() if not replica.retiring}
         for replica_id in plan.stop:
             drain_s = max(self._drain_s, self._replicas[replica_id].plan.request_timeout_s)
+            drain_s = min(drain_s, VOLUME_DRAIN_S) if replica_id in awaited else drain_s
             self._replicas[replica_id].retire("no longer assigned to this node", drain_s=drain_s)
         for replica_id, replica in self._replicas.items():
             if replica_id in assigned and assigned[replica_id].index > replica.plan.assignment_index:
@@ -287,6 +289,9 @@ class Runner:
         """Return when the lease was last confirmed. A node that is marked out renews nothing."""
         return 0.0 if self._ledger is not None and self._me in self._ledger.state.outs else self._entitlement.since()
 
+    def _end_of(self, replica_id: str) -> trio.Event | None:
+        return self._replicas[replica_id].ended if replica_id in self._replicas else None
+
     def _ports_given(self) -> set[int]:
         """Return the ports that no new run may get. The sandbox would let it connect to a published one."""
         return self.ports_in_use().union(self._ledger.state.ports.owners() if self._ledger else ())
@@ -311,6 +316,7 @@ class Runner:
             with Isolation(what):
                 await self._around.runtime.abandon(replica.folder.run)
         del self._replicas[replica.plan.replica_id]
+        replica.ended.set()
         self._around.builder.forget_replica(replica.plan.replica_id)
         self._gone.set()
         self._gone = trio.Event()

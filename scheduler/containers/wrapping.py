@@ -45,7 +45,7 @@ def wrap(launch: Launch, sandbox: Sandbox, groups: tuple[str, ...]) -> list[str]
         "cgroups": groups,
         "terminal": bool(launch.stdio and launch.stdio.terminal),
         "rlimits": _rlimits(launch),
-        "oom_score": max(OOM_SCORE, int(read_file("/proc/self/oom_score_adj") or 0)),
+        "oom_score": OOM_SCORE,
         "stop_signal": launch.stop.signal,
         "runc": find_program("runc"),
     }

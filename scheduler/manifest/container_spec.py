@@ -16,7 +16,7 @@ ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 """The names that images use, by the kernel's."""
 
 MEMORY_LIMIT_BYTES = 1 << 30
-"""The limit of a container without `resources.memory`. Placement reserves only the usual default for it."""
+"""The limit of a container without `resources.memory` in a release below feature level 30."""
 
 SHM_BYTES = 64 << 20
 

@@ -15,6 +15,7 @@ from mesh.errors import ManifestError, MissingError, UsageError
 from scheduler.manifest.flat_yaml import check_key, flatten, unflatten
 from scheduler.manifest.manifest import DETECTED, Manifest, Origin, decode_manifest
 from scheduler.manifest.manifest_reader import parse
+from scheduler.manifest.resources import as_detected
 
 Stored = dict[str, str | None]
 """Values by key. None removes a key that the manifest has."""
@@ -43,7 +44,7 @@ def draft_deploy(text: str, base: Release | None, unedited: str | None = None) -
     manifest, inherited = parse(text), _stored_in(base)
     typed = {} if unedited is None else _differences(unedited, text)
     if not inherited and not typed:
-        return Draft(manifest, text, text, base)
+        return Draft(_with_origins(manifest, text, {}), text, text, base)
     written = unedited if typed and unedited is not None else text
     flat = flatten(written)
     named = () if DETECTED.search(written) else flat
@@ -95,6 +96,7 @@ def draft_change(base: Release, values: Mapping[str, str], unset: Iterable[str],
     before, is_detected = decode_manifest(base.manifest), bool(DETECTED.search(base.manifest_text))
     origin = Origin(before.origin.commit, before.origin.is_dirty, is_change=True)
     manifest = replace(draft.manifest, replicas_set="replicas" in values, origin=origin, commit=before.commit)
+    manifest = _with_same_memory(manifest, before, (*values, *removed))
     notices = []
     if back := [key for key in restored if key in flat]:
         source = "detection" if is_detected else "app.yaml"
@@ -108,7 +110,21 @@ def _draft(name: str, written: str, flat: Mapping[str, str], stored: Stored, bas
     text = _combined(name, flat, stored)
     # The app keeps its number of replicas, and a stored number would undo `apps scale` at every deploy.
     lasting = sorted((key, value) for key, value in stored.items() if key != "replicas" or value is None)
-    return Draft(replace(parse(text), stored=tuple(lasting)), text, written, base)
+    return Draft(_with_origins(replace(parse(text), stored=tuple(lasting)), written, stored), text, written, base)
+
+
+def _with_origins(manifest: Manifest, written: str, stored: Stored) -> Manifest:
+    if not DETECTED.search(written):
+        return manifest
+    stated = {key for key, value in stored.items() if value is not None}
+    return replace(manifest, resources=as_detected(manifest.resources, stated))
+
+
+def _with_same_memory(manifest: Manifest, before: Manifest, changed: Iterable[str]) -> Manifest:
+    """Keep the memory rule of a release that an older version stored, unless the change is about memory."""
+    if manifest.runtime != before.runtime or any(key.startswith("resources.memory") for key in changed):
+        return manifest
+    return replace(manifest, resources=replace(manifest.resources, memory_use=before.resources.memory_use))
 
 
 def _combined(name: str, flat: Mapping[str, str | None], stored: Stored) -> str:

@@ -13,6 +13,7 @@ from enum import Enum
 from functools import lru_cache
 from typing import Any
 
+from mesh.added_fields import added, at_level
 from mesh.dataclass import dataclass
 from mesh.errors import UpgradeNeeded
 from mesh.versioned import Codec
@@ -127,13 +128,24 @@ class Spread(Enum):
     NONE = "none"
 
 
+class MemoryUse(Enum):
+    """The meaning of `Resources.memory_bytes`."""
+
+    STATED = "stated"  # a limit that placement also reserves
+    LIMITED = "limited"  # only a limit; placement reserves what the app uses
+    UNLIMITED = "unlimited"  # nothing: the app may use what its machine can spare, and placement reserves what it uses
+
+
 @dataclass(frozen=True, slots=True)
 class Resources:
-    """The CPU, memory and disk that are reserved for each replica, and that also serve as its limits."""
+    """The CPU weight, and the limits on memory and disk, of each replica."""
 
     cpu: float = 0.25  # of a core
     memory_bytes: int = 128 * MIB
     disk_bytes: int = 512 * MIB
+    memory_use: MemoryUse = added(30, MemoryUse.STATED, compare=False)
+    memory_reserved_bytes: int | None = added(30, None)  # `memory_reserved`, the least to reserve; 0 for `auto`
+    is_disk_reserved: bool = added(30, True, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,6 +171,7 @@ class Rollout:
     max_surge: int = 1
     deadline_s: float = 60.0
     rollback: bool = True
+    in_place: bool = added(30, False, compare=False)  # no limits are set, so a replica may be stopped to make room
 
 
 @dataclass(frozen=True, slots=True)
@@ -368,7 +381,7 @@ class Manifest:
 
     @property
     def memory_limit_bytes(self) -> int:
-        """The memory that a replica may use. It exceeds the reservation only for a container that states none."""
+        """The memory that a replica may use. If that is unlimited, the size that percentages refer to."""
         is_default = self.container is not None and "resources.memory" not in self.container.named
         return MEMORY_LIMIT_BYTES if is_default else self.resources.memory_bytes
 
@@ -504,6 +517,7 @@ def fit_to_level(manifest: Manifest, level: int) -> Manifest:
     _require_level({"bucket": manifest.bucket}, level, S3_LEVEL)
     _require_level({"autoscale": manifest.autoscale}, level, AUTOSCALE_LEVEL)
     _require_level({"public: true": manifest.public, "untrusted: hosted": manifest.hosted}, level, UNTRUSTED_APPS_LEVEL)
+    manifest = at_level(manifest, level)
     if level < GIT_LEVEL:
         manifest = replace(manifest, commit=Commit())
     if level < SETTINGS_LEVEL:

@@ -24,7 +24,6 @@ from scheduler.manifest.manifest import (
     Health,
     Manifest,
     Pairs,
-    Resources,
     Restart,
     Rollout,
     Spread,
@@ -36,12 +35,12 @@ from scheduler.manifest.manifest_fields import (
     duration_range_of,
     integer_of,
     items_of,
-    number_of,
     pairs_of,
     text_of,
 )
 from scheduler.manifest.network import with_network
 from scheduler.manifest.packages import read_packages
+from scheduler.manifest.resources import read_resources
 from scheduler.manifest.stop import read_stop
 from scheduler.manifest.volumes import with_volumes
 from scheduler.manifest.yaml_nodes import Node, Scalar, ScalarKind, describe, mistake, read_tree
@@ -103,7 +102,7 @@ def parse(text: str) -> Manifest:
         env=env,
         secrets=_secrets(top, env),
         replicas=_replicas(top, exclusive),
-        resources=_resources(top),
+        resources=read_resources(top, runtime == CONTAINER),
         health=_health(health, runtime == CONTAINER),
         constraints=_constraints(top),
         spread=_spread(top),
@@ -299,19 +298,6 @@ def _replicas(top: Section, exclusive: bool) -> int:
     return replicas
 
 
-def _resources(top: Section) -> Resources:
-    section = _section(top, "resources", ("cpu", "memory", "disk"))
-    default = Resources()
-    if section is None:
-        return default
-    cpu = number_of(section.node_of("cpu"), "resources.cpu", 0.01, 256) if section.has("cpu") else default.cpu
-    return Resources(
-        cpu=cpu,
-        memory_bytes=section.size_bytes("memory", default.memory_bytes, 4 * 1024 * 1024, 1024 * GIB),
-        disk_bytes=section.size_bytes("disk", default.disk_bytes, 1024 * 1024, 16 * 1024 * GIB),
-    )
-
-
 def _health_section(top: Section, runtime: str) -> Section | None:
     section = _section(top, "health", (*_HEALTH_KEYS, "command", "start_period"))
     if section is not None and runtime != CONTAINER:
@@ -363,7 +349,7 @@ def _spread(top: Section) -> Spread:
 
 
 def _rollout(top: Section, exclusive: bool) -> Rollout:
-    default = Rollout(max_unavailable=1, max_surge=0) if exclusive else Rollout()
+    default = Rollout(max_unavailable=1, max_surge=0) if exclusive else Rollout(in_place=True)
     section = _section(top, "rollout", _ROLLOUT_KEYS)
     if section is None:
         return default
@@ -372,6 +358,7 @@ def _rollout(top: Section, exclusive: bool) -> Rollout:
         max_surge=section.integer("max_surge", default.max_surge, 0, REPLICAS_MAX),
         deadline_s=section.duration_s("deadline", default.deadline_s, 1, 24 * 3600),
         rollback=section.flag("rollback", default.rollback),
+        in_place=default.in_place and not section.has("max_unavailable") and not section.has("max_surge"),
     )
     if exclusive and rollout.max_surge > 0:
         raise mistake(

@@ -80,7 +80,7 @@ def _digests(container: Container) -> dict[str, str]:
 
 
 def _running(manifest: Manifest) -> dict[str, str]:
-    resources, http = manifest.resources, manifest.http
+    resources, http, reserved = manifest.resources, manifest.http, manifest.resources.memory_reserved_bytes
     return {
         "kind": manifest.kind.value,
         "runtime": manifest.runtime,
@@ -93,6 +93,7 @@ def _running(manifest: Manifest) -> dict[str, str]:
         "packages": ", ".join(_package(name, wanted) for name, wanted in manifest.packages.listed),
         "resources.cpu": _number(resources.cpu),
         "resources.memory": _size(resources.memory_bytes),
+        "resources.memory_reserved": "" if reserved is None else _size(reserved) if reserved else "auto",
         "resources.disk": _size(resources.disk_bytes),
         "public": _flag(manifest.public),
         "domains": ", ".join(manifest.domains),

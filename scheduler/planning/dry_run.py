@@ -96,8 +96,9 @@ def _is_about(entry: Entry, view: ClusterView, app: str) -> bool:
 
 def _step_of(entry: Entry, view: ClusterView) -> Step | None:
     match entry:
-        case Assign(release=release, node=node):
-            return Step("+", f"a replica of release {release} on {view.name_of(node)}")
+        case Assign(release=release, node=node, replaces=replaces):
+            how = f", in place of {replaces}, which stops first because no node has room for both" if replaces else ""
+            return Step("+", f"a replica of release {release} on {view.name_of(node)}{how}")
         case Unassign(replica_id=replica_id):
             known = view.assignments[replica_id]
             return Step("-", f"{replica_id} (release {known.release}) on {view.name_of(known.node)}")

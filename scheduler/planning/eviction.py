@@ -55,6 +55,8 @@ class Evictor:
         view = self._view
         own = [each for each in view.assignments.values() if (each.app, each.node) == (wish.app, node)]
         self._count(own, -1)
+        if own:
+            wish = replace(wish, replaces=self._landscape.resources_of(wish.app, own[0].release))
         answer = self.place(replace(wish, troubled=frozenset(view.members) - {node}))
         room = self._landscape.room(node)
         reason = None if room is None else refusal(room, replace(wish, troubled=frozenset()))

@@ -21,13 +21,16 @@ from scheduler.manifest.manifest import (
     STOP_LEVEL,
     UNTRUSTED_APPS_LEVEL,
     Manifest,
+    MemoryUse,
     Resources,
     Stop,
     show_size,
 )
+from scheduler.planning import reservations
 from scheduler.planning.interpreters import manifest_line, needed_programs
 from scheduler.planning.model import ClusterView, DatabaseHosts, NodeFacts
 from scheduler.planning.trust import distrust, takes_orders
+from scheduler.runtimes.capacity import app_memory_bytes
 
 UNTRUSTED_REPLICAS_MAX = 100
 """On one untrusted node. It bounds the node's orders and its report."""
@@ -48,13 +51,13 @@ class NodeAllocation:
     is_asleep: bool = False
     databases: DatabaseHosts = field(default_factory=DatabaseHosts)
     hosts_in_zone: tuple[NodeId, ...] = ()  # the database hosts in this node's zone
-    cpu_used: float = 0.0
+    measured: Mapping[str, int] = field(default_factory=dict)  # the memory that a replica uses, by app
+    cpu_used: float = 0.0  # the sum of its replicas' weights, which may exceed its CPUs
     memory_used_bytes: int = 0
     disk_used_bytes: int = 0
     replicas: int = 0
     of_app: dict[str, int] = field(default_factory=dict)  # replicas that stay, by app
     apps: Counter[str] = field(default_factory=Counter)  # all replicas, by app
-    cpu_of_app: dict[str, float] = field(default_factory=dict)
     memory_of_app: dict[str, int] = field(default_factory=dict)
     disk_of_app: dict[str, int] = field(default_factory=dict)
 
@@ -66,14 +69,18 @@ class NodeAllocation:
 
     def take(self, app: str, resources: Resources, sign: int = 1) -> None:
         """Count a replica in, or out with sign -1."""
+        memory_bytes, disk_bytes = sign * self.memory_for(app, resources), sign * reservations.disk_bytes(resources)
         self.cpu_used += sign * resources.cpu
-        self.memory_used_bytes += sign * resources.memory_bytes
-        self.disk_used_bytes += sign * resources.disk_bytes
+        self.memory_used_bytes += memory_bytes
+        self.disk_used_bytes += disk_bytes
         self.replicas += sign
         self.apps[app] += sign
-        self.cpu_of_app[app] = self.cpu_of_app.get(app, 0.0) + sign * resources.cpu
-        self.memory_of_app[app] = self.memory_of_app.get(app, 0) + sign * resources.memory_bytes
-        self.disk_of_app[app] = self.disk_of_app.get(app, 0) + sign * resources.disk_bytes
+        self.memory_of_app[app] = self.memory_of_app.get(app, 0) + memory_bytes
+        self.disk_of_app[app] = self.disk_of_app.get(app, 0) + disk_bytes
+
+    def memory_for(self, app: str, resources: Resources) -> int:
+        """Return the memory that a replica reserves on this node."""
+        return reservations.memory_bytes(app, resources, self.measured, is_trusted=self.member.trusted)
 
 
 def empty_room(view: ClusterView, member: Member) -> NodeAllocation:
@@ -103,6 +110,8 @@ class PlacementRequest:
     manifest: Manifest
     troubled: frozenset[str] = frozenset()  # nodes where this release failed lately
     one_off: bool = False  # a release command or a cron run
+    companions: tuple[Manifest, ...] = ()  # other apps that must fit on the same node
+    replaces: Resources | None = None  # of the replica whose room it takes; needing no more than that always fits
 
 
 Filter = Callable[[NodeAllocation, PlacementRequest], str | None]
@@ -208,36 +217,30 @@ def containers(room: NodeAllocation, wish: PlacementRequest) -> str | None:
 
 
 def cpu(room: NodeAllocation, wish: PlacementRequest) -> str | None:
-    """On an untrusted node, or one with less than a core, a replica may share the CPU of the one that it replaces.
-
-    A free container has room for one replica, and could otherwise never get a new release.
-    """
+    """Refuse only a replica that is larger than the node, because CPU is a weight and is not reserved."""
     has, wanted = room.record.cpus, wish.manifest.resources.cpu
-    left = has - room.cpu_used
-    if has < 1 or not room.member.trusted:
-        left += max(0.0, room.cpu_of_app.get(wish.app, 0.0) - room.of_app.get(wish.app, 0) * wanted)
-    # Sums of fractions carry an error in the last digits; a thousandth of a core is nobody's app.
-    if wanted <= left + 0.001:
-        return None
-    holders = _holders(room.cpu_of_app, "{:.3g}".format)
-    return f"has {max(left, 0):.3g} of {has:g} CPUs free, but the app needs {wanted:g}{holders}"
+    return None if wanted <= has + 0.001 else f"has {has:g} CPU{'s' * (has != 1)}, but the app needs {wanted:g}"
 
 
 def memory(room: NodeAllocation, wish: PlacementRequest) -> str | None:
-    return _lack(
-        "memory",
-        room.record.memory_bytes - room.memory_used_bytes,
-        wish.manifest.resources.memory_bytes,
-        room.memory_of_app,
-    )
+    """A measured reservation has no slack, so it must also leave the daemon its share."""
+    manifests = (wish.manifest, *wish.companions)
+    wanted = room.memory_for(wish.app, wish.manifest.resources)
+    wanted += sum(room.memory_for(each.name, each.resources) for each in wish.companions)
+    if wish.replaces is not None and wanted <= room.memory_for(wish.app, wish.replaces):
+        return None
+    is_measured = room.member.trusted and all(each.resources.memory_use is not MemoryUse.STATED for each in manifests)
+    total = app_memory_bytes(room.record.memory_bytes) if is_measured else room.record.memory_bytes
+    return _lack("memory", total - room.memory_used_bytes, wanted, room.memory_of_app)
 
 
 def disk(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     """What runs there may have taken its share of the free bytes already: counted twice, which only errs on the
     safe side, because a full disk is every neighbour's failure."""
-    return _lack(
-        "disk", room.record.disk_free_bytes - room.disk_used_bytes, wish.manifest.resources.disk_bytes, room.disk_of_app
-    )
+    wanted = sum(reservations.disk_bytes(each.resources) for each in (wish.manifest, *wish.companions))
+    if wish.replaces is not None and wanted <= min(reservations.disk_bytes(wish.replaces), room.record.disk_free_bytes):
+        return None
+    return _lack("disk", room.record.disk_free_bytes - room.disk_used_bytes, wanted, room.disk_of_app)
 
 
 def troubled(room: NodeAllocation, wish: PlacementRequest) -> str | None:
@@ -247,14 +250,14 @@ def troubled(room: NodeAllocation, wish: PlacementRequest) -> str | None:
 def _lack(what: str, left_bytes: int, wanted_bytes: int, held: Mapping[str, int]) -> str | None:
     if wanted_bytes <= left_bytes:
         return None
-    holders = _holders(held, show_size)
+    holders = _holders(held)
     return f"has {show_size(max(left_bytes, 0))} of {what} free, but the app needs {show_size(wanted_bytes)}{holders}"
 
 
-def _holders(held: Mapping[str, float], show: Callable[[float], str]) -> str:
+def _holders(held: Mapping[str, int]) -> str:
     """Name the apps that reserve a resource on a node, the largest first."""
-    apps = sorted((app for app in held if round(held[app], 6) > 0), key=lambda app: (-held[app], app))
-    named = [f"{app} holds {show(held[app])}" for app in apps[:HOLDERS_NAMED]]
+    apps = sorted((app for app in held if held[app] > 0), key=lambda app: (-held[app], app))
+    named = [f"{app} holds {show_size(held[app])}" for app in apps[:HOLDERS_NAMED]]
     if len(apps) > HOLDERS_NAMED:
         named.append(f"and {len(apps) - HOLDERS_NAMED} more")
     return f" ({', '.join(named)})" if named else ""

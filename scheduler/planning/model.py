@@ -234,7 +234,9 @@ FETCHING_IMAGE = "fetching its image"
 WAITING_FOR_VOLUMES = "waiting for its volumes"
 """The detail of a replica that is built, and starts as soon as it may write to its volumes."""
 
-PREPARING_STEPS = (FETCHING, FETCHING_IMAGE, INSTALLING, WAITING_FOR_VOLUMES)
+WAITING_FOR_ROOM = "waiting for the old replica to stop"
+
+PREPARING_STEPS = (FETCHING, FETCHING_IMAGE, INSTALLING, WAITING_FOR_VOLUMES, WAITING_FOR_ROOM)
 PREPARING_RETRIES_MAX = 4
 
 SHARED_LEASE = "; it has a lease, because the volumes that it mounts fail over"

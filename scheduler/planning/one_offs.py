@@ -19,6 +19,7 @@ from scheduler.manifest.manifest import CronJob, Manifest, Spread
 from scheduler.manifest.schedule import next_slot, previous_slot
 from scheduler.planning.eviction import Evictor
 from scheduler.planning.filters import PlacementRequest, constraints, refusal, removed
+from scheduler.planning.in_place import first_with_room
 from scheduler.planning.model import ClusterView, LeaderObservations, NodeAbsence, Plan, Reason, serving_release
 from scheduler.planning.placement import ClusterAllocation, Placed, Unplaced
 from scheduler.planning.rollout import deadline, early_failure, failed
@@ -249,9 +250,18 @@ class RunPlanner:
         if record is None:
             used = first_nodes(self._view, self._landscape, wish.manifest) or used
         answer = self._evictor.place(wish, prefer=used) if record is None else self._evictor.place_on(record.node, wish)
+        is_release_command = release == app.current and is_held(self._view, app, wish.manifest)
+        if isinstance(answer, Unplaced) and record is None and is_release_command and wish.manifest.rollout.in_place:
+            answer = self._beside_replica(wish) or answer
         if isinstance(answer, Placed):
             self._landscape.add(answer.node, app.name, release)
         return answer
+
+    def _beside_replica(self, wish: PlacementRequest) -> Placed | None:
+        """Let a release command share the room of one of the app's replicas, so that a full node can be updated."""
+        own = (each for _, each in sorted(self._view.assignments.items()) if each.app == wish.app)
+        old = first_with_room(self._landscape, wish, own)
+        return None if old is None else Placed(old.node, f"it shares the room of {old.replica_id}")
 
     def _wish(self, app: App, release: int) -> PlacementRequest:
         manifest = replace(self._manifests[app.name, release], spread=Spread.NONE)

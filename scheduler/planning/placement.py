@@ -16,6 +16,7 @@ from mesh.names import NodeId
 from scheduler.manifest.manifest import AppKind, Resources, Spread
 from scheduler.planning.filters import NodeAllocation, PlacementRequest, empty_room, refusal
 from scheduler.planning.model import ClusterView
+from scheduler.planning.reservations import measured_memory
 from scheduler.planning.scores import distance_text, score, used_here
 
 
@@ -53,6 +54,9 @@ class ClusterAllocation:
     def __init__(self, view: ClusterView, resources: Mapping[tuple[str, int], Resources]) -> None:
         self._resources = resources
         self._rooms = {node_id: empty_room(view, member) for node_id, member in sorted(view.members.items())}
+        measured = measured_memory(view)
+        for room in self._rooms.values():
+            room.measured = measured
         self.zones = {node_id: zone_of(room) for node_id, room in self._rooms.items()}
         for assignment in view.assignments.values():
             self.add(assignment.node, assignment.app, assignment.release)
@@ -69,7 +73,10 @@ class ClusterAllocation:
         """Count a replica of this release on a node, or take it out again with sign -1."""
         room = self._rooms.get(node_id)
         if room is not None:
-            room.take(app, self._resources.get((app, release), Resources()), sign)
+            room.take(app, self.resources_of(app, release), sign)
+
+    def resources_of(self, app: str, release: int) -> Resources:
+        return self._resources.get((app, release), Resources())
 
     def set_staying(self, app: str, replicas: Iterable[Assignment]) -> None:
         """These are the replicas that spread is counted over: the ones that will still be there afterwards.

@@ -20,7 +20,7 @@ from consensus.ledger.volume_records import AppVolumes
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, decode_manifest
-from scheduler.planning import sharing, volumes
+from scheduler.planning import in_place, sharing, volumes
 from scheduler.planning.eviction import RETRY_S, Evictor
 from scheduler.planning.filters import STAYING, PlacementRequest, refusal
 from scheduler.planning.model import (
@@ -172,6 +172,10 @@ class _AppPlan:
     def move_replicas(self) -> None:
         if self._volumes is not None:
             self._follow_volumes(self._volumes)
+            return
+        if due := in_place.due_to_stop(self._view, self._replicas):
+            for replica in due:
+                self._draft.unassign(replica.assignment, self._in_place_reason())
             return
         good = [replica for replica in self._replicas if is_good(replica)]
         self._landscape.set_staying(self._app.name, [replica.assignment for replica in good])
@@ -348,6 +352,8 @@ class _AppPlan:
             prefer = sharing.first_nodes(self._view, self._landscape, self._manifest)
             answer = self._draft.evictor.place(self._wish, prefer)
             if not isinstance(answer, Placed):
+                if not removed and not self._placed and self._replace_in_place():
+                    return
                 self._why_not = str(answer)
                 self._draft.note(
                     self._app.name, f"cannot place {step.missing - self._placed} of the replicas: {answer}"
@@ -355,10 +361,24 @@ class _AppPlan:
                 return
             self._assign(answer)
 
-    def _assign(self, answer: Placed) -> None:
+    def _replace_in_place(self) -> bool:
+        """Give the next replica the room of an outdated one. Return whether that is possible."""
+        if (old := in_place.choose(self._view, self._landscape, self._wish, self._replicas)) is None:
+            return False
+        if not in_place.can_wait(self._view, old):
+            self._draft.unassign(old, self._in_place_reason())
+        why = f"it replaces {old.replica_id} in place, because no node has room for both"
+        self._assign(Placed(old.node, why), replaces=old.replica_id)
+        return True
+
+    def _in_place_reason(self) -> str:
+        return f"replaced in place by release {self._app.current}"
+
+    def _assign(self, answer: Placed, replaces: str = "") -> None:
         app, where = self._app, self._view.name_of(answer.node)
         why = answer.why + SHARED_LEASE * sharing.needs_lease(self._view, self._manifest)
-        self._draft.entries.append(Assign(app.name, app.current, answer.node, why, app.next_replica + self._placed))
+        number = app.next_replica + self._placed
+        self._draft.entries.append(Assign(app.name, app.current, answer.node, why, number, replaces))
         self._draft.note(app.name, f"start release {app.current} on {where}: {answer.why}")
         self._landscape.put(answer.node, self._wish)
         self._placed += 1

@@ -23,12 +23,13 @@ Score = Callable[[NodeAllocation, PlacementRequest], float]
 
 def free_memory(room: NodeAllocation, wish: PlacementRequest) -> float:
     """What would be left with the replica there, so that a small node is not taken for a roomy one while empty."""
-    used_bytes = room.memory_used_bytes + wish.manifest.resources.memory_bytes
+    used_bytes = room.memory_used_bytes + room.memory_for(wish.app, wish.manifest.resources)
     return _share(room.record.memory_bytes - used_bytes, room.record.memory_bytes)
 
 
 def free_cpu(room: NodeAllocation, wish: PlacementRequest) -> float:
-    return _share(room.record.cpus - room.cpu_used - wish.manifest.resources.cpu, room.record.cpus)
+    """Rate the weights for each CPU. The score keeps falling after they exceed the CPUs, so replicas still spread."""
+    return _share(room.record.cpus, room.record.cpus + room.cpu_used + wish.manifest.resources.cpu)
 
 
 def idle(room: NodeAllocation, wish: PlacementRequest) -> float:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from mesh.names import NodeId
-from scheduler.manifest.manifest import Manifest, Resources, Spread
+from scheduler.manifest.manifest import Manifest, Spread
 from scheduler.planning.filters import NodeAllocation, PlacementRequest, refusal
 from scheduler.planning.model import ClusterView, serving_release
 from scheduler.planning.placement import ClusterAllocation
@@ -35,12 +35,17 @@ def needs_lease(view: ClusterView, manifest: Manifest) -> bool:
 
 
 def joint_requests(manifests: Sequence[Manifest]) -> list[PlacementRequest]:
-    """Return a request for each of these apps, with the resources of all of them."""
-    each = [manifest.resources for manifest in manifests]
-    total = Resources(
-        sum(one.cpu for one in each), sum(one.memory_bytes for one in each), sum(one.disk_bytes for one in each)
-    )
-    return [PlacementRequest(one.name, 0, "", replace(one, resources=total, spread=Spread.NONE)) for one in manifests]
+    """Return a request for each of these apps, with the others as its companions."""
+    return [
+        PlacementRequest(
+            one.name,
+            0,
+            "",
+            replace(one, spread=Spread.NONE),
+            companions=tuple(other for other in manifests if other is not one),
+        )
+        for one in manifests
+    ]
 
 
 def joint_refusal(room: NodeAllocation, wishes: Sequence[PlacementRequest], owner: str) -> str | None:

@@ -52,18 +52,20 @@ class Quota:
         return None if microseconds is None else microseconds / 1e6
 
     def memory_used_bytes(self) -> int | None:
-        """Return the memory used under the memory limit, without the page cache, or None if it cannot be read."""
+        """Return the memory used under the memory limit, without caches, or None if it cannot be read."""
         if self.memory_group is None:
             return None
         try:
             used = _number(self.memory_group / "memory.current") or _number(self.memory_group / "memory.usage_in_bytes")
             counts = _table(self.memory_group / "memory.stat")
+            # Version 1 does not tell the caches of names and inodes from other kernel memory.
+            kernel = counts.get("slab_reclaimable") or _number(self.memory_group / "memory.kmem.usage_in_bytes") or 0
         except OSError:
             return None
         if used is None:
             return None
         prefix = "total_" if "total_inactive_file" in counts else ""  # version 1 counts subgroups separately
-        return max(0, used - counts.get(f"{prefix}inactive_file", 0) - counts.get(f"{prefix}active_file", 0))
+        return max(0, used - kernel - counts.get(f"{prefix}inactive_file", 0) - counts.get(f"{prefix}active_file", 0))
 
 
 class QuotaReader:
@@ -106,6 +108,11 @@ def node_capacity(quota: Quota | None = None) -> Capacity:
     quota = quota or node_quota()
     cpus = round(quota.cpus or float(allowed_cpus()), 3)
     return Capacity(max(CPUS_MIN, cpus), quota.memory_bytes or machine_memory_bytes())
+
+
+def app_memory_bytes(total_bytes: int) -> int:
+    """Return the memory that all apps of a node may use together, which leaves a share for the daemon."""
+    return max(total_bytes // 2, total_bytes - min(max(total_bytes // 10, 96 << 20), 512 << 20)) >> 20 << 20
 
 
 def allowed_cpus() -> int:

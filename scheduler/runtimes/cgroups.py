@@ -8,6 +8,8 @@ Root usually may, and other users need a subtree delegated by the service manage
                 idle group (`shim_share.py`) is preempted immediately only by its siblings.
     version 2   <delegated group>/freecloud-<seed>/<replica>/; `cgroups_v2.py` finds the delegated group
 
+The node's own group, freecloud-<seed>/, limits the memory of all runs together.
+
 CPU time is a share, not a quota: a replica may use spare CPU, and gets its share under contention.
 
 Source: the kernel's admin-guide, `cgroup-v1/` and `cgroup-v2.rst`.
@@ -16,10 +18,12 @@ Source: the kernel's admin-guide, `cgroup-v1/` and `cgroup-v2.rst`.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+import errno
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from mesh.dataclass import dataclass
+from scheduler.runtimes.capacity import Quota, app_memory_bytes, node_capacity
 from scheduler.runtimes.cgroups_v2 import CONTROLLERS, NotDelegated, Subtree, explain_missing, find_subtree
 from scheduler.runtimes.runtime import ResourceLimits
 
@@ -68,6 +72,7 @@ class ControlGroups:
         for name, root in self.roots:
             folder = folder_of(name, root, group)
             folder.mkdir(parents=True, exist_ok=True)
+            folder.chmod(0o755)  # a container reads its limits here
             idle = folder / "cpu.idle"
             if idle.exists():
                 idle.write_text("0")  # as a shim that was killed may have left it: an idle group takes no weight
@@ -76,12 +81,30 @@ class ControlGroups:
                 if self.controls(file.partition(".")[0]) and not is_absent:
                     (folder / file).write_text(value)
             folders.append(str(folder))
+        if (pool := self.pool()).memory_group is not None:
+            set_memory_limit([str(pool.memory_group)], pool.memory_bytes or 0)
         return tuple(folders)
+
+    def pool(self) -> Quota:
+        """Return the memory limit of all runs together, with their parent group if a cgroup can enforce it."""
+        roots = (root for name, root in self.roots if name in ("memory", "v2") and self.controls("memory"))
+        return Quota(memory_bytes=app_memory_bytes(node_capacity().memory_bytes), memory_group=next(roots, None))
 
     def release(self) -> None:
         """Remove every group that is empty, the node's own at last: at the end of a node, and safe at any time."""
         for name, root in self.roots:
             _remove_empty(name, root)
+
+
+def set_memory_limit(groups: Iterable[str], limit_bytes: int) -> None:
+    """Change the limit of the memory cgroup among these, unless it is gone or its use cannot be brought that low."""
+    for file in (Path(group, name) for group in groups for name in ("memory.max", "memory.limit_in_bytes")):
+        try:
+            if file.exists():
+                file.write_text(str(limit_bytes))
+        except OSError as error:
+            if error.errno not in (errno.EBUSY, errno.ENOENT, errno.ENODEV, errno.EINTR):
+                raise
 
 
 def folder_of(controller: str, root: Path, group: str) -> Path:

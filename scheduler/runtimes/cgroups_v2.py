@@ -103,10 +103,9 @@ class Subtree:
                 self._copy_limits(self._unit.service)
 
     def _copy_limits(self, service: Path) -> None:
-        """Apply the owner's MemoryMax= and CPUQuota= on the daemon's unit to all apps together."""
-        for name in ("memory.max", "cpu.max"):
-            if (limit := read_file(str(service / name))) and (self.root / name).exists():
-                (self.root / name).write_bytes(limit)
+        """Apply the daemon's CPUQuota= to all apps together. `ControlGroups.pool` covers MemoryMax=."""
+        if (limit := read_file(str(service / "cpu.max"))) and (self.root / "cpu.max").exists():
+            (self.root / "cpu.max").write_bytes(limit)
 
 
 def find_subtree(mount: Path, own: str, seed: str) -> Subtree:

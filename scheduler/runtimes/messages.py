@@ -5,11 +5,12 @@ from __future__ import annotations
 from dataclasses import field
 from typing import Any
 
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from mesh.versioned import Codec
 from scheduler.manifest.container_spec import Container
-from scheduler.manifest.manifest import Packages, Stop, VolumeSpec, add_packages, add_stop
+from scheduler.manifest.manifest import MemoryUse, Packages, Stop, VolumeSpec, add_packages, add_stop
 
 RUNTIME = Codec()
 """The codec of everything below."""
@@ -106,6 +107,14 @@ class ReplicaPlan:
     container: Container | None = None
     container_port: int = 0  # the container's `port`
     is_service: bool = False  # set only for a container
+    memory_use: MemoryUse = added(30, MemoryUse.STATED)
+    memory_reserved_bytes: int = added(30, 0)
+    replaces: str = added(30, "")  # the replica on this node that must end before this one starts
+
+    @property
+    def memory_limit_bytes(self) -> int:
+        """The limit on its memory; 0 if it has none of its own."""
+        return 0 if self.memory_use is MemoryUse.UNLIMITED else self.memory_bytes
 
     @property
     def must_listen(self) -> bool:

@@ -14,7 +14,7 @@ import signal
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -25,7 +25,8 @@ from scheduler.manifest.manifest import STOP_GRACE_S
 from scheduler.runtimes import confine, procfs
 from scheduler.runtimes.cgroups import MEMORY_BYTES_MIN, NO_CONTROL_GROUPS, ControlGroups
 from scheduler.runtimes.logs import LOG_BURST_BYTES, LOG_BYTES_PER_S, LOG_FILES
-from scheduler.runtimes.runtime import Launch, RunExit, RunFacts, oom_message
+from scheduler.runtimes.memory_shortage import first_ceiling
+from scheduler.runtimes.runtime import SHORTAGE_MESSAGE, Launch, RunExit, RunFacts, oom_message
 from scheduler.runtimes.sandbox import Sandbox
 from scheduler.runtimes.shim_wire import OUT_OF_MEMORY, PROTOCOL_VERSION
 
@@ -60,6 +61,24 @@ class ProcessRuntime:
         self._sandbox = sandbox
         self._groups = groups
         self._python = os.path.realpath(python)
+        self._runs: list[ProcessRun] = []
+        self.run_added = trio.Event()
+        """Set, and replaced, whenever a run starts or is adopted."""
+
+    @property
+    def groups(self) -> ControlGroups:
+        return self._groups
+
+    def runs(self) -> list[ProcessRun]:
+        """Return the runs that are not known to have ended."""
+        return [run for run in self._runs if run.facts.exit is None]
+
+    def _added(self, run: ProcessRun) -> ProcessRun:
+        alive = (each for each in self.runs() if procfs.is_running(each.facts.shim_pid, each.facts.shim_start))
+        self._runs = [*alive, run]
+        self.run_added.set()
+        self.run_added = trio.Event()
+        return run
 
     async def start(self, launch: Launch, *, deadline: float) -> ProcessRun:
         try:
@@ -107,12 +126,12 @@ class ProcessRuntime:
                     f"the supervisor process of {launch.replica_id} exited right after starting", why=str(error)
                 ) from error
             facts = ended  # the app was quicker than we, and its shim hung up behind it
-        return ProcessRun(launch.run_folder, facts)
+        return self._added(ProcessRun(launch.run_folder, facts))
 
     async def adopt(self, run_folder: Path, run_id: str, *, entitled: float, deadline: float) -> ProcessRun | None:
         with trio.move_on_at(deadline), suppress(OSError, UnavailableError, FailedError):
             answer = await _ask(run_folder, run_id, {"op": "adopt", "entitled": entitled})
-            return ProcessRun(run_folder, _facts(answer))
+            return self._added(ProcessRun(run_folder, _facts(answer)))
         # Whoever is told None will start another: so nothing of this one may be left.
         with trio.CancelScope(shield=True):
             await sweep(run_folder, run_id)
@@ -131,11 +150,12 @@ class ProcessRuntime:
         launch.log.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         for name in (SOCKET_NAME, RECORD_NAME):
             (launch.run_folder / name).unlink(missing_ok=True)
-        groups = self._groups.prepare(launch.group, launch.limits)
+        limits = replace(launch.limits, memory_bytes=launch.limits.memory_bytes or first_ceiling(self._groups.pool()))
+        groups = self._groups.prepare(launch.group, limits)
         return self._spec(launch, groups)
 
     def _spec(self, launch: Launch, groups: tuple[str, ...]) -> dict[str, Any]:
-        memory_bytes = max(launch.limits.memory_bytes, MEMORY_BYTES_MIN)
+        memory_bytes = launch.limits.memory_bytes and max(launch.limits.memory_bytes, MEMORY_BYTES_MIN)
         terminal = {"TERM": launch.stdio.terminal} if launch.stdio and launch.stdio.terminal else {}
         return {
             "run": launch.run_id,
@@ -158,7 +178,10 @@ class ProcessRuntime:
             "descriptors": launch.limits.descriptors,
             "cores": launch.limits.cpu,
             "memory_bytes": 0 if self._groups.controls("memory") else memory_bytes,
-            "oom_message": oom_message(memory_bytes, launch.memory_advice),
+            "oom_message": oom_message(memory_bytes, launch.memory_advice) if memory_bytes else SHORTAGE_MESSAGE,
+            "shortage_message": SHORTAGE_MESSAGE,
+            "memory_reserved_bytes": None if launch.is_essential else launch.memory_reserved_bytes,
+            "is_unlimited": not memory_bytes,
             "sockets": self._sandbox.sockets(launch),
             "log": str(launch.log),
             "log_file_bytes_max": launch.limits.log_file_bytes,
@@ -218,6 +241,11 @@ class ProcessRun:
         if self._facts.exit is None:
             return await sweep(self._folder, self._facts.run_id)
         return self._facts.exit
+
+    async def free_memory(self) -> None:
+        """Kill the run because the machine is short of memory. Its exit gives that reason."""
+        with suppress(OSError, UnavailableError, FailedError):  # it has ended, or the kernel's killer comes next
+            await _ask(self._folder, self._facts.run_id, {"op": "free-memory"})
 
     async def pause(self) -> bool:
         """Stop all of the run's processes, for at most `PAUSE_S_MAX`. Return false if the run has ended.
@@ -318,6 +346,8 @@ def _facts(answer: dict[str, Any]) -> RunFacts:
             reached=tuple((str(name), int(times)) for name, times in dict(answer.get("reached", {})).items()),
             oom_kills=int(answer.get("oom_kills", is_oom)),
             oom_message=message,
+            memory_reserved_bytes=None if (reserved := answer.get("memory_reserved_bytes")) is None else int(reserved),
+            is_unlimited=bool(answer.get("is_unlimited")),
             grace_s=float(answer.get("grace_s", STOP_GRACE_S)),
             exit=None
             if ended is None

@@ -33,6 +33,8 @@ FILE_BYTES_MAX = 1 << 50
 
 MEMORY_ADVICE = "raise resources.memory in app.yaml"
 
+SHORTAGE_MESSAGE = f"killed: {OUT_OF_MEMORY} (the machine ran short); `freecloud top` shows what uses it"
+
 
 def format_memory(size: int) -> str:
     """Format a number of bytes as app.yaml would give it, such as 128Mi or 500M."""
@@ -53,7 +55,7 @@ class ResourceLimits:
     """The resource limits of one replica. A runtime enforces those that its platform supports."""
 
     cpu: float  # cores
-    memory_bytes: int
+    memory_bytes: int  # 0: whatever the machine can spare
     disk_bytes: int
     pids: int = PIDS_MAX
     descriptors: int = DESCRIPTORS_MAX
@@ -106,6 +108,8 @@ class Launch:
     database: int = 0  # port of the SQL database on this machine, for an app that has a role there; 0: it has none
     local_ports: tuple[int, ...] = ()  # other loopback ports that it may connect to, such as a build's proxy
     memory_advice: str = MEMORY_ADVICE  # what the user can do if the run is killed for lack of memory
+    memory_reserved_bytes: int = 0  # use up to this size does not count against it when the machine runs short
+    is_essential: bool = False  # apps are stopped instead of it when the machine runs short of memory
     stdio: Stdio | None = None
     stop: Stop = field(default_factory=Stop)
     uses: tuple[tuple[str, str], ...] = ()  # host names of the services that it may connect to, each with its app
@@ -176,6 +180,8 @@ class RunFacts:
     oom_kills: int = 0  # its processes that were killed for lack of memory, whether or not the run survived
     oom_message: str = ""  # describes such a kill, with the limit and advice
     grace_s: float = STOP_GRACE_S  # from its launch
+    memory_reserved_bytes: int | None = None  # from its launch; None if it must not be stopped to free memory
+    is_unlimited: bool = False  # it has no memory limit of its own
 
 
 class Run(Protocol):

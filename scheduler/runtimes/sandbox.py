@@ -36,7 +36,8 @@ from scheduler.runtimes.user_ids import UserTable, derived_id
 OPEN_NETWORK = "open network"
 """Said of a rung on which apps reach what listens on this machine."""
 
-OOM_SCORE = 500
+OOM_SCORE = 1000
+"""The highest adjustment, so that the kernel kills any app before the daemon, its children or PostgreSQL."""
 """Of 1000: when memory runs out the kernel takes an app before the daemon (0)."""
 
 CONFINE_INSIDE = "/run/freecloud/confine.py"
@@ -194,10 +195,11 @@ class Sandbox:
 
             return wrap(launch, self, groups)
         inner = self._inner_options(launch)
+        expendable = {} if launch.is_essential else {"oom_score": OOM_SCORE}
         closed = (self.scoped or self.own_network) and not self.supervised
         match self.rung:
             case SandboxLevel.BUBBLEWRAP:
-                outer: dict[str, Any] = {"death_signal": 9, "oom_score": OOM_SCORE, "umask": 0o022}
+                outer: dict[str, Any] = {"death_signal": 9, "umask": 0o022, **expendable}
                 outer |= {"close_from": SOCKETS_FD + 1, "cgroups": groups}
                 python = str(self.interpreter.path)
                 inner |= {"scoped": self.scoped, "sticky": [TMP, SHM]}
@@ -224,7 +226,7 @@ class Sandbox:
                 del inner["seccomp"], inner["drop_capabilities"]
         if self.own_mounts:
             inner["mounts"] = self._mounts(launch)
-        inner |= {"death_signal": 9, "oom_score": OOM_SCORE, "cgroups": groups}
+        inner |= {"death_signal": 9, "cgroups": groups, **expendable}
         return [*_confine(self.shim_python, confine.__file__, inner), *launch.command]
 
     def _inner_options(self, launch: Launch) -> dict[str, Any]:

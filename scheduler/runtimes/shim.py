@@ -20,6 +20,7 @@ Protocol version 1: one JSON object per line and one reply per request, over `co
                                                               the replica was last known to be assigned here
     {"v": 1, "op": "adopt",  "run": ID, "entitled": SECONDS}  like "renew", from a newly started daemon; logged
     {"v": 1, "op": "stop",   "run": ID, "grace": SECONDS}     send the stop signal, later SIGKILL; reply immediately
+    {"v": 1, "op": "free-memory", "run": ID}                  kill the app now, because the machine is short of memory
     {"v": 1, "op": "pause",  "run": ID}                       stop all processes for a snapshot of the app's volumes
     {"v": 1, "op": "resume", "run": ID}                       continue them; refused if the pause had already ended
     {"v": 1, "op": "watch",  "run": ID}                       reply now, and again when the run has ended;

@@ -48,6 +48,7 @@ class OomKills:
         paths = [f"{group}/{name}" for group in cgroups for name in ("memory.events", "memory.oom_control")]
         self._path = next((path for path in paths if b"oom_kill " in read_file(path)), "")
         self._counter = self._read()
+        self._limit_hits = self._read_limit_hits()
         self._read_at = 0.0
         self._killed_at: float | None = None
         self._report_at = 0.0
@@ -69,6 +70,15 @@ class OomKills:
         """Return the kills that were not reported before the main process ended."""
         self._update(time.monotonic())
         return self._take()
+
+    def is_machine_short(self) -> bool:
+        """Check whether the kernel has killed for a wider shortage, because the app never reached its own limit."""
+        return self._killed_at is not None and self._read_limit_hits() == self._limit_hits
+
+    def _read_limit_hits(self) -> bytes:
+        if self._path.endswith("memory.events"):
+            return next((line for line in read_file(self._path).split(b"\n") if line.startswith(b"oom ")), b"")
+        return read_file(self._path.replace("oom_control", "failcnt")) if self._path else b""
 
     def is_recent(self) -> bool:
         """Check whether the last kill can explain a failure of the main process now."""

@@ -84,6 +84,8 @@ class Shim:
         self.pause = Pause()
         self.oom_kills = OomKills(self.cgroups)
         self.oom_message = str(spec.get("oom_message", f"killed: {OUT_OF_MEMORY}"))
+        self.shortage_message = str(spec.get("shortage_message", self.oom_message))
+        self.memory_facts = {name: spec.get(name) for name in ("memory_reserved_bytes", "is_unlimited")}
 
     # --- starting ------------------------------------------------------------------------------------------------
 
@@ -241,13 +243,22 @@ class Shim:
         if self.share.possible:
             self.share.check()
         if self.memory and (self.grace or not self.kill_at) and self.memory.is_over():
-            self.oom_kills.count += 1
-            self.grace, self.end_reason = None, OUT_OF_MEMORY
-            self.end(OUT_OF_MEMORY, 0.0)
+            self.kill_for_memory()
         if self.oom_kills.check():
+            self.blame_machine()
             self.log.note(f"a child process was {self.oom_message}")
             self.control.announce(self.status())
         self.control.drop_silent()
+
+    def kill_for_memory(self) -> None:
+        self.oom_kills.count += 1
+        self.grace, self.end_reason = None, OUT_OF_MEMORY
+        self.end(OUT_OF_MEMORY, 0.0)
+
+    def blame_machine(self) -> None:
+        """Do not advise a higher limit after a kill that the limit did not cause."""
+        if self.oom_kills.is_machine_short():
+            self.oom_message = self.shortage_message
 
     def end(self, reason: str, grace_s: float) -> None:
         """Ask the app to end; SIGKILL follows after `grace_s`. A second call can only bring the end nearer."""
@@ -306,6 +317,7 @@ class Shim:
     def explain_exit(self, *, failed: bool) -> None:
         """Blame the memory limit if the app failed on its own right after the kernel killed one of its processes."""
         unreported = self.oom_kills.finish()
+        self.blame_machine()
         if failed and not self.kill_at and self.oom_kills.is_recent():
             self.end_reason = OUT_OF_MEMORY
         elif unreported:
@@ -405,6 +417,9 @@ class Shim:
                     self.log.note("reattached to the restarted daemon")
             case {"op": "stop", "grace": float() | int() as grace}:
                 self.end("stopped", max(0.0, float(grace)))
+            case {"op": "free-memory"}:
+                self.oom_message = self.shortage_message
+                self.kill_for_memory()
             case {"op": "pause"}:
                 if not self.pause.begin():
                     return refusal("pause", self.pause.problem)
@@ -437,6 +452,7 @@ class Shim:
             "reached": self.limits.reached(),
             "oom_kills": self.oom_kills.count,
             "oom_message": self.oom_message,
+            **self.memory_facts,
         }
 
     def write_status(self) -> None:

@@ -189,7 +189,7 @@ def test_a_unit_written_by_hand(vm: Machine, delegate: str) -> None:
     node.sh(f"systemd-run -u mine {settings} /opt/freecloud up")
     vm.wait(f"freecloud status --home {node.home}")
     node.deploy()
-    assert vm.sh(f"cat {node.app_group()}/../memory.max") == str(900 << 20)
+    assert vm.sh(f"cat {node.app_group()}/../memory.max") == str(804 << 20)  # less the daemon's share
     node.check_oom_kill_spares_the_daemon()
     node.check_app_survives("kill --kill-whom=main -s KILL")
     assert "Ignoring unknown" not in vm.sh("systemctl daemon-reload; journalctl --no-pager")

@@ -52,6 +52,11 @@ class Limits:
         kept = "".join(f",+{name.lower()}" for name in DOCKER_CAPABILITIES.split(","))
         return ("unshare", "--mount", "sh", "-c", ENTER, "sh", *groups, "--", "setpriv", f"--bounding-set=-all{kept}")
 
+    @property
+    def machine_prefix(self) -> tuple[str, ...]:
+        """Return the words that run a command under the memory limit alone, as on a machine of that size."""
+        return ("sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', str(self._groups["memory"]))
+
     def set_cpus(self, cpus: float | None) -> None:
         if is_unified():
             (self._groups["cpu"] / "cpu.max").write_text(f"{round(cpus * PERIOD_US) if cpus else 'max'} {PERIOD_US}")

@@ -145,7 +145,7 @@ async def plan_app(call: Call) -> Plan:
         from daemon.api.apps.app_postgres import plan_postgres
 
         steps += plan_postgres(services.ledger.state, draft.manifest)
-    plan = await services.scheduler.plan(draft.text, deadline=deadline)
+    plan = await services.scheduler.plan_manifest(draft.manifest)
     planned: list[Step] = [{"sign": step.sign, "text": step.text} for step in plan.steps]
     changed: list[Step] = [{"sign": "~", "text": change["text"]} for change in changes]
     steps += [*planned[:1], *changed, *planned[1:]]

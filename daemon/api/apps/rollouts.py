@@ -32,6 +32,7 @@ from mesh.names import NodeId
 from scheduler.agent.diagnosis import OUT_OF_MEMORY, advise_on_database
 from scheduler.agent.start_record import problem_of
 from scheduler.manifest.manifest import Manifest, decode_manifest
+from scheduler.planning import in_place
 from scheduler.planning.model import is_preparing
 from scheduler.planning.rollout import CANNOT_START
 from scheduler.runtimes.logs import first_note
@@ -198,6 +199,10 @@ class _Rollout:
         advice = advise_on_database(owner, [line.text for line in log], is_managed=is_managed)
         return [advice] if advice else []
 
+    def _in_place_warnings(self, app: App) -> list[str]:
+        replaced = [each.replaces for each in self._tried.values() if each.replaces]
+        return [in_place.notice(app, replaced)] if replaced else []
+
     async def _try_front_page(self, urls: list[str]) -> list[str]:
         from daemon.api.apps.front_page import front_page_warning
 
@@ -217,6 +222,7 @@ class _Rollout:
             warnings = [
                 *told["debts"],
                 *kills,
+                *self._in_place_warnings(app),
                 *await _promote_secrets(services, app.name),
                 *await self._try_front_page(told["urls"]),
             ]

@@ -19,6 +19,7 @@ from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.api.views import app_summary
 from daemon.base.advice import advice_for_down_node
+from daemon.base.clock import wall_ms
 from daemon.base.tasks import warnings_of
 from daemon.cluster.discovery.address_book import has_moved
 from daemon.cluster.member_status import living_in, observed, state_of
@@ -31,6 +32,7 @@ from daemon.edge.gateway.exposure import unchosen_exposure
 from daemon.edge.hosted.notices import hosted_warnings
 from daemon.edge.quota.documents import quota_warnings
 from daemon.edge.sleep.documents import sleep_warnings
+from daemon.monitoring.events.replica_events import shortage_warnings
 from daemon.version import FEATURE_LEVEL, VERSION
 from mesh.names import NodeId
 from query.store.entries import PART as SQL_PART
@@ -286,6 +288,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found.extend(hosted_warnings(state, services.ledger.quorum().voters))
     found.extend(warnings_of("sleeping nodes", lambda: sleep_warnings(state, services.sleep)))
     found.extend(quota_warnings(state))
+    found.extend(shortage_warnings(services.events.kept(), wall_ms()))
     found.extend(warnings_of("provider logins", services.keeper.warnings))
     found.extend(restore_warnings(state))
     found.extend(warnings_of("backups", services.backups.warnings))

@@ -60,9 +60,9 @@ SERVICE = Keys(
     "",
     read="image build command entrypoint environment env_file secrets configs volumes tmpfs ports networks links "
     "container_name hostname extra_hosts depends_on healthcheck user working_dir read_only init stop_signal "
-    "stop_grace_period cap_add cap_drop shm_size platform scale deploy cpus mem_limit profiles extends",
+    "stop_grace_period cap_add cap_drop shm_size platform scale deploy cpus mem_limit mem_reservation profiles extends",
     ignored="restart expose labels label_file annotations security_opt sysctls dns dns_opt dns_search domainname "
-    "ulimits logging tty stdin_open attach develop pull_policy pull_refresh_after mem_reservation mem_swappiness "
+    "ulimits logging tty stdin_open attach develop pull_policy pull_refresh_after mem_swappiness "
     "memswap_limit oom_kill_disable oom_score_adj pids_limit cpu_count cpu_percent cpu_shares cpu_quota cpu_period "
     "cpu_rt_period cpu_rt_runtime cpuset blkio_config storage_opt cgroup_parent",
     refused={
@@ -100,7 +100,7 @@ DEPLOY = Keys(
 )
 RESOURCES = Keys("deploy.resources.", "limits reservations")
 LIMITS = Keys("deploy.resources.limits.", "cpus memory", "pids")
-RESERVATIONS = Keys("deploy.resources.reservations.", "", "cpus memory", {"devices generic_resources": _NO_DEVICES})
+RESERVATIONS = Keys("deploy.resources.reservations.", "cpus memory", "", {"devices generic_resources": _NO_DEVICES})
 DEPENDENCY = Keys("depends_on.", "condition required", "restart")
 ENV_FILE = Keys("env_file.", "path required format")
 PORT = Keys("ports.", "target published host_ip protocol app_protocol", "name mode")

@@ -14,6 +14,7 @@ from daemon.apps.compose.sources import PathKind
 from daemon.apps.compose.values import bytes_of, flag_of, integer_of, number_of, seconds_of, variable_of, words_of
 from scheduler.manifest.container_spec import CAPABILITIES
 from scheduler.manifest.manifest import GRACE_S_MAX, MIB
+from scheduler.manifest.resources import MEMORY_BYTES_MIN
 
 Settings = dict[str, Node]
 
@@ -121,15 +122,23 @@ class SettingsReader:
         deploy = self._service.at("deploy")
         keys.DEPLOY.check(deploy, self._report, self._name)
         keys.RESOURCES.check(deploy.at("resources"), self._report, self._name)
-        keys.RESERVATIONS.check(deploy.at("resources").at("reservations"), self._report, self._name)
+        keys.RESERVATIONS.check(reserved := deploy.at("resources").at("reservations"), self._report, self._name)
         keys.LIMITS.check(limits := deploy.at("resources").at("limits"), self._report, self._name)
         settings, resources = {}, {}
         if node := deploy.get("replicas") or self._service.get("scale"):
             settings["replicas"] = node.made(integer_of(node))
-        if (node := limits.get("cpus") or self._service.get("cpus")) and (cpus := number_of(node)):
+        if (node := limits.get("cpus") or self._service.get("cpus") or reserved.get("cpus")) and (
+            cpus := number_of(node)
+        ):
             resources["cpu"] = node.made(f"{self._within(node, cpus, 0.01, 256, ''):g}")
         if (node := limits.get("memory") or self._service.get("mem_limit")) and node.value != "-1" and bytes_of(node):
-            resources["memory"] = node.made(size_text(bytes_of(node)))
+            resources |= {"memory": node.made(size_text(bytes_of(node))), "memory_reserved": node.made("auto")}
+        if (
+            (node := reserved.get("memory") or self._service.get("mem_reservation"))
+            and node.value != "-1"
+            and bytes_of(node)
+        ):
+            resources["memory_reserved"] = node.made(size_text(max(bytes_of(node), MEMORY_BYTES_MIN)))
         return settings | ({"resources": next(iter(resources.values())).made(resources)} if resources else {})
 
     def _capabilities(self) -> Settings:

@@ -165,7 +165,7 @@ class Draft:
         return "database" in self.choices or not self.may_add_database
 
     def reserve(self, memory: str, reason: str, *, cpu: str = "0.25", disk: str = "") -> None:
-        """Choose the resources. CPU is a reservation and not a cap, so a small one lets more apps fit on a node."""
+        """Choose the resources. CPU is a weight, and the sizes are limits that placement does not reserve."""
         self.choose("resources", {"cpu": cpu, "memory": memory} | ({"disk": disk} if disk else {}), reason)
 
     def driver(self, drivers: Iterable[str], with_own_driver: Iterable[str]) -> str:

@@ -14,6 +14,7 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Assignment, MemberStatus
 from daemon.apps.domains.ownership import is_public, public_names, wildcard_suffixes
 from daemon.edge.untrusted.orders import FAILED_APPS_LEVEL, Orders, PublicApp
+from mesh.added_fields import at_level
 from mesh.errors import DamagedError
 from mesh.names import NodeId
 from scheduler.agent.assignments import plan_in
@@ -91,9 +92,10 @@ def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
     if member is None or member.feature_level < FAILED_APPS_LEVEL:
         failed = ()
     suffixes = tuple(wildcard_suffixes(state))
-    return Orders(
+    orders = Orders(
         tuple(plans), tuple(secrets), public, suffixes, tuple(private), autoscaled, failed, tuple(http.items())
     )
+    return at_level(orders, 0 if member is None else member.feature_level)
 
 
 def _named_secrets(state: LedgerState, names: set[str], decrypt: Callable[[str], bytes]) -> Iterator[tuple[str, bytes]]:

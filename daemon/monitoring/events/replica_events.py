@@ -5,11 +5,16 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from math import inf
 
+from daemon.local.events import Event
 from gossip.record import NodeRecord
 from gossip.view import MemberView
 from mesh.names import NodeId
 from scheduler.agent.diagnosis import OUT_OF_MEMORY
 from scheduler.agent.start_record import problem_of
+from scheduler.runtimes.runtime import SHORTAGE_MESSAGE
+
+KIND = "replica.out-of-memory"
+WARN_MS = 600_000
 
 
 class MemoryKills:
@@ -42,5 +47,11 @@ async def watch_replicas(
     kills = MemoryKills()
     while True:
         for text in kills.observe(view.record for view in members().values() if view.record is not None):
-            note("replica.out-of-memory", text)
+            note(KIND, text)
         await wait(inf)
+
+
+def shortage_warnings(events: Iterable[Event], now_ms: int) -> list[str]:
+    """Name the replicas that were killed in the last ten minutes because their machine ran short of memory."""
+    recent = (each.text for each in events if each.kind == KIND and now_ms - each.at_ms < WARN_MS)
+    return list(dict.fromkeys(text for text in recent if SHORTAGE_MESSAGE in text))

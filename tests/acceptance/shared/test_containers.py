@@ -52,11 +52,14 @@ def replica(node, app):
 def test_an_image_serves_from_another_node_with_its_files_and_secrets(mesh, node, folder):
     assert node.run("secrets", "set", "KEY", stdin="opensesame").status == 0
     lines = "constraints: {name: n2}\nuser: app\nsecrets: [KEY]\nfiles: {page.txt: /www/page.txt}\n"
+    lines += "resources: {memory: 300Mi}\n"
     deployed(node, folder, "hello", lines, {"page.txt": "from the source\n"})
     assert node.get("hello")[2].decode() == images.PAGE
     assert mesh.nodes[1].get("hello", "/page.txt")[2] == b"from the source\n"
     found = inside(node, "hello", 'echo $(id -un) $PORT $KEY $(cat "$SECRETS_DIR/KEY")')
     assert found == f"app {images.PORT} opensesame opensesame\n"
+    limit = inside(node, "hello", "cat /sys/fs/cgroup/memory/memory.limit_in_bytes || cat /sys/fs/cgroup/memory.max")
+    assert int(limit) == 300 << 20
     assert node.run("apps", "remove", "hello").status == 0
     wait_until("its folder is deleted", lambda: not list((mesh.nodes[1].home / "apps").glob("hello-*")))
 

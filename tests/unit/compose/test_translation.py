@@ -42,6 +42,7 @@ stop:
 resources:
   cpu: "0.5"
   memory: 1536Mi
+  memory_reserved: 20Mi
 cap_drop: [ALL]
 cap_add: [CHOWN]
 extra_hosts:

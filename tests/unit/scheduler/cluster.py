@@ -84,6 +84,8 @@ class Cluster:
     restarts: dict[str, int] = field(default_factory=dict)
     details: dict[str, str] = field(default_factory=dict)  # what its node says of a replica
     broken: set[tuple[str, int]] = field(default_factory=set)  # releases that never become healthy
+    memory_mib: dict[str, int] = field(default_factory=dict)  # the measured use of a replica, by app
+    building: set[tuple[str, int]] = field(default_factory=set)  # releases whose build has not ended
     index: int = 0
     now: float = 1000.0
     seen: LeaderObservations = field(default_factory=lambda: LeaderObservations(led_since=0.0))
@@ -170,6 +172,8 @@ class Cluster:
                 9000,
                 self.restarts.get(assignment.replica_id, 0),
                 self.details.get(assignment.replica_id, ""),
+                self.memory_mib.get(assignment.app, 0),
+                self._awaits_room(assignment) and (assignment.app, assignment.release) not in self.building,
             )
             for assignment in self.on(node)
         )
@@ -178,6 +182,9 @@ class Cluster:
             machine.disk_bytes, machine.load_percent, machine.takes_apps, machine.sandbox, self.index, "",
             machine.bundles, reports,
         )  # fmt: skip
+
+    def _awaits_room(self, assignment: Assignment) -> bool:
+        return assignment.replaces in self.facts.assignments
 
     def plan(self) -> Plan:
         view = self.view()
@@ -199,7 +206,7 @@ class Cluster:
     def become_healthy(self) -> None:
         """Every replica on a living node that can be healthy is."""
         for assignment in self.facts.assignments.values():
-            if self.machines[assignment.node].state is MemberState.ALIVE:
+            if self.machines[assignment.node].state is MemberState.ALIVE and not self._awaits_room(assignment):
                 sick = (assignment.app, assignment.release) in self.broken
                 self.health[assignment.replica_id] = ReplicaHealth.UNHEALTHY if sick else ReplicaHealth.HEALTHY
 

@@ -67,4 +67,4 @@ def test_a_commit_is_stored_only_when_every_node_can_read_it():
     plain = parse(PROCESS)
     described = replace(plain, commit=Commit("A", "B"))
     assert decode_manifest(encode_manifest(fit_to_level(described, 29))).commit == Commit("A", "B")
-    assert encode_manifest(fit_to_level(described, 28)) == encode_manifest(plain)
+    assert encode_manifest(fit_to_level(described, 28)) == encode_manifest(fit_to_level(plain, 28))

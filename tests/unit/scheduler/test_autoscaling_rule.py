@@ -31,10 +31,12 @@ WEB = "name: web\ncommand: serve\nresources: {cpu: 1, memory: 100Mi}\nuntrusted:
 class Mesh:
     """One app on three nodes. Requests arrive at the first node, and the CPU load is shared by the replicas."""
 
-    def __init__(self, autoscale: str, *, cpus: float = 16) -> None:
+    def __init__(self, autoscale: str, *, room: int = 16) -> None:
         self.cluster = Cluster()
         self.cluster.facts.mesh = MeshRecord(MeshId("m"), 1, AUTOSCALE_LEVEL, 0)
-        self.nodes = [self.cluster.join(member(number), Machine(cpus=cpus)) for number in (1, 2, 3)]
+        self.nodes = [
+            self.cluster.join(member(number), Machine(cpus=16, memory_bytes=room * 100 * MIB)) for number in (1, 2, 3)
+        ]
         self.state = AutoscaleState(lambda: self.cluster.facts)
         self.autoscaler = Autoscaler()
         self.requests = self.cpu_cores = 0.0
@@ -206,7 +208,7 @@ def test_a_new_leader_waits_a_cooldown_before_it_removes_a_replica() -> None:
 
 
 def test_it_does_not_grow_while_replicas_have_no_node() -> None:
-    mesh = Mesh("max: 100, requests: 20", cpus=1).grow(400)
+    mesh = Mesh("max: 100, requests: 20", room=1).grow(400)
     assert len(mesh.cluster.of("web")) < mesh.replicas < 20
     mesh.run(120, lambda: 2000)
     assert mesh.counts == [] and "are placed" in mesh.notes
@@ -312,9 +314,9 @@ def test_a_node_reports_activity_until_the_leader_has_it_and_then_its_end() -> N
 
 
 def deploy_into_full_mesh(limit: int, lines: str) -> Mesh:
-    """Fill the six CPUs of a mesh with an app under load, and deploy a release with these lines."""
+    """Fill a mesh with six replicas of an app under load, and deploy a release with these lines."""
     settings = f"max: {limit}, requests: 20"
-    mesh = Mesh(settings, cpus=2).grow(400)
+    mesh = Mesh(settings, room=2).grow(400)
     assert len(mesh.cluster.healthy("web")) == 6 <= mesh.replicas
     app = mesh.cluster.facts.apps["web"]
     mesh.cluster.deploy(parse(f"name: web\ncommand: fixed\nautoscale: {{{settings}}}\n{lines}"))
@@ -322,11 +324,11 @@ def deploy_into_full_mesh(limit: int, lines: str) -> Mesh:
     return mesh
 
 
-@pytest.mark.parametrize(("limit", "cpu", "lowest", "after"), [(20, 1, 5, 6), (6, 1, 5, 6), (20, 2, 2, 3)])
+@pytest.mark.parametrize(("limit", "mib", "lowest", "after"), [(20, 100, 5, 6), (6, 100, 5, 6), (20, 200, 2, 3)])
 def test_an_app_that_has_filled_the_mesh_makes_room_for_its_rollout(
-    limit: int, cpu: int, lowest: int, after: int
+    limit: int, mib: int, lowest: int, after: int
 ) -> None:
-    mesh = deploy_into_full_mesh(limit, f"resources: {{cpu: {cpu}}}")
+    mesh = deploy_into_full_mesh(limit, f"resources: {{memory: {mib}Mi}}")
     for _ in range(60):
         mesh.run(REPORT_S)
         assert len(mesh.cluster.healthy("web")) >= lowest
@@ -335,13 +337,13 @@ def test_an_app_that_has_filled_the_mesh_makes_room_for_its_rollout(
 
 
 def test_an_app_that_has_filled_the_mesh_makes_room_for_its_release_command() -> None:
-    mesh = deploy_into_full_mesh(20, "resources: {cpu: 1}\nrelease_command: migrate")
+    mesh = deploy_into_full_mesh(20, "resources: {memory: 100Mi}\nrelease_command: migrate")
     mesh.run(20)
     assert mesh.cluster.view().runs_of("web").active("") is not None
     assert mesh.counts == [5]
 
 
 def test_a_release_that_fits_nowhere_takes_no_replica_away() -> None:
-    mesh = deploy_into_full_mesh(20, "resources: {cpu: 3}")
+    mesh = deploy_into_full_mesh(20, "resources: {memory: 300Mi}")
     mesh.run(600)
     assert not mesh.counts and [each.release for each in mesh.cluster.healthy("web")] == [1] * 6

@@ -20,7 +20,7 @@ from scheduler.planning.eviction import RETRY_S
 from scheduler.planning.rollout import CANNOT_START
 from tests.unit.scheduler.cluster import GIB, Cluster, member
 
-LARGE = Resources(cpu=3)
+LARGE = Resources(memory_bytes=6 * GIB)
 BROKEN, GOOD = Manifest("broken", "serve", resources=LARGE), Manifest("good", "serve", resources=LARGE)
 
 
@@ -44,7 +44,7 @@ def deploy(cluster: Cluster, manifest: Manifest, *, is_broken: bool = False) -> 
 
 @pytest.mark.parametrize(
     ("resources", "held"),
-    [(LARGE, "3"), (Resources(memory_bytes=5 * GIB), "5Gi"), (Resources(disk_bytes=60 * GIB), "60Gi")],
+    [(LARGE, "6Gi"), (Resources(disk_bytes=60 * GIB), "60Gi")],
 )
 def test_a_failed_app_yields_and_a_running_one_is_named(cluster: Cluster, resources: Resources, held: str) -> None:
     assert deploy(cluster, replace(BROKEN, resources=resources), is_broken=True) is ReleaseState.FAILED
@@ -59,7 +59,7 @@ def test_only_what_is_in_the_way_is_evicted_and_the_plan_shows_it(cluster: Clust
     deploy(cluster, Manifest("small", "serve"), is_broken=True)
     steps = forecast_deploy(cluster.view(), GOOD).steps[1:]
     assert [step.sign + step.text for step in steps] == ["-broken-1 (release 1) on n1", "+a replica of release 1 on n1"]
-    deploy(cluster, replace(GOOD, name="huge", resources=Resources(cpu=5)))
+    deploy(cluster, replace(GOOD, name="huge", resources=Resources(memory_bytes=9 * GIB)))
     assert cluster.facts.assignments.keys() == {"broken-1", "small-1"}
     deploy(cluster, GOOD)
     assert cluster.facts.assignments.keys() == {"good-1", "small-1"}

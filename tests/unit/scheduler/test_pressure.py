@@ -21,7 +21,9 @@ class ReplicaDouble:
     """A replica with half a core and 100 bytes of memory. `run_facts.used` stands in for the kernel's figures."""
 
     def __init__(self, replica_id: str) -> None:
-        self.plan = SimpleNamespace(replica_id=replica_id, cpu=0.5, memory_bytes=100, worker=False)
+        self.plan = SimpleNamespace(
+            replica_id=replica_id, cpu=0.5, memory_bytes=100, memory_limit_bytes=100, worker=False
+        )
         self.report = SimpleNamespace(health=ReplicaHealth.HEALTHY)
         self.run_facts = SimpleNamespace(run_id=replica_id, used=(0.0, 10))
 

@@ -102,7 +102,7 @@ def test_a_replica_that_fits_nowhere_is_explained_node_by_node() -> None:
     cluster.label(list(cluster.machines)[3], {"disk": "ssd"})
     said = cluster.plan().reasons[-1].text
     assert "n2 has 1Gi of memory free, but the app needs 2Gi" in said
-    assert "n4 has 0.1 of 0.1 CPUs free, but the app needs 1" in said
+    assert "n4 has 0.1 CPUs, but the app needs 1" in said
 
 
 def test_what_is_assigned_counts_against_capacity_before_it_runs() -> None:

@@ -137,10 +137,10 @@ def test_the_first_node_suits_all_apps_that_will_share_the_volume():
 
 
 def test_a_drain_takes_both_apps_to_a_node_with_room_for_both():
-    mesh = Mesh(owner(more="resources: {cpu: 2}"), borrower("resources: {cpu: 2}"))
-    mesh.machines[TWO] = Machine(cpus=3)
+    mesh = Mesh(owner(more="resources: {cpu: 3, memory: 2Gi}"), borrower("resources: {cpu: 3, memory: 2Gi}"))
+    mesh.machines[TWO] = Machine(memory_bytes=3 << 30)
     text = refusal(requests.plan_move, mesh.view(), "php", TWO)
-    assert "has 3 of 3 CPUs free, but the app needs 4 (the volumes move with web)" in text
+    assert "has 3Gi of memory free, but the app needs 4Gi (the volumes move with web)" in text
     mesh.drain(ONE)
     mesh.settle()
     assert mesh.places() == sorted((app, node) for app in ("php", "web") for node in (ONE, THREE))

@@ -66,16 +66,12 @@ def test_replicas_leave_when_a_new_release_withdraws_the_permission(cluster):
     assert places(cluster) == ["n1"] * 3
 
 
-def test_a_node_with_room_for_one_replica_gets_a_new_release_but_no_second_replica(cluster):
+def test_a_node_with_a_fraction_of_a_cpu_gets_a_new_release(cluster):
     cluster.machines[node(3)] = Machine(cpus=0.25, memory_bytes=512 << 20)
     for release in (1, 2):
         cluster.deploy(PINNED)
         cluster.settle()
         assert (cluster.state("web"), [each.release for each in cluster.of("web")]) == (ReleaseState.STABLE, [release])
-    cluster.deploy(replace(PINNED, name="other"))
-    cluster.deploy(replace(PINNED, replicas=2))
-    cluster.settle()
-    assert [each.app for each in cluster.on(node(3)) if each.release != 2] == ["web"]
 
 
 def test_memory_is_not_shared_with_the_replica_that_is_replaced(cluster):

@@ -144,17 +144,22 @@ def _spread(
 def _without_zone_majority(
     me: NodeId, chosen: list[NodeId], spare: list[NodeId], eligible: Mapping[NodeId, Candidate]
 ) -> list[NodeId]:
-    """Swap one voter out of a zone that holds a majority, if another zone has a spare node."""
-    zones = Counter(eligible[node].member.zone for node in chosen)
-    crowded = [zone for zone, number in zones.items() if zone and number > len(chosen) // 2]
-    if not crowded or len(chosen) < 3:
+    """Swap one voter out of a zone that holds a majority, for a spare node in the zone with the fewest voters.
+
+    The swap must leave that zone smaller than the crowded one was. Otherwise it would only move the majority, and the
+    next step would move it back.
+    """
+    zones = Counter(zone for node in chosen if (zone := eligible[node].member.zone))
+    crowded = next((zone for zone, number in zones.items() if number > len(chosen) // 2), None)
+    if crowded is None or len(chosen) < 3:
         return chosen
-    others = sorted(node for node in spare if node not in chosen and eligible[node].member.zone not in crowded)
-    crowd = [node for node in chosen if eligible[node].member.zone in crowded and node != me]
-    if not others or not crowd:
+    voters_beside = {node: zones[eligible[node].member.zone] for node in spare if node not in chosen}
+    others = [node for node, number in voters_beside.items() if number + 1 < zones[crowded]]
+    if not others:
         return chosen
+    crowd = [node for node in chosen if eligible[node].member.zone == crowded and node != me]
     leaving = max(crowd, key=lambda node: (not eligible[node].alive, node))
-    return [node for node in chosen if node != leaving] + others[:1]
+    return [node for node in chosen if node != leaving] + [min(others, key=lambda node: (voters_beside[node], node))]
 
 
 def is_eligible(member: Member) -> bool:

@@ -27,8 +27,8 @@ DRAIN_S = 3.0
 class Mesh:
     """Voters on a calm network, with one index group beside the ledger."""
 
-    def __init__(self, seed: int, size: int) -> None:
-        self.cluster = Cluster(replace(options(seed), nodes=size, voters=size, slots=(SLOT,)))
+    def __init__(self, seed: int, size: int, voters: int = 0) -> None:
+        self.cluster = Cluster(replace(options(seed), nodes=size, voters=voters or size, slots=(SLOT,)))
         self.cluster.bootstrap(BOOTSTRAP_S)
         self.world = self.cluster.world
         self.names = list(self.world.hosts)
@@ -73,6 +73,11 @@ class Mesh:
         """Check whether a linearizable read works, in the ledger and in the group."""
         logs = self.node(name), self.node(name).of_slot(SLOT)
         return all(self.succeeds(lambda done, log=log: log.read(WITHIN_S, done)) for log in logs)  # type: ignore[misc]
+
+    def last_indexes(self) -> list[tuple[int, int]]:
+        """Return the end of each node's log, in the ledger and in the group."""
+        nodes = map(self.node, self.names)
+        return [(node.state.applied, node.of_slot(SLOT).groups.hosted[SLOT].group.status().applied) for node in nodes]
 
     def voters(self, name: str) -> set[frozenset[str]]:
         group = self.node(name).of_slot(SLOT).groups.hosted[SLOT]

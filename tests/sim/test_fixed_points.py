@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import replace
-from itertools import combinations_with_replacement
+from itertools import combinations_with_replacement, pairwise
 from random import Random
 
 import pytest
@@ -18,7 +18,7 @@ from consensus.ledger import voters as voter_rules
 from consensus.ledger.ledger_entries import ChangeMember, Done, ForPart
 from consensus.ledger.ledger_facts import Context
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.records import MemberStatus, MeshRecord, Out
+from consensus.ledger.records import MemberStatus, MeshRecord, Out, ReleaseState
 from consensus.raft.messages import configuration_of
 from mesh.names import MeshId, NodeId
 from scheduler.manifest.manifest import Manifest, Resources, Rollout, Spread
@@ -51,6 +51,11 @@ def fixed_points(start: Hashable, successors: Callable, what: object) -> set:
 
     follow([start])
     return ends
+
+
+def stops_changing(progress: Callable[[], int]) -> bool:
+    """Check that a log stops growing. Each call lets more time pass than a timer takes, and returns the last index."""
+    return any(before == after for before, after in pairwise(progress() for _ in range(10)))
 
 
 def ids(shapes: Iterable[Shape]) -> Nodes:
@@ -220,13 +225,14 @@ def test_the_shards_reach_a_fixed_point(seed: int) -> None:
         world.set_role(name, is_part_time=member.is_part_time)
         world.change(name, is_draining=member.status is MemberStatus.DRAINING, takes=rng.random() < 0.9)
         world.holders[name].down_since = None if one.is_up else world.now
-    world.settle()
-    world.elect()
-    world.run(2 * DROP_AFTER_S)
-    world.settle()
-    index = world.index
-    world.run(2 * DROP_AFTER_S)
-    assert world.index == index, mesh
+
+    def progress() -> int:  # the coordinator may keep polling, as it does while a node waits for an unreachable shard
+        world.run(2 * DROP_AFTER_S)
+        return world.index
+
+    for _ in range(2):  # a new leader has forgotten all timers
+        assert stops_changing(progress), mesh
+        world.elect()
 
 
 def any_manifest(rng: Random, name: str) -> Manifest:
@@ -255,12 +261,14 @@ def test_the_replicas_reach_a_fixed_point(seed: int) -> None:
             cluster.out(node)
     for name in names:
         if rng.random() < 0.3:
-            cluster.deploy(any_manifest(rng, name))
-    for _ in range(2):  # a new leader has forgotten all timers
-        for _ in range(10):
-            cluster.log.clear()
-            cluster.run(900)
-            if not cluster.log:
-                break
-        assert not cluster.log, mesh
+            can_roll_back, number = cluster.state(name) is ReleaseState.STABLE, cluster.deploy(any_manifest(rng, name))
+            if can_roll_back and rng.random() < 0.3:
+                cluster.broken.add((name, number))
+
+    def progress() -> int:
+        cluster.run(900)
+        return cluster.index
+
+    for _ in range(2):
+        assert stops_changing(progress), mesh
         cluster.new_leader()

@@ -32,15 +32,16 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     change.add_argument("--every", metavar="TIME", help="time between two checks, from 5s to 1d")
     change.add_argument("--new-secret", action="store_true", help="replace the webhook's secret")
     _for_app(place, "unfollow", "stop following an app's branch; the app keeps running", unfollow)
-    summary = "store a token for a Git server, from a prompt or stdin"
+    summary = "store a token for a Git server or a path on it, from a prompt or stdin"
     login = verb(place, "login", summary, log_in, "freecloud git login github.com < token")
-    login.add_argument("host", metavar="HOST", help="the server, or http://HOST:PORT for one without TLS")
+    place_help = "the server, with an owner or a repository if the token is only for that; http://... without TLS"
+    login.add_argument("host", metavar="HOST[/PATH]", help=place_help)
     login.add_argument("-u", "--username", metavar="NAME", help="user name, if the server needs one with the token")
     summary = "print the deploy key of an SSH repository, generating it the first time"
     key = verb(place, "key", summary, print_key, "freecloud git key git@github.com:OWNER/NAME.git")
     key.add_argument("url", metavar="URL", help="the repository's SSH URL")
     logout = verb(place, "logout", "remove a token or a deploy key", log_out, "freecloud git logout github.com")
-    logout.add_argument("url", metavar="URL", help="the server of a token, or the repository of a deploy key")
+    logout.add_argument("url", metavar="URL", help="a token or a deploy key, as `freecloud git list` names it")
 
 
 def _for_app(place: Any, name: str, summary: str, run: Run, flags: str = "") -> argparse.ArgumentParser:

@@ -51,7 +51,7 @@ class FollowedBranch(TypedDict):
 class GitCredential(TypedDict):
     """A stored credential. The API never returns a token or a private key."""
 
-    url: str  # Server that receives the token, or repository that the deploy key is for
+    url: str  # Server, owner or repository that the token is for, or repository that the deploy key is for
     kind: Literal["token", "key"]  # A token for HTTP, or a deploy key for SSH
     public_key: str | None  # Public half of a deploy key, in OpenSSH's format; null for a token
     updated_at: str  # Time of its last change (ISO 8601, UTC)
@@ -67,7 +67,7 @@ class GitOverview(TypedDict):
 class GitCredentialRemoved(TypedDict):
     """The result of removing a token or a deploy key."""
 
-    url: str  # Server or repository that it was for
+    url: str  # Server, owner or repository that it was for
 
 
 class Unfollowed(TypedDict):

@@ -224,6 +224,13 @@ def test_mistakes_in_the_source_are_named(node, server, other_server):
     ok(node, "git", "login", server.url, stdin="a-wrong-token")
     server.repository("private/notes").commit(site("notes"))
     assert "the server rejected the credential" in refused(node, "deploy", f"{server.url}/private/notes")
+    owner = f"{server.url}/private"
+    assert printed(node, "git login", owner, stdin=TOKEN)["url"] == owner
+    ok(node, "git", "login", f"{server.url}/another-owner", stdin="another-token")
+    assert "absent-ref" in refused(node, "deploy", f"{owner}/notes", "--ref", "absent-ref"), "the refs were read"
+    assert f"freecloud git logout {owner}`" in refused(node, "git", "logout", f"{owner}/notes")
+    for scope in (owner, f"{server.url}/another-owner"):
+        ok(node, "git", "logout", scope)
     server.moved_to = other_server.url
     assert "cannot fetch" in refused(node, "deploy", f"{server.url}/moved/private/notes")
     assert other_server.passwords == []

@@ -28,7 +28,9 @@ async def put_credential(call: Call) -> GitCredential:
         if len(text) > TEXT_CHARACTERS_MAX or not text.isprintable():
             raise UsageError(f"invalid {name}", why=f"it must be one line of at most {TEXT_CHARACTERS_MAX} characters")
     await require_git(services)
-    await (store_token(services, remote, username, token) if token else ensure_key(services, remote))
+    if token:
+        return credential_document(services, await store_token(services, remote, username, token))
+    await ensure_key(services, remote)
     return credential_document(services, scope_of(remote))
 
 

@@ -1,4 +1,4 @@
-"""The mesh's credentials for Git: a token for each HTTP server, and a deploy key for each SSH repository.
+"""The mesh's credentials for Git: tokens for HTTP servers or paths on them, and a deploy key for each SSH repository.
 
 Each is a secret whose name has a colon, so no manifest can name it.
 """
@@ -6,6 +6,7 @@ Each is a secret whose name has a colon, so no manifest can name it.
 from __future__ import annotations
 
 import json
+from collections.abc import Collection
 from dataclasses import asdict, field, replace
 from typing import TYPE_CHECKING
 
@@ -13,12 +14,17 @@ from consensus.ledger.ledger_entries import RemoveSecret
 from daemon.apps.git.service import CREDENTIAL
 from daemon.apps.git.source import Remote
 from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.level_check import require_level
 from daemon.secrets.records import change_secret, read_secret
 from mesh.dataclass import dataclass
 from mesh.errors import MissingError
 
 if TYPE_CHECKING:
+    from consensus.ledger.ledger_state import LedgerState
     from daemon.cluster.core import NodeCore
+
+PATHS_LEVEL = 30
+"""The first feature level whose nodes read the tokens for paths."""
 
 DEFAULT_USERNAME = "oauth2"
 """GitHub, GitLab and Gitea all accept a token with this user name."""
@@ -34,8 +40,24 @@ class Credential:
 
 
 def scope_of(remote: Remote) -> str:
-    """Return the server or repository that a credential for this remote is sent to."""
-    return remote.identity if remote.scheme == "ssh" else remote.server
+    """Return the name of the credential for exactly this server, owner or repository.
+
+    A token's path is in lower case, because Git hosts ignore the case of owners and repositories.
+    """
+    return remote.identity if remote.scheme == "ssh" else remote.identity.lower().removesuffix("/")
+
+
+def choose_scope(remote: Remote, stored: Collection[str]) -> str | None:
+    """Return the scope of a repository's credential: its deploy key, or the token with the longest matching path."""
+    own = scope_of(remote)
+    if remote.scheme == "ssh":
+        return own if own in stored else None
+    return max((scope for scope in stored if f"{own}/".startswith(f"{scope}/")), key=len, default=None)
+
+
+def credential_for(core: NodeCore, remote: Remote) -> Credential | None:
+    scope = choose_scope(remote, stored_scopes(core))
+    return None if scope is None else read_credential(core, scope)
 
 
 def read_credential(core: NodeCore, scope: str) -> Credential | None:
@@ -49,10 +71,21 @@ def stored_scopes(core: NodeCore) -> dict[str, int]:
     return {name.removeprefix(CREDENTIAL): each.updated_ms for name, each in secrets if name.startswith(CREDENTIAL)}
 
 
-async def store_token(core: NodeCore, remote: Remote, username: str, token: str) -> None:
-    content = _encode(Credential(username or DEFAULT_USERNAME, token))
-    name, deadline = CREDENTIAL + scope_of(remote), change_deadline(core)
-    await change_secret(core.ledger, core.keys, name, lambda _: content, deadline=deadline)
+def scope_for_token(state: LedgerState, remote: Remote) -> str:
+    """Return where to store a token. Older nodes read only the server's, which another path must not replace."""
+    if remote.path and CREDENTIAL + remote.server in state.secrets:
+        require_level(state, PATHS_LEVEL, f"cannot store a second token for {remote.server}")
+    return scope_of(remote) if state.mesh is not None and state.mesh.feature_level >= PATHS_LEVEL else remote.server
+
+
+async def store_token(core: NodeCore, remote: Remote, username: str, token: str) -> str:
+    """Store a token, and return its scope."""
+    content, scope = (
+        _encode(Credential(username or DEFAULT_USERNAME, token)),
+        scope_for_token(core.ledger.state, remote),
+    )
+    await change_secret(core.ledger, core.keys, CREDENTIAL + scope, lambda _: content, deadline=change_deadline(core))
+    return scope
 
 
 async def ensure_key(core: NodeCore, remote: Remote) -> None:
@@ -84,7 +117,11 @@ async def remove_credential(core: NodeCore, remote: Remote) -> None:
     try:
         committed = await core.ledger.propose(RemoveSecret(CREDENTIAL + scope), deadline=deadline)
     except MissingError as error:
-        raise MissingError(f"the mesh has no credential for {scope}", hint="see `freecloud git list`") from error
+        wider = choose_scope(remote, stored_scopes(core))
+        hint = f"it uses the token for {wider}; to remove that, run `freecloud git logout {wider}`" if wider else ""
+        raise MissingError(
+            f"the mesh has no credential for {scope}", hint=hint or "see `freecloud git list`"
+        ) from error
     await core.ledger.wait_index(committed.index, deadline=deadline)
 
 

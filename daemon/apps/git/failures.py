@@ -42,7 +42,7 @@ def explain_failure(what: str, remote: Remote, output: Iterable[str], *, has_cre
 def _credential_hint(remote: Remote) -> str:
     if remote.scheme == "ssh":
         return f"add the key that `freecloud git key {remote.url}` prints to the repository's deploy keys"
-    return f"store a token that can read it with `freecloud git login {remote.server.removeprefix('https://')}`"
+    return f"store a token that can read it with `freecloud git login {remote.identity.removeprefix('https://')}`"
 
 
 def _last_words(lines: list[str]) -> str:

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from daemon.apps.git.credentials import Credential, read_credential, remember_host, scope_of
+from daemon.apps.git.credentials import Credential, credential_for, remember_host
 from daemon.apps.git.failures import explain_failure
 from daemon.apps.git.source import COMMIT, Remote, Target, candidates, find_target
 from daemon.cluster.leader_wait import change_deadline
@@ -94,7 +94,7 @@ class Fetcher:
                 why, hint = f"node {core.config.name} has no {program}", f"install the package {package} there"
                 raise FailedError(what, why=why, hint=hint, code="git.missing")
         await core.ledger.read_barrier(deadline=change_deadline(core))  # the login may have gone through another node
-        credential = read_credential(core, scope_of(remote))
+        credential = credential_for(core, remote)
         if remote.scheme == "ssh" and credential is None:
             hint = f"create one with `freecloud git key {remote.url}`, or use the repository's https:// URL"
             raise MissingError(what, why="the mesh has no deploy key for it", hint=hint, code="git.denied")

@@ -17,7 +17,7 @@ FOLLOW = "git:follow:"
 """With an app's name, the secret that holds the branch that it follows."""
 
 CREDENTIAL = "git:credential:"
-"""With a server's or a repository's URL, the secret that holds its token or deploy key."""
+"""With the URL of a server, an owner or a repository, the secret that holds its token or deploy key."""
 
 
 def followed_apps(state: LedgerState) -> list[str]:

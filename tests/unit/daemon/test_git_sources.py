@@ -6,11 +6,13 @@ from pathlib import Path
 import pytest
 
 from cli.project.checkout_paths import remove_escaping_links, stays_inside
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import MeshRecord, SecretRecord
 from daemon.apps.git import following
-from daemon.apps.git.credentials import scope_of
+from daemon.apps.git.credentials import choose_scope, scope_for_token, scope_of
 from daemon.apps.git.following import Attempt, Follow
 from daemon.apps.git.source import GitSource, Target, check_source, find_target, parse_remote
-from mesh.errors import UsageError
+from mesh.errors import UpgradeNeeded, UsageError
 
 URL = "https://git.example/team/shop.git"
 A, B = "a" * 40, "b" * 40
@@ -20,9 +22,9 @@ FOLLOW = Follow(GitSource(URL, "main"), 60, "mesh", "key")
 @pytest.mark.parametrize(
     ("url", "scope", "name"),
     [
-        (URL, "https://git.example", "shop"),
-        ("HTTPS://Git.Example:443/team/shop/", "https://git.example", "shop"),
-        ("http://[::1]:3000/team/my%20shop", "http://[::1]:3000", "my%20shop"),
+        (URL, "https://git.example/team/shop", "shop"),
+        ("HTTPS://Git.Example:443/Team/shop/", "https://git.example/team/shop", "shop"),
+        ("http://[::1]:3000/team/my%20shop", "http://[::1]:3000/team/my%20shop", "my%20shop"),
         ("git@git.example:team/shop.git", "ssh://git.example/team/shop", "shop"),
         ("ssh://git@git.example:2222/team/.shop", "ssh://git.example:2222/team/.shop", "shop"),
     ],
@@ -30,6 +32,39 @@ FOLLOW = Follow(GitSource(URL, "main"), 60, "mesh", "key")
 def test_a_url_selects_its_credential(url, scope, name):
     remote = parse_remote(url)
     assert (scope_of(remote), remote.name) == (scope, name)
+
+
+@pytest.mark.parametrize(
+    ("url", "scope"),
+    [
+        ("https://git.example/team/shop.git", "https://git.example/team/shop"),
+        ("https://git.example/TEAM/wiki", "https://git.example/team"),
+        ("https://git.example/team/shop2", "https://git.example/team"),
+        ("https://git.example/team/group/shop", "https://git.example/team"),
+        ("https://git.example/teammate/shop", "https://git.example"),
+        ("https://git.example:8443/team/shop", None),
+        ("https://git.example.org/team/shop", None),
+        ("http://git.example/team/shop", None),
+        ("git@git.example:team/shop.git", "ssh://git.example/team/shop"),
+        ("git@git.example:team/shop/inner.git", None),
+    ],
+)
+def test_the_token_with_the_longest_path_is_chosen(url, scope):
+    stored = [f"https://git.example{path}" for path in ("/team", "/team/shop", "")] + ["ssh://git.example/team/shop"]
+    assert choose_scope(parse_remote(url), stored) == scope
+
+
+def test_a_mesh_with_older_nodes_keeps_one_token_for_a_server_and_does_not_replace_it_unasked():
+    state, name = LedgerState(), "git:credential:https://git.example"
+    server, repository = parse_remote("https://git.example", may_be_server=True), parse_remote(URL)
+    state._facts.mesh = MeshRecord("m", 1, 29, 0)
+    assert scope_for_token(state, repository) == "https://git.example"
+    state._facts.secrets[name] = SecretRecord(name, 1, b"", 0)
+    assert scope_for_token(state, server) == "https://git.example"
+    with pytest.raises(UpgradeNeeded, match="second token"):
+        scope_for_token(state, repository)
+    state._facts.mesh = MeshRecord("m", 1, 30, 0)
+    assert scope_for_token(state, repository) == "https://git.example/team/shop"
 
 
 @pytest.mark.parametrize(

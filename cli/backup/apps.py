@@ -11,7 +11,7 @@ from contextlib import closing
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
-from cli.backup import images
+from cli.backup import follow_ups, images
 from cli.backup.archive import Entry, SectionWriter
 from cli.backup.records import read_records, restore_record
 from cli.backup.sections import Context, Counts, unknown_entry
@@ -105,7 +105,7 @@ def check_target(context: Context, *, resuming: bool) -> None:
 
 
 def restore(entries: Iterator[Entry], context: Context) -> None:
-    for entry in images.restore(entries, context):
+    for entry in follow_ups.with_warnings(images.restore(entries, context), context):
         if entry.kind == "bundle":
             context.progress(f"restoring app {entry.header['app']}")
             stored = context.client.send_file("POST", "/v1/bundles", entry.body)

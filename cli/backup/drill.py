@@ -7,13 +7,14 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from cli.backup.archive import Entry
+from cli.backup.follow_ups import FOLLOW
 from cli.backup.sections import Context
 
 COUNTS = ("apps", "releases", "domains", "sites", "remotes", "attached_servers")
 """The totals of an archive that a drill does not restore."""
 
 NAMED_KINDS = {"attached_server": "attached servers", "domain": "domains", "site": "sites", "remote": "remotes"}
-SECRETS_OF_APPS = ("acme:", "tls:", "git:follow:")
+SECRETS_OF_APPS = ("acme:", "tls:")
 DESTINATIONS = "telemetry:destinations"
 
 
@@ -29,6 +30,8 @@ def isolated(entries: Iterator[Entry], context: Context) -> Iterator[Entry]:
         elif kind == "secret" and header["name"] == DESTINATIONS:
             if header["value"]:
                 context.warn("--no-apps left out the telemetry destinations")
+        elif kind == "secret" and header["name"].startswith(FOLLOW):
+            left_out.setdefault("followed branches of the apps", set()).add(header["name"].removeprefix(FOLLOW))
         elif kind == "bucket_settings" and (settings := json.loads(header["settings"]))["cdn"]:
             left_out.setdefault("CDNs of the buckets", set()).add(header["bucket"])  # a change would purge them
             yield replace(entry, header=header | {"settings": json.dumps(settings | {"cdn": None})})

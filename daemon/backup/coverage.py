@@ -26,7 +26,7 @@ def describe_coverage(core: NodeCore, files: Files, store: SqlitePart[StoreTable
     }
     if _has_tables(store):
         coverage["data"].append("tables")
-    if _has_objects(files):
+    if has_objects(files):
         coverage["data"].append("objects")
     if state.volumes.apps:
         coverage["data"].append("volumes")
@@ -42,6 +42,6 @@ def _has_tables(store: SqlitePart[StoreTables]) -> bool:
         return any(isinstance(each, bytes) and isinstance(CATALOG.decode(each), Table) for (each,) in rows)
 
 
-def _has_objects(files: Files) -> bool:
+def has_objects(files: Files) -> bool:
     buckets = files.indexes.buckets_at_hand()
     return any(each.objects or each.old_versions for each in buckets if not is_system_bucket(each.name))

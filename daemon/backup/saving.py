@@ -17,7 +17,10 @@ from consensus.ledger.records import App, Release
 from daemon.apps.domains.ownership import custom_domains, node_records, wildcard_suffixes
 from daemon.apps.images.retention import images_of, kept_images
 from daemon.apps.packages.locks import used_locks
+from daemon.backup import left_behind
+from daemon.backup.coverage import has_objects
 from daemon.backup.secret_kinds import SCHEDULE, Treatment, treatment_of
+from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.files.cdn.service import PREFIX as PUBLIC_BUCKET
@@ -87,6 +90,8 @@ async def read_section(
         ("old_nodes", _old_nodes(state)),
         *(_omitted(name, "this version does not know its kind") for name in state.secrets if not treatment_of(name)),
     ]
+    if level >= left_behind.LEVEL:
+        records.append(("left_behind", left_behind.left_behind(state, wall_ms(), has_objects=has_objects(files))))
     return [each for each in records if each[0] != "bucket_settings" or await _bucket_exists(files, each[1])]
 
 

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import io
 import json
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from cli.backup import apps
+from cli.backup import apps, follow_ups
+from cli.backup.archive import Entry
 from cli.backup.sections import Context
+from consensus.ledger.ledger_state import LedgerState
+from daemon.backup.left_behind import left_behind
 from mesh.errors import FreecloudError, UnavailableError, UnreachableError
+from tests.unit.consensus.test_ledger_state import member
 
 STARTED_MS = 1000
 
@@ -68,3 +74,31 @@ def test_a_source_that_no_node_has_is_named_but_a_lost_daemon_fails_the_backup()
     assert double.warnings == ["the source of web, release 2, is not in the backup: no node has it"]
     with pytest.raises(UnreachableError):
         Double(failure=UnreachableError("cannot connect to the daemon")).save()
+
+
+def test_a_restore_names_what_stays_stopped_paused_or_unset() -> None:
+    def entry(kind: str, **header: object) -> Entry:
+        return Entry("apps", kind, header, io.BytesIO())
+
+    restorable = [
+        *(entry("release", app={"name": "web"}), entry("release", app={"name": "old", "is_stopped": True})) * 2,
+        *(entry("secret", name=name) for name in ("git:follow:web", "git:follow:removed", "KEY")),
+    ]
+    entries, warnings = [*restorable, entry("left_behind", labels="n1 disk={ssd}", zones="")], []
+    assert [*follow_ups.with_warnings(iter(entries), Context(None, Path(), str, warnings.append))] == restorable
+    labels, stopped, paused = warnings
+    assert "(n1 disk={ssd})" in labels and "`freecloud apps start old`" in stopped
+    assert "`freecloud git resume web`" in paused and "webhook" in paused
+
+
+def test_each_kind_of_thing_that_no_archive_holds_has_its_advice() -> None:
+    state = LedgerState()
+    laptop = replace(member(1), may_vote=False, zone="home", labels=(("disk", "ssd"),))
+    state._facts.members[laptop.node_id] = laptop
+    found = left_behind(state, 0, has_objects=False)
+    assert found.keys() == follow_ups.ADVICE.keys()
+    assert {kind: text for kind, text in found.items() if text} == {
+        "labels": f"{laptop.name} disk=ssd",
+        "zones": "home",
+        "part_time": laptop.name,
+    }

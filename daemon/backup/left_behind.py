@@ -1,0 +1,40 @@
+"""Lists what a mesh has and no backup holds, for the warnings of a restore in `cli.backup.follow_ups`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from consensus.ledger.ledger_state import LedgerState
+from daemon.apps.domains.ownership import node_records
+from daemon.backup.target import listed
+from daemon.web.sign_ins import is_browser
+from mesh.names import NodeId
+
+LEVEL = 30
+"""The feature level of the first commands that can restore an archive with this record."""
+
+
+def left_behind(state: LedgerState, now_ms: int, *, has_objects: bool) -> dict[str, str]:
+    """Return the names or the number of each kind of thing, or "" if the mesh has none."""
+    members, volumes = state.active_members(), state.volumes
+    trusted = [each for each in members.values() if each.trusted]
+    invites = [each for each in state.invites.values() if not each.voided and each.expires_ms > now_ms]
+
+    def names(nodes: Iterable[NodeId]) -> str:
+        return listed(members[node].name for node in nodes if node in members)
+
+    found = {
+        "labels": listed(f"{each.name} {key}={value}" for each in trusted for key, value in each.labels),
+        "zones": listed({each.zone for each in trusted if each.zone}),
+        "part_time": listed(each.name for each in trusted if each.is_part_time),
+        "standalone": names(state.standalone.nodes),
+        "allowances": names(node for node, each in state.traffic.records.items() if each.allowance_bytes is not None),
+        "acme_directories": listed({each.settings.directory for each in node_records(state)} - {""}),
+        "invites": sum(len(each.used_by) < each.uses_max for each in invites),
+        "sign_ins": sum(map(is_browser, state.tokens)),
+        "share_links": has_objects,
+        "snapshots": listed(app for app, each in volumes.apps.items() if len(each.snapshots) > 1),
+        "set_aside": listed({f"{each.app}/{each.name}" for each in volumes.leftovers if each.is_kept}),
+        "postgres_archive": state.postgres.server is not None,
+    }
+    return {kind: str(value or "") for kind, value in found.items()}

@@ -76,8 +76,8 @@ def set_schedule(options: argparse.Namespace) -> int:
 def show(options: argparse.Namespace) -> int:
     state: BackupScheduleState = client_of(options).get(PATH)
     _print(options, state)
-    if state["schedule"] and state["schedule"]["problem"] and not options.json:
-        output.warn(state["schedule"]["problem"])
+    if (schedule := state["schedule"]) and schedule["problem"] and not options.json:
+        output.warn("; ".join(filter(None, (schedule["problem"], schedule.get("hint")))))  # an older node has no hint
     return 0
 
 
@@ -190,6 +190,8 @@ def _fields(schedule: BackupSchedule) -> dict[str, str]:
     }
     if running := schedule["running"]:
         fields["running"] = f"on {running['node']} since {running['started_at']}"
+    elif schedule.get("node_removed"):  # an older node lacks the field
+        fields["next"] = "never, because the node was removed"
     else:
         fields["next"] = schedule["next_at"]
     if requested_at := schedule.get("requested_at"):  # an older node lacks the field

@@ -46,9 +46,11 @@ class BackupSchedule(TypedDict):
     cron: str | None  # Cron expression, in UTC
     keep: int  # Number of archives to keep
     node: str | None  # Node that makes the backups; null for any trusted node
+    node_removed: bool  # Whether that node was removed, so that no backup runs until the schedule is set again
     next_at: str  # When the next attempt is due, or the running one was
     failures: int  # Failed attempts since the last success
     problem: str | None  # The problem that `freecloud status` shows, if there is one
+    hint: str | None  # What to do about that problem, unless the mesh retries by itself
     requested_at: str | None  # When a user asked for a run that has yet to start
     running: BackupRun | None  # The run in progress
     progress: BackupProgress | None  # Of that run; null if its node does not respond

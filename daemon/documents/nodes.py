@@ -242,4 +242,4 @@ class NodeRemoved(TypedDict):
 
     name: str  # Node name
     id: str  # Node id; its key is rejected from now on
-    notices: list[str]  # What is left to do for hosted nodes, one sentence each
+    notices: list[str]  # What is left to do for hosted nodes or backups, one sentence each

@@ -505,6 +505,7 @@ class AppServices:
         sources = AlertSources(
             census=storage.census,
             debts=storage.debts,
+            domains=self._domains,
             files=storage.files,
             ingress=self._ingress,
             own_record=self._own,

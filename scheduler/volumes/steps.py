@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Collection, Mapping
 from enum import Enum
 
 from consensus.ledger.volume_records import AppVolumes, OperationKind, Phase, Reason, SnapshotPart, Volume
 from mesh.names import NodeId
-from scheduler.manifest.manifest import VolumeSpec
+from scheduler.manifest.manifest import Manifest, VolumeSpec
 
 UNNAMED = VolumeSpec("", "")
 """The settings of a volume that the app's manifest no longer names."""
@@ -61,6 +62,12 @@ def may_save(record: AppVolumes | None, me: NodeId) -> bool:
         return False
     operation = record.operation
     return operation is None or (operation.kind is not OperationKind.RECOVER and operation.phase is not Phase.FINISHING)
+
+
+def scheduled_specs(users: Collection[Manifest]) -> dict[str, VolumeSpec]:
+    """Return the volumes that these current releases name. Those that they only mount have no `size`."""
+    mounted = {name: VolumeSpec(name, "", size_bytes=sys.maxsize) for each in users for name in each.volume_names}
+    return mounted | {spec.name: spec for each in users for spec in each.volumes}
 
 
 def volumes_to_save(record: AppVolumes, specs: Mapping[str, VolumeSpec], reason: Reason) -> list[Volume]:

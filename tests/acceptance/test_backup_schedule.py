@@ -215,6 +215,27 @@ def test_the_newest_complete_archive_outlives_archives_with_omissions(tmp_path: 
         assert (kept(), last["warnings"], problems(node)) == ([last["location"]], [], [])
 
 
+def test_the_removal_of_the_node_that_makes_the_backups_is_reported(tmp_path: Path) -> None:
+    def alerts() -> list[str]:
+        return [each["code"] for each in new.status()["alerts"]]
+
+    with new_mesh(0) as mesh:
+        mesh.with_quick_alerts(2)
+        new, old = mesh.start(2)
+        backup(old, "schedule", "set", tmp_path, "--cron", "@yearly")
+        assert new.run("nodes", "drain", old.name, "--wait").status == 0
+        removal = new.run("nodes", "remove", old.name)
+        assert removal.status == 0 and f"only {old.name} made the scheduled backups" in removal.err
+        assert f"its node {old.name} was removed" in wait_until("status warns", lambda: problems(new))[0]
+        shown, refused = backup(new, "schedule", "show"), backup(new, "schedule", "run", "--yes", status=5)
+        assert "never, because the node was removed" in shown.out
+        for advice in (shown.err, refused.err):
+            assert "was removed" in advice and "`freecloud backup schedule set`" in advice
+        wait_until("the alert opens", lambda: "backup-failed" in alerts())
+        backup(new, "schedule", "set", tmp_path, "--cron", "@yearly")
+        wait_until("the alert resolves", lambda: "backup-failed" not in alerts())
+
+
 @pytest.mark.soak
 def test_another_node_takes_over_and_a_folder_stays_with_its_node(tmp_path: Path) -> None:
     reached, released = threading.Event(), threading.Event()

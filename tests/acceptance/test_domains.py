@@ -247,6 +247,26 @@ def test_renewal_survives_the_death_of_a_leader_that_serves_no_https(tmp_path: P
 
 
 @pytest.mark.soak
+def test_a_failing_renewal_is_shown_and_opens_an_alert_until_it_succeeds(tmp_path: Path) -> None:
+    def alerts() -> list[str]:
+        return [each["subject"] for each in node.status()["alerts"] if each["code"].startswith("certificate-")]
+
+    with pebble(tmp_path / "ca", lifetime_s=60) as ca, cluster(tmp_path) as mesh:
+        mesh.environment.update(ca.environment)
+        mesh.with_quick_alerts(1)
+        node = mesh.add(*ca.flags(1))
+        ca.point(SHOP, 1)
+        assert deploy(node, "shop", f"domains: [{SHOP}]").status == 0
+        wait_for_certificate(node, SHOP)
+        ca.point(SHOP, 9)  # nothing listens there
+        assert set(wait_until("the alert opens", alerts, limit_s=120)) == {SHOP}
+        wait_until("the cure is given", lambda: any("port 80" in each for each in node.status()["alerted_warnings"]))
+        ca.point(SHOP, 1)
+        assert node.run("domains", "retry", SHOP).status == 0
+        wait_until("the alerts resolve", lambda: not alerts(), limit_s=120)
+
+
+@pytest.mark.soak
 def test_certificates_survive_key_rotation_and_a_restart_without_flags(tmp_path: Path) -> None:
     name = "shop.apps.example.com"
     with pebble(tmp_path / "ca") as ca, cluster(tmp_path) as mesh:

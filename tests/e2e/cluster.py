@@ -249,6 +249,12 @@ class Cluster:
         self.nodes.append(node)
         return node
 
+    def with_quick_alerts(self, count: int) -> None:
+        """Let the alerts of the first nodes, which have yet to start, open and resolve after a second."""
+        for number in range(1, count + 1):
+            (home := self.folder / f"n{number}").mkdir(mode=0o711, exist_ok=True)
+            (home / "freecloud.toml").write_text("[limits]\nalert_after_s = 1\nalert_resolve_s = 1\n")
+
     def token(self, uses: int = 1, expires: str = "10m") -> str:
         done = self.nodes[0].run("invite", "--uses", str(uses), "--expires", expires)
         assert done.status == 0, done.err

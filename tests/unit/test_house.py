@@ -25,6 +25,7 @@ MACHINES = (
     "daemon/apps/git/source.py",
     "scheduler/manifest/access.py",
     "daemon/backup/schedule/timing.py",
+    "daemon/backup/schedule/problems.py",
     "daemon/files/cdn/purge_queue.py",
     "daemon/cluster/bootstrap.py",
     "storage/maintenance/remote_plan.py",

@@ -182,7 +182,7 @@ async def remove_node(call: Call) -> NodeRemoved:
         _leave_the_volumes(services, member)  # again, because the state is now known to be current
         await _leave_postgres(services, member)
     entry = RemoveMember(member.node_id, f"by {call.principal.name}", tuple(sorted(relies_on)))
-    notices = removal_notices(services.ledger.state, member)
+    notices = removal_notices(services.ledger.state, member) + services.backups.removal_notices(member)
     await services.ledger.propose(entry, deadline=change_deadline(services))
     await services.groups.retire_keys_of_all(deadline=deadline_in(GROUPS_S))
     return {"name": member.name, "id": member.node_id, "notices": notices}

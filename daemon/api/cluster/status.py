@@ -292,6 +292,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found.extend(warnings_of("provider logins", services.keeper.warnings))
     found.extend(restore_warnings(state))
     found.extend(warnings_of("backups", services.backups.warnings))
+    found.extend(warnings_of("certificates and snapshots", services.alerts.warnings))
     found.extend(warnings_of("telemetry", services.exports.warnings))
     found.extend(warnings_of("CDNs", services.cdn.warnings))
     found.extend(warnings_of("remotes", services.remotes.warnings))

@@ -113,6 +113,11 @@ class Domains:
         """Return the certificate authority in use; None while no node serves HTTPS."""
         return choose_authority(node_records(self._ledger.state))
 
+    def certificates_in_use(self) -> dict[str, Issued]:
+        """Return the certificates that the leader renews, by name. Others are only kept in case their name returns."""
+        names = self._certified_names()
+        return {name: each for name, each in self.certificates.issued().items() if name in names}
+
     def names_of(self, app: str) -> list[str]:
         """Return an app's public names: those of its manifest in their order, other domains, then suffix names."""
         state, names = self._ledger.state, self._public_names()
@@ -136,6 +141,9 @@ class Domains:
             self._names, self._names_at = public_names(state), state.news
             self._own_domains = frozenset(custom_domains(state))
         return self._names
+
+    def _certified_names(self) -> set[str]:
+        return {*self._public_names(), *gateway_hosts(self._ledger.state).values()}
 
     def _refresh(self) -> dict[tuple[str, str, object], tuple[str, str]]:
         """Give the ingress the current names. Return the facts that are events when they are new."""
@@ -218,7 +226,7 @@ class Domains:
 
     async def _renew(self, nursery: trio.Nursery) -> float:
         state, authority, now_ms = self._ledger.state, self.authority(), wall_ms()
-        names = {*self._public_names(), *gateway_hosts(state).values()}
+        names = self._certified_names()
         issued, level = self.certificates.issued(), state.mesh.feature_level if state.mesh else 0
         room = LEDGER_LIMITS.secrets - len(state.secrets) + len(issued)
         due = plan(now_ms, names, issued, state.domains, authority, retention_of(level, state.newest_key("data"), room))

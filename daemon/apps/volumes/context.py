@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
@@ -18,6 +17,7 @@ from scheduler.agent.runner import Runner
 from scheduler.manifest.manifest import Manifest, VolumeSpec, decode_manifest
 from scheduler.volumes.attachments import Attachments
 from scheduler.volumes.contents import Contents
+from scheduler.volumes.steps import scheduled_specs
 from scheduler.volumes.tools.tools import VolumeTools
 
 LEDGER_S = 15.0
@@ -68,9 +68,7 @@ class VolumeContext:
 
     def specs(self, app: str) -> dict[str, VolumeSpec]:
         """Return the volumes that the app's current release names. Those that only others name have no `size`."""
-        users = self.users(app)
-        mounted = {name: VolumeSpec(name, "", size_bytes=sys.maxsize) for each in users for name in each.volume_names}
-        return mounted | {spec.name: spec for each in users for spec in each.volumes}
+        return scheduled_specs(self.users(app))
 
     def users(self, app: str) -> Sequence[Manifest]:
         """Return the current manifests that have or mount the app's volumes."""

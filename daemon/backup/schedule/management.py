@@ -8,10 +8,11 @@ from dataclasses import asdict, replace
 from typing import Any
 
 from consensus.ledger.ledger_entries import RemoveSecret
-from consensus.ledger.records import MemberStatus
+from consensus.ledger.records import Member, MemberStatus
+from daemon.backup.schedule.problems import SEE, SET_AGAIN, Writer, advice_for
 from daemon.backup.schedule.process import CHECK_S, LIST_S, check_destination
 from daemon.backup.schedule.records import Record, Run, Schedule
-from daemon.backup.schedule.runner import node_name
+from daemon.backup.schedule.runner import node_name, writer_of
 from daemon.backup.schedule.service import (
     CHECK,
     GET_PROGRESS,
@@ -27,8 +28,9 @@ from daemon.backup.schedule.timing import begun, requested
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.member_status import find_member, living_in
+from daemon.cluster.member_status import find_member
 from daemon.documents.backup_schedule import BackupProgress, BackupSchedule, BackupScheduleState, StoredArchives
+from daemon.monitoring.alerts.findings import Finding
 from daemon.web.validation import strings_of
 from mesh.errors import ConflictError, FreecloudError, MissingError, UnavailableError, UpgradeNeeded, UsageError
 from mesh.names import NodeId
@@ -106,7 +108,7 @@ async def set_schedule(core: NodeCore, request: dict[str, Any]) -> BackupSchedul
     if not is_dry:
         record = await change_record(core, lambda old: begun(schedule, old)) or record
         core.events.add("backup.scheduled", f"backups to {schedule.location} are scheduled")
-    return {"schedule": _document(core, record, "")}
+    return {"schedule": _document(core, record, None)}
 
 
 async def remove_schedule(core: NodeCore) -> BackupScheduleState:
@@ -120,6 +122,16 @@ async def remove_schedule(core: NodeCore) -> BackupScheduleState:
     return {"schedule": None}
 
 
+def removal_notices(core: NodeCore, member: Member) -> list[str]:
+    try:
+        record = read_record(core)
+    except FreecloudError as error:  # which must not prevent the removal
+        return [f"cannot tell whether {member.name} makes the scheduled backups: {error}; {SEE}"]
+    if record is None or record.schedule.node != member.node_id:
+        return []
+    return [f"only {member.name} made the scheduled backups to {record.schedule.location}, so they stop; {SET_AGAIN}"]
+
+
 def _has_request_level(core: NodeCore) -> bool:
     return (mesh := core.ledger.state.mesh) is not None and mesh.feature_level >= REQUEST_LEVEL
 
@@ -130,9 +142,10 @@ def _require_level(core: NodeCore, what: str) -> None:
 
 
 def _require_running(core: NodeCore, schedule: Schedule, what: str) -> None:
-    if schedule.node and schedule.node not in living_in(core):
-        why = f"only {node_name(core, schedule.node)} writes to {schedule.location}, and it is not running"
-        raise UnavailableError(what, why=why, hint="start that node, or set the schedule on another")
+    if (writer := writer_of(core, schedule)) is not Writer.RUNNING:
+        name, state = node_name(core, schedule.node), "was removed" if writer is Writer.REMOVED else "is not running"
+        why = f"only {name} writes to {schedule.location}, and it {state}"
+        raise UnavailableError(what, why=why, hint=advice_for(writer, name))
 
 
 async def _progress(core: NodeCore, backups: BackupScheduler, run: Run) -> BackupProgress | None:
@@ -203,7 +216,7 @@ async def _check(core: NodeCore, schedule: Schedule, *, is_dry: bool) -> str:
         raise
 
 
-def _document(core: NodeCore, record: Record, problem: str) -> BackupSchedule:
+def _document(core: NodeCore, record: Record, problem: Finding | None) -> BackupSchedule:
     schedule = record.schedule
     document: BackupSchedule = {
         "location": schedule.location,
@@ -212,9 +225,11 @@ def _document(core: NodeCore, record: Record, problem: str) -> BackupSchedule:
         "cron": schedule.cron or None,
         "keep": schedule.keep,
         "node": node_name(core, schedule.node) if schedule.node else None,
+        "node_removed": writer_of(core, schedule) is Writer.REMOVED,
         "next_at": when(record.due_ms),
         "failures": record.failures,
-        "problem": problem or None,
+        "problem": problem.summary if problem else None,
+        "hint": problem.hint if problem and problem.hint != SEE else None,
         "requested_at": when(record.requested_ms) if record.requested_ms else None,
         "running": None,
         "progress": None,

@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from math import inf
 
 import trio
 
 from consensus.ledger.records import MemberStatus, SecretRecord
 from daemon.backup.schedule import process
-from daemon.backup.schedule.records import Failure, Record, Run, Success
+from daemon.backup.schedule.problems import Writer, find_problem, problem
+from daemon.backup.schedule.records import Failure, Record, Run, Schedule, Success
 from daemon.backup.schedule.service import RECORD, Progress
 from daemon.backup.schedule.store import change_record, read_record
-from daemon.backup.schedule.timing import Timer, finished, is_overdue
-from daemon.base.clock import wall_ms, when
+from daemon.backup.schedule.timing import Timer, finished
+from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import living_in
-from daemon.monitoring.alerts.findings import INCOMPLETE
+from daemon.monitoring.alerts.findings import Finding
 from mesh.errors import FreecloudError
 from mesh.job import Jobs
+from mesh.names import NodeId
 
 RETRY_S = 3.0
 PAUSE_S = 0.25
@@ -47,23 +50,15 @@ class Runner:
             with trio.move_on_after(pause_s):
                 await self._wait_for_change(seen)
 
-    def problem(self) -> str:
+    def problem(self) -> Finding | None:
         try:
             record = self._record()
         except FreecloudError as error:
-            return f"cannot read the backup schedule: {error}"
+            return problem(f"cannot read the backup schedule: {error}")
         if record is None:
-            return ""
-        if is_overdue(record, wall_ms() + self._clock_offset_ms):
-            node, cause = record.schedule.node, self._trouble
-            if node and node not in living_in(self._core):
-                cause = f"its node {node_name(self._core, node)} is not running"
-            return f"the scheduled backup is overdue since {when(record.due_ms)}" + (f": {cause}" if cause else "")
-        if record.failures and (failure := record.failure) is not None:
-            return f"the scheduled backup failed on {node_name(self._core, failure.node)}: {failure.message}"
-        if (success := record.success) is not None and not success.is_complete:
-            return f"{INCOMPLETE}: {success.warnings[0]}"
-        return ""
+            return None
+        now_ms, writer = wall_ms() + self._clock_offset_ms, writer_of(self._core, record.schedule)
+        return find_problem(record, now_ms, writer, partial(node_name, self._core), self._trouble)
 
     async def _step(self, timer: Timer) -> float:
         """Do what is due, and return the seconds until the next step."""
@@ -149,6 +144,15 @@ class Runner:
         now_ms = await self._core.leaders_clock.now_ms()
         self._clock_offset_ms = now_ms - wall_ms()
         return now_ms
+
+
+def writer_of(core: NodeCore, schedule: Schedule) -> Writer:
+    state, node = core.ledger.state, NodeId(schedule.node)
+    if not node or node in living_in(core):
+        return Writer.RUNNING
+    if (member := state.active_members().get(node)) is None:
+        return Writer.REMOVED
+    return Writer.DOWN if node in state.outs and not member.is_part_time else Writer.ABSENT
 
 
 def node_name(core: NodeCore, node_id: str) -> str:

@@ -14,8 +14,10 @@ from mesh.rpc.server import Caller, CallType, Method, RpcServer
 from mesh.versioned import Codec, Limits
 
 if TYPE_CHECKING:
+    from consensus.ledger.records import Member
     from daemon.backup.schedule.runner import Runner
     from daemon.cluster.core import NodeCore
+    from daemon.monitoring.alerts.findings import Finding
     from mesh.job import Jobs
 
 RECORD = "backup:schedule"
@@ -78,12 +80,20 @@ class BackupScheduler:
         self._runner = Runner(core, self._jobs)
         await self._runner.run()
 
-    def problem(self) -> str:
-        """Describe a failed, overdue or incomplete backup, or return ""."""
-        return self._runner.problem() if self._runner else ""
+    def problem(self) -> Finding | None:
+        """Describe a backup that cannot run, has failed, is overdue or is incomplete."""
+        return self._runner.problem() if self._runner else None
 
     def warnings(self) -> list[str]:
-        return [f"{problem}; see `freecloud backup schedule show`"] if (problem := self.problem()) else []
+        return [str(problem)] if (problem := self.problem()) else []
+
+    def removal_notices(self, member: Member) -> list[str]:
+        """Say whether the backups end with this member."""
+        if RECORD not in self._core.ledger.state.secrets:
+            return []
+        from daemon.backup.schedule.management import removal_notices
+
+        return removal_notices(self._core, member)
 
     async def archives(self) -> Archives:
         from daemon.backup.schedule.process import list_archives

@@ -22,6 +22,7 @@ SETTLE_MS = 15_000
 LOST_AFTER_MS = 15_000
 """A run counts as failed once its node has been seen down for this long."""
 RUN_MS_MAX = 72 * HOUR_MS
+SLOW_RUN_MS = 6 * HOUR_MS
 OVERDUE_MS = 15 * MINUTE_MS
 """A run that no node has claimed for this long is overdue, and counts as failed if a user asked for it."""
 LOOK_MS, WATCH_MS = MINUTE_MS, 3_000
@@ -123,6 +124,14 @@ def slot_after(schedule: Schedule, at_ms: int) -> int:
 
 def is_overdue(record: Record, now_ms: int) -> bool:
     return record.run is None and now_ms > record.due_ms + OVERDUE_MS
+
+
+def is_too_slow(record: Record, now_ms: int) -> bool:
+    """Return whether the run in progress has lasted for hours, and has kept the next one from starting."""
+    if record.run is None:
+        return False
+    started_ms = record.run.started_ms
+    return now_ms > max(started_ms + SLOW_RUN_MS, slot_after(record.schedule, started_ms) + OVERDUE_MS)
 
 
 def _line(record: Record, living: Collection[str], candidates: Sequence[str]) -> list[str]:

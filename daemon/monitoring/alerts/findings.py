@@ -10,14 +10,19 @@ from mesh.dataclass import dataclass
 NODE_DOWN, NO_QUORUM, MISSING_COPIES, DISK_FULL = "node-down", "no-quorum", "missing-copies", "disk-full"
 APP_FAILING, HIGH_5XX, CRON_FAILED = "app-failing", "high-5xx", "cron-failed"
 BACKUP_FAILED, DEPLOY_FAILED = "backup-failed", "deploy-failed"
+CERTIFICATE_FAILED, CERTIFICATE_EXPIRING = "certificate-failed", "certificate-expiring"
+SNAPSHOT_OVERDUE = "snapshot-overdue"
 
 CRITICAL, WARNING = "critical", "warning"
 
 Key = tuple[str, str]
 """A code and a subject."""
 
-INCOMPLETE = "the scheduled backup is incomplete"
-"""The start of the backup scheduler's message for an archive that lacks some data."""
+INCOMPLETE = "incomplete"
+"""The subject of the alert about an archive that lacks some data, so that a later failure is announced too."""
+
+PATIENT = 5
+"""The patience for work that falls behind while a machine is off or reboots, and is made up soon after its start."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +34,10 @@ class Finding:
     severity: str
     summary: str
     hint: str
+    patience: int = 1  # it must last this many times the usual time
+
+    def __str__(self) -> str:
+        return f"{self.summary}; {self.hint}"
 
     @property
     def key(self) -> Key:
@@ -81,7 +90,11 @@ class Timers:
 
     def lasting(self) -> list[Finding]:
         """Return the problems that deserve an alert, the critical ones first."""
-        found = [each for key, each in self.latest.found.items() if self._present_s[key] >= self._open_after_s]
+        found = [
+            each
+            for key, each in self.latest.found.items()
+            if self._present_s[key] >= self._open_after_s * each.patience
+        ]
         return sorted(found, key=lambda each: (each.severity != CRITICAL, each.key))
 
     def is_clearing(self, key: Key) -> bool:

@@ -11,6 +11,7 @@ from consensus.ledger.ledger_alerts import AlertRecord, for_alerts
 from daemon.base.clock import wall_ms
 from daemon.cluster.member_status import living_in
 from daemon.monitoring.alerts.alerter import LOOK_S_MAX, Alerter, Send, Situation, look_every_s
+from daemon.monitoring.alerts.findings import SNAPSHOT_OVERDUE
 from daemon.monitoring.alerts.observer import Observer
 from daemon.monitoring.export.items import Notice
 from daemon.monitoring.export.service import RECORD
@@ -56,6 +57,15 @@ class Monitor:
                     nursery.start_soon(self._send, send)
                 self._add_events()
                 await self._sleep.until(min(look_at, steps.again_at))
+
+    def warnings(self) -> list[str]:
+        """Return the status warnings about certificates and snapshots. After a boot, a late snapshot is normal."""
+        found = [str(each) for each in self.alerter.timers.lasting() if each.code == SNAPSHOT_OVERDUE]
+        if certificates := self._observer.certificate_problems():
+            from daemon.monitoring.alerts.certificate_rules import certificate_warnings
+
+            found += certificate_warnings(certificates)
+        return found
 
     async def _wake_on_changes(self) -> None:
         ledger, wait, known, settings = self._ledger, self._core.pulse.reader(), None, None

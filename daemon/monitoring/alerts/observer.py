@@ -65,6 +65,10 @@ class Observer:
             from daemon.monitoring.alerts.volume_rules import check_volumes
 
             check_volumes(seen, current_view(core))
+        if certificates := self.certificate_problems():
+            from daemon.monitoring.alerts.certificate_rules import check_certificates
+
+            check_certificates(seen, certificates)
         if state.hosted:
             from daemon.cluster.allowances import shortages
 
@@ -75,6 +79,15 @@ class Observer:
 
             check_postgres(seen, self._sources.postgres.health(), (each.key for each in state.alerts.records.values()))
         return seen
+
+    def certificate_problems(self) -> list[Finding]:
+        domains = self._sources.domains
+        if (authority := domains.authority()) is None:
+            return []
+        from daemon.monitoring.alerts.certificate_rules import certificate_problems
+
+        orders = self._core.ledger.state.domains.orders
+        return certificate_problems(wall_ms(), domains.certificates_in_use(), orders, authority.directory)
 
     def _facts(self, member: Member, own_conditions: tuple[str, ...]) -> rules.NodeFacts:
         core = self._core

@@ -145,12 +145,11 @@ def check_cron(seen: Observation, state: LedgerState, app: App) -> None:
             seen.add(Finding(CRON_FAILED, f"{app.name}/{job.name}", WARNING, summary, hint))
 
 
-def check_backup(seen: Observation, problem: str) -> None:
-    """Report a scheduled backup that has failed, is overdue or is incomplete."""
-    if problem:
-        hint = "run `freecloud backup schedule show`; the alert resolves at the next complete backup"
-        subject = "incomplete" if problem.startswith(INCOMPLETE) else ""  # so that a later failure is announced too
-        seen.add(Finding(BACKUP_FAILED, subject, WARNING, problem, hint))
+def check_backup(seen: Observation, problem: Finding | None) -> None:
+    """Report a scheduled backup that cannot run, has failed, is overdue or is incomplete."""
+    if problem is not None:
+        seen.add(problem)
+        seen.unsure.add((BACKUP_FAILED, INCOMPLETE))  # a more serious problem hides it
 
 
 def check_followed(seen: Observation, problems: Mapping[str, str]) -> None:

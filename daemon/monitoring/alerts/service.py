@@ -36,12 +36,15 @@ class AlertService:
         self.monitor = Monitor(self._core, self._exports, self._sources)
         await self.monitor.run()
 
+    def warnings(self) -> list[str]:
+        return self.monitor.warnings() if self.monitor else []
+
 
 def _is_needed(core: NodeCore, sources: AlertSources) -> bool:
     state = core.ledger.state
     if state.mesh is None or state.mesh.feature_level < ALERTS_LEVEL:
         return False
-    if state.volumes.apps or state.postgres.server is not None:
+    if state.volumes.apps or state.domains.orders or state.postgres.server is not None:
         return True
     if len(state.members) > 1 or state.apps or state.alerts.records or sources.census.lost or sources.backup_problem():
         return True

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
+from daemon.apps.domains.service import Domains
 from daemon.cluster.own_record import OwnRecord
 from daemon.edge.sleep.service import SleepService
 from daemon.postgres.service import PostgresService
@@ -15,11 +17,15 @@ from storage.maintenance.audit import ReplicaAudit
 from storage.maintenance.backlog import RepairBacklog
 from storage.objects.service import Files
 
+if TYPE_CHECKING:
+    from daemon.monitoring.alerts.findings import Finding
+
 
 @dataclass(frozen=True, slots=True)
 class AlertSources:
     census: ReplicaAudit
     debts: RepairBacklog
+    domains: Domains
     files: Files
     ingress: Ingress
     own_record: OwnRecord
@@ -27,5 +33,5 @@ class AlertSources:
     runner: Runner
     shards: Shards
     sleep: SleepService
-    backup_problem: Callable[[], str]
+    backup_problem: Callable[[], Finding | None]
     git_problems: Callable[[], dict[str, str]]

@@ -15,8 +15,8 @@ from cli.backup import catalog, disk_marker, operations, schedule_child, section
 from cli.backup.encryption import ArchiveKey
 from cli.backup.locations import Folder
 from cli.backup.schedule_child import Previous
+from daemon.backup.schedule.problems import Writer, find_problem
 from daemon.backup.schedule.records import Record, Schedule, Success
-from daemon.backup.schedule.runner import Runner
 from daemon.backup.schedule.timing import NEVER_MS, finished
 from daemon.monitoring.alerts import rules
 from daemon.monitoring.alerts.findings import Observation
@@ -54,9 +54,8 @@ class Runs:
         return away
 
     def alerts(self) -> list[tuple[str, str]]:
-        runner, seen = Runner(SimpleNamespace(identity=SimpleNamespace(node_id="n")), None), Observation()
-        runner._record = lambda: self.record
-        rules.check_backup(seen, runner.problem())
+        seen = Observation()
+        rules.check_backup(seen, find_problem(self.record, 0, Writer.RUNNING, str))
         return [(each.code, each.summary) for each in seen.found.values()]
 
 

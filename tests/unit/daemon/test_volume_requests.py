@@ -189,9 +189,44 @@ def test_the_alert_neither_opens_nor_resolves_while_the_nodes_state_is_unknown(m
         check_volumes(seen, mesh.view())
         return [each.severity for each in seen.found.values()], bool(seen.unsure)
 
+    mesh.snapshot()
     assert observe(MemberState.DOWN)[0] == ["critical"]
     assert observe(MemberState.UNKNOWN) == ([], True)
     assert observe(MemberState.ALIVE) == ([], False)
+
+
+def overdue(mesh):
+    seen = Observation()
+    check_volumes(seen, mesh.view())
+    return seen.found.get(("snapshot-overdue", "notes"))
+
+
+@pytest.mark.parametrize(("every", "minutes"), [("15m", 45), ("1m", 3), ("24h", 25 * 60)])
+def test_a_snapshot_is_overdue_until_the_next_one(mesh, every, minutes):
+    mesh.deploy(manifest(f"{{data: {{path: data, snapshots: {every}}}}}"))
+    first = overdue(mesh)
+    assert "data has none yet" in first.summary
+    mesh.snapshot()
+    mesh.wall_ms += minutes * 60_000
+    assert overdue(mesh) is None
+    mesh.wall_ms += 1000
+    late = overdue(mesh)
+    assert "overdue on n1: data was last saved at 2023-11-14T22:13:20Z" in late.summary
+    assert 1 < late.patience < first.patience, "the node gets time to make up for a night without power"
+    mesh.snapshot(reason=Reason.SCHEDULE)
+    assert overdue(mesh) is None
+
+
+def test_no_snapshot_is_overdue_on_a_node_that_is_down_or_without_a_schedule(mesh):
+    mesh.snapshot()
+    mesh.wall_ms += 86_400_000
+    assert overdue(mesh)
+    mesh.down(ONE)
+    check_volumes(seen := Observation(), mesh.view())
+    assert overdue(mesh) is None and ("snapshot-overdue", "notes") in seen.unsure
+    mesh.machines[ONE].state = MemberState.ALIVE
+    mesh.deploy(manifest("{data: {path: data, snapshots: off}}"))
+    assert overdue(mesh) is None
 
 
 def test_a_reported_problem_and_an_exceeded_size_give_warnings(mesh):

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from cli.commands.deploy_progress import follow_rollout
+from cli.commands.deploy_progress import add_page_check_flag, follow_rollout
 from cli.options import client_of
 from cli.project.app_secrets import read_env_files
 from daemon.client import segment
@@ -33,10 +33,12 @@ def configure_set(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--env-file", action="append", metavar="FILE", help=summary)
     parser.add_argument("--remove-secret", action="append", metavar="NAME", help="remove this secret of the app")
     parser.add_argument("--plan", action="store_true", help="show what would change, and change nothing")
+    add_page_check_flag(parser)
 
 
 def configure_unset(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("keys", nargs="+", metavar="KEY", help="a key of app.yaml, or a section such as autoscale")
+    add_page_check_flag(parser)
 
 
 def set_settings(options: argparse.Namespace) -> int:

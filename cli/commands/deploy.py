@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cli import output
 from cli.commands.deploy_git import add_git_flags, deploy_url, is_git_deploy
-from cli.commands.deploy_progress import follow_rollout
+from cli.commands.deploy_progress import add_page_check_flag, follow_rollout
 from cli.options import client_of, common, read_text
 from cli.project.app_secrets import read_env_files, set_app_secrets
 from cli.project.container_manifest import apply_flags, container_keys, is_container_file
@@ -62,6 +62,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     parser.add_argument(
         "--refresh-packages", action="store_true", help="take the newest versions that `packages` and `versions` allow"
     )
+    add_page_check_flag(parser)
     parser.add_argument("--plan", action="store_true", help="show the planned changes without deploying")
     parser.add_argument(
         "--provider", metavar="NAME", help="publish a static site at vercel or netlify instead of in the mesh"

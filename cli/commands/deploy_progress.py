@@ -20,6 +20,16 @@ if TYPE_CHECKING:
 OUTPUT_LINES_KEPT = 200
 
 
+def add_page_check_flag(parser: argparse.ArgumentParser) -> None:
+    summary = "keep the new release even if its front page fails, where that of the running one works"
+    parser.add_argument("--no-page-check", action="store_true", help=summary)
+
+
+def with_page_check(options: argparse.Namespace, request: dict[str, Any]) -> dict[str, Any]:
+    """Add `--no-page-check` to a request, but only if it was given, because an older node refuses the field."""
+    return request | {"no_page_check": True} if getattr(options, "no_page_check", False) else request
+
+
 def follow_rollout(options: argparse.Namespace, client: Client, path: str, request: dict[str, Any]) -> int:
     """Send a request that creates a release, follow its rollout, and return the exit code."""
     progress = output.Progress()
@@ -28,7 +38,7 @@ def follow_rollout(options: argparse.Namespace, client: Client, path: str, reque
     shown = ""
     streamed: deque[str] = deque(maxlen=OUTPUT_LINES_KEPT)
     try:
-        for event in client.lines("POST", path, body=request):
+        for event in client.lines("POST", path, body=with_page_check(options, request)):
             final = event
             if event["urls"]:
                 _adapt_urls(options, event)

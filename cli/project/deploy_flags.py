@@ -19,7 +19,7 @@ EXCLUDED = {
     "--dockerfile": ("--provider", "--refresh-packages"),
     "--compose": ("--manifest", "--process", "--port", "--provider", "--refresh-packages"),
     "--detect": ("--manifest", "--provider"),
-    "--provider": ("--build", "--port"),
+    "--provider": ("--build", "--port", "--no-page-check"),
 }
 
 

@@ -23,6 +23,7 @@ from scheduler.manifest.app_secrets import with_app_secrets
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.planning.eviction import has_only_failed
 from scheduler.planning.model import shares_lease
+from scheduler.planning.rollout import is_on_trial
 from scheduler.runtimes.messages import ReplicaPlan
 
 if TYPE_CHECKING:
@@ -110,7 +111,8 @@ def plan_in(state: LedgerState, assignment: Assignment) -> ReplicaPlan:
         raise MissingError(f"release {assignment.release} is missing from the cluster state")
     manifest = with_app_secrets(decode_manifest(release.manifest), state.secrets)
     plan = plan_of(assignment, release)
-    return replace(plan, secrets=manifest.secrets, domains=_health_hosts(state, plan))
+    front_page = manifest.origin.front_page if is_on_trial(state.apps.get(release.app), release) else ""
+    return replace(plan, secrets=manifest.secrets, domains=_health_hosts(state, plan), front_page=front_page)
 
 
 def _health_hosts(state: LedgerState, plan: ReplicaPlan) -> tuple[str, ...]:

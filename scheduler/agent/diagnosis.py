@@ -23,6 +23,9 @@ INSTALL_FILES = (*PYTHON_FILES, *NODE_FILES)
 NOT_EXECUTABLE, NOT_FOUND = 126, 127
 """Exit statuses of a POSIX shell."""
 
+WARM_UP_S = 60.0
+"""A front page may fail for this long while its app seems idle. Only a container's default deadline is longer."""
+
 EPHEMERAL_PORT_FIRST = 32_768
 NAME_CHARACTERS_MAX = 30
 CAUSE_CHARACTERS_MAX = 106
@@ -56,6 +59,7 @@ class Cause:
     crash: bool = False  # the app ended by itself; several in a row are the release's fault
     explained: bool = False  # `text` says more than the exit status
     before_run: bool = False  # the node could not get as far as starting the command
+    patience_s: float = 0.0  # it is not certain before it has lasted this long
 
 
 def children_out_of_memory(count: int, oom_message: str) -> str:
@@ -141,6 +145,11 @@ def explain_status(path: str, status: int, host: str) -> Cause | None:
     if status == 400:
         return Cause(f"{asked}; allow the host {host} (Django: ALLOWED_HOSTS)", True, explained=True)
     return None
+
+
+def explain_front_page(text: str, status: int) -> Cause:
+    """Judge a failure of the front page. With 503 an app says that it will recover, so it gets until the deadline."""
+    return Cause(text, certain=status != 503, explained=True, patience_s=WARM_UP_S)
 
 
 def advise_on_database(owner: str, lines: Sequence[str], *, is_managed: bool) -> str:

@@ -17,6 +17,7 @@ from scheduler.runtimes.runtime import RunExit
 from scheduler.runtimes.shim_memory import descendants
 
 LOG_LINES_MAX, LOG_BYTES_MAX = 300, 64 * 1024
+OUTPUT_LINES = 10
 WAITING_SHARE = 0.1
 
 
@@ -31,6 +32,12 @@ def diagnose_exit(plan: ReplicaPlan, ended: RunExit, log: Path, work: Path, was_
 def diagnose_no_connection(shim_pid: int, owner: int | None, port: int) -> Cause | None:
     """Explain why the processes under this shim refuse connections to their port."""
     return explain_no_connection(port, listening_addresses(shim_pid, owner))
+
+
+def last_output_ms(log: Path) -> int:
+    """Return the time of the app's last line of output, or 0."""
+    records, _ = read_tail(log, OUTPUT_LINES, LOG_BYTES_MAX)
+    return max((each.at_ms for each in records if each.stream != "freecloud"), default=0)
 
 
 def cpu_seconds(shim_pid: int) -> float:

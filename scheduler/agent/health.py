@@ -29,6 +29,7 @@ class Failure:
     text: str
     status: int = 0  # of the response, if there was one
     refused: bool = False  # nothing listens on the port
+    is_front_page: bool = False  # the health check passed, but the front page failed
 
 
 class Probe(Protocol):
@@ -83,7 +84,7 @@ class HealthProbe:
             try:
                 sock, address = await socket_for(self._port)
                 with sock:
-                    await _connect(sock, address)
+                    await connect(sock, address)
                     is_connected = True
                     if self._path:
                         return await _get(sock, self._path, headers)
@@ -111,7 +112,7 @@ async def _wait_accepted(sock: socket.socket) -> None:
     sock.recv(1)  # raises if the listening socket was closed with the connection still queued
 
 
-async def _connect(sock: socket.socket, address: tuple[str, int]) -> None:
+async def connect(sock: socket.socket, address: tuple[str, int]) -> None:
     sock.setblocking(False)
     with suppress(BlockingIOError):
         sock.connect(address)

@@ -435,6 +435,8 @@ class Replica:
             report=self._tell,
             was_paused=self._was_paused,
             own_probe=self._own_probe,
+            log=self._log,
+            front_page=lambda: self.plan.front_page and self._around.front_page(self.plan),
         )
 
         async with trio.open_nursery() as nursery:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 
 import trio
 
@@ -10,7 +11,7 @@ from gossip.record import ReplicaHealth
 from mesh.loop.sleep import Sleep
 from mesh.machine import BEAT_S, on_beat
 from scheduler.agent import evidence
-from scheduler.agent.diagnosis import Cause, children_out_of_memory, explain_status
+from scheduler.agent.diagnosis import Cause, children_out_of_memory, explain_front_page, explain_status
 from scheduler.agent.health import Failure, HealthProbe, Probe
 from scheduler.agent.health_gate import START_S_MAX, HealthGate
 from scheduler.agent.start_record import CRASHES_MAX, STUCK_S, IdleTimer, StartRecord
@@ -36,6 +37,9 @@ INSPECT_AFTER_S = 1.0
 HINT_AFTER_IDLE_S, HINT_AFTER_S = 3.0, 45.0
 """A mere guess at the mistake is shown only once the app does not seem to be loading."""
 
+WATCH_EVERY_S = 0.5
+"""The interval at which an app's activity is measured while its checks are suspended."""
+
 ACCEPT_S_MAX = 15.0
 """Gunicorn and other pre-fork servers open their port before they load the app, so a connection succeeds even if the
 app is about to crash. For this long, a new replica without a health path must also accept the connection."""
@@ -60,6 +64,8 @@ class RunMonitor:
         report: Called with each change of health or reason.
         was_paused: Returns whether the app has been paused for a snapshot since a time. A check then does not count.
         own_probe: Returns the probe that replaces connections to the port, if there is one, given its timeout.
+        log: The replica's log. A run that prints to it is not stuck.
+        front_page: Returns the URL that must work before the run is healthy, or "". See `Origin.front_page`.
     """
 
     def __init__(
@@ -74,11 +80,14 @@ class RunMonitor:
         report: Callable[[ReplicaHealth, str], None],
         was_paused: Callable[[float], bool] = lambda since: False,
         own_probe: Callable[[float], Probe | None] = lambda timeout_s: None,
+        log: Path | None = None,
+        front_page: Callable[[], str] = lambda: "",
     ) -> None:
         self._plan, self._run, self._port, self._owner = plan, run, port, owner
         self._starts = starts
         self._report = report
         self._was_paused = was_paused
+        self._log, self._front_page = log, front_page
         self._began = trio.current_time()
         self._slowdown = slowdown(node_quota().cpus)
         self._own_probe = own_probe(plan.health.timeout_s * self._slowdown)
@@ -87,6 +96,8 @@ class RunMonitor:
         self._host = plan.domains[0] if plan.domains else f"{plan.app}.localhost"
         self._has_command = plan.container is not None and bool(plan.container.health_command)
         self._idle = IdleTimer()
+        self._stuck_on = ""  # the problem that the app had while it was idle without checks
+        self._watched_at = self._began
         self._health, self._reason = ReplicaHealth.STARTING, ""
         self._kills = ""
         self.healthy_since: float | None = None
@@ -144,6 +155,10 @@ class RunMonitor:
             is_starting = gate.health is ReplicaHealth.STARTING
             asked_at = trio.current_time()
             failure = await probe.check(must_accept=is_starting and asked_at < self._accept_until)
+            if failure is None and is_starting and (url := self._front_page()):
+                from scheduler.agent.health_page import PAGE_S, check_front_page
+
+                failure = await check_front_page(self._port, url, PAGE_S * self._slowdown)
             if failure is not None and self._was_paused(asked_at):
                 await trio.sleep(check.interval_s)
                 continue
@@ -160,25 +175,50 @@ class RunMonitor:
 
     async def _explain(self, failure: Failure | None) -> str | None:
         """Return why a starting run failed its check, and condemn the release if the run is stuck on a mistake."""
-        age_s, shim_pid = trio.current_time() - self._began, self._run.facts.shim_pid
+        age_s, stuck_on, self._stuck_on = trio.current_time() - self._began, self._stuck_on, ""
         if failure is None or age_s < INSPECT_AFTER_S:
             return failure.text if failure else None
-        cause: Cause | None = explain_status(self._plan.health.path, failure.status, self._host)
-        if failure.refused and isinstance(self._port, ContainerPort):
-            from scheduler.agent.container_checks import diagnose_no_connection
-
-            cause = await diagnose_no_connection(*self._port)
-        elif failure.refused and isinstance(self._port, int):
-            cause = await trio.to_thread.run_sync(evidence.diagnose_no_connection, shim_pid, self._owner, self._port)
-        cpu_s = await trio.to_thread.run_sync(evidence.cpu_seconds, shim_pid) if cause else 0.0
-        idle_s = self._idle.observe(trio.current_time(), cause.text if cause else "", cpu_s * self._slowdown)
-        if cause is None:
+        if (cause := await self._diagnose(failure)) is None:
+            self._idle.observe(trio.current_time(), "", 0.0)
             return failure.text
-        if cause.certain and idle_s >= STUCK_S:
-            self._starts.condemn(cause.text)
-            self._report(ReplicaHealth.STARTING, cause.text)
+        idle_s, now = await self._measure(self._idle, cause.text), trio.current_time()
+        if cause.certain and now - self._idle.problem_since >= max(STUCK_S, cause.patience_s * self._slowdown):
+            if idle_s >= STUCK_S or stuck_on == cause.text:
+                self._starts.condemn(cause.text)
+                self._report(ReplicaHealth.STARTING, cause.text)
+            elif not failure.refused and now - self._watched_at >= STUCK_S and await self._is_idle_unchecked():
+                self._stuck_on = cause.text  # it may have become ready meanwhile, so the next check decides
         is_likely = cause.certain or idle_s >= HINT_AFTER_IDLE_S or age_s >= HINT_AFTER_S
         return cause.text if is_likely else failure.text
+
+    async def _diagnose(self, failure: Failure) -> Cause | None:
+        if failure.is_front_page:
+            return explain_front_page(failure.text, failure.status)
+        if not failure.refused:
+            return explain_status(self._plan.health.path, failure.status, self._host)
+        if isinstance(self._port, ContainerPort):
+            from scheduler.agent.container_checks import diagnose_no_connection
+
+            return await diagnose_no_connection(*self._port)
+        shim_pid = self._run.facts.shim_pid
+        return await trio.to_thread.run_sync(evidence.diagnose_no_connection, shim_pid, self._owner, self._port)
+
+    async def _measure(self, timer: IdleTimer, problem: str) -> float:
+        """Give a timer the run's CPU time and output so far, and return the idle time."""
+        cpu_s = await trio.to_thread.run_sync(evidence.cpu_seconds, self._run.facts.shim_pid)
+        output_ms = await trio.to_thread.run_sync(evidence.last_output_ms, self._log) if self._log else 0
+        return timer.observe(trio.current_time(), problem, cpu_s * self._slowdown, output_ms)
+
+    async def _is_idle_unchecked(self) -> bool:
+        """Suspend the checks to see whether the app does anything else than answer and log them."""
+        timer = IdleTimer()
+        await trio.sleep(WATCH_EVERY_S)  # for the last check's log line
+        await self._measure(timer, "unchecked")
+        while True:
+            await trio.sleep(WATCH_EVERY_S)
+            if not 0 < (idle_s := await self._measure(timer, "unchecked")) < STUCK_S:
+                self._watched_at = trio.current_time()
+                return idle_s >= STUCK_S
 
     def _set(self, health: ReplicaHealth, reason: str) -> None:
         if health is ReplicaHealth.HEALTHY and self.healthy_since is None:

@@ -119,8 +119,7 @@ class Runner:
         if source is None:
             assert ledger is not None, "a runner needs a ledger or another source of assignments"
             source = LedgerAssignments(config.node_id, ledger)
-        self._me, self._source = config.node_id, source
-        self._drain_s = config.drain_s
+        self._me, self._source, self._drain_s = config.node_id, source, config.drain_s
         self._ledger = ledger
         self._folders = folders
         self._on_change = on_change
@@ -154,6 +153,7 @@ class Runner:
             rng=rng,
             volumes=volumes,
             images=images,
+            front_page=self._front_page,
         )
         self._runs = None if ledger is None else OneOffRunner(config.node_id, ledger, self._around, source.plan_for)
         self._early = EarlyBuilds(self._around, source.plan_for)
@@ -284,6 +284,13 @@ class Runner:
     def context(self) -> ReplicaContext:
         """The runtime, sandbox and limits that this node's runs share."""
         return self._around
+
+    def _front_page(self, plan: ReplicaPlan) -> str:
+        """Return the replica's `front_page` as of now. The plan that it started with outlasts its rollout."""
+        if (assignment := self._assigned().get(plan.replica_id)) is not None:
+            with suppress(FreecloudError):  # its release is gone, so the replica is about to stop
+                return self._source.plan_for(assignment).front_page
+        return plan.front_page
 
     def _entitled(self) -> float:
         """Return when the lease was last confirmed. A node that is marked out renews nothing."""

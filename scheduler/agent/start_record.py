@@ -26,8 +26,8 @@ _STAGES = (
 
 STUCK_S = 6.0
 BUSY_CORES = 0.05
-"""A run is stuck once it has shown the same mistake for `STUCK_S` while using less CPU than this. An app that opens a
-metrics port early, or answers 404 while it loads, is busy meanwhile."""
+"""A run is stuck once it has shown the same mistake for `STUCK_S` while printing nothing and using less CPU than this.
+An app that opens a metrics port early, or answers 404 while it loads, is busy meanwhile."""
 
 
 class StartRecord:
@@ -100,15 +100,19 @@ def problem_of(report: ReplicaReport) -> str:
 
 
 class IdleTimer:
-    """Detects a stuck app start, by timing how long the app shows the same problem while using almost no CPU."""
+    """Detects a stuck app start, by timing how long the app shows the same problem and does nothing."""
 
     def __init__(self) -> None:
         self._problem = ""
         self._since = self._cpu_s = 0.0
+        self._output_ms = 0
+        self.problem_since = 0.0
 
-    def observe(self, now: float, problem: str, cpu_s: float) -> float:
-        """Record the problem ("" for none) and the run's CPU time so far, and return the idle time."""
+    def observe(self, now: float, problem: str, cpu_s: float, output_ms: int = 0) -> float:
+        """Record the problem ("" for none), the run's CPU time and when it last printed. Return the idle time."""
+        if problem != self._problem:
+            self.problem_since = now
         is_busy = cpu_s - self._cpu_s > BUSY_CORES * max(now - self._since, STUCK_S)
-        if not problem or problem != self._problem or is_busy:
-            self._problem, self._since, self._cpu_s = problem, now, cpu_s
+        if not problem or problem != self._problem or is_busy or output_ms != self._output_ms:
+            self._problem, self._since, self._cpu_s, self._output_ms = problem, now, cpu_s, output_ms
         return now - self._since

@@ -9,23 +9,21 @@ from __future__ import annotations
 import socket
 from contextlib import suppress
 from typing import NamedTuple
-from urllib.parse import quote, urlsplit
+from urllib.parse import urlsplit
 
 import trio
 
 from mesh.http.http1 import ResponseReader
 from mesh.http.limits import HttpLimits
-from mesh.http.messages import Endpoints, Framing, PeerGone, ResponseHead, Signal
-from mesh.http.responses import encode_request
+from mesh.http.messages import Endpoints, PeerGone, ResponseHead, Signal
 from mesh.http.streams import ByteStream, SocketByteStream
 from scheduler.ingress.ingress import Ingress
+from scheduler.ingress.page_requests import page_request
 from scheduler.ingress.routes import Target
 
 BODY_BYTES_MAX = 16 * 1024
 BODY_S = 0.5
 """The wait for the body of an error. Other bodies are not read."""
-
-HEADERS = ((b"user-agent", b"freecloud-deploy"), (b"accept", b"text/html,*/*"), (b"connection", b"close"))
 
 
 class Page(NamedTuple):
@@ -37,16 +35,13 @@ class Page(NamedTuple):
 
 async def request_page(ingress: Ingress, target: Target, url: str) -> Page:
     """Send a GET request with this URL's scheme, host and path to a replica. The caller sets a deadline."""
-    parts = urlsplit(url)
-    path = quote(f"{parts.path or '/'}?{parts.query}".removesuffix("?"), safe="%/?:@!$&'()*+,;=[]")
-    request = encode_request("GET", path.encode(), quote(parts.netloc, safe=":[]").encode(), HEADERS, Framing.NONE, 0)
     ours, theirs = socket.socketpair()
     with ours, theirs:
         async with trio.open_nursery() as nursery:
-            endpoints = Endpoints(parts.scheme, ("127.0.0.1", 0))
+            endpoints = Endpoints(urlsplit(url).scheme, ("127.0.0.1", 0))
             nursery.start_soon(ingress.private_copy(target).serve_tunnel, SocketByteStream(theirs), endpoints)
             stream = SocketByteStream(ours)
-            await stream.send_all(request)
+            await stream.send_all(page_request(url))
             page = await _read_page(stream)
             nursery.cancel_scope.cancel()
     return page

@@ -241,6 +241,7 @@ class Origin:
     is_change: bool = False  # made by `apps set` or `apps unset`, from the source of the release that it replaces
     replaces: int = 0  # the release that was current
     replicas_before: int | None = None
+    front_page: str = added(30, "")  # a URL that worked before this release; its rollout needs it to work too
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from consensus.ledger.ledger_entries import SetApp
-from consensus.ledger.records import App, Assignment, MemberStatus, ReleaseState
+from consensus.ledger.records import App, Assignment, MemberStatus, Release, ReleaseState
 from gossip.record import ReplicaHealth
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
@@ -223,6 +223,14 @@ def failed(app: App, manifest: Manifest, cause: str, *, can_return: bool) -> Set
     if manifest.rollout.rollback and can_return:
         after = replace(after, current=app.previous_stable)
     return SetApp(app.current, after)
+
+
+def is_on_trial(app: App | None, release: Release) -> bool:
+    """Return whether a release has yet to prove itself: it is in its first rollout, or that has ended without it."""
+    if app is None or app.previous_stable == release.number:
+        return False
+    is_first_rollout = app.state is ReleaseState.ROLLING and app.changed_ms == release.created_ms
+    return app.current != release.number or is_first_rollout
 
 
 def early_failure(view: ClusterView, wish: PlacementRequest, replicas: Sequence[Replica]) -> str:

@@ -110,6 +110,7 @@ class ReplicaPlan:
     memory_use: MemoryUse = added(30, MemoryUse.STATED)
     memory_reserved_bytes: int = added(30, 0)
     replaces: str = added(30, "")  # the replica on this node that must end before this one starts
+    front_page: str = added(30, "")  # `Origin.front_page`, until the release is stable
 
     @property
     def memory_limit_bytes(self) -> int:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import field, replace
 from typing import TYPE_CHECKING
 
@@ -41,9 +41,17 @@ DEPLOY = schema(
     dirty="boolean",
     author="string",
     subject="string",
+    no_page_check="boolean",
 )
 CHANGE = schema(
-    (), set="object", unset="string[]", remove="string[]", secrets="object", remove_secrets="string[]", base="integer"
+    (),
+    set="object",
+    unset="string[]",
+    remove="string[]",
+    secrets="object",
+    remove_secrets="string[]",
+    base="integer",
+    no_page_check="boolean",
 )
 
 DEPLOY_ENTRY_TIMEOUT_S = 30.0
@@ -67,6 +75,8 @@ class Deployment:
     refresh: bool = False  # choose its packages again
     commit: Commit = field(default_factory=Commit)
     guard: Callable[[], None] | None = None  # called for each draft; it may refuse the deploy
+    front_page: str | None = None  # see `create_release`
+    has_snapshot: bool = False  # the caller has just saved its volumes
 
 
 def described_commit(author: str, subject: str, repository: str = "") -> Commit:
@@ -74,6 +84,11 @@ def described_commit(author: str, subject: str, repository: str = "") -> Commit:
     lines = (text.partition("\n")[0][:COMMIT_CHARACTERS_MAX] for text in (author, subject))
     author, subject = ("".join(char if char.isprintable() else " " for char in line).strip() for line in lines)
     return Commit(author, subject, repository)
+
+
+def front_page_in(request: Mapping[str, object]) -> str | None:
+    """Return the `front_page` for `create_release` that a request's field `no_page_check` stands for."""
+    return "" if request.get("no_page_check") else None
 
 
 async def deploy_app(call: Call) -> Lines[DeployLine]:
@@ -85,6 +100,7 @@ async def deploy_app(call: Call) -> Lines[DeployLine]:
     unedited = wanted.get("unedited_manifest")
     commit = described_commit(wanted.get("author") or "", wanted.get("subject") or "")
     deployment = Deployment(wanted["manifest"], wanted.get("bundle"), images, unedited, origin, refresh, commit)
+    deployment = replace(deployment, front_page=front_page_in(wanted))
     first = await first_draft(call, deployment)  # a mistake is a plain 400, not a line in a stream
     return Lines(lambda emit: deploy(call, deployment, first, emit))
 
@@ -140,6 +156,8 @@ async def deploy(call: Call, deployment: Deployment, draft: Draft, emit: Emit[De
             bundle=bundle,
             stored=deployment.images,
             refresh=deployment.refresh,
+            front_page=deployment.front_page,
+            has_snapshot=deployment.has_snapshot,
         )
 
 
@@ -204,8 +222,14 @@ async def create_release(
     bundle: str | None = None,
     stored: Sequence[str] = (),
     refresh: bool = False,
+    front_page: str | None = None,
+    has_snapshot: bool = False,
 ) -> None:
-    """Create a release and follow it. Without `bundle`, it gets the source of the release that it replaces."""
+    """Create a release and follow it. Without `bundle`, it gets the source of the release that it replaces.
+
+    Args:
+        front_page: The URL that must work for the rollout to succeed, or "". By default, the running release is asked.
+    """
     from daemon.api.apps.app_settings import change_documents
 
     services, name = call.services, draft.manifest.name
@@ -220,8 +244,9 @@ async def create_release(
         changes = change_documents(services.ledger.state, draft.base, draft.manifest, call.principal)
         lock_id = await lock_packages(services, draft.manifest, emit, refresh=refresh)
         source = await _source(services, draft, bundle, emit)
-        if not attempt and (owner := draft.manifest.volume_app or name) in services.ledger.state.volumes.apps:
-            await _save_volumes(services, name, owner, emit)
+        draft = await _with_front_page(services, draft, front_page)
+        if not attempt and not has_snapshot:
+            await _save_volumes(services, name, draft.manifest.volume_app or name, emit)
         if draft.manifest.uses_postgres:
             from daemon.api.apps.app_postgres import open_postgres
 
@@ -247,6 +272,15 @@ async def create_release(
     await revoke_unused_databases(services, name)
 
 
+async def _with_front_page(services: Services, draft: Draft, url: str | None) -> Draft:
+    if url is None and draft.base is not None:
+        from daemon.api.apps.front_page import page_to_keep
+
+        url = await page_to_keep(services, draft.manifest)
+    origin = replace(draft.manifest.origin, front_page=url or "")
+    return replace(draft, manifest=replace(draft.manifest, origin=origin))
+
+
 async def _claim_domains(call: Call, draft: Draft, effect: str = "") -> None:
     """Take the draft's domains, or refuse the deploy if another app has taken one since the draft was checked."""
     ledger, manifest = call.services.ledger, draft.manifest
@@ -269,6 +303,8 @@ def volume_notices(services: Services, draft: Draft) -> list[str]:
 
 
 async def _save_volumes(services: Services, name: str, owner: str, emit: Emit[DeployLine]) -> None:
+    if owner not in services.ledger.state.volumes.apps:
+        return
     from daemon.api.apps.volumes_hooks import needs_snapshot, snapshot_before_release
 
     if not needs_snapshot(services, owner):

@@ -1,22 +1,28 @@
-"""Requests the front page of a release that has become healthy, and explains an error in the response."""
+"""Requests an app's front page before and after a deploy, and explains an error in the response."""
 
 from __future__ import annotations
 
 import json
 import re
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
-from urllib.parse import urljoin, urlsplit
+from urllib.parse import urlsplit
 
 import trio
 
-from consensus.ledger.records import Assignment
+from consensus.ledger.records import Assignment, ReleaseState
 from daemon.api.apps.app_logs import replica_tails
 from daemon.api.apps.deploy_logs import SEARCHED_LINES, exception_line, readable
 from daemon.api.services import Services
+from daemon.api.views import app_urls
+from mesh.errors import FreecloudError
 from mesh.http.remote_urls import is_local_host
+from scheduler.ingress.page_requests import REDIRECTS_MAX, location_of
 from scheduler.ingress.probe import Page, request_page
 from scheduler.ingress.routes import Target
+from scheduler.manifest.manifest import AppKind, Manifest
+from scheduler.planning.model import serving_release
 
 ROUTE_S = 2.0
 """The wait for this node's routes to list a replica of the release."""
@@ -24,7 +30,9 @@ ROUTE_S = 2.0
 RESPONSE_S = 5.0
 """The time for the front page, including its redirects."""
 
-REDIRECTS_MAX = 3
+WAKE_S = 30.0
+"""The wait for an app that is scaled to zero to start."""
+
 LOG_DELAY_S = 0.3
 """Some servers log an error only after they have sent the response."""
 
@@ -41,6 +49,50 @@ _HOST_CHECKS = (
     (rb"^Host not permitted", "permitted_hosts of Sinatra's host_authorization"),
 )
 """The text with which a framework rejects a Host header, and the setting that lists the allowed ones."""
+
+
+async def page_to_keep(services: Services, manifest: Manifest) -> str:
+    """Return the URL of the app's front page if it works now, and this next release must serve it too; else ""."""
+    state, name = services.ledger.state, manifest.name
+    app = state.apps.get(name)
+    if app is None or manifest.kind is not AppKind.WEB or manifest.health.path or not manifest.rollout.rollback:
+        return ""
+    current, stable = services.scheduler.manifest_of(name), serving_release(app)
+    dropped = set(current.domains) - set(manifest.domains)
+    urls = [url for url in app_urls(services, name) if urlsplit(url).hostname not in dropped]
+    if not stable or not (url := next((each for each in urls if urlsplit(each).path == "/"), "")):
+        return ""
+    if current.scales_to_zero and not app.replicas and not state.runs.is_stopped(name):
+        with trio.move_on_after(WAKE_S), suppress(FreecloudError):  # one that cannot start has no page to keep
+            async with services.connector.connect(name, current.network.port):
+                pass
+    if (works := await page_works(services, name, stable, url)) is not None:
+        return url if works else ""
+    route = services.ingress.routes.apps.get(name)
+    is_resting = state.runs.is_stopped(name) or (route is not None and bool(route.sleeping))
+    return current.origin.front_page if is_resting or app.state is ReleaseState.ROLLING else ""
+
+
+async def page_works(services: Services, app: str, release: int, url: str) -> bool | None:
+    """Return whether a release serves this URL, or None if it has no healthy replica to ask."""
+    placed = [each for each in services.ledger.state.assignments.values() if (each.app, each.release) == (app, release)]
+    if (target := await _ready_target(services, placed) if placed else None) is None:
+        return None
+    return await is_working(url, partial(request_page, services.ingress, target))
+
+
+async def is_working(front_page: str, request: Callable[[str], Awaitable[Page]]) -> bool:
+    """Follow a page's redirects within the app, and return whether they end in a status that a working app may have."""
+    url = front_page
+    with trio.move_on_after(RESPONSE_S):
+        for _ in range(1 + REDIRECTS_MAX):
+            page = await request(url)
+            if page.head.status == 400 or page.head.status >= 500 or _host_setting(page) or _ingress_title(page):
+                return False
+            if not (url := location_of(page.head, url)).startswith(front_page):
+                break
+        return True
+    return False
 
 
 async def front_page_warning(services: Services, placed: Sequence[Assignment], urls: Sequence[str]) -> str:
@@ -92,7 +144,7 @@ async def check_page(
             page = await request(url)
         if page is None:
             return f"{_quoted(url)} did not respond within {RESPONSE_S:g} s; see `freecloud apps logs {app}`"
-        if not (location := _location(page, url)):
+        if not (location := location_of(page.head, url)):
             cause = await _cause(app, url, page, last_error)
             return cause and f"{_quoted(url)} returns {page.head.status}; {cause}"
         if location == url and page.head.header(b"set-cookie") is None:
@@ -102,17 +154,6 @@ async def check_page(
             return _https_warning(url, location, urls, has_proxy=has_proxy)
         url = location
     return ""
-
-
-def _location(page: Page, url: str) -> str:
-    """Return the absolute URL that a response redirects to, or "" if there is no valid one."""
-    location = page.head.header(b"location")
-    if location is None or not 300 <= page.head.status < 400:
-        return ""
-    try:
-        return urljoin(url, location.decode(errors="replace"))
-    except ValueError:
-        return ""
 
 
 def _https_warning(url: str, location: str, urls: Sequence[str], *, has_proxy: bool) -> str:
@@ -132,10 +173,8 @@ def _https_warning(url: str, location: str, urls: Sequence[str], *, has_proxy: b
 async def _cause(app: str, url: str, page: Page, last_error: Callable[[], Awaitable[str]]) -> str:
     """Return the likely cause of an error. Return "" for a status that a working app may have, such as 401 or 404."""
     status, host, logs = page.head.status, urlsplit(url).hostname, f"`freecloud apps logs {app}`"
-    if status in (400, 403):
-        for pattern, setting in _HOST_CHECKS:
-            if re.search(pattern, page.body):
-                return f"add {host!r} to {setting}"
+    if setting := _host_setting(page):
+        return f"add {host!r} to {setting}"
     if status == 400:
         return f"if the app checks the Host header, add {host!r} to its list (ALLOWED_HOSTS in Django); see {logs}"
     if status < 500:
@@ -147,6 +186,12 @@ async def _cause(app: str, url: str, page: Page, last_error: Callable[[], Awaita
     if b"<h1>Server Error (500)</h1>" in page.body:
         return f"with DEBUG off, Django writes the error to {logs} only if LOGGING has a console handler"
     return f"see {logs}"
+
+
+def _host_setting(page: Page) -> str:
+    """Return the setting that lists an app's hosts if the response rejects the request's host, or else ""."""
+    checks = _HOST_CHECKS if page.head.status in (400, 403) else ()
+    return next((setting for pattern, setting in checks if re.search(pattern, page.body)), "")
 
 
 def _ingress_title(page: Page) -> str:

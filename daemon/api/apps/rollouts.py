@@ -42,8 +42,8 @@ FOLLOW_MARGIN_S = 60.0
 """A deploy that does not change any more is followed for the rollout's own deadline and this much more: the leader ends
 it, unless there is none."""
 
-_UNEXPLAINED = re.compile(r"(?:exit|exited with) status [1-9]\d*(?: \(|;|$)")
-"""A failure of which the node knows only the exit status. The command's own error is added to the deploy's message."""
+_UNEXPLAINED = re.compile(r"(?:exit|exited with) status [1-9]\d*(?: \(|;|$)|the front page ")
+"""A failure of which the node knows only the exit or HTTP status. The app's own error is added to the message."""
 
 
 def deploy_line(
@@ -210,6 +210,16 @@ class _Rollout:
         warning = await front_page_warning(self._services, placed, urls_from_elsewhere(urls, self._host) or urls)
         return [warning] if warning else []
 
+    async def _fallback(self, app: App, is_held: bool) -> str:
+        """Wait for the release that the app has returned to, and say whether it serves."""
+        from daemon.api.apps.serving import why_down
+
+        if await why_down(self._services, app.name, wait=False):
+            await self._emit(deploy_line(app.name, self._release, f"waiting for release {app.current} to run again"))
+        if problem := await why_down(self._services, app.name, self._manifest.origin.front_page):
+            return f"rolled back to release {app.current}, which is down too: {problem}"
+        return f"release {app.current} keeps serving" if is_held else f"rolled back to release {app.current}"
+
     async def _outcome(self, app: App) -> DeployLine:
         services, release = self._services, self._release
         if app.current > release:
@@ -255,7 +265,7 @@ class _Rollout:
         warnings += self._database_advice(log)
         if app.current != release:
             is_held = self._release_run() is not None and not self._tried
-            kept = f"release {app.current} keeps serving" if is_held else f"rolled back to release {app.current}"
+            kept = await self._fallback(app, is_held)
             return deploy_line(app.name, release, f"{why}; {kept}", "rolled-back", log=log, debts=warnings)
         kept = (
             "not rolled back, because app.yaml sets rollback: false"

@@ -13,6 +13,7 @@ from daemon.api.apps.deploys import (
     DEPLOY_ENTRY_TIMEOUT_S,
     check_draft,
     create_release,
+    front_page_in,
     require_mounts,
     volume_notices,
 )
@@ -42,6 +43,7 @@ class _Request:
     secrets: Mapping[str, str]
     remove_secrets: Sequence[str]
     base: int | None  # the release that the caller has seen
+    front_page: str | None
 
 
 async def change_settings(call: Call) -> Lines[DeployLine]:
@@ -50,7 +52,11 @@ async def change_settings(call: Call) -> Lines[DeployLine]:
 
     if request.secrets or request.remove_secrets:
         return Lines(lambda emit: _release_with_secrets(call, request, first, emit))
-    return Lines(lambda emit: create_release(call, first, lambda: _draft(call, request), emit))
+    return Lines(lambda emit: _release(call, request, first, emit))
+
+
+async def _release(call: Call, request: _Request, first: Draft, emit: Emit[DeployLine]) -> None:
+    await create_release(call, first, lambda: _draft(call, request), emit, front_page=request.front_page)
 
 
 async def _release_with_secrets(call: Call, request: _Request, first: Draft, emit: Emit[DeployLine]) -> None:
@@ -75,7 +81,7 @@ async def _release_with_secrets(call: Call, request: _Request, first: Draft, emi
 
     await store.stage(name, values, removed=request.remove_secrets, deadline=change_deadline(services))
     try:
-        await create_release(call, first, lambda: _draft(call, request), relay)
+        await _release(call, request, first, relay)
     except FreecloudError as error:
         if not is_created and not isinstance(error, OutcomeUnknown):
             with suppress(FreecloudError):  # the first error matters more, and `secrets list` shows them as pending
@@ -120,7 +126,7 @@ async def _read(call: Call) -> _Request:
     check_names([*secrets, *remove_secrets])
     if both := [name for name in remove_secrets if name in secrets]:
         raise UsageError(f"the secret {both[0]} cannot be both set and removed")
-    return _Request(values, unset, remove, secrets, remove_secrets, body.get("base"))
+    return _Request(values, unset, remove, secrets, remove_secrets, body.get("base"), front_page_in(body))
 
 
 async def _first_draft(call: Call, request: _Request) -> Draft:

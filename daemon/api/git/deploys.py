@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from daemon.api.access.app_tokens import for_app, require_own_app
 from daemon.api.apps.app_limits import has_left_repository
-from daemon.api.apps.deploys import Deployment, deploy, described_commit, first_draft, follow_release
+from daemon.api.apps.deploys import Deployment, deploy, described_commit, first_draft, follow_release, front_page_in
 from daemon.api.apps.rollouts import deploy_line
 from daemon.api.body import json_of
 from daemon.api.git.follows import check_poll, require_git
@@ -41,6 +41,7 @@ class _Request:
     refresh: bool
     follow: bool
     poll_s: int | None
+    front_page: str | None
     secrets: Mapping[str, str] = field(repr=False)
 
 
@@ -56,7 +57,7 @@ async def deploy_repository(call: Call) -> Lines[DeployLine]:
         raise UsageError("field 'poll_s' needs 'follow'")
     check_poll(poll_s)
     await require_git(call.services)
-    request = _Request(source, name, refresh, follow, poll_s, strings_of(wanted, "secrets"))
+    request = _Request(source, name, refresh, follow, poll_s, front_page_in(wanted), strings_of(wanted, "secrets"))
     if call.principal.app:
         _check_own_repository(call, request)
     return Lines(lambda emit: _deploy(call, request, emit))
@@ -96,7 +97,7 @@ async def _deploy(call: Call, request: _Request, emit: Emit[DeployLine]) -> None
         await emit(deploy_line(shown, None, f"packing commit {commit[:SHORT]}"))
         prepared = await prepare(services, checkout, source, request.name, request.secrets)
     await emit(deploy_line(shown, None, f"packing commit {commit[:SHORT]}", output=prepared.notes))
-    deployment = replace(_deployment(source, commit, prepared), refresh=request.refresh)
+    deployment = replace(_deployment(source, commit, prepared), refresh=request.refresh, front_page=request.front_page)
     must_follow = request.follow
 
     async def follow_once_created(line: DeployLine) -> None:

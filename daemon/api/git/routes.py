@@ -41,6 +41,7 @@ DEPLOY = schema(
     refresh_packages="boolean",
     follow="boolean",
     poll_s="integer",
+    no_page_check="boolean",
 )
 CHANGE = schema((), paused="boolean", poll_s="integer", new_webhook_secret="boolean")
 CREDENTIAL = schema(("url",), url="string", username="string", token="string")

@@ -75,3 +75,27 @@ def test_a_deploy_warns_of_a_front_page_that_fails_and_still_succeeds(mesh, app,
     assert f"warning: {url} returns 502; the last error in `freecloud apps logs {app.name}` is: " in done.err
     assert "KeyError: 'MISSING_KEY'" in done.err
     assert app.one.client.get("/v1/ingress")["requests"] == before
+
+
+def test_a_release_whose_front_page_fails_never_replaces_one_that_works(mesh, app, tmp_path):  # noqa: F811
+    (tmp_path / "src" / "app.py").write_text(PROGRAM)
+    health = {"interval": "500ms"}
+    worked(app.deploy("fine", health=health))
+    (old,) = (each["id"] for each in app.until_settled(1, 1))
+    app.until_answered(old)
+    answers = set()
+    with app.one.begin("deploy", "--manifest", app.manifest("broken", health=health)) as deploy:
+
+        def is_held_back():
+            answers.add(app.ask())
+            return any("the front page gets no valid response" in each["detail"] for each in app.placed())
+
+        wait_until("the new replica fails its check", is_held_back)
+        deploy.kill()
+    done = app.apps("set", "rollout.deadline=2s")
+    assert (done.status, "rolled back to release 1" in done.err) == (1, True), done.err
+    assert answers | {app.ask()} == {(200, old)}
+
+    assert "returns 502" in app.apps("set", "env.MODE=broken", "--no-page-check").err
+    app.until_settled(1, 4)
+    worked(app.apps("set", "env.OTHER=1"))  # the front page of release 4 fails too

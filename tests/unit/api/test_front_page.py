@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from daemon.api.apps.deploy_logs import exception_line
-from daemon.api.apps.front_page import check_page
+from daemon.api.apps.front_page import check_page, is_working
 from scheduler.ingress.probe import BODY_BYTES_MAX, request_page
 from scheduler.ingress.public_names import PublicNames
 from scheduler.ingress.routes import AppMatch, RouteTable, Scaling
@@ -151,3 +151,21 @@ async def test_a_probe_reads_little_and_leaves_no_trace_in_the_nodes_ingress():
 )
 def test_the_last_logged_error_is_found_among_other_output(lines, expected):
     assert exception_line([LogLine(0, "stderr", text, False) for text in lines]) == expected
+
+
+@pytest.mark.parametrize(
+    ("answer", "works"),
+    [
+        (page(200), True),
+        (page(404), True),
+        (page(302, location="https://login.invalid/"), True),
+        (page(400), False),
+        (page(403, b"Blocked hosts: web.localhost"), False),
+        (page(500), False),
+        (page(503), False),
+    ],
+)
+async def test_only_a_front_page_that_works_binds_the_next_release(answer, works):
+    async with field_of() as field:
+        await field.replica(ONE, answer)
+        assert await is_working(URL, partial(request_page, field.ingress, ONE)) is works

@@ -58,7 +58,7 @@ async def test_a_small_cpu_quota_extends_the_time_limits(monkeypatch, cpus, fact
     async def never_connects(*_) -> None:
         await trio.sleep_forever()
 
-    monkeypatch.setattr("scheduler.agent.health._connect", never_connects)
+    monkeypatch.setattr("scheduler.agent.health.connect", never_connects)
     monkeypatch.setattr(run_monitor, "INSPECT_AFTER_S", 1000)
     monkeypatch.setattr(run_monitor, "node_quota", lambda: Quota(cpus))
     health = HealthCheck(path="/", interval_s=1.0, timeout_s=1.0, healthy_after=1, unhealthy_after=3)

@@ -301,6 +301,8 @@ PRINTED: dict[str, Any] = {
     "projects list": projects.Projects,
     "projects show": projects.Project,
     "projects logs": projects.ProjectLogLine,
+    "projects rollback": projects.ProjectLine,
+    "projects rollback --dry-run": projects.ProjectRollback,
     "projects rm": projects.ProjectRemoved,
     "images list": image_store.StoredImages,
     "images prune": image_store.ImagesPruned,

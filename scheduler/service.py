@@ -264,14 +264,8 @@ class Scheduler:
         except MissingError as error:  # asked of the ledger: this node's copy may not know the app yet
             raise _no_app(app) from error
 
-    async def rollback(self, app: str, to: int | None, *, deadline: float) -> int:
-        """Make an earlier release current again; the last stable one if none is named. Returns its number."""
-        known = self._app(app)
-        target = known.previous_stable if to is None else to
-        if target == known.current:
-            raise RefusedError(f"app {app} is already running release {target}", code="app.current")
-        if target == 0:
-            raise MissingError(f"app {app} has no earlier stable release", hint="choose a release with --to RELEASE")
+    def check_rollback(self, app: str, target: int) -> Manifest:
+        """Refuse a release that cannot become current again, and otherwise return its manifest."""
         if (app, target) not in self._ledger.state.releases:
             raise MissingError(
                 f"release {target} of app {app} not found",
@@ -288,7 +282,23 @@ class Scheduler:
         check_shared_database(self._ledger.state, manifest)
         check_binding(self._ledger.state, manifest)
         self._check_not_moving(manifest)
+        return manifest
+
+    async def rollback(self, app: str, to: int | None, *, is_final: bool = False, deadline: float) -> int:
+        """Make an earlier release current again; the last stable one if none is named. Returns its number.
+
+        Args:
+            is_final: Keep that release even if it fails, because the present one must not run again.
+        """
+        known = self._app(app)
+        target = known.previous_stable if to is None else to
+        if target == known.current:
+            raise RefusedError(f"app {app} is already running release {target}", code="app.current")
+        if target == 0:
+            raise MissingError(f"app {app} has no earlier stable release", hint="choose a release with --to RELEASE")
+        manifest = self.check_rollback(app, target)
         stable = known.current if known.state is ReleaseState.STABLE else known.previous_stable
+        stable = target if is_final else stable
         wished = replace(
             known, current=target, previous_stable=stable, state=ReleaseState.ROLLING, reason="rolled back manually"
         )

@@ -1,4 +1,4 @@
-"""`freecloud projects`: list and inspect compose projects, follow their logs, and remove them."""
+"""`freecloud projects`: list and inspect compose projects, follow their logs, roll them back, and remove them."""
 
 from __future__ import annotations
 
@@ -29,6 +29,12 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     logs.add_argument(
         "--lines", type=int, default=100, metavar="N", help="number of recent lines per replica (default: 100)"
     )
+    summary = "return all services and their data to the state before the last update"
+    back = _named(place, "rollback", summary, roll_back, "freecloud projects rollback blog --dry-run")
+    back.add_argument("--to", type=int, metavar="N", help="the checkpoint (default: the one before the last update)")
+    back.add_argument("--keep-data", action="store_true", help="return only the releases and variables")
+    back.add_argument("--dry-run", "--plan", action="store_true", help="show what would be lost, and all checkpoints")
+    back.add_argument("-y", "--yes", action="store_true", help="do not ask")
     summary = "remove all apps of a project; their volumes stay"
     removal = _named(place, "rm", summary, remove_project, "freecloud projects rm blog --dry-run")
     removal.add_argument("--dry-run", "--plan", action="store_true", help="show what would be deleted; change nothing")
@@ -106,6 +112,12 @@ def show_logs(options: argparse.Namespace) -> int:
             source = entry["replica"] or f"{entry['app']} on {entry['node']}"  # a replica's id begins with its app
             output.line(entry["text"], mark=f"{entry['at']} {source}")
     return 0
+
+
+def roll_back(options: argparse.Namespace) -> int:
+    from cli.compose import rollback
+
+    return rollback.roll_back(options)
 
 
 def remove_project(options: argparse.Namespace) -> int:

@@ -11,7 +11,7 @@ from cli import output
 from cli.app_states import state_name
 from cli.commands.app_ports import print_published_by_app
 from cli.commands.app_urls import loopback_warning, usable_urls
-from cli.commands.deploy_progress import OUTPUT_LINES_KEPT, unseen_lines
+from cli.commands.deploy_progress import OUTPUT_LINES_KEPT, unseen_lines, with_page_check
 from daemon.client import Client
 from mesh.errors import FailedError
 
@@ -60,13 +60,19 @@ def _plan_notes(options: argparse.Namespace, plan: ProjectPlan) -> list[str]:
     return notes + [f"would remove {app}" for app in plan["orphans"] if options.prune]
 
 
-def follow_project(options: argparse.Namespace, client: Client, request: dict[str, Any]) -> int:
+def follow_project(
+    options: argparse.Namespace,
+    client: Client,
+    request: dict[str, Any],
+    path: str = "/v1/projects",
+    way_back: str = "to return all services and their data to the state before this update",
+) -> int:
     """Send the request, print its progress and its outcome, and return the exit code."""
     printer = _Printer()
     line: ProjectLine
     last: ProjectLine | None = None
     try:
-        for line in client.lines("POST", "/v1/projects", body=request):
+        for line in client.lines("POST", path, body=with_page_check(options, request)):
             last = line
             _adapt_urls(options, line)
             if options.json:
@@ -76,9 +82,12 @@ def follow_project(options: argparse.Namespace, client: Client, request: dict[st
     finally:
         printer.progress.end()
     if last is None or last["outcome"] is None:
-        raise FailedError("the daemon did not report the result of the deploy", hint="see `freecloud projects list`")
+        raise FailedError("the daemon did not report the result", hint="see `freecloud projects list`")
     if not options.json:
         _report(last)
+        if command := last.get("rollback"):
+            output.note(f"{way_back}, run:")
+            output.note(f"  {command}", as_is=True)
     return 0 if last["outcome"] == "healthy" else 1
 
 

@@ -12,6 +12,7 @@ from daemon.apps.domains.certificates import ACCOUNT_KEY
 from daemon.apps.domains.certificates import PREFIX as CERTIFICATE
 from daemon.apps.git.service import CREDENTIAL as GIT_CREDENTIAL
 from daemon.apps.git.service import FOLLOW as GIT_FOLLOW
+from daemon.apps.projects import CHECKPOINTS_PREFIX as PROJECT_CHECKPOINTS
 from daemon.apps.projects import LOCK_PREFIX as PROJECT_LOCK
 from daemon.backup import MARKER
 from daemon.files.cdn.service import PREFIX as PUBLIC_BUCKET
@@ -57,6 +58,7 @@ TREATMENTS = {
     SCHEDULE: Treatment.LEFT_OUT,  # a copy would prune the backups of the original
     MARKER: Treatment.LEFT_OUT,
     PROJECT_LOCK: Treatment.LEFT_OUT,  # it lasts only as long as a deploy
+    PROJECT_CHECKPOINTS: Treatment.LEFT_OUT,  # they name snapshots, and a backup has only the newest content
     RESTORED_LOGIN: Treatment.LEFT_OUT,  # each restore sets these again
 }
 

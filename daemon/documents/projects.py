@@ -55,7 +55,7 @@ class ProjectPlan(TypedDict):
 
 
 class ServiceResult(TypedDict):
-    """The state in which a deploy left one service."""
+    """The state in which a deploy or a rollback left one service."""
 
     service: str  # Name in the compose file
     app: str  # Name of its app
@@ -67,7 +67,7 @@ class ServiceResult(TypedDict):
 
 
 class ProjectLine(TypedDict):
-    """One progress line of a project's deploy. The last line has the outcome."""
+    """One progress line of a project's deploy or rollback. The last line has the outcome."""
 
     project: str  # Project name
     text: str  # Progress message
@@ -78,6 +78,44 @@ class ProjectLine(TypedDict):
     notes: list[str]  # Ignored keys and other things to know, one sentence each
     warnings: list[str]  # Problems, one sentence each
     access: NotRequired[list[str]]  # Who can reach each web app; only in the last line, if an ingress is open
+    rollback: NotRequired[str]  # After a failed deploy or a rollback, the command that returns to the state before it
+
+
+class ProjectCheckpoint(TypedDict):
+    """The saved releases, variables and volumes of a project."""
+
+    number: int  # Value for a rollback's `to`
+    created_at: str  # Time when it was taken (ISO 8601, UTC)
+    before: Literal["deploy", "rollback"]  # The change that followed it
+
+
+class RolledBackService(TypedDict):
+    """What a project's rollback does with one app."""
+
+    app: str  # App name
+    action: Literal["keep", "roll-back", "remove", "stop"]  # An app that is newer is removed or stopped
+    release: int  # Its current release
+    to: int | None  # Its release in the checkpoint; null if the app is newer
+
+
+class RestoredVolumes(TypedDict):
+    """The volumes of one app that a project's rollback restores."""
+
+    app: str  # App that owns them
+    volumes: list[str]  # Their names
+    snapshot: int  # Number of the snapshot
+
+
+class ProjectRollback(TypedDict):
+    """A preview of a project's rollback."""
+
+    name: str  # Project name
+    checkpoint: ProjectCheckpoint  # The one to return to
+    checkpoints: list[ProjectCheckpoint]  # All that are kept, newest first
+    services: list[RolledBackService]  # Sorted by app
+    volumes: list[RestoredVolumes]  # Empty with `keep_data`
+    losses: list[str]  # What is undone or removed, one sentence each
+    warnings: list[str]  # What cannot be brought back, one sentence each
 
 
 class ProjectSummary(TypedDict):

@@ -104,6 +104,11 @@ class AppSecrets:
         wanted = _values(newest)
         return sorted(name for name in newest if active.get(name) != wanted.get(name))
 
+    def compose_values(self, app: str) -> dict[str, str]:
+        """Return the values that the app's stable release has from a compose file."""
+        active = self._active(app, self._records(app))
+        return {name: each.value for name, each in active.items() if each.origin == FROM_COMPOSE}
+
     def would_change(self, app: str, values: Mapping[str, str], since_ms: int) -> bool:
         """Check whether `stage_compose` would give the next release other values than the stable one started with.
 
@@ -150,6 +155,10 @@ class AppSecrets:
     async def stage_compose(self, app: str, values: Mapping[str, str], *, deadline: float) -> None:
         """Give the app's next release these values in place of all earlier ones from a compose file."""
         await self._stage(app, lambda records: _from_compose(records, values), deadline)
+
+    async def restore_compose(self, app: str, values: Mapping[str, str], *, deadline: float) -> None:
+        """Give every release these values in place of those from a compose file, and drop all pending ones."""
+        await self._change(app, lambda records: {MAIN: _live(_from_compose({MAIN: records[MAIN]}, values))}, deadline)
 
     async def _stage(self, app: str, wanted: Callable[[Records], Variables], deadline: float) -> None:
         def staged(records: Records) -> Records:

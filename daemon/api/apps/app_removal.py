@@ -11,6 +11,7 @@ from daemon.api.services import Services
 from daemon.api.views import app_document
 from daemon.apps.domains.ownership import custom_domains
 from daemon.apps.git.service import FOLLOW
+from daemon.apps.projects import CHECKPOINTS_PREFIX
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.apps import AppRemoved, RemovalEffects
 from daemon.secrets.app_secrets import AppSecrets, remove_app_secrets
@@ -28,6 +29,7 @@ async def remove_app(services: Services, name: str) -> AppRemoved:
     await services.ledger.read_barrier(deadline=deadline)
     removed = describe_removal(services, name)
     await _end_automatic_deploys(services, name, deadline)
+    await _forget_project(services, name, deadline)
     await services.scheduler.remove(name, deadline=deadline)
     try:
         if any(secret.startswith(bucket_secret(name, "")) for secret in services.ledger.state.secrets):
@@ -51,6 +53,17 @@ async def _end_automatic_deploys(services: Services, name: str, deadline: float)
     for entry in entries:
         with suppress(MissingError):  # removed meanwhile
             await services.ledger.propose(entry, deadline=deadline)
+
+
+async def _forget_project(services: Services, name: str, deadline: float) -> None:
+    """Delete a project's checkpoints, which hold the values of its variables, along with its last app."""
+    state, container = services.ledger.state, services.scheduler.manifest_of(name).container
+    if container is not None and (record := CHECKPOINTS_PREFIX + container.project) in state.secrets:
+        from daemon.apps.projects.members import members_of
+
+        if members_of(state, container.project).keys() == {name}:
+            with suppress(MissingError):  # removed meanwhile
+                await services.ledger.propose(RemoveSecret(record), deadline=deadline)
 
 
 def describe_removal(services: Services, name: str, *, along_with: Collection[str] = ()) -> AppRemoved:

@@ -3,28 +3,37 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from dataclasses import replace
 from functools import partial
 
 import trio
 
 from daemon.api.apps.app_removal import remove_app
+from daemon.api.apps.front_page import page_to_keep
+from daemon.api.apps.serving import why_down
 from daemon.api.operations import Call
+from daemon.api.projects.checkpoints import (
+    describe_project,
+    mark_success,
+    rollback_command,
+    snapshot_project,
+    store_checkpoint,
+)
 from daemon.api.projects.imports import import_folder, upload_from_bundle
-from daemon.api.projects.management import lock_of, published_ports
+from daemon.api.projects.management import lock_of
 from daemon.api.projects.plans import CheckedProject, about, check_project
 from daemon.api.projects.releases import Preparation, Prepared, keep_service, release_service
+from daemon.api.projects.reports import ProjectReport
 from daemon.api.projects.requests import ProjectRequest, read_request
-from daemon.api.views import app_summary
-from daemon.apps.projects.schedule import Schedule, Step
+from daemon.apps.projects.checkpoints import Checkpoint
+from daemon.apps.projects.members import all_projects
+from daemon.apps.projects.schedule import Schedule, Step, predecessors
 from daemon.documents.apps import DeployLine
-from daemon.documents.projects import ProjectLine, ServiceResult, ServiceState
+from daemon.documents.projects import ProjectLine, ServiceState
 from daemon.edge.gateway.exposure import access_note, unchosen_exposure
 from daemon.web.answers import Emit, Lines
 from mesh.errors import FreecloudError, UsageError
 from mesh.rpc.failures import sole_error
-
-PEER_WARNING = "it uses "
-"""Begins a warning about another service, which may be out of date by the end of the deploy."""
 
 
 async def deploy_project(call: Call) -> Lines[ProjectLine]:
@@ -57,40 +66,78 @@ class _ProjectDeploy:
         self._request = request
         self._project = project
         self._emit = emit
-        self._writing = trio.Lock()
-        self._has_waited = False
-        self._states: dict[str, tuple[ServiceState, str]] = {}  # by app, with the cause of a failure
-        self._warnings: dict[str, list[str]] = {}  # by service
-        self._notes: list[str] = []
+        self._report = ProjectReport(call.services, project, emit)
+        self._checkpoint: Checkpoint | None = None
+        self._unsaved: list[tuple[str, str]] = []  # services, each with a warning about its checkpoint
+        self._failed_at: dict[str, float] = {}  # by service, the time of its rollback
 
     async def run(self) -> None:
         with ExitStack() as held:
             if self._request.bundle is not None:
                 held.enter_context(self._services.bundles.holding(self._request.bundle))
-            last = await lock_of(self._services, self._project).run(partial(self._deploy, held), self._on_wait)
+            last = await lock_of(self._services, self._project).run(partial(self._deploy, held), self._report.on_wait)
         await self._emit(last)
-
-    async def _on_wait(self) -> None:
-        if not self._has_waited:
-            self._has_waited = True
-            await self._say("waiting for another deploy or removal of this project")
 
     async def _deploy(self, held: ExitStack) -> ProjectLine:
         checked, prepared = await Preparation(self._call, self._request, held, self._emit_for).run()
         _check_folders(self._request, checked)
-        self._notes = checked.notes
+        self._report.notes = checked.notes
+        if any(each.is_changed for each in prepared.values()):
+            prepared = await self._with_front_pages(await self._save(checked, prepared))
         await self._import_folders(prepared)
         await self._prune([app for app in checked.orphans if any(each.giver == app for each in checked.handovers)])
         if is_healthy := await self._release_all(checked, prepared):
             await self._prune(checked.orphans if self._request.prune else [])
+            await self._mark_success()
+        await self._check_fallbacks(prepared)
         return self._last_line(checked, is_healthy)
+
+    async def _save(self, checked: CheckedProject, prepared: dict[str, Prepared]) -> dict[str, Prepared]:
+        """Take the checkpoint, because any service may migrate the data of another. A failure only warns."""
+        services, project, report = self._services, self._project, self._report
+        app_of = {service: each.app for service, each in checked.apps.items()}
+        after = {app_of[name]: [app_of[each] for each in names] for name, names in predecessors(checked.after).items()}
+        checkpoint = await describe_project(services, project, after)
+        apps = {*app_of.values(), *all_projects(services.ledger.state).get(project, ())}
+        volumes, warnings = await snapshot_project(services, apps, report.say)
+        service_of = {app: service for service, app in app_of.items()}
+        self._unsaved = [(service_of.get(app, report.service_of(app)), text) for app, text in warnings.items()]
+        for service, warning in self._unsaved:
+            await report.say(f"warning: {warning}", service)
+        try:
+            if checkpoint.apps:
+                self._checkpoint = await store_checkpoint(services, project, replace(checkpoint, volumes=volumes))
+                await report.say(f"saved the present state as checkpoint {self._checkpoint.number}")
+        except FreecloudError as error:
+            self._unsaved.append((project, f"`freecloud projects rollback` cannot undo this deploy: {error}"))
+        return {
+            service: replace(each, has_snapshot=(each.manifest.volume_app or each.planned.app) in volumes)
+            for service, each in prepared.items()
+        }
+
+    async def _with_front_pages(self, prepared: dict[str, Prepared]) -> dict[str, Prepared]:
+        """Find the front pages that work now. One service's release may break that of the next."""
+        if not self._request.checks_pages:
+            return prepared
+        return prepared | {
+            service: replace(each, front_page=await page_to_keep(self._services, each.manifest))
+            for service, each in prepared.items()
+            if each.is_changed
+        }
+
+    async def _mark_success(self) -> None:
+        try:
+            if self._checkpoint is not None:
+                await mark_success(self._services, self._project, self._checkpoint.number)
+        except FreecloudError as error:
+            self._report.warn(self._project, f"the checkpoints do not record that this deploy succeeded: {error}")
 
     async def _import_folders(self, prepared: dict[str, Prepared]) -> None:
         for service, each in prepared.items():
             for wanted in each.planned.imports:
 
                 async def show(text: str, service: str = service, folder: str = wanted.folder) -> None:
-                    await self._say(f"importing {folder}: {text}" if text else f"importing {folder}", service)
+                    await self._report.say(f"importing {folder}: {text}" if text else f"importing {folder}", service)
 
                 try:
                     if (upload := self._request.uploads.get(wanted.folder)) is None:
@@ -99,18 +146,20 @@ class _ProjectDeploy:
                     warnings = await import_folder(self._services, wanted, upload, each.manifest, show)
                 except (FreecloudError, BaseExceptionGroup) as error:
                     raise about(each.planned, sole_error(error)) from error
-                self._warnings.setdefault(wanted.folder, []).extend(warnings)
+                self._report.warn(wanted.folder, *warnings)
                 volume = f"{wanted.app}/{wanted.volume}"
-                self._notes.append(f"imported {wanted.folder} into the volume {volume}; the folder is not read again")
+                self._report.notes.append(
+                    f"imported {wanted.folder} into the volume {volume}; the folder is not read again"
+                )
 
     async def _prune(self, apps: list[str]) -> None:
         for app in apps:
-            if app not in self._states and app in self._services.ledger.state.apps:
-                await self._say(f"removing {app}")
+            if app not in self._report.states and app in self._services.ledger.state.apps:
+                await self._report.say(f"removing {app}")
                 removed = await remove_app(self._services, app)
-                self._states[app] = "removed", ""
+                self._report.states[app] = "removed", ""
                 for volume in (f"{app}/{name}" for name in removed["effects"]["volumes"]):
-                    self._notes.append(f"kept the volume {volume}; `freecloud volumes rm {volume}` deletes it")
+                    self._report.notes.append(f"kept the volume {volume}; `freecloud volumes rm {volume}` deletes it")
 
     async def _release_all(self, checked: CheckedProject, prepared: dict[str, Prepared]) -> bool:
         """Deploy the services as the schedule allows. Return whether all succeeded."""
@@ -124,11 +173,13 @@ class _ProjectDeploy:
         send, receive = trio.open_memory_channel[None](len(prepared))
 
         async def attempt(service: str) -> None:
-            state, _ = self._states[prepared[service].planned.app] = await self._release(prepared[service])
+            state, _ = self._report.states[prepared[service].planned.app] = await self._release(prepared[service])
             if state not in ("failed", "rolled-back"):
                 schedule.succeed(service, trio.current_time(), is_new=state == "healthy")
-            elif missed := schedule.fail(service, trio.current_time()):
-                await self._say(f"it may need {', '.join(sorted(missed))}, and is tried again after that", service)
+            elif missed := schedule.fail(service, self._failed_at.pop(service, trio.current_time())):
+                await self._report.say(
+                    f"it may need {', '.join(sorted(missed))}, and is tried again after that", service
+                )
             await send.send(None)
 
         async with trio.open_nursery() as nursery:
@@ -145,6 +196,9 @@ class _ProjectDeploy:
 
         async def emit(line: DeployLine) -> None:
             lines[:] = [line]
+            app = self._services.ledger.state.apps.get(planned.app)
+            if app is not None and line["release"] and app.current < line["release"]:  # the last line comes later
+                self._failed_at.setdefault(planned.service, trio.current_time())
             await self._emit_for(planned.service)(line)
 
         try:
@@ -155,70 +209,43 @@ class _ProjectDeploy:
         except (FreecloudError, BaseExceptionGroup) as error:
             return "failed", str(sole_error(error))
         outcome, text = lines[0]["outcome"], lines[0]["text"].removeprefix(f"{planned.app}: ")
-        told_once = (PEER_WARNING, *([lines[0]["exposure"]["warning"]] if "exposure" in lines[0] else []))
-        self._warnings[planned.service] = [each for each in lines[0]["warnings"] if not each.startswith(told_once)]
+        told_once = lines[0]["exposure"]["warning"] if "exposure" in lines[0] else None
+        self._report.warnings[planned.service] = []  # those of a first attempt
+        self._report.warn(planned.service, *(each for each in lines[0]["warnings"] if each != told_once))
         if outcome == "healthy":
             return "completed" if planned.must_complete else "healthy", ""
         if outcome == "stopped" and not planned.must_complete:
             return "stopped", ""
         return "rolled-back" if outcome == "rolled-back" else "failed", text
 
+    async def _check_fallbacks(self, prepared: dict[str, Prepared]) -> None:
+        """Report a service as failed if the release that it was rolled back to is down."""
+        for each in prepared.values():
+            state, detail = self._report.states.get(app := each.planned.app, ("", ""))
+            if state == "rolled-back" and await why_down(self._services, app, each.front_page, wait=False):
+                self._report.states[app] = "failed", detail
+                cure = f"see `freecloud apps logs {app}`"
+                self._report.warn(each.planned.service, f"it is down, and the deploy may have changed its data; {cure}")
+
     def _last_line(self, checked: CheckedProject, is_healthy: bool) -> ProjectLine:
-        apps = {service: each.app for service, each in checked.apps.items()}
-        failed = [name for name, app in apps.items() if self._states.get(app, ("",))[0] in ("failed", "rolled-back")]
+        report, apps = self._report, {service: each.app for service, each in checked.apps.items()}
+        failed = [name for name, app in apps.items() if report.states.get(app, ("",))[0] in ("failed", "rolled-back")]
         skipped = f"left alone, because {', '.join(failed)} failed"
-        results = [self._result(service, app, skipped) for service, app in apps.items()]
+        results = [report.result(service, app, skipped) for service, app in apps.items()]
         if self._request.prune:
-            results += [self._result(app.removeprefix(f"{self._project}-"), app, skipped) for app in checked.orphans]
-        line = self._line("all services are deployed" if is_healthy else f"the deploy of {', '.join(failed)} failed")
-        line["outcome"], line["services"], line["notes"] = "healthy" if is_healthy else "failed", results, self._notes
-        line["warnings"] = [
-            f"{name}: {text}" for name, texts in self._warnings.items() for text in dict.fromkeys(texts)
-        ]
+            results += [report.result(report.service_of(app), app, skipped) for app in checked.orphans]
+        for service, warning in self._unsaved:
+            report.warn(service, warning)
+        text = "all services are deployed" if is_healthy else f"the deploy of {', '.join(failed)} failed"
+        line = report.last_line(text, results, is_healthy=is_healthy)
+        if self._checkpoint is not None and not is_healthy:
+            line["rollback"] = rollback_command(self._project, self._checkpoint.first)
+            line["text"] += f"; `{line['rollback']}` returns all services and their data to the state before"
         if (exposure := unchosen_exposure(self._services)) and exposure["apps"]:
             line["warnings"].append(exposure["warning"])
         if access := [note for app in apps.values() if (note := access_note(self._services, app))]:
             line["access"] = access
         return line
 
-    def _result(self, service: str, app: str, skipped: str) -> ServiceResult:
-        state, detail = self._states.get(app, ("skipped", skipped))
-        result: ServiceResult
-        result = {
-            "service": service,
-            "app": app,
-            "state": state,
-            "release": None,
-            "detail": detail,
-            "urls": [],
-            "published": [],
-        }
-        if app in self._services.ledger.state.apps:
-            summary, warnings = app_summary(self._services, app), self._warnings.setdefault(service, [])
-            result["release"], result["urls"] = summary["release"], summary["urls"]
-            result["published"] = published_ports(self._services, app)
-            warnings += [each for each in summary["warnings"] if not each.startswith(PEER_WARNING)]
-            if state == "stopped":
-                warnings.append(f"it is stopped; start it with `freecloud apps start {app}`")
-            elif state == "unchanged" and summary["healthy"] < summary["replicas"]:
-                warnings.append(f"it is unchanged, but has too few healthy replicas; see `freecloud apps why {app}`")
-        return result
-
-    def _line(self, text: str, service: str | None = None, deploy: DeployLine | None = None) -> ProjectLine:
-        return {
-            "project": self._project,
-            "text": f"{service or self._project}: {text}",
-            "service": service,
-            "deploy": deploy,
-            "outcome": None,
-            "services": [],
-            "notes": [],
-            "warnings": [],
-        }
-
-    async def _say(self, text: str, service: str | None = None, deploy: DeployLine | None = None) -> None:
-        async with self._writing:
-            await self._emit(self._line(text, service, deploy))
-
     def _emit_for(self, service: str) -> Emit[DeployLine]:
-        return lambda line: self._say(line["text"].removeprefix(f"{line['app']}: "), service, line)
+        return lambda line: self._report.say(line["text"].removeprefix(f"{line['app']}: "), service, line)

@@ -40,6 +40,8 @@ class Prepared:
     bundle: str  # only its `files`, so that a change of other files does not restart it
     is_changed: bool
     text: str = field(repr=False)  # its app.yaml, with the id of the project's folder
+    front_page: str = ""  # see `create_release`; it is tried before any service changes
+    has_snapshot: bool = False  # the deploy has tried to save its volumes
 
 
 class Preparation:
@@ -166,6 +168,7 @@ async def release_service(call: Call, prepared: Prepared, emit: Emit[DeployLine]
     planned, container = prepared.planned, prepared.manifest.container
     assert container is not None
     deployment = Deployment(prepared.text, prepared.bundle, [image.digest for image in container.images])
+    deployment = replace(deployment, front_page=prepared.front_page, has_snapshot=prepared.has_snapshot)
     draft = await draft_deployment(call, deployment)
     deadline = change_deadline(call.services)
     await app_secrets_of(call.services).stage_compose(planned.app, planned.secrets, deadline=deadline)

@@ -40,6 +40,7 @@ class ProjectRequest:
     images: Mapping[str, list[str]]  # digests by service, for images that the client has built
     prune: bool
     folder_ids: tuple[str, ...]  # those that the project's folder may have; a new release records the first
+    checks_pages: bool = True
 
 
 async def read_request(call: Call) -> ProjectRequest:
@@ -75,7 +76,8 @@ async def read_request(call: Call) -> ProjectRequest:
         project, private = await services.bundles.with_archive(bundle, read)
     images = {service: digests.split(",") for service, digests in strings_of(wanted, "images").items()}
     folders, uploads = _choices(wanted, "folders", FolderUse), strings_of(wanted, "uploads")
-    return ProjectRequest(project, bundle, is_whole, private, folders, uploads, images, bool(wanted.get("prune")), ids)
+    prune, checks_pages = bool(wanted.get("prune")), not wanted.get("no_page_check")
+    return ProjectRequest(project, bundle, is_whole, private, folders, uploads, images, prune, ids, checks_pages)
 
 
 def _choices(wanted: dict[str, Any], name: str, kind: type[E]) -> dict[str, E]:

@@ -14,6 +14,7 @@ from daemon.documents.projects import (
     ProjectLogLine,
     ProjectPlan,
     ProjectRemoved,
+    ProjectRollback,
     Projects,
 )
 from daemon.web.answers import LINES
@@ -36,8 +37,11 @@ DEPLOY = schema(
     uploads="object",
     images="object",
     prune="boolean",
+    no_page_check="boolean",
 )
 """The body of a plan and of a deploy. docs/guides/compose.md describes the fields."""
+
+ROLLBACK = schema((), to="integer", keep_data="boolean")
 
 PATH = "/v1/projects/{name}"
 
@@ -91,6 +95,25 @@ OPERATIONS: tuple[Operation[Any], ...] = (
         None,
         LINES,
         query=schema((), lines="integer", follow="boolean"),
+    ),
+    Operation(
+        "GET",
+        f"{PATH}/rollback",
+        "deploy",
+        "Preview the rollback of a project, and list its checkpoints",
+        _handler("rollback_plans", "preview_rollback"),
+        ProjectRollback,
+        query=ROLLBACK,
+    ),
+    Operation(
+        "POST",
+        f"{PATH}/rollback",
+        "admin",
+        "Return a project's releases and volumes to a checkpoint, and stream the progress",
+        _handler("rollbacks", "roll_back_project"),
+        ProjectLine,
+        ROLLBACK,
+        LINES,
     ),
     Operation(
         "GET",

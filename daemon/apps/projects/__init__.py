@@ -2,3 +2,6 @@
 
 LOCK_PREFIX = "project:"
 """With a project's name, the internal secret that exists while a client changes the project."""
+
+CHECKPOINTS_PREFIX = "checkpoints:"
+"""With a project's name, the internal secret that holds its checkpoints."""

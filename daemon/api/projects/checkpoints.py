@@ -1,0 +1,104 @@
+"""Takes and stores the checkpoint of a project, with a snapshot of all its volumes."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from dataclasses import replace
+
+import trio
+
+from consensus.ledger.records import ReleaseState
+from daemon.api.apps.secrets import app_secrets_of
+from daemon.api.apps.serving import why_unhealthy
+from daemon.api.apps.volumes_hooks import needs_snapshot, snapshot_before_release
+from daemon.api.services import Services
+from daemon.apps.projects import CHECKPOINTS_PREFIX
+from daemon.apps.projects.checkpoints import LEVEL, Checkpoint, SavedApp, SavedVolumes, appended, decode, encode
+from daemon.apps.projects.members import all_projects
+from daemon.base.clock import wall_ms
+from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.level_check import require_level
+from daemon.secrets.records import change_secret, read_secret
+from mesh.errors import DamagedError
+from scheduler.planning.model import serving_release
+
+SNAPSHOTS_AT_ONCE = 3
+"""Together they are closer to one moment, but each takes a restic process."""
+
+
+def read_checkpoints(services: Services, project: str) -> list[Checkpoint]:
+    return decode(read_secret(services.ledger, services.keys, CHECKPOINTS_PREFIX + project))
+
+
+async def describe_project(services: Services, project: str, after: Mapping[str, Collection[str]]) -> Checkpoint:
+    """Return a checkpoint of the apps that have ever run, still without snapshots.
+
+    Args:
+        after: The apps that each app waits for, directly or not.
+    """
+    state, apps, was_healthy = services.ledger.state, {}, True
+    for name in all_projects(state).get(project, ()):
+        app = state.apps[name]
+        if (release := state.releases.get((name, serving_release(app)))) is None:
+            continue
+        try:
+            variables = app_secrets_of(services).compose_values(name)
+        except DamagedError:  # the plan of a rollback says that they are missing
+            variables = None
+        is_running, before = not state.runs.is_stopped(name), sorted(after.get(name, ()))
+        apps[name] = SavedApp(release.number, release.created_ms, app.replicas, is_running, before, variables)
+        is_rolling = is_running and app.state is ReleaseState.ROLLING
+        was_healthy &= not is_rolling and not await why_unhealthy(services, name, limit_s=0.0)
+    return Checkpoint("deploy", wall_ms(), was_healthy, apps, {})
+
+
+async def snapshot_project(
+    services: Services, apps: Collection[str], say: Callable[[str], Awaitable[None]]
+) -> tuple[dict[str, SavedVolumes], dict[str, str]]:
+    """Take a snapshot of these apps' volumes. Return the snapshots and the warnings of those that failed, by app."""
+    records = services.ledger.state.volumes.apps
+    saved = {app: SavedVolumes(records[app].repository, 0) for app in sorted(apps) if app in records}
+    warnings, limiter = dict[str, str](), trio.CapacityLimiter(SNAPSHOTS_AT_ONCE)
+
+    async def save(app: str) -> None:
+        async with limiter:
+            number, warning = await snapshot_before_release(services, app)
+        saved[app] = replace(saved[app], snapshot=number)
+        if warning:
+            warnings[app] = warning
+
+    if wanted := [app for app in saved if needs_snapshot(services, app)]:
+        await say(f"taking a snapshot of the volumes of {', '.join(wanted)}")
+    async with trio.open_nursery() as nursery:
+        for app in wanted:
+            nursery.start_soon(save, app)
+    return saved, warnings
+
+
+async def store_checkpoint(services: Services, project: str, checkpoint: Checkpoint) -> Checkpoint:
+    """Add a checkpoint, and return it with its number."""
+    require_level(services.ledger.state, LEVEL, "this mesh cannot keep checkpoints yet")
+    return (await _change(services, project, lambda history: appended(history, checkpoint)))[-1]
+
+
+async def mark_success(services: Services, project: str, number: int) -> None:
+    """Record that the deploy which followed a checkpoint has succeeded."""
+
+    def marked(history: list[Checkpoint]) -> list[Checkpoint]:
+        return [replace(each, has_succeeded=True) if each.number == number else each for each in history]
+
+    await _change(services, project, marked)
+
+
+async def _change(
+    services: Services, project: str, change: Callable[[list[Checkpoint]], list[Checkpoint]]
+) -> list[Checkpoint]:
+    name, deadline = CHECKPOINTS_PREFIX + project, change_deadline(services)
+    record = await change_secret(
+        services.ledger, services.keys, name, lambda old: encode(change(decode(old))), deadline=deadline
+    )
+    return decode(record)
+
+
+def rollback_command(project: str, number: int) -> str:
+    return f"freecloud projects rollback {project} --to {number}"

@@ -1,0 +1,117 @@
+"""Checks the rollback of a project to a checkpoint, and describes what it would lose. Nothing changes."""
+
+from __future__ import annotations
+
+from consensus.ledger.volume_records import AppVolumes
+from daemon.api.apps.app_removal import describe_removal
+from daemon.api.apps.image_store_handlers import check_rollback
+from daemon.api.apps.secrets import app_secrets_of
+from daemon.api.operations import Call
+from daemon.api.projects.checkpoints import read_checkpoints
+from daemon.api.services import Services
+from daemon.apps.projects.checkpoints import Checkpoint, SavedApp, choose
+from daemon.apps.projects.members import members_of
+from daemon.apps.volumes.requests import plan_restore
+from daemon.apps.volumes.warnings import current_view, show_age
+from daemon.base.clock import wall_ms, when
+from daemon.cluster.leader_wait import change_deadline
+from daemon.documents.projects import ProjectCheckpoint, ProjectRollback, RestoredVolumes, RolledBackService
+from daemon.secrets.app_secrets import BY_USER
+from mesh.errors import MissingError, UsageError
+
+
+async def preview_rollback(call: Call) -> ProjectRollback:
+    number = call.request.query_params.get("to")
+    if number is not None and not (number.isascii() and number.isdigit() and len(number) < 16):
+        raise UsageError("parameter 'to' must be a checkpoint's number")
+    to, keep_data = None if number is None else int(number), call.is_set("keep_data")
+    return (await plan_rollback(call.services, call.path("name"), to, keep_data=keep_data))[1]
+
+
+async def plan_rollback(
+    services: Services, project: str, number: int | None, *, keep_data: bool
+) -> tuple[Checkpoint, ProjectRollback]:
+    """Return a checkpoint and the plan to return to it. Refuse whatever one of its steps would refuse."""
+    await services.ledger.read_barrier(deadline=change_deadline(services))
+    members, history = members_of(services.ledger.state, project), read_checkpoints(services, project)
+    target = choose(project, history, number)
+    plan: ProjectRollback = {
+        "name": project,
+        "checkpoint": _document(target),
+        "checkpoints": [_document(each) for each in reversed(history)],
+        "services": [],
+        "volumes": [],
+        "losses": [],
+        "warnings": [],
+    }
+    if members.keys().isdisjoint(target.apps):
+        raise MissingError(f"cannot roll back {project}", why=f"no app of checkpoint {target.number} is left")
+    for app, manifest in members.items():
+        if app in target.apps:
+            await _add_return(services, plan, app, target.apps[app])
+        else:
+            _add_removal(services, plan, app)
+        if manifest.database_app and not keep_data:
+            plan["warnings"].append(f"the SQL database of {app} is in no volume, and keeps its present data")
+    gone = [app for app in target.apps if app not in members]
+    plan["warnings"] += [f"{app} has been removed; to get it back, deploy its compose file" for app in gone]
+    for app, record in () if keep_data else sorted(services.ledger.state.volumes.apps.items()):
+        if app in target.volumes or app in target.apps:
+            _add_restore(services, plan, record, target)
+    return target, plan
+
+
+def _document(checkpoint: Checkpoint) -> ProjectCheckpoint:
+    return {"number": checkpoint.number, "created_at": when(checkpoint.created_ms), "before": checkpoint.before}
+
+
+async def _add_return(services: Services, plan: ProjectRollback, app: str, saved: SavedApp) -> None:
+    state = services.ledger.state
+    release, current = state.releases.get((app, saved.release)), state.apps[app].current
+    if release is None or release.created_ms != saved.created_ms:
+        what, why = f"cannot roll back {plan['name']}", f"release {saved.release} of {app} is no longer stored"
+        raise MissingError(what, why=why, hint="choose a later checkpoint with --to")
+    if current != saved.release:
+        services.scheduler.check_rollback(app, saved.release)
+        await check_rollback(services, release)
+    if saved.variables is None:
+        plan["warnings"].append(f"the variables of {app} were not saved, so it keeps the present ones")
+    plan["services"].append(
+        {
+            "app": app,
+            "action": "keep" if current == saved.release else "roll-back",
+            "release": current,
+            "to": saved.release,
+        }
+    )
+
+
+def _add_removal(services: Services, plan: ProjectRollback, app: str) -> None:
+    """Plan to remove an app that the checkpoint lacks, or only to stop it if a deploy could not bring it all back."""
+    state = services.ledger.state
+    effects = describe_removal(services, app, along_with=state.apps)["effects"]
+    has_own_secrets = any(each.origin == BY_USER for each in app_secrets_of(services).read(app).values())
+    is_precious = has_own_secrets or any(map(effects.get, ("domains", "database_role", "buckets", "tokens")))
+    step: RolledBackService = {"app": app, "action": "remove", "release": state.apps[app].current, "to": None}
+    if is_precious:
+        step["action"] = "stop"
+    else:
+        plan["losses"].append(
+            f"{app} is removed, because it is newer" + "; its volumes stay" * bool(effects["volumes"])
+        )
+    plan["services"].append(step)
+
+
+def _add_restore(services: Services, plan: ProjectRollback, record: AppVolumes, target: Checkpoint) -> None:
+    app, saved, names = record.app, target.volumes.get(record.app), list[str]()
+    if saved is not None and saved.snapshot:
+        if saved.repository != record.repository or (snapshot := record.snapshot(saved.snapshot)) is None:
+            what, why = f"cannot roll back {plan['name']}", f"snapshot {saved.snapshot} of {app} is no longer stored"
+            raise MissingError(what, why=why, hint="choose a later checkpoint with --to, or add --keep-data")
+        names = list(plan_restore(current_view(services), app, None, snapshot.number).operation.names)
+        restored: RestoredVolumes = {"app": app, "volumes": names, "snapshot": snapshot.number}
+        plan["volumes"].append(restored)
+        listed, age = ", ".join(f"{app}/{name}" for name in names), show_age(wall_ms() - snapshot.created_ms)
+        plan["losses"].append(f"everything written to {listed} since {when(snapshot.created_ms)} ({age} ago) is undone")
+    left = (f"{app}/{each.name}" for each in record.volumes if each.name not in names)
+    plan["warnings"] += [f"the checkpoint has no snapshot of {name}, which keeps its present data" for name in left]

@@ -1,0 +1,74 @@
+"""The checkpoints of a compose project: which are kept, and which one a rollback returns to."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+
+import pytest
+
+from daemon.apps.projects.checkpoints import (
+    BYTES_MAX,
+    KEPT,
+    RETRY_MS,
+    Checkpoint,
+    SavedApp,
+    SavedVolumes,
+    appended,
+    choose,
+    decode,
+    encode,
+)
+from mesh.errors import DamagedError, MissingError
+
+WEB = SavedApp(3, 1000, 1, True, ["shop-db"], {"PASSWORD": "canary"})
+GOOD = Checkpoint("deploy", 0, True, {"shop-web": WEB}, {"shop-db": SavedVolumes("0123", 7)}, has_succeeded=True)
+FAILED = replace(GOOD, has_succeeded=False)
+
+
+def history_of(*checkpoints):
+    history = []
+    for each in checkpoints:
+        history = decode(encode(appended(history, each)))
+    return history
+
+
+@pytest.mark.parametrize(
+    ("checkpoints", "default"),
+    [
+        ([GOOD, GOOD], 2),
+        ([GOOD, FAILED, FAILED, GOOD], 2),
+        ([FAILED, replace(FAILED, created_ms=RETRY_MS)], 2),  # the project has run well in between
+        ([FAILED, replace(FAILED, created_ms=RETRY_MS, was_healthy=False)], 1),
+        ([FAILED, replace(FAILED, before="rollback")], 1),
+        ([FAILED, replace(FAILED, before="rollback"), FAILED], 3),
+        ([FAILED] * 3 * KEPT, 1),
+    ],
+)
+def test_the_default_is_the_state_before_the_first_attempt_at_the_last_update(checkpoints, default):
+    history = history_of(*checkpoints)
+    assert (choose("shop", history, None).number, len(history)) == (default, min(len(checkpoints), KEPT))
+
+
+def test_a_checkpoint_is_stored_whole_and_shows_no_value():
+    assert history_of(GOOD) == [replace(GOOD, number=1, first=1)]
+    assert "canary" not in repr(GOOD)
+    with pytest.raises(DamagedError):
+        decode(b"damaged")
+
+
+def test_large_variables_displace_old_checkpoints_and_are_then_left_out():
+    def large(size_bytes):
+        return replace(GOOD, apps={"shop-web": replace(WEB, variables={"KEY": rng.randbytes(size_bytes).hex()})})
+
+    rng = random.Random(1)
+    assert [each.number for each in history_of(*(large(BYTES_MAX // 3) for _ in range(4)))] == [3, 4]
+    (only,) = history_of(GOOD, large(BYTES_MAX))
+    assert only.apps["shop-web"] == replace(WEB, variables=None)
+
+
+def test_a_missing_checkpoint_is_explained():
+    with pytest.raises(MissingError, match="has no checkpoint"):
+        choose("shop", [], None)
+    with pytest.raises(MissingError, match="choose one of 1, 2"):
+        choose("shop", history_of(GOOD, GOOD), 0)

@@ -58,10 +58,11 @@ async def page_to_keep(services: Services, manifest: Manifest) -> str:
     if app is None or manifest.kind is not AppKind.WEB or manifest.health.path or not manifest.rollout.rollback:
         return ""
     current, stable = services.scheduler.manifest_of(name), serving_release(app)
+    if not stable or current.kind is not AppKind.WEB:
+        return ""
     dropped = set(current.domains) - set(manifest.domains)
     urls = [url for url in app_urls(services, name) if urlsplit(url).hostname not in dropped]
-    if not stable or not (url := next((each for each in urls if urlsplit(each).path == "/"), "")):
-        return ""
+    url = next((each for each in urls if urlsplit(each).path == "/"), f"http://{name}.localhost/")
     if current.scales_to_zero and not app.replicas and not state.runs.is_stopped(name):
         with trio.move_on_after(WAKE_S), suppress(FreecloudError):  # one that cannot start has no page to keep
             async with services.connector.connect(name, current.network.port):

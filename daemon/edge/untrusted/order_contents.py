@@ -67,7 +67,7 @@ def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
             bound[ENGINE + database] = database.encode()
         if is_older:  # it would take that secret for a role's password
             plan = replace(plan, secrets=tuple(name for name in plan.secrets if not name.startswith(DIRECT)))
-        plans.append(at_level(plan, state.members[node_id].feature_level))
+        plans.append(plan)
         if not manifest.public:
             private.append(assignment.replica_id)
     secrets = sorted(each for each in bound.items() if each[0] not in state.secrets)

@@ -175,7 +175,14 @@ function LastSuccess({ schedule: { last_success: success } }: { schedule: Backup
   );
 }
 
-function NextRun({ schedule: { next_at, failures, running } }: { schedule: BackupSchedule }) {
+function NextRun({ schedule: { next_at, failures, running, node_removed } }: { schedule: BackupSchedule }) {
+  if (node_removed) {
+    return (
+      <Figure name="Next run" value="Never">
+        Set the schedule on another node
+      </Figure>
+    );
+  }
   const isThisRun = running && Date.parse(next_at) <= Date.parse(running.started_at);
   return (
     <Figure name={failures > 0 ? "Next attempt" : "Next run"} value={isThisRun ? "Running now" : <Time at={next_at} />}>

@@ -58,6 +58,7 @@ it("warns of data without a backup, but not of an empty mesh", () => {
 
 it.each([
   ["backup-failed", "", "/operations"],
+  ["snapshot-overdue", "notes", "/apps/notes/volumes"],
   ["cron-failed", "shop/mail", "/apps/shop/releases"],
   ["high-5xx", "shop", "/apps/shop/replicas"],
   ["missing-copies", "unreachable-shards", "/sql/shards"],

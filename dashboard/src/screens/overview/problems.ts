@@ -92,6 +92,7 @@ export function alertLink({ code, subject }: Alert): Problem["link"] {
     case "volume-problem":
     case "volume-full":
     case "volume-stuck":
+    case "snapshot-overdue":
       return appLink(subject.replace(/\/.*/, ""), "/volumes");
     case "cron-failed":
       return appLink(subject.replace(/\/.*/, ""), "/releases");

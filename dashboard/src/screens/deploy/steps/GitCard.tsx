@@ -70,7 +70,7 @@ export function GitCard({ target }: { target: string | null }) {
               ) : (
                 <Field
                   label="Access token"
-                  hint="Only for a private repository. It is stored for the whole server, and replaces an earlier token."
+                  hint="Only for a private repository. It is stored for this repository, and replaces its earlier token."
                 >
                   <Input type="password" value={token} onChange={(event) => setToken(event.target.value)} />
                 </Field>

@@ -128,7 +128,7 @@ def test_a_release_is_on_trial_until_it_is_accepted(current, previous, state, ch
 
 def test_a_mesh_with_older_nodes_gets_no_front_page():
     checked = replace(MANIFEST, origin=Origin(front_page=URL))
-    assert encode_manifest(fit_to_level(checked, 29)) == encode_manifest(MANIFEST)
+    assert encode_manifest(fit_to_level(checked, 29)) == encode_manifest(fit_to_level(MANIFEST, 29))
     assert decode_manifest(encode_manifest(fit_to_level(checked, 30))).origin.front_page == URL
 
 

@@ -46,6 +46,14 @@ class ReplicaHealth(Enum):
     FAILED = "failed"
 
 
+class ReplicaRemark(Enum):
+    """A fact about a healthy container that its health does not show."""
+
+    NONE = ""
+    COMPLETED = "completed"  # it has exited with 0, and is not started again
+    UNCHECKED = "unchecked"  # its health command cannot be executed, and is not used
+
+
 @dataclass(frozen=True, slots=True)
 class ReplicaReport:
     """The status of one app replica that this node runs."""
@@ -60,6 +68,7 @@ class ReplicaReport:
     detail: str  # last reason, at most 120 characters
     memory_mib: int = added(30, 0)  # its memory use, rounded up; 0 if unknown, or if it reserves a stated size
     awaits_room: bool = added(30, False)  # it is built, and starts once the replica that it replaces has ended
+    remark: ReplicaRemark = added(30, ReplicaRemark.NONE)
 
 
 @dataclass(frozen=True, slots=True)

@@ -248,7 +248,8 @@ class Scheduler:
         if manifest.exclusive and replicas > 1:
             raise UsageError(f"app {app} is exclusive and cannot have more than one replica")
         if manifest.volume_app and replicas > 1:
-            raise UsageError(f"app {app} cannot have more than one replica", why="a volume has one writer")
+            hint = f"`freecloud apps set {app} 'volumes={{}}'` runs it without its data" * bool(manifest.volumes)
+            raise UsageError(f"app {app} cannot have more than one replica", why="a volume has one writer", hint=hint)
         await self._ledger.propose(ScaleApp(app, replicas), deadline=deadline)
 
     async def remove(self, app: str, *, deadline: float) -> None:

@@ -361,5 +361,9 @@ def _plan(options: argparse.Namespace, client: Client, app: str, texts: dict[str
         output.sentence(step["text"], mark=step["sign"])
     for reason in plan["reasons"]:
         output.note(f"  {reason}")
+    if limits := plan.get("limits"):
+        output.note("limits:")
+        for limit in limits:
+            output.note(f"  {limit}")
     if not plan["steps"]:
         output.note("nothing to do")

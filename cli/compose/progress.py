@@ -29,6 +29,8 @@ def print_plan(options: argparse.Namespace, plan: ProjectPlan) -> int:
             output.line(f"# secrets of the app: {', '.join(service['secrets'])}")
         for line in service["manifest"].rstrip("\n").split("\n"):
             output.line(line)
+        for limit in service.get("limits", ()):
+            output.line(f"# limit: {limit}")
         output.line("")
     rows = [
         [
@@ -37,12 +39,16 @@ def print_plan(options: argparse.Namespace, plan: ProjectPlan) -> int:
             ", ".join(each["after"]) or "-",
             ", ".join(f"{port['port']}:{port['app_port']}" for port in each["ports"]) or "-",
             ", ".join(each["volumes"]) or "-",
+            ", ".join(dict.fromkeys(each.get("nodes", ()))) or "-",
         ]
         for each in plan["services"]
     ]
-    output.table(["service", "app", "after", "ports", "volumes"], rows)
+    output.table(["service", "app", "after", "ports", "volumes", "nodes"], rows)
     for note in (*_plan_notes(options, plan), *plan["notes"]):
         output.note(note)
+    for each in plan["services"]:
+        if obstacle := each.get("obstacle"):
+            output.warn(f"{each['service']} cannot be placed now: {obstacle}")
     return 0
 
 

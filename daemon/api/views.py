@@ -139,6 +139,10 @@ def app_summary(services: Services, name: str) -> AppSummary:
     manifest = decode_manifest(state.releases[name, app.current].manifest)
     is_stopped = state.runs.is_stopped(name)
     debts += () if is_stopped else uses_warnings(services, manifest)
+    if manifest.container is not None:
+        from daemon.api.apps.replica_remarks import health_warnings
+
+        debts += health_warnings(services, name, manifest.container)
     summary: AppSummary = {
         "name": name,
         "state": app.state.value,

@@ -370,6 +370,7 @@ class Plan(TypedDict):
     reasons: list[str]  # Reasons for the plan, one sentence each
     changes: NotRequired[list[SettingChange]]  # Settings that change, which are also steps; absent on an older node
     container: NotRequired[ContainerInputs]  # Present if the release is a container
+    limits: NotRequired[list[str]]  # A container's limits, one phrase each, with the responding node's settings
 
 
 class Bundle(TypedDict):

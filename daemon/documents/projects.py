@@ -40,6 +40,9 @@ class PlannedService(TypedDict):
     volumes: list[str]  # Volumes that it mounts, as APP/NAME
     ports: list[PlannedPort]  # Ports that it publishes
     files: list[str]  # Files and folders of the project that its container gets
+    limits: NotRequired[list[str]]  # Its limits, such as "open files: 20000", with the responding node's settings
+    nodes: NotRequired[list[str]]  # The node on which each replica would run
+    obstacle: NotRequired[str]  # Why it cannot be placed now; empty if it can
 
 
 class ProjectPlan(TypedDict):

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import re
+import resource
 import shutil
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
@@ -21,12 +22,13 @@ from scheduler.agent import replica_files
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.containers.model import CONTAINER_ADDRESS, NODE_ADDRESS, ContainerRun, ExecRun, Mount
 from scheduler.containers.sockets import forget_sockets
-from scheduler.manifest.container_spec import ARCHITECTURES, Container
+from scheduler.manifest.container_spec import ARCHITECTURES, DESCRIPTORS, PIDS, Container
 from scheduler.manifest.with_image import arguments_of
 from scheduler.planning.model import FETCHING_IMAGE
 from scheduler.runtimes import etc_files
 from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
-from scheduler.runtimes.runtime import FILE_BYTES_MAX
+from scheduler.runtimes.procfs import read_file
+from scheduler.runtimes.runtime import DESCRIPTORS_MAX, PIDS_MAX, ResourceLimits
 
 if TYPE_CHECKING:
     from scheduler.agent.context import Images, ReplicaContext
@@ -37,6 +39,9 @@ if TYPE_CHECKING:
 
 SECRETS_DIR = "/run/freecloud/secrets"
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+KERNEL_SHARE = 4
+"""A container gets at most a quarter of the machine's threads, so that it cannot keep the daemon from forking."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +65,25 @@ def _container(plan: ReplicaPlan) -> Container:
 
 
 def _host_name(plan: ReplicaPlan) -> str:
-    return _container(plan).hostname or etc_files.host_name(plan.replica_id)
+    """Return the host name. With volumes it never changes, because RabbitMQ and others store their data under it."""
+    container = _container(plan)
+    is_stable = container.docker_defaults and plan.volume_app
+    return container.hostname or (f"{plan.app}-0" if is_stable else etc_files.host_name(plan.replica_id))
+
+
+def limits_of(container: Container, limits: ResourceLimits) -> ResourceLimits:
+    """Raise the node's limits on threads and open files for a container, unless the node's owner has changed them."""
+    if not container.docker_defaults:
+        return limits
+    if limits.pids == PIDS_MAX:
+        wanted = max([PIDS, *(each.hard for each in container.ulimits if each.name == "nproc")])
+        of_kernel = [int(read_file(f"/proc/sys/kernel/{name}") or 0) for name in ("pid_max", "threads-max")]
+        shares = [each // KERNEL_SHARE for each in of_kernel if each]
+        limits = replace(limits, pids=max(PIDS_MAX, min([wanted, *shares])))
+    if limits.descriptors == DESCRIPTORS_MAX:
+        hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+        limits = replace(limits, descriptors=DESCRIPTORS if hard < 0 else min(DESCRIPTORS, hard))
+    return limits
 
 
 async def find_image(
@@ -165,12 +188,15 @@ async def as_container(
         cap_drop=container.cap_drop,
         cap_add=container.cap_add,
         shm_bytes=container.shm_bytes,
+        ulimits=container.ulimits,
     )
     return replace(
         launch,
         command=arguments_of(container.named, container.entrypoint, plan.command, config),
         environment=environment_of(plan, around.node, config.environment, secrets),
         secrets_folder=folder,
+        limits=limits_of(container, launch.limits),
+        memory_advice="raise mem_limit in the compose file" if container.project else launch.memory_advice,
         container=run,
     )
 
@@ -185,8 +211,8 @@ def as_exec(
         launch,
         environment=environment,
         uses=(),
-        file_bytes_max=FILE_BYTES_MAX if plan.volume_app else 0,
-        container=ExecRun(prepared.host, launch.run_folder),
+        limits=limits_of(_container(plan), launch.limits),
+        container=ExecRun(prepared.host, launch.run_folder, _container(plan).ulimits),
     )
 
 

@@ -20,6 +20,8 @@ OUT_OF_MEMORY = "killed: out of memory"
 PYTHON_FILES, NODE_FILES = ("requirements.txt", "pyproject.toml"), ("package.json",)
 INSTALL_FILES = (*PYTHON_FILES, *NODE_FILES)
 
+UNPACK_FAILED = "image.unpack"
+
 NOT_EXECUTABLE, NOT_FOUND = 126, 127
 """Exit statuses of a POSIX shell."""
 
@@ -68,11 +70,13 @@ def children_out_of_memory(count: int, oom_message: str) -> str:
 
 
 def explain_error(error: Exception) -> Cause:
-    """Explain why a run could not be started. Only a failed build is the release's fault; the rest is the node's."""
+    """Explain why a run could not be started. A failed build or unpack counts against the release, and nothing else."""
     if isinstance(error, FreecloudError) and error.stable_code == BUILD_FAILED:
         brief = f"{error.what}: {error.why}" if error.why else error.what
         text = str(error) if len(str(error)) <= CAUSE_CHARACTERS_MAX else _abridged(brief)
         return Cause(text, certain=True, explained=True)
+    if isinstance(error, FreecloudError) and error.stable_code == UNPACK_FAILED:  # it counts like a crash
+        return Cause(_abridged(str(error)), crash=True, explained=True, before_run=True)
     return Cause(str(error), before_run=True)
 
 

@@ -2,7 +2,9 @@
 
 File system quotas are not available to every user, so the replica's folders are scanned. A replica over its limit is
 stopped, and its folders, which are not persistent storage, are emptied before the next start. Between two scans an app
-can exceed the limit by about one second of writes. RLIMIT_FSIZE bounds the size of a single file immediately.
+can exceed the limit by about one second of writes. RLIMIT_FSIZE bounds a process app's single files at once.
+
+A container that states no limit has a soft one, which applies only while the disk is nearly full.
 """
 
 from __future__ import annotations
@@ -29,6 +31,11 @@ WALK_SHARE_MAX = 0.02
 ENTRIES_MAX = 200_000
 """Files and folders of one replica; more is a flood of another kind."""
 
+LOW_SHARE, LOW_BYTES_MAX = 0.1, 2 << 30
+"""A disk is nearly full when less than this share of it, and less than this many bytes, are free."""
+
+LOW_INODES_SHARE = 0.05
+
 
 @dataclass(slots=True)
 class DiskWatch:
@@ -38,6 +45,7 @@ class DiskWatch:
         folders: The folders to measure. If the first is a copy of a build, the files that the build added do not count.
         limit_bytes: The limit on the folders' total size.
         processes: Returns the app's pids. Deleted files that these processes hold open count too.
+        is_soft: Whether the limits apply only while the disk is nearly full.
     """
 
     folders: tuple[Path, ...]
@@ -45,13 +53,17 @@ class DiskWatch:
     processes: Callable[[], Iterable[int]] = tuple
     entries_max: int = ENTRIES_MAX
     measure: Callable[[tuple[Path, ...], int], tuple[int, int]] | None = None  # replaces the function of that name
+    is_soft: bool = False
     used_bytes: int | None = None  # as of the last `look`
+    _was_low: bool = False
     _free_bytes: int = -1
     _walked_at: float = -1e9
     _walk_s: float = 0.0
 
     def is_due(self) -> bool:
-        """Whether it is time to `look`; this costs one system call."""
+        """Whether it is time to `look`; this costs one or two system calls."""
+        if self.is_soft and not self._was_low and self._is_low():
+            return True
         since_s = time.monotonic() - self._walked_at
         quiet = abs(self._free() - self._free_bytes) < NOISE_BYTES and since_s < WALK_AT_LEAST_EVERY_S
         return not quiet and since_s >= self._walk_s / WALK_SHARE_MAX
@@ -59,6 +71,12 @@ class DiskWatch:
     def _free(self) -> int:
         status = os.statvfs(self.folders[0])
         return status.f_bavail * status.f_frsize
+
+    def _is_low(self) -> bool:
+        """Return whether the disk is nearly out of space or of inodes."""
+        status = os.statvfs(self.folders[0])
+        low_bytes = min(LOW_BYTES_MAX, LOW_SHARE * status.f_blocks * status.f_frsize)
+        return status.f_bavail * status.f_frsize < low_bytes or status.f_favail < LOW_INODES_SHARE * status.f_files
 
     def look(self) -> str | None:
         """None while it is well, else what is wrong, for people. It blocks: it belongs into a worker thread."""
@@ -70,10 +88,15 @@ class DiskWatch:
         used_bytes += removed_and_open(self.processes(), {folder.stat().st_dev for folder in self.folders})
         self._free_bytes, self._walked_at, self._walk_s = free_bytes, now, time.monotonic() - now
         self.used_bytes = max(0, used_bytes)
+        self._was_low = self.is_soft and self._is_low()
+        if self.is_soft and not self._was_low:
+            return None
+        when = " while the node's disk is nearly full" * self.is_soft
         if entries > self.entries_max:
-            return f"file limit exceeded: more than {self.entries_max} files"
+            return f"file limit exceeded: more than {self.entries_max} files{when}"
         if used_bytes > self.limit_bytes:
-            return f"disk limit exceeded: {used_bytes >> 20} MiB of disk used, {self.limit_bytes >> 20} MiB allowed"
+            used, allowed = used_bytes >> 20, self.limit_bytes >> 20
+            return f"disk limit exceeded: {used} MiB of disk used, {allowed} MiB allowed{when}"
         return None
 
 

@@ -30,6 +30,7 @@ class Failure:
     status: int = 0  # of the response, if there was one
     refused: bool = False  # nothing listens on the port
     is_front_page: bool = False  # the health check passed, but the front page failed
+    cannot_run: bool = False  # the container lacks what its health command needs, so the check says nothing
 
 
 class Probe(Protocol):

@@ -19,6 +19,7 @@ import trio
 
 from consensus.ledger.ledger_runs import ClaimRun, EndRun, RunChange, RunRecord, RunState, for_runs
 from consensus.ledger.records import Assignment
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, MissingError
 from mesh.faults import Isolation
@@ -66,6 +67,7 @@ class Started:
     disk_bytes: int
     timeout_s: float
     started_at: float  # CLOCK_BOOTTIME; the command does not outlive a reboot
+    has_soft_disk_limit: bool = added(30, False)
 
 
 def read_started(folder: ReplicaFolder) -> Started | None:
@@ -178,7 +180,9 @@ class OneOff:
             entitled = await _retry(lambda: self._propose(ClaimRun(self.record.app, self.record.number, token)))
             with trio.CancelScope(shield=True):  # from here on there may be a process, which `stop` must find
                 port = ports.free_port(around.rng, around.ports_given())
-                self.started = Started(self.record, token, port, plan.disk_bytes, timeout_s, boottime())
+                self.started = Started(
+                    self.record, token, port, plan.disk_bytes, timeout_s, boottime(), plan.has_soft_disk_limit
+                )
                 await trio.to_thread.run_sync(_write_started, folder, self.started)
                 launch = await make_launch(
                     plan,
@@ -230,7 +234,7 @@ class OneOff:
 
             nursery.start_soon(stop_when_asked)
             nursery.start_soon(self._renew, run)
-            nursery.start_soon(self._watch_disk, run, started.disk_bytes)
+            nursery.start_soon(self._watch_disk, run, started)
             ended = await run.wait_exit()
             nursery.cancel_scope.cancel()
         ended = ended or await run.wait_exit()
@@ -254,8 +258,8 @@ class OneOff:
                 await run.renew(asked_at)
             await trio.sleep(RENEW_EVERY_S)
 
-    async def _watch_disk(self, run: Run, limit_bytes: int) -> None:
-        watch = disk_watch(self._around, self._folder, limit_bytes, run)
+    async def _watch_disk(self, run: Run, started: Started) -> None:
+        watch = disk_watch(self._around, self._folder, started.disk_bytes, run, is_soft=started.has_soft_disk_limit)
         while True:
             await beat()
             with suppress(OSError):  # the command removed its own folder

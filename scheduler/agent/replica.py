@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import trio
 
-from gossip.record import ReplicaHealth, ReplicaReport
+from gossip.record import ReplicaHealth, ReplicaRemark, ReplicaReport
 from mesh.errors import FreecloudError, UnavailableError
 from mesh.faults import Isolation
 from mesh.loop.sleep import beat
@@ -48,9 +48,11 @@ from scheduler.agent.run_monitor import RunMonitor
 from scheduler.agent.start_record import DETAIL_CHARACTERS_MAX, StartRecord
 from scheduler.manifest.manifest import EXCLUSIVE_GRACE_S, STOP_GRACE_S, Stop
 from scheduler.planning.model import WAITING_FOR_ROOM, WAITING_FOR_VOLUMES
+from scheduler.runtimes.etc_files import resolver_identity
 from scheduler.runtimes.logs import BUILD_DONE, BUILD_STOPPED, append_note, first_note, log_path
 from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
-from scheduler.runtimes.procfs import boottime
+from scheduler.runtimes.process import read_record
+from scheduler.runtimes.procfs import boot_id, boottime
 from scheduler.runtimes.runtime import (
     EXCLUSIVE_LIMIT_S,
     EXCLUSIVE_RENEW_EVERY_S,
@@ -62,6 +64,7 @@ from scheduler.runtimes.runtime import (
     RunFacts,
     Stdio,
 )
+from scheduler.runtimes.sandbox import SandboxLevel
 
 if TYPE_CHECKING:
     from scheduler.agent.container_launch import PreparedContainer
@@ -108,6 +111,7 @@ class Replica:
         self._delay = RestartDelay(lambda: around.retry_facts(plan))
         self._health = ReplicaHealth.STARTING
         self._detail = "preparing"
+        self._remark = ReplicaRemark.NONE
         self._port = 0
         self._run: Run | None = None
         self._starts = StartRecord(fails_fast=plan.fails_fast)
@@ -139,6 +143,7 @@ class Replica:
             restarts=self._backoff.restarts,
             detail=self._detail[:DETAIL_CHARACTERS_MAX],
             awaits_room=self._awaits_room,
+            remark=self._remark,
         )
 
     @property
@@ -305,14 +310,19 @@ class Replica:
         if self._record is None:
             await self._note(first_note(self.plan.release, self.plan.assignment_index))
         run = await self._adopt()
+        if run is None and await self._has_completed_earlier():
+            await self._stay_complete()
         if run is None:
             await self._insist(self._create_record)
         while True:
             if run is None:
                 run = await self._insist(self._start)
             cause, healthy_s = await self._attend(run)
+            is_complete = not self._is_yielding and self._completes(run.facts.exit, was_healthy=healthy_s is not None)
             run = None
-            self._run, self._port = None, 0
+            self._run, self._port, self._remark = None, 0, ReplicaRemark.NONE
+            if is_complete:
+                await self._stay_complete()
             has_yielded, self._is_yielding, self._door_open = self._is_yielding, False, True
             await release_volumes(self._around, self.plan.app)
             if self.plan.container is not None:
@@ -322,6 +332,37 @@ class Replica:
             if self._flooded:
                 self._flooded = False
                 await trio.to_thread.run_sync(replica_files.empty, self._folder)
+
+    def _completes(self, ended: RunExit | None, *, was_healthy: bool) -> bool:
+        """Return whether an exit ends the replica for good. A server that exits before it ever served has failed."""
+        container = self.plan.container
+        if container is None or not container.may_complete or ended is None:
+            return False
+        return (ended.reason, ended.code) == ("exited", 0) and (was_healthy or not self.plan.must_listen)
+
+    async def _has_completed_earlier(self) -> bool:
+        """Return whether the replica completed under an earlier daemon, or while none was running."""
+        if self._record is None or self.plan.container is None:
+            return False
+        facts = await trio.to_thread.run_sync(read_record, self._folder.run)
+        ended = facts.exit if facts is not None and facts.run_id == self._record.run_id else None
+        # A shutdown of the machine can signal the app before its shim, so an exit that no daemon saw is not trusted
+        # across a reboot.
+        is_same_boot = facts is not None and facts.boot_id == boot_id()
+        return self._record.is_complete or (is_same_boot and self._completes(ended, was_healthy=False))
+
+    async def _stay_complete(self) -> None:
+        """Record the completion, and wait to be retired. The replica counts as healthy, and has no port."""
+        assert self._record is not None
+        if not self._record.is_complete:
+            self._record = record = replace(self._record, is_complete=True)
+            await self._insist(lambda: trio.to_thread.run_sync(replica_files.write_record, self._folder, record))
+            await self._note("completed; it is not restarted, because `restart.policy` is on-failure")
+        await release_volumes(self._around, self.plan.app)
+        await self._insist(self._clear_container)
+        self._remark = ReplicaRemark.COMPLETED
+        self._tell(ReplicaHealth.HEALTHY, "completed with exit status 0")
+        await trio.sleep_forever()
 
     async def _clear_container(self) -> None:
         from scheduler.agent.container_launch import clear_folder
@@ -441,12 +482,8 @@ class Replica:
 
         async with trio.open_nursery() as nursery:
 
-            async def wait_exit() -> None:
-                why.append(await run.wait_exit())
-                nursery.cancel_scope.cancel()
-
-            async def probe() -> None:
-                why.append(await monitor.check_health())
+            async def end_after(wait: Callable[[], Awaitable[str | RunExit]]) -> None:
+                why.append(await wait())
                 nursery.cancel_scope.cancel()
 
             async def watch_disk() -> None:
@@ -455,8 +492,10 @@ class Replica:
                 await self._note(wrong)
                 nursery.cancel_scope.cancel()
 
-            nursery.start_soon(wait_exit)
-            nursery.start_soon(probe)
+            if self._around.sandbox.rung is SandboxLevel.LANDLOCK and self.plan.container is None:
+                nursery.start_soon(end_after, _replaced_resolver)
+            nursery.start_soon(end_after, run.wait_exit)
+            nursery.start_soon(end_after, monitor.check_health)
             nursery.start_soon(watch_disk)
             nursery.start_soon(monitor.watch_memory)
             nursery.start_soon(self._renew, run)
@@ -466,7 +505,8 @@ class Replica:
                 await run.stop(self.plan.stop.grace_s)
         self._count_reached(run)
         healthy_s = None if monitor.healthy_since is None else trio.current_time() - monitor.healthy_since
-        if isinstance(why[0], str) or self._is_yielding:
+        is_complete = self._completes(run.facts.exit, was_healthy=healthy_s is not None)
+        if isinstance(why[0], str) or self._is_yielding or is_complete:
             return Cause(str(why[0])), healthy_s
         cause = await trio.to_thread.run_sync(
             evidence.diagnose_exit, self.plan, why[0], self._log, self._folder.work, healthy_s is not None
@@ -475,11 +515,14 @@ class Replica:
             await self._note(cause.text)
         return cause, healthy_s
 
-    def _own_probe(self, timeout_s: float) -> Probe | None:
+    def _own_probe(self, timeout_s: float, may_run_command: bool) -> Probe | None:
         if self.plan.container is None:
             return None
-        from scheduler.agent.container_checks import own_probe
+        from scheduler.agent.container_checks import own_probe, port_probe
 
+        if not may_run_command:
+            self._remark = ReplicaRemark.UNCHECKED
+            return port_probe(self.plan, self._folder.run)
         return own_probe(self.plan, timeout_s, self._run_inside, self._folder.path, self._folder.run, self._log)
 
     def _was_paused(self, since: float) -> bool:
@@ -495,7 +538,10 @@ class Replica:
         self._around.reached.update(new)
 
     async def _watch_disk(self, run: Run) -> str:
-        watch = self._disk = disk_watch(self._around, self._folder, self.plan.disk_bytes, run)
+        plan = self.plan
+        watch = self._disk = disk_watch(
+            self._around, self._folder, plan.disk_bytes, run, is_soft=plan.has_soft_disk_limit
+        )
         while True:
             await beat()
             try:
@@ -593,3 +639,11 @@ class Replica:
             detail = self._starts.starting(detail)
         self._health, self._detail = health_now, detail
         self._on_change()
+
+
+async def _replaced_resolver() -> str:
+    """Wait until resolv.conf is another file. Landlock ties its rules to files, so a running app cannot read that."""
+    known = resolver_identity()
+    while resolver_identity() in (known, (0, 0)):
+        await beat(RENEW_EVERY_S)
+    return "the machine's resolv.conf was replaced"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -63,7 +64,8 @@ class RunMonitor:
         is_proven: Whether the replica has been healthy before, or was adopted from a previous daemon process.
         report: Called with each change of health or reason.
         was_paused: Returns whether the app has been paused for a snapshot since a time. A check then does not count.
-        own_probe: Returns the probe that replaces connections to the port, if there is one, given its timeout.
+        own_probe: Returns the probe that replaces connections to the port, if there is one, given its timeout and
+            whether it may run the health command.
         log: The replica's log. A run that prints to it is not stuck.
         front_page: Returns the URL that must work before the run is healthy, or "". See `Origin.front_page`.
     """
@@ -79,7 +81,7 @@ class RunMonitor:
         is_proven: bool,
         report: Callable[[ReplicaHealth, str], None],
         was_paused: Callable[[float], bool] = lambda since: False,
-        own_probe: Callable[[float], Probe | None] = lambda timeout_s: None,
+        own_probe: Callable[[float, bool], Probe | None] = lambda timeout_s, may_run_command: None,
         log: Path | None = None,
         front_page: Callable[[], str] = lambda: "",
     ) -> None:
@@ -90,7 +92,8 @@ class RunMonitor:
         self._log, self._front_page = log, front_page
         self._began = trio.current_time()
         self._slowdown = slowdown(node_quota().cpus)
-        self._own_probe = own_probe(plan.health.timeout_s * self._slowdown)
+        self._make_probe = partial(own_probe, plan.health.timeout_s * self._slowdown)
+        self._own_probe = self._make_probe(True)
         has_time = plan.fails_fast or plan.start_s_max > START_S_MAX  # a short `rollout.deadline` may leave none
         self._accept_until = self._began + (ACCEPT_S_MAX * self._slowdown if has_time and not is_proven else 0.0)
         self._host = plan.domains[0] if plan.domains else f"{plan.app}.localhost"
@@ -106,7 +109,10 @@ class RunMonitor:
         """Check until the run should be restarted, and return the reason. A worker only has to stay alive."""
         plan = self._plan
         if self._has_command or not (plan.worker or (plan.is_service and not plan.must_listen)):
-            return await self._probe()
+            if (hopeless := await self._probe()) is not None:
+                return hopeless
+            self._has_command, self._own_probe = False, self._make_probe(False)
+            return await self.check_health()
         if self._own_probe is not None:
             await self._wait_settled(self._own_probe)
         else:
@@ -138,7 +144,8 @@ class RunMonitor:
                 self._report(self._health, self._kills)
             facts = await self._run.wait_change(facts)
 
-    async def _probe(self) -> str:
+    async def _probe(self) -> str | None:
+        """Return why the run should be restarted, or None if its health command cannot be executed."""
         check = self._plan.health
         gate = HealthGate(check, self._began, start_s_max=self._plan.start_s_max * self._slowdown)
         timeout_s, other_hosts = check.timeout_s * self._slowdown, self._plan.domains[1:]
@@ -155,6 +162,8 @@ class RunMonitor:
             is_starting = gate.health is ReplicaHealth.STARTING
             asked_at = trio.current_time()
             failure = await probe.check(must_accept=is_starting and asked_at < self._accept_until)
+            if failure is not None and failure.cannot_run:
+                return None
             if failure is None and is_starting and (url := self._front_page()):
                 from scheduler.agent.health_page import PAGE_S, check_front_page
 

@@ -127,7 +127,9 @@ class ContainerHost:
             storage: A `writable` folder to use in place of the node's storage, which needs `storage=True`.
         """
         place = ["--root", str(storage or self.storage), "--runroot", tool_settings.RUN_ROOT]
-        return [str(program or find_program("buildah")), *place, "--storage-driver", "overlay", *words]
+        # A file whose owner is beyond the containers' ids, as npm leaves them, then belongs to root.
+        driver = ["--storage-driver", "overlay", "--storage-opt", "overlay.ignore_chown_errors=true"]
+        return [str(program or find_program("buildah")), *place, *driver, *words]
 
     def skopeo(self, *words: str) -> list[str]:
         """Return a skopeo command for `run_tool`."""
@@ -157,7 +159,7 @@ class ContainerHost:
             network, storage, mounts, builds, image_id: See `ToolRun`.
             readable, writable: Paths that it sees besides the system's. Their owner and mode still apply; see `give`.
             environment: Added to PATH, HOME and TMPDIR. It reaches no disk.
-            limits: `disk_bytes` limits the size of one file. By default, half of the node's memory and any size.
+            limits: `disk_bytes` limits a file's size, except in builds. By default, half of the node's memory.
             on_line: Receives each line of stdout and stderr. A line longer than 4 KiB arrives in pieces.
             on_output: Receives stdout in chunks, in place of `on_line`.
             deadline: In trio's time; by default an hour from now.

@@ -33,7 +33,7 @@ FILE_CAPABILITIES = (0, 1, 2, 3, 4, 5, 6, 7, 27, 31)
 SETTINGS = {
     "user/max_user_namespaces": "0",
     "net/ipv4/ip_unprivileged_port_start": "0",
-    "net/ipv4/ping_group_range": "0 0",
+    "net/ipv4/ping_group_range": "0 65535",
 }
 
 
@@ -197,8 +197,8 @@ class Launcher:
     def _become_tool(self) -> None:
         plan = self._plan
         os.chdir(plan["work"])
-        for name, value in plan["rlimits"].items():
-            resource.setrlimit(getattr(resource, f"RLIMIT_{name.upper()}"), (value, value))
+        for name, (soft, hard) in plan["rlimits"].items():
+            resource.setrlimit(getattr(resource, f"RLIMIT_{name.upper()}"), (soft, hard))
         if not plan["may_mount"]:
             calls.keep_capabilities(FILE_CAPABILITIES)
         if "guard" in plan:

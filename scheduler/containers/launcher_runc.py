@@ -23,6 +23,8 @@ PROCESS = f"{STATE}/process.json"
 """The container's user, capabilities and working directory, which commands in it get too."""
 
 ACCOUNTS_BYTES_MAX = 4 << 20
+UINT64 = 1 << 64
+"""runc reads limits as unsigned numbers, in which the highest stands for no limit."""
 
 
 def write_config(plan: dict[str, Any], command: list[str], environment: dict[str, str]) -> None:
@@ -55,7 +57,10 @@ def _process(plan: dict[str, Any], command: list[str], environment: dict[str, st
         "args": command,
         "env": [f"{name}={value}" for name, value in environment.items()],
         "terminal": plan["terminal"],
-        "rlimits": [{"type": f"RLIMIT_{name.upper()}", "hard": value, "soft": value} for name, value in limits],
+        "rlimits": [
+            {"type": f"RLIMIT_{name.upper()}", "soft": soft % UINT64, "hard": hard % UINT64}
+            for name, (soft, hard) in limits
+        ],
         "oomScoreAdj": plan["oom_score"],
     }
 

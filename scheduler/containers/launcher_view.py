@@ -88,8 +88,7 @@ def build(plan: dict[str, Any], owner: int) -> None:
     # The kernel mounts a new /proc or /sys only where a complete one is present. The new ones will cover these.
     for path in ("/proc", "/sys", *(f"/dev/{name}" for name in DEVICES)):
         view.add(path, writable=True)
-    if os.path.exists(plan["resolver"]):
-        view.add(plan["resolver"], "/etc/resolv.conf")
+    view.add(plan["resolver"], "/etc/resolv.conf")
     view.add(plan["settings"], "/etc/containers")
     for number, path in enumerate(plan["cgroups"]):
         view.add(path, f"{CGROUPS}/{number}")

@@ -9,6 +9,7 @@ from mesh.dataclass import dataclass
 
 if TYPE_CHECKING:
     from scheduler.containers.host import ContainerHost
+    from scheduler.manifest.container_spec import Ulimit
 
 CONTAINER_ADDRESS = "10.0.2.100"
 """Every container's own address. Ingress and health checks connect to it, never to the container's loopback."""
@@ -48,6 +49,7 @@ class ContainerRun:
     cap_drop: tuple[str, ...] = ()
     cap_add: tuple[str, ...] = ()
     shm_bytes: int = 64 << 20
+    ulimits: tuple[Ulimit, ...] = ()  # they replace the launch's limits on files and processes, but cannot exceed them
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +58,7 @@ class ExecRun:
 
     host: ContainerHost
     run_folder: Path  # of the container's launch
+    ulimits: tuple[Ulimit, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,7 @@ import json
 import os
 import resource
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -14,9 +15,10 @@ from scheduler.containers import oci, tool_settings
 from scheduler.containers.layers import layer_folders
 from scheduler.containers.model import CONTAINER_ADDRESS, IMAGE_FOLDER, NODE_ADDRESS, ContainerRun, ExecRun, ToolRun
 from scheduler.containers.requirements import ID_PROGRAMS, find_program
+from scheduler.manifest.container_spec import UNLIMITED, Ulimit
 from scheduler.runtimes import confine, etc_files
 from scheduler.runtimes.procfs import read_file
-from scheduler.runtimes.runtime import Launch
+from scheduler.runtimes.runtime import Launch, ResourceLimits
 from scheduler.runtimes.sandbox import OOM_SCORE, SYSTEM_FOLDERS, Sandbox
 
 if TYPE_CHECKING:
@@ -24,7 +26,6 @@ if TYPE_CHECKING:
 
 LAUNCHER = str(Path(__file__).with_name("launcher.py"))
 PLAN_NAME = "launcher.json"
-RESOLVER = "/etc/resolv.conf"
 
 MOUNT_CALLS = ("mount", "umount2", "unshare", "setns", "pivot_root", "chroot", "open_tree", "move_mount", "fsopen",
                "fsmount", "mount_setattr")  # fmt: skip
@@ -53,7 +54,8 @@ def wrap(launch: Launch, sandbox: Sandbox, groups: tuple[str, ...]) -> list[str]
         plan |= {"kind": "exec", "container": str(run.run_folder)}
     else:
         plan |= {"ids": _ids(run.host), "work": str(launch.work), "run_folder": str(launch.run_folder)}
-        plan |= {"system": ["/usr", *SYSTEM_FOLDERS], "settings": str(run.host.settings), "resolver": RESOLVER}
+        plan |= {"system": ["/usr", *SYSTEM_FOLDERS], "settings": str(run.host.settings)}
+        plan |= {"resolver": etc_files.copy_resolver(launch)}
         if run.image_id:
             plan |= {"lock": str(run.host.lock_of(run.image_id))}
             plan |= {"layers": [str(folder) for folder in layer_folders(run.host.storage, run.image_id)]}
@@ -72,12 +74,28 @@ def _ids(host: ContainerHost) -> dict[str, Any]:
     return {**host.id_maps(), "programs": [find_program(name) for name in ID_PROGRAMS]}
 
 
-def _rlimits(launch: Launch) -> dict[str, int]:
-    limits = launch.limits
-    wanted = {"nproc": limits.pids, "nofile": limits.descriptors, "core": 0}
-    wanted["fsize"] = launch.file_bytes_max or limits.disk_bytes
-    hard = {name: resource.getrlimit(confine.RLIMITS[name])[1] for name in wanted}
-    return {name: value if hard[name] < 0 else min(value, hard[name]) for name, value in wanted.items()}
+def _rlimits(launch: Launch) -> dict[str, tuple[int, int]]:
+    """Containers and builds have no limit on a file's size, because .NET sizes an empty memory file to 2 TiB."""
+    run, size = launch.container, launch.file_bytes_max or launch.limits.disk_bytes
+    if isinstance(run, ToolRun):
+        return resource_limits(launch.limits, () if run.builds else (Ulimit("fsize", size, size),))
+    return resource_limits(launch.limits, run.ulimits if run else ())
+
+
+def resource_limits(limits: ResourceLimits, ulimits: Sequence[Ulimit]) -> dict[str, tuple[int, int]]:
+    """Return the soft and the hard value of each rlimit. None exceeds `limits`, or the daemon's own hard limit."""
+    ceilings = {"nproc": limits.pids, "nofile": limits.descriptors, "core": 0}
+    wanted = {name: (value, value) for name, value in ceilings.items()}
+    found = {}
+    for name, (soft, hard) in (wanted | {each.name: (each.soft, each.hard) for each in ulimits}).items():
+        own = resource.getrlimit(getattr(resource, f"RLIMIT_{name.upper()}"))[1]
+        allowed = _lowest(hard, own, ceilings.get(name, UNLIMITED))
+        found[name] = _lowest(soft, allowed), allowed
+    return found
+
+
+def _lowest(*limits: int) -> int:
+    return min((each for each in limits if each >= 0), default=UNLIMITED)
 
 
 def _container(launch: Launch, run: ContainerRun, sandbox: Sandbox) -> dict[str, Any]:
@@ -125,7 +143,7 @@ def _tool(launch: Launch, run: ToolRun, sandbox: Sandbox) -> dict[str, Any]:
 
 
 def _resolver_file() -> str:
-    return oci.resolver_file(read_file(RESOLVER).decode(errors="replace"))
+    return oci.resolver_file(read_file(etc_files.RESOLVER).decode(errors="replace"))
 
 
 def _network(sandbox: Sandbox) -> dict[str, Any]:

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from mesh.http.exchange import Exchange
 from mesh.http.forwarding import SAFE_METHODS
+from mesh.http.limits import HttpLimits
 from mesh.http.messages import Headers, Via
 from mesh.http.relay import Outcome, RelayLimits, RelayStatus
 from mesh.http.responses import problem
@@ -14,6 +15,7 @@ from scheduler.ingress.context import IngressContext
 from scheduler.ingress.public_names import CHALLENGE_PATH
 from scheduler.ingress.request_log import End
 from scheduler.ingress.routes import PATH_PREFIX, AppMatch, Redirect, host_name
+from scheduler.manifest.container_spec import ANSWER_S, BODY_BYTES
 from scheduler.manifest.manifest import Http
 
 
@@ -34,9 +36,19 @@ class IngressResponder:
     def _app_limits(self) -> RelayLimits:
         """Return the node's timeouts, with the app's `http.timeout` in place of the time to respond."""
         limits = self._context.config.relay
-        if self._http is None or not (timeout_s := self._http.timeout_s):
+        if (http := self._http) is None:
+            return limits
+        is_raised = http.docker_defaults and limits.answer_s == RelayLimits().answer_s
+        if not (timeout_s := http.timeout_s or (ANSWER_S if is_raised else 0.0)):
             return limits
         return replace(limits, answer_s=timeout_s, idle_s=max(limits.idle_s, timeout_s))
+
+    def _body_limit(self) -> tuple[int, str]:
+        """Return the largest request body of the app, and the hint for a larger one."""
+        http, of_node = self._http or Http(), self._context.config.http.body_bytes_max
+        is_raised = http.docker_defaults and of_node == HttpLimits().body_bytes_max
+        hint = f"raise `http.max_body` in {http.settings_file}"
+        return http.body_bytes_max or (BODY_BYTES if is_raised else of_node), hint
 
     async def _answer_challenge(self) -> bool:
         """Answer an ACME challenge of this mesh. Other tokens are left to the app, which may run its own client."""
@@ -61,7 +73,8 @@ class IngressResponder:
             case RelayStatus.BROKEN:
                 self._status, self.end = outcome.status, End.BROKEN
             case RelayStatus.TIMED_OUT:
-                hint = f"the limit is {self._app_limits().answer_s:g} s; raise `http.timeout` in app.yaml"
+                place = (self._http or Http()).settings_file
+                hint = f"the limit is {self._app_limits().answer_s:g} s; raise `http.timeout` in {place}"
                 await self._answer(End.TIMED_OUT, 504, f"{app} did not respond in time", "ingress.timeout", hint=hint)
             case RelayStatus.NO_ANSWER:
                 hint = "" if self._safe else "the request may have been processed; check before you retry"

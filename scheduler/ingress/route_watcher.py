@@ -123,9 +123,9 @@ class RouteWatcher:
             if not state.runs.is_stopped(name)  # a request neither waits for it nor wakes it
         }
         http = {
-            name: manifest.http
+            name: manifest.ingress_http
             for name, app in state.apps.items()
-            if (manifest := manifests.get((name, app.current))) and manifest.http != Http()
+            if (manifest := manifests.get((name, app.current))) and manifest.ingress_http != Http()
         }
         build = partial(build_routes, assignments=state.assignments, nodes=nodes, sleepers=self._sleepers())
         with_url = {name: app for name, app in state.apps.items() if (name, app.current) not in services}

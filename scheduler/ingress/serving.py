@@ -41,8 +41,6 @@ HEDGES_LEAVE = 10.0
 SENT_MAX = 3
 """So often is one request sent at most, whatever the reasons."""
 
-BODY_HINT = "raise `http.max_body` in app.yaml"
-
 
 class ProxyRequest(IngressResponder):
     """Proxies one request, and tracks the replicas tried, the retries and the outcome."""
@@ -185,8 +183,7 @@ class ProxyRequest(IngressResponder):
         if http is not None and http.sticky:
             self._token = sticky.token_in(self._request, self._app)
         if self._request.framing is not Framing.NONE:
-            own_max = http.body_bytes_max if http is not None else 0
-            self._exchange.limit_body(own_max or self._context.config.http.body_bytes_max, BODY_HINT)
+            self._exchange.limit_body(*self._body_limit())
 
     def _count_as_waiting(self, is_waiting: bool) -> None:
         if self._meter is not None and is_waiting != self._is_counted:

@@ -15,27 +15,32 @@ from scheduler.manifest.container_spec import (
     DEADLINE_S,
     OVERRIDES,
     SHM_BYTES,
+    ULIMITS,
+    UNLIMITED,
     Container,
     Dockerfile,
     SharedMount,
+    Ulimit,
 )
 from scheduler.manifest.manifest import APP_NAME, MIB, VOLUME_NAME, AppKind, Manifest, Pairs
-from scheduler.manifest.manifest_fields import Section, items_of, pairs_of, size_of, text_of
+from scheduler.manifest.manifest_fields import Section, choice_of, items_of, pairs_of, size_of, text_of
 from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, ScalarKind, Sequence, describe, mistake
 
 SOURCES = ("image", "dockerfile")
 KEYS = (
     "entrypoint", "user", "workdir", "files", "secret_files", "mounts", "tmpfs", "read_only", "init", "cap_drop",
-    "cap_add", "shm_size", "platform", "hostname", "extra_hosts", "project",
+    "cap_add", "shm_size", "platform", "hostname", "extra_hosts", "project", "ulimits",
 )  # fmt: skip
 """The keys that need one of `SOURCES`."""
 
+RESTART_KEYS = ("backoff", "give_up_after", "policy")
 ITEMS_MAX = 64
 
 _PROCESS_KEYS = ("install", "build", "packages", "versions")
 _HOST = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?")
 _USER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}(:[A-Za-z0-9_][A-Za-z0-9_.-]{0,63})?")
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,127}")
+_ULIMIT = re.compile(r"(-1|[0-9]{1,18})(?::(-1|[0-9]{1,18}))?")
 _MOUNT = re.compile(rf"(?P<app>{APP_NAME})/(?P<volume>{VOLUME_NAME})(:(?P<mode>ro|rw))?")
 
 
@@ -44,6 +49,9 @@ def is_container(top: Section) -> bool:
     if not any(map(top.has, SOURCES)):
         for key in filter(top.has, KEYS):
             raise mistake(top.node_of(key), f"{key} applies only to containers", hint="add `image` or `dockerfile`")
+        if _names(top, "restart.policy"):
+            hint = "use `release_command` or `cron` for a task"
+            raise mistake(top.node_of("restart"), "restart.policy applies only to containers", hint=hint)
         return False
     if all(map(top.has, SOURCES)):
         raise mistake(top.node_of("dockerfile"), "give `image` or `dockerfile`, not both")
@@ -82,6 +90,9 @@ def with_container(top: Section, manifest: Manifest, health: Section | None) -> 
         health_start_s=health.duration_s("start_period", 0.0, 0, 24 * 3600) if health else 0.0,
         project=_matching(top, "project", re.compile(APP_NAME), "blog"),
         named=tuple(key for key in OVERRIDES if _names(top, key)),
+        docker_defaults=True,
+        ulimits=_ulimits(top),
+        may_complete=_may_complete(top),
     )
     rollout = manifest.rollout
     if not manifest.deadline_set:
@@ -239,6 +250,30 @@ def _capabilities(top: Section, key: str) -> tuple[str, ...]:
             raise mistake(item, f"the capability {name} cannot be added", why=why)
         names.add(name)
     return ("ALL",) if "ALL" in names else tuple(sorted(names))
+
+
+def _ulimits(top: Section) -> tuple[Ulimit, ...]:
+    if not top.has("ulimits"):
+        return ()
+    section, found = Section(top.node_of("ulimits"), "ulimits", ULIMITS), []
+    for name in filter(section.has, ULIMITS):
+        node, where = section.node_of(name), f"ulimits.{name}"
+        if not (numbers := _ULIMIT.fullmatch(text_of(node, where))):
+            what, hint = f"{where} must be a number or SOFT:HARD", "for example, 65536; -1 stands for no limit"
+            raise mistake(node, what, why=f"got {describe(node)}", hint=hint)
+        soft, hard = int(numbers[1]), int(numbers[2] or numbers[1])
+        if hard != UNLIMITED and not 0 <= soft <= hard:
+            raise mistake(node, f"the soft limit of {where} is above its hard limit", why=f"got {describe(node)}")
+        found.append(Ulimit(name, soft, hard))
+    return tuple(found)
+
+
+def _may_complete(top: Section) -> bool:
+    if not _names(top, "restart.policy"):
+        return False
+    section = Section(top.node_of("restart"), "restart", RESTART_KEYS)
+    policies = ("always", "on-failure")
+    return section.has("policy") and choice_of(section.node_of("policy"), "restart.policy", policies) != "always"
 
 
 def _architecture(top: Section) -> str:

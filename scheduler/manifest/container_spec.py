@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from dataclasses import field
 
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 
 CONTAINERS_LEVEL = 27
 """The feature level that adds `image`, `dockerfile`, the other container keys, and compose projects."""
+
+DOCKER_DEFAULTS_LEVEL = 30
+"""The feature level that adds `Container.docker_defaults`, `ulimits` and `restart.policy`."""
 
 CONTAINER = "container"
 """The `runtime` of an app with `image` or `dockerfile`."""
@@ -20,14 +24,25 @@ MEMORY_LIMIT_BYTES = 1 << 30
 
 SHM_BYTES = 64 << 20
 
+PIDS, DESCRIPTORS, BODY_BYTES, ANSWER_S = 16_384, 1 << 20, 64 << 30, 3600.0
+"""Replace the node's `app_pids`, `app_descriptors`, `http_body_mib` and `http_answer_s`, unless its owner set those."""
+
+ULIMITS = (
+    "as", "cpu", "data", "fsize", "memlock", "msgqueue", "nice", "nofile", "nproc", "rss", "rtprio", "rttime",
+    "sigpending", "stack",
+)  # fmt: skip
+"""The keys of `ulimits`. `core` is not one, because a core dump would write secrets to the node's disk."""
+
+UNLIMITED = -1
+
 DEADLINE_S = 300.0
 """The default of `rollout.deadline`. Many images set up a database at their first start."""
 
 CAPABILITIES = (
-    "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "NET_BIND_SERVICE", "SETFCAP", "SETGID", "SETPCAP", "SETUID",
-    "SYS_CHROOT",
+    "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "NET_BIND_SERVICE", "NET_RAW", "SETFCAP", "SETGID", "SETPCAP",
+    "SETUID", "SYS_CHROOT",
 )  # fmt: skip
-"""The capabilities of root in a container, which are podman's default ones."""
+"""The capabilities of root in a container: podman's default ones, and NET_RAW, which applies to its own network."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +75,18 @@ class SharedMount:
 
 
 @dataclass(frozen=True, slots=True)
+class Ulimit:
+    """One entry of the manifest's `ulimits`. Either value may be `UNLIMITED`."""
+
+    name: str
+    soft: int
+    hard: int
+
+    def __str__(self) -> str:
+        return str(self.hard) if self.soft == self.hard else f"{self.soft}:{self.hard}"
+
+
+@dataclass(frozen=True, slots=True)
 class Container:
     """The container keys of a manifest. Paths inside the container are absolute."""
 
@@ -86,9 +113,22 @@ class Container:
     project: str = ""  # the compose project that the app belongs to
     named: tuple[str, ...] = ()  # those of `OVERRIDES` that the manifest has
     images: tuple[Image, ...] = field(default=(), compare=False)  # one for each architecture; a deploy sets them
+    docker_defaults: bool = added(30, False)  # false in older releases, which keep the limits of process apps
+    ulimits: tuple[Ulimit, ...] = added(30, ())  # sorted by name
+    may_complete: bool = added(30, False)  # `restart.policy: on-failure`: exit status 0 ends a replica for good
 
     def image_for(self, architecture: str) -> Image | None:
         return next((image for image in self.images if image.architecture == architecture), None)
+
+    @property
+    def has_soft_disk_limit(self) -> bool:
+        """Whether `resources.disk` is enforced only while the node's disk is nearly full."""
+        return self.docker_defaults and "resources.disk" not in self.named
+
+    @property
+    def settings_file(self) -> str:
+        """The place where the user sets manifest keys, for hints."""
+        return "the service's `x-freecloud`" if self.project else "app.yaml"
 
     @property
     def mounted_app(self) -> str:
@@ -98,6 +138,6 @@ class Container:
 
 OVERRIDES = (
     "command", "entrypoint", "port", "resources.memory", "stop.signal", "health.command", "health.interval",
-    "health.timeout", "health.unhealthy_after", "health.start_period",
+    "health.timeout", "health.unhealthy_after", "health.start_period", "resources.disk", "volumes",
 )  # fmt: skip
 """The keys for which absence has a meaning of its own, usually that the image decides."""

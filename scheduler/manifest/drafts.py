@@ -13,6 +13,7 @@ from consensus.ledger.records import Release
 from mesh.dataclass import dataclass
 from mesh.errors import ManifestError, MissingError, UsageError
 from scheduler.manifest.flat_yaml import check_key, flatten, unflatten
+from scheduler.manifest.image_volumes import with_inherited
 from scheduler.manifest.manifest import DETECTED, Manifest, Origin, decode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.resources import as_detected
@@ -44,7 +45,7 @@ def draft_deploy(text: str, base: Release | None, unedited: str | None = None) -
     manifest, inherited = parse(text), _stored_in(base)
     typed = {} if unedited is None else _differences(unedited, text)
     if not inherited and not typed:
-        return Draft(_with_origins(manifest, text, {}), text, text, base)
+        return Draft(_with_image_volumes(_with_origins(manifest, text, {}), base), text, text, base)
     written = unedited if typed and unedited is not None else text
     flat = flatten(written)
     named = () if DETECTED.search(written) else flat
@@ -96,7 +97,7 @@ def draft_change(base: Release, values: Mapping[str, str], unset: Iterable[str],
     before, is_detected = decode_manifest(base.manifest), bool(DETECTED.search(base.manifest_text))
     origin = Origin(before.origin.commit, before.origin.is_dirty, is_change=True)
     manifest = replace(draft.manifest, replicas_set="replicas" in values, origin=origin, commit=before.commit)
-    manifest = _with_same_memory(manifest, before, (*values, *removed))
+    manifest = _with_same_defaults(_with_same_memory(manifest, before, (*values, *removed)), before)
     notices = []
     if back := [key for key in restored if key in flat]:
         source = "detection" if is_detected else "app.yaml"
@@ -110,7 +111,12 @@ def _draft(name: str, written: str, flat: Mapping[str, str], stored: Stored, bas
     text = _combined(name, flat, stored)
     # The app keeps its number of replicas, and a stored number would undo `apps scale` at every deploy.
     lasting = sorted((key, value) for key, value in stored.items() if key != "replicas" or value is None)
-    return Draft(_with_origins(replace(parse(text), stored=tuple(lasting)), written, stored), text, written, base)
+    manifest = _with_origins(replace(parse(text), stored=tuple(lasting)), written, stored)
+    return Draft(_with_image_volumes(manifest, base), text, written, base)
+
+
+def _with_image_volumes(manifest: Manifest, base: Release | None) -> Manifest:
+    return manifest if base is None else with_inherited(manifest, decode_manifest(base.manifest))
 
 
 def _with_origins(manifest: Manifest, written: str, stored: Stored) -> Manifest:
@@ -125,6 +131,13 @@ def _with_same_memory(manifest: Manifest, before: Manifest, changed: Iterable[st
     if manifest.runtime != before.runtime or any(key.startswith("resources.memory") for key in changed):
         return manifest
     return replace(manifest, resources=replace(manifest.resources, memory_use=before.resources.memory_use))
+
+
+def _with_same_defaults(manifest: Manifest, before: Manifest) -> Manifest:
+    """Keep the limits of a container that an older version stored, unless they would cap its new `ulimits`."""
+    if manifest.container is None or before.container is None or manifest.container.ulimits:
+        return manifest
+    return replace(manifest, container=replace(manifest.container, docker_defaults=before.container.docker_defaults))
 
 
 def _combined(name: str, flat: Mapping[str, str | None], stored: Stored) -> str:

@@ -16,7 +16,10 @@ from scheduler.manifest.manifest_fields import Section, items_of, nearest, pairs
 from scheduler.manifest.manifest_reader import KEYS, TEXT_BYTES_MAX
 from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, ScalarKind, Sequence, read_tree
 
-SECTIONS = ("env", "resources", "health", "constraints", "rollout", "restart", "autoscale", "stop", "versions", "http")
+SECTIONS = (
+    "env", "resources", "health", "constraints", "rollout", "restart", "autoscale", "stop", "versions", "http",
+    "ulimits",
+)  # fmt: skip
 """The keys whose entries are settings of their own."""
 
 LISTS = (

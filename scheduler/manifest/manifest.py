@@ -208,6 +208,13 @@ class Http:
     sticky: bool = False
     timeout_s: float = 0.0
     body_bytes_max: int = 0
+    docker_defaults: bool = added(30, False)  # as in `Container`; only `Manifest.ingress_http` sets this and the next
+    is_compose: bool = added(30, False)
+
+    @property
+    def settings_file(self) -> str:
+        """The place where the user sets `http`, for hints."""
+        return "the service's `x-freecloud`" if self.is_compose else "app.yaml"
 
 
 @dataclass(frozen=True, slots=True)
@@ -385,6 +392,15 @@ class Manifest:
         """The memory that a replica may use. If that is unlimited, the size that percentages refer to."""
         is_default = self.container is not None and "resources.memory" not in self.container.named
         return MEMORY_LIMIT_BYTES if is_default else self.resources.memory_bytes
+
+    @property
+    def ingress_http(self) -> Http:
+        """The `http` settings, with what the ingress must know of a container."""
+        if self.container is None or self.kind is not AppKind.WEB:
+            return self.http
+        return replace(
+            self.http, docker_defaults=self.container.docker_defaults, is_compose=bool(self.container.project)
+        )
 
     @property
     def volume_app(self) -> str:

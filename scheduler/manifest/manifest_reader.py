@@ -378,7 +378,7 @@ def _rollout(top: Section, exclusive: bool) -> Rollout:
 
 
 def _restart(top: Section) -> Restart:
-    section = _section(top, "restart", ("backoff", "give_up_after"))
+    section = _section(top, "restart", container.RESTART_KEYS)
     default = Restart()
     if section is None:
         return default

@@ -153,6 +153,9 @@ def _container(manifest: Manifest, container: Container) -> dict[str, str]:
         "health.start_period": show_duration(container.health_start_s) * ("health.start_period" in container.named),
         "rollout.deadline": show_duration(manifest.rollout.deadline_s) * manifest.deadline_set,
         "project": container.project,
+        "restart.policy": "on-failure" * container.may_complete,
+        "resources.disk": "" if container.has_soft_disk_limit else _size(manifest.resources.disk_bytes),
+        **{f"ulimits.{each.name}": str(each) for each in container.ulimits},
     }
 
 

@@ -6,7 +6,6 @@ import shlex
 import signal
 from collections.abc import Sequence
 from dataclasses import replace
-from pathlib import PurePosixPath
 
 from mesh.errors import UsageError
 from scheduler.images.config import ImageConfig, ImageHealth
@@ -39,12 +38,6 @@ def with_images(manifest: Manifest, images: Sequence[Image], config: ImageConfig
         if doubt and (manifest.kind is AppKind.WEB or publish != network.publish):
             notices.append(f"{doubt}, so the app must listen on port {port}; set `port` to choose another")
         network = replace(network, port=port, publish=publish)
-    kept = [volume.path for volume in manifest.volumes if volume.path] + [mount.path for mount in container.mounts]
-    kept += [path for path, _ in (*container.tmpfs, *container.files)]
-    for path in config.volumes:
-        if not any(PurePosixPath(path).is_relative_to(each) for each in kept):
-            cure = f"add `volumes: {{data: {path}}}` to keep it"
-            notices.append(f"warning: the image stores data in {path}, which is lost at every restart; {cure}")
     container = replace(container, images=tuple(sorted(images, key=lambda image: image.architecture)))
     stop = manifest.stop if "stop.signal" in container.named else replace(manifest.stop, signal=_signal(config))
     return _with_health(replace(manifest, container=container, network=network, stop=stop), config), notices

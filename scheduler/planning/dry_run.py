@@ -8,7 +8,7 @@ predict whether the new release works.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import field, replace
 
 from consensus.ledger.ledger_entries import Assign, Entry, SetApp, Unassign
 from consensus.ledger.ledger_runs import PlaceRun, run_change
@@ -38,6 +38,7 @@ class Step:
 class Forecast:
     steps: tuple[Step, ...]
     reasons: tuple[str, ...]
+    after: ClusterView | None = field(default=None, compare=False, repr=False)  # once all steps are done
 
 
 def forecast(view: ClusterView, app: str) -> Forecast:
@@ -53,7 +54,7 @@ def forecast(view: ClusterView, app: str) -> Forecast:
         reasons += [reason.text for reason in plan.reasons if reason.app == app and reason.text not in reasons]
         entries = [entry for entry in plan.entries if _is_about(entry, view, app)]
         if not entries:
-            return Forecast(tuple(steps), tuple(reasons))
+            return Forecast(tuple(steps), tuple(reasons), view)
         for entry in entries:
             step = _step_of(entry, view)
             steps += [step] if step is not None else []
@@ -79,7 +80,7 @@ def forecast_deploy(view: ClusterView, manifest: Manifest) -> Forecast:
     jobs = [Step("~", f"cron job {job.name} runs at `{job.schedule}` (UTC): {job.command}") for job in manifest.cron]
     if view.is_stopped(name):
         return Forecast((first, *scale, Step("~", stopped_notice(name))), ())
-    return Forecast((first, *scale, *told.steps, *jobs), told.reasons)
+    return Forecast((first, *scale, *told.steps, *jobs), told.reasons, told.after)
 
 
 def _is_about(entry: Entry, view: ClusterView, app: str) -> bool:

@@ -8,9 +8,11 @@ from pathlib import Path
 
 from scheduler.runtimes.procfs import read_file
 from scheduler.runtimes.runtime import Launch
+from scheduler.runtimes.shim_resolver import COPY_NAME
 from scheduler.runtimes.socket_rules import service_address
 
 USER = "app"
+RESOLVER = "/etc/resolv.conf"
 
 HOST_NAME_CHARACTERS_MAX = 63
 
@@ -49,6 +51,23 @@ def write_own_files(launch: Launch, uid: int, gid: int) -> dict[str, str]:
         (launch.run_folder / name).write_bytes(content)
         (launch.run_folder / name).chmod(0o644)
     return {f"/etc/{name}": str(launch.run_folder / name) for name in contents}
+
+
+def copy_resolver(launch: Launch) -> str:
+    """Copy the machine's resolv.conf to the run's folder, where the shim keeps it current. Return the copy's path."""
+    copy = launch.run_folder / COPY_NAME
+    copy.write_bytes(read_file(RESOLVER))
+    copy.chmod(0o644)
+    return str(copy)
+
+
+def resolver_identity() -> tuple[int, int]:
+    """Return the device and the inode of the machine's resolv.conf, or zeros if there is none."""
+    try:
+        status = Path(RESOLVER).stat()
+    except OSError:
+        return 0, 0
+    return status.st_dev, status.st_ino
 
 
 def host_name(replica_id: str) -> str:

@@ -124,6 +124,10 @@ class ReplicaPlan:
         return bool(self.container_port) and (is_named or not self.is_service or bool(self.health.path))
 
     @property
+    def has_soft_disk_limit(self) -> bool:
+        return self.container is not None and self.container.has_soft_disk_limit
+
+    @property
     def volume_app(self) -> str:
         """The app whose volumes this replica has or mounts, or ""."""
         return self.app if self.volumes else "" if self.container is None else self.container.mounted_app
@@ -178,6 +182,7 @@ class ReplicaRecord:
     run_id: str  # of the newest run; written before it is started
     port: int
     restarts: int
+    is_complete: bool = added(30, False)  # see `Container.may_complete`
 
 
 @RUNTIME.message("runner.logs-request")

@@ -22,7 +22,7 @@ import trio
 
 from mesh.errors import FailedError, ProtocolError, UnavailableError
 from scheduler.manifest.manifest import STOP_GRACE_S
-from scheduler.runtimes import confine, procfs
+from scheduler.runtimes import confine, etc_files, procfs
 from scheduler.runtimes.cgroups import MEMORY_BYTES_MIN, NO_CONTROL_GROUPS, ControlGroups
 from scheduler.runtimes.logs import LOG_BURST_BYTES, LOG_BYTES_PER_S, LOG_FILES
 from scheduler.runtimes.memory_shortage import first_ceiling
@@ -174,6 +174,7 @@ class ProcessRuntime:
             "entitled": launch.entitled,
             "secrets_folder": str(launch.secrets_folder or ""),
             "cgroups": groups,
+            "resolver": etc_files.RESOLVER,
             "pids": launch.limits.pids,
             "descriptors": launch.limits.descriptors,
             "cores": launch.limits.cpu,

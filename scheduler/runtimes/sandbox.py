@@ -310,6 +310,7 @@ class Sandbox:
             else:
                 argv += ["--ro-bind-try", folder, folder]
         etc = {path: path for path in etc_files.shared_paths()} | self._own_etc_files(launch)
+        etc["/etc/resolv.conf"] = etc_files.copy_resolver(launch)
         for folder in ("/etc", "/run", "/run/freecloud", "/var", *_ancestors(list(etc))):
             argv += _folder(folder)
         for path, source in etc.items():

@@ -18,6 +18,7 @@ from scheduler.runtimes.shim_limits import LimitWatch
 from scheduler.runtimes.shim_log import LogRateLimiter, RotatedLog
 from scheduler.runtimes.shim_memory import MemoryWatch, OomKills
 from scheduler.runtimes.shim_pause import Pause
+from scheduler.runtimes.shim_resolver import ResolverCopy
 from scheduler.runtimes.shim_share import FairShare
 from scheduler.runtimes.shim_sockets import SocketBroker
 from scheduler.runtimes.shim_stop import GracePeriod
@@ -82,6 +83,7 @@ class Shim:
         self.share = FairShare(self.cgroups, float(spec.get("cores", 1.0)))
         self.memory = MemoryWatch(int(spec["memory_bytes"])) if spec.get("memory_bytes") else None
         self.pause = Pause()
+        self.resolver = ResolverCopy(str(spec.get("resolver", "")), folder, self.log)
         self.oom_kills = OomKills(self.cgroups)
         self.oom_message = str(spec.get("oom_message", f"killed: {OUT_OF_MEMORY}"))
         self.shortage_message = str(spec.get("shortage_message", self.oom_message))
@@ -226,6 +228,7 @@ class Shim:
     def check_time(self) -> None:
         now = time.monotonic()
         self.pause.check()
+        self.resolver.check()
         if self.grace:
             self.grace.check()
         if self.kill_at and now >= self.kill_at:

@@ -131,7 +131,11 @@ def bundle_names(node: Daemon, app: str) -> list[str]:
 def test_a_project_is_deployed_changed_removed_and_finds_its_data_again(node: Daemon, tmp_path: Path) -> None:
     shop = write(tmp_path / "shop", {"compose.yaml": SHOP, ".env": f"PASSWORD={PASSWORD}\n", "page.html": "first"})
     plan = succeeded(node.run("deploy", str(shop), "--compose", "--plan"))
-    assert ("name: shop-db" in plan.out, "18080:8000" in plan.out, "restart" in plan.err) == (True, True, True)
+    assert ("name: shop-db" in plan.out, "18080:8000" in plan.out, "# limit: threads: " in plan.out) == (
+        True,
+        True,
+        True,
+    )
     as_json = succeeded(node.run("deploy", str(shop), "--compose", "--plan", "--json"))
     assert not misfits_printed("deploy --compose --plan", as_json.out)
     assert [(each["service"], each["after"]) for each in as_json.json["services"]] == [
@@ -409,3 +413,38 @@ def test_a_restored_project_has_its_data_and_needs_no_new_release(mesh: Cluster,
         assert page(restored, "saved-web", "/db") == f"{PASSWORD}\n"
         assert inside(restored, "saved-db", "cat", "/data/log") == "migrated\n"
         assert set(deploy(restored, saved).values()) == {"unchanged"}
+
+
+def test_a_service_that_may_exit_runs_once_also_across_a_restart_of_its_node(
+    mesh: Cluster, node: Daemon, tmp_path: Path
+) -> None:
+    text = f"""
+    services:
+      web: {{image: "box:1", restart: on-failure, command: [sh, -c, "{SERVE}"], volumes: ["data:/data"]}}
+      seed: {{image: "box:1", restart: "no", command: [sh, -c, "echo row >> /data/rows"], volumes: ["data:/data"]}}
+    volumes: {{data: {{}}}}
+    """
+    folder = write(tmp_path / "seeded", {"compose.yaml": text})
+    assert deploy(node, folder) == {"seed": "completed", "web": "healthy"}
+    for each in mesh.nodes:
+        each.kill_daemon()
+        succeeded(each.up())
+    mesh.settle()
+    wait_until("both are healthy", lambda: projects(node, "show", "seeded")["healthy"] == 2)
+    succeeded(node.run("apps", "restart", "seeded-web"))  # it exits with 0, but at the node's signal
+    assert inside(node, "seeded-web", "cat", "/data/rows") == "row\n"
+    assert deploy(node, folder) == {"seed": "unchanged", "web": "unchanged"}
+
+
+def test_a_plan_places_each_service_after_the_earlier_ones(node: Daemon, tmp_path: Path) -> None:
+    most = max(each["memory_bytes"] for each in node.client.get("/v1/nodes")["nodes"]) * 2 // 3 >> 20
+    large = {"image": "box:1", "x-freecloud": {"resources": {"memory": f"{most}Mi"}}}
+    services = {"a": large | {"volumes": ["/data"]}, "b": large, "c": large}
+    folder = write(tmp_path / "large", {"compose.yaml": json.dumps({"services": services})})
+    plan = json.loads(succeeded(node.run("deploy", str(folder), "--compose", "--plan", "--json")).out)
+    assert [(len(each["nodes"]), "memory" in each["obstacle"]) for each in plan["services"]] == [
+        (1, False),
+        (1, False),
+        (0, True),
+    ]
+    assert "c cannot be placed now" in node.run("deploy", str(folder), "--compose", "--plan").err

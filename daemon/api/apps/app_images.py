@@ -19,10 +19,12 @@ from mesh.errors import MissingError, OutcomeUnknown, UnavailableError, Unreacha
 from scheduler.images.index import WRONG_ARCHITECTURE, wrong_architecture
 from scheduler.images.manifest import short
 from scheduler.manifest.container_spec import CONTAINERS_LEVEL, Container, Image
+from scheduler.manifest.image_volumes import with_declared
 from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
 from scheduler.manifest.with_image import with_images
 from scheduler.planning.cluster_view import look
 from scheduler.planning.image_nodes import ImageNode, capable_nodes, eligible_nodes
+from scheduler.planning.scaling import replicas_after
 from storage.objects.incoming import streamed
 
 if TYPE_CHECKING:
@@ -67,8 +69,17 @@ class ReleaseImages:
         elif (images := self._prepared.get(_origin(container), ())) == ():
             images = await prepare_images(services, manifest, bundle, self._emit, stored=self._stored)
             self._prepared[_origin(container)] = images
-        manifest, notices = with_images(manifest, images, await services.images.store.config(images[0].digest))
-        return replace(draft, manifest=manifest, notices=(*draft.notices, *notices))
+        config, state = await services.images.store.config(images[0].digest), services.ledger.state
+        manifest, notices = with_images(manifest, images, config)
+        record = state.volumes.apps.get(manifest.name)
+        manifest, kept = with_declared(
+            manifest,
+            config.volumes,
+            replicas=replicas_after(state.apps.get(manifest.name), manifest),
+            is_new=draft.base is None,
+            existing=[each.name for each in record.volumes] if record else [],
+        )
+        return replace(draft, manifest=manifest, notices=(*draft.notices, *notices, *kept))
 
 
 async def prepare_images(

@@ -156,7 +156,9 @@ async def plan_app(call: Call) -> Plan:
     }
     if (container := draft.manifest.container) is not None:
         from daemon.api.apps.container_inputs import container_inputs
+        from daemon.api.apps.container_limits import describe_limits
 
+        preview["limits"] = describe_limits(services, draft.manifest)
         preview["container"] = await trio.to_thread.run_sync(container_inputs, container, wanted.get("dockerfile_text"))
     return preview
 

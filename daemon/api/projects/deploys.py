@@ -10,6 +10,7 @@ import trio
 
 from daemon.api.apps.app_removal import remove_app
 from daemon.api.apps.front_page import page_to_keep
+from daemon.api.apps.replica_remarks import remarks_of
 from daemon.api.apps.serving import why_down
 from daemon.api.operations import Call
 from daemon.api.projects.checkpoints import (
@@ -32,6 +33,7 @@ from daemon.documents.apps import DeployLine
 from daemon.documents.projects import ProjectLine, ServiceState
 from daemon.edge.gateway.exposure import access_note, unchosen_exposure
 from daemon.web.answers import Emit, Lines
+from gossip.record import ReplicaRemark
 from mesh.errors import FreecloudError, UsageError
 from mesh.rpc.failures import sole_error
 
@@ -213,7 +215,8 @@ class _ProjectDeploy:
         self._report.warnings[planned.service] = []  # those of a first attempt
         self._report.warn(planned.service, *(each for each in lines[0]["warnings"] if each != told_once))
         if outcome == "healthy":
-            return "completed" if planned.must_complete else "healthy", ""
+            has_exited = remarks_of(self._services, planned.app) == {ReplicaRemark.COMPLETED}
+            return "completed" if planned.must_complete or has_exited else "healthy", ""
         if outcome == "stopped" and not planned.must_complete:
             return "stopped", ""
         return "rolled-back" if outcome == "rolled-back" else "failed", text

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from daemon.api.apps.container_limits import describe_limits
 from daemon.api.apps.deploys import check_draft, volume_notices
 from daemon.api.apps.secrets import app_secrets_of
 from daemon.api.operations import Call
@@ -18,12 +19,14 @@ from daemon.apps.projects.archives import is_within
 from daemon.apps.projects.decisions import Handover, handovers
 from daemon.apps.projects.members import all_projects, current_manifests, current_text, removal_order
 from daemon.apps.projects.origin import check_same_folder
+from daemon.apps.projects.placement import try_placement
 from daemon.apps.projects.schedule import in_order
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.projects import PlannedService, ProjectFolder, ProjectPlan
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, RefusedError, UsageError, rebuild
-from scheduler.manifest.manifest import DATABASE, Manifest
+from scheduler.manifest.manifest import DATABASE, Manifest, fit_to_level
+from scheduler.planning.cluster_view import look
 from scheduler.shared_databases import check_removable
 
 if TYPE_CHECKING:
@@ -151,10 +154,20 @@ def _file_notes(request: ProjectRequest, translation: Translation) -> list[str]:
 async def plan_project(call: Call) -> ProjectPlan:
     request = await read_request(call)
     checked, deployed = await check_project(call, request), call.services.ledger.state.apps
+    mesh = call.services.ledger.state.mesh
+    manifests = {
+        name: fit_to_level(checked.manifests[name], mesh.feature_level if mesh else 0) for name in checked.apps
+    }
+    view = look(trio.current_time(), call.services.ledger.state, call.services.views.view())
+    placements = await trio.to_thread.run_sync(try_placement, view, manifests)
+    services = [_service(checked, name, each.app in deployed) for name, each in checked.apps.items()]
+    for each, (name, manifest) in zip(services, manifests.items(), strict=True):
+        each["limits"] = describe_limits(call.services, manifest)
+        each["nodes"], each["obstacle"] = list(placements[name].nodes), placements[name].obstacle
     return {
         "project": checked.translation.project,
         "files": list(request.project.files),
-        "services": [_service(checked, name, each.app in deployed) for name, each in checked.apps.items()],
+        "services": services,
         "folders": _folders(request, checked),
         "left_out": left_out(request, checked.translation),
         "orphans": checked.orphans,

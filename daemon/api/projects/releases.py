@@ -26,8 +26,8 @@ from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, UsageError
 from mesh.rpc.failures import sole_error
 from scheduler.images.config import ImageConfig
-from scheduler.manifest.container_spec import Image
-from scheduler.manifest.manifest import Manifest
+from scheduler.manifest.container_spec import DOCKER_DEFAULTS_LEVEL, Image
+from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.manifest.with_image import with_images
 
 
@@ -148,6 +148,9 @@ def _is_changed(services: Services, planned: PlannedApp, manifest: Manifest, bun
     if planned.must_complete and app.reason:  # its last run failed, and it has returned to an equal release
         return True
     current = state.releases[app.name, app.current]
+    before = decode_manifest(current.manifest).container
+    if before and not before.docker_defaults and state.mesh and state.mesh.feature_level >= DOCKER_DEFAULTS_LEVEL:
+        return True  # it still has the limits of an older version, and not those that the plan shows
     shared = [state.secrets[name] for name in manifest.secrets if ":" not in name and name in state.secrets]
     return (
         not is_same_release(app, current, manifest, planned.text, bundle)

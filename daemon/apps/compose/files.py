@@ -19,7 +19,7 @@ from mesh.errors import UsageError
 CHAIN_MAX = 16
 """Of files that include each other, and of services that extend each other."""
 
-_REMOTE = re.compile(r"[a-z][a-z0-9+]*://|git@|github\.com/")
+REMOTE = re.compile(r"[a-z][a-z0-9+]*://|git@|github\.com/")
 _OUTSIDE_HINT = "move it there, or deploy a folder that contains both it and the compose file"
 
 
@@ -57,7 +57,7 @@ class Files:
 
     def existing(self, node: Node, *kinds: PathKind) -> str:
         """Return the path that a node names, which must be in the source and of one of these kinds."""
-        if _REMOTE.match(node.text()):
+        if REMOTE.match(node.text()):
             raise node.refusal("a URL is not supported", "download it into the project")
         path = path_of(node)
         kind, shown = self.kind(path), node.shown[:200]

@@ -8,6 +8,7 @@ from dataclasses import field
 from daemon.apps.compose.nodes import Node, check_keys
 from daemon.apps.compose.problems import Ignored, Report
 from mesh.dataclass import dataclass
+from scheduler.manifest import container_spec
 
 EXTENSION = "x-freecloud"
 
@@ -60,9 +61,10 @@ SERVICE = Keys(
     "",
     read="image build command entrypoint environment env_file secrets configs volumes tmpfs ports networks links "
     "container_name hostname extra_hosts depends_on healthcheck user working_dir read_only init stop_signal "
-    "stop_grace_period cap_add cap_drop shm_size platform scale deploy cpus mem_limit mem_reservation profiles extends",
-    ignored="restart expose labels label_file annotations security_opt sysctls dns dns_opt dns_search domainname "
-    "ulimits logging tty stdin_open attach develop pull_policy pull_refresh_after mem_swappiness "
+    "stop_grace_period cap_add cap_drop shm_size platform scale deploy cpus mem_limit profiles extends "
+    "mem_reservation restart ulimits",
+    ignored="expose labels label_file annotations security_opt sysctls dns dns_opt dns_search domainname "
+    "logging tty stdin_open attach develop pull_policy pull_refresh_after mem_swappiness "
     "memswap_limit oom_kill_disable oom_score_adj pids_limit cpu_count cpu_percent cpu_shares cpu_quota cpu_period "
     "cpu_rt_period cpu_rt_runtime cpuset blkio_config storage_opt cgroup_parent",
     refused={
@@ -94,10 +96,13 @@ BUILD = Keys(
 HEALTHCHECK = Keys("healthcheck.", "test disable interval timeout retries start_period", "start_interval")
 DEPLOY = Keys(
     "deploy.",
-    "replicas resources",
-    "labels endpoint_mode placement restart_policy rollback_config update_config",
+    "replicas resources restart_policy",
+    "labels endpoint_mode placement rollback_config update_config",
     {"mode": "use `replicas`"},
 )
+RESTART_POLICY = Keys("deploy.restart_policy.", "condition", "delay max_attempts window")
+ULIMITS = Keys("ulimits.", " ".join(container_spec.ULIMITS), "core locks")
+ULIMIT = Keys("ulimits.", "soft hard")
 RESOURCES = Keys("deploy.resources.", "limits reservations")
 LIMITS = Keys("deploy.resources.limits.", "cpus memory", "pids")
 RESERVATIONS = Keys("deploy.resources.reservations.", "cpus memory", "", {"devices generic_resources": _NO_DEVICES})

@@ -8,11 +8,11 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from daemon.apps.compose import keys
-from daemon.apps.compose.files import Files
+from daemon.apps.compose.files import REMOTE, Files, path_of
 from daemon.apps.compose.nodes import Node, Scope
 from daemon.apps.compose.sources import PathKind
 from daemon.apps.compose.values import bytes_of, flag_of, integer_of, number_of, seconds_of, variable_of, words_of
-from scheduler.manifest.container_spec import CAPABILITIES
+from scheduler.manifest.container_spec import CAPABILITIES, ULIMITS
 from scheduler.manifest.manifest import GRACE_S_MAX, MIB
 from scheduler.manifest.resources import MEMORY_BYTES_MIN
 
@@ -41,7 +41,7 @@ class SettingsReader:
         settings: Settings = {}
         parts: tuple[Callable[[], Settings], ...] = (
             self._image, self._commands, self._simple, self._health, self._stop, self._deploy, self._capabilities,
-            self._extra_hosts,
+            self._extra_hosts, self._restart, self._ulimits,
         )  # fmt: skip
         for part in parts:
             with self._report.collecting():
@@ -50,7 +50,7 @@ class SettingsReader:
 
     def _image(self) -> Settings:
         build = self._service.get("build")
-        if build is None:
+        if build is None or self._is_pulled(build):
             if (image := self._service.get("image")) is None:
                 raise self._service.refusal("the service has neither `image` nor `build`")
             return {"image": image.made(image.text())}
@@ -67,6 +67,55 @@ class SettingsReader:
         if args := variables_of(build.at("args")):
             entries["args"] = build.at("args").made(args)
         return {"dockerfile": build.made(entries)}
+
+    def _is_pulled(self, build: Node) -> bool:
+        """Decide whether a service that has both `image` and `build` uses the image."""
+        if self._service.get("image") is None:
+            return False
+        if policy := self._service.get("pull_policy"):
+            self._report.ignored[:] = [
+                each for each in self._report.ignored if each.place != policy.place or each.key != "pull_policy"
+            ]
+            if policy.text() in ("build", "never"):
+                return False
+            if not re.fullmatch(r"always|missing|if_not_present|refresh|daily|weekly|every_\w+", policy.text()):
+                raise policy.invalid("always, never, missing, build, daily, weekly or every_DURATION")
+            why = f"its pull_policy is {policy.shown[:40]}"
+        elif build.get("dockerfile_inline"):
+            return False
+        else:
+            context, file = build.get("context") or build.made("."), build.get("dockerfile") or build.made("Dockerfile")
+            path = posixpath.normpath(posixpath.join(path_of(context), file.text()))
+            if REMOTE.match(context.text()) or self._files.kind(path) is not PathKind.MISSING:
+                return False
+            why = "its Dockerfile is not in the project"
+        self._report.note(build.place, f"{self._name} is pulled and not built, because {why}")
+        return True
+
+    def _restart(self) -> Settings:
+        """Read whether exit status 0 ends the service. Without the key it does not, so that it survives a reboot."""
+        policy = self._service.at("deploy").at("restart_policy")
+        keys.RESTART_POLICY.check(policy, self._report, self._name)
+        node = policy.get("condition") or self._service.get("restart")
+        if node is None or node.text() in ("", "always", "unless-stopped", "any"):
+            return {}
+        if not re.fullmatch(r"no|none|false|on-failure(:[0-9]+)?", node.text().lower()):
+            self._report.note(node.place, f"{node.key} has an unknown value, so the service is always restarted")
+            return {}
+        return {"restart": node.made({"policy": node.made("on-failure")})}
+
+    def _ulimits(self) -> Settings:
+        section, limits = self._service.at("ulimits"), {}
+        keys.ULIMITS.check(section, self._report, self._name)
+        for name, node in section.entries().items():
+            if name not in ULIMITS or node.value is None:
+                continue
+            if isinstance(node.value, dict):
+                keys.ULIMIT.check(node, self._report, self._name)
+                limits[name] = node.made(f"{_ulimit(node.at('soft'))}:{_ulimit(node.at('hard'))}")
+            else:
+                limits[name] = node.made(_ulimit(node))
+        return {"ulimits": section.made(limits)} if limits else {}
 
     def _commands(self) -> Settings:
         given = {key: self._service.get(key) for key in ("entrypoint", "command")}
@@ -187,6 +236,12 @@ def variables_of(node: Node) -> dict[str, Node]:
         elif (value := entry.scope.lookup(name)) is not None:
             found[name] = Node(value, entry.place, entry.key, masked=f"${{{name}}}")
     return found
+
+
+def _ulimit(node: Node) -> str:
+    if not re.fullmatch(r"-1|[0-9]{1,20}", node.text()):
+        raise node.invalid("a whole number, or -1 for no limit")
+    return node.text() if len(node.text()) <= 18 else "-1"
 
 
 def _health_command(test: Node) -> Node | None:

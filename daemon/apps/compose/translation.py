@@ -30,7 +30,7 @@ from scheduler.manifest.manifest_reader import parse
 
 _FIRST_KEYS = ("name", "project", "image", "dockerfile", "kind", "replicas", "entrypoint", "command", "release_command")
 _QUOTED = re.compile(r"""(?<!\w)(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")""")
-_NOT_FOR_JOBS = ("command", "health", "replicas")
+_NOT_FOR_JOBS = ("command", "health", "replicas", "restart")
 
 
 def translate(project: Project, facts: Facts) -> Translation:
@@ -169,15 +169,6 @@ class _Translator:
                 what = f"{node.key} contains a variable, whose value the manifest stores unencrypted"
                 cure = "" if "args" in path else "; for a password, use `environment` and sh -c '... $$NAME'"
                 self._report.note(node.place, what + cure)
-        restart = service.node.get("restart")
-        if (
-            restart
-            and re.match("no$|false$|on-failure", str(restart.value))
-            and not service.is_job
-            and not service.ports
-        ):
-            what = f"{service.name} is restarted whenever it exits"
-            self._report.note(restart.place, f"{what}; if it should run once, add `{EXTENSION}: {{job: true}}`")
 
 
 def _is_worker(service: Service) -> bool:

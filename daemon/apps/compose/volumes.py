@@ -326,6 +326,10 @@ class VolumePlan:
             if mount.kind in (MountKind.ELSEWHERE, MountKind.EXTERNAL) and not self._holders(name):
                 what = f"{mount.source} becomes the new volume {full_name}, without its present content"
                 self._report.note(mount.node.place, f"{what}; `freecloud volumes import {full_name} FOLDER` fills it")
+            elif mount.kind is MountKind.NEW_FOLDER and not all(each.read_only for _, each in uses):
+                what = f"the folder {mount.source} is not shared with the container, which gets the volume {full_name}"
+                cure = "`freecloud volumes import` and `freecloud volumes export` copy files in and out"
+                self._report.note(mount.node.place, f"{what} instead; {cure}")
 
 
 def project_of(manifest: Manifest) -> str:

@@ -81,7 +81,9 @@ def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
         autoscaled = ()  # an untrusted node may be below the mesh's level, and could read none of these orders
     if member is None or member.feature_level < STOP_LEVEL:
         plans = [replace(plan, stop=Stop()) for plan in plans]
-    http = {app.name: own for app in public if (own := _current_manifest(state, app.name).http) != Http()}
+    settings = {app.name: _current_manifest(state, app.name).ingress_http for app in public}
+    level = 0 if member is None else member.feature_level
+    http = {name: own for name, each in settings.items() if (own := at_level(each, level)) != Http()}
     if member is None or member.feature_level < PACKAGES_LEVEL:
         plans = [plan for plan in plans if not plan.packages]  # assigned before the node was downgraded
         plans = [replace(plan, request_timeout_s=0.0) for plan in plans]

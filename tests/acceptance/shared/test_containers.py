@@ -155,3 +155,17 @@ def test_a_container_scales_to_zero_and_wakes(node, folder):
     deployed(node, folder, "sleepy", "autoscale: {min: 0, max: 2, requests: 10, cooldown: 5s}\n")
     wait_until("it is at zero", lambda: not node.client.get("/v1/apps/sleepy")["placed"], 90)
     assert node.get("sleepy", timeout=60)[2].decode() == images.PAGE
+
+
+def test_an_image_without_settings_gets_dockers_defaults(node, folder):
+    check = {"Test": ["CMD-SHELL", "curl -fs http://localhost/ 2>/dev/null || exit 1"]}
+    files = {"opt/from-npm": images.Entry("text", owner=700_000_001)}
+    done = deployed(node, folder, "plain", files=files, config={"Volumes": {"/data": {}}, "Healthcheck": check})
+    assert "the health command cannot be executed" in done.out + done.err
+    assert node.get("plain")[2].decode() == images.PAGE
+    script = "echo $(cat /data/file /opt/from-npm) $(hostname) $(($(ulimit -u) > 512)); echo kept > /data/file"
+    assert inside(node, "plain", script) == "text plain-0 1\n"
+    assert (done := node.run("apps", "set", "plain", "health.command=[]")).status == 0, done.err
+    assert inside(node, "plain", script) == "kept text plain-0 1\n"
+    assert node.run("apps", "remove", "plain").status == 0
+    wait_until("it is deleted", lambda: node.run("volumes", "rm", "plain", "--yes").status == 0)

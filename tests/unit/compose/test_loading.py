@@ -136,7 +136,7 @@ REFUSED = [
     ("volumes: [{type: npipe, target: /a}]", "volumes.type: the type npipe is not supported"),
     ("volumes: [./a:/proc/a]", "volumes: volumes.a-"),
     ("build: https://example.com/a.git", "build: a URL is not supported"),
-    ("build: .", "build: Dockerfile does not exist"),
+    ("build: .\npull_policy: build", "build: Dockerfile does not exist"),
     ("build: {dockerfile_inline: FROM x}", "build.dockerfile_inline: not supported"),
     ("env_file: /etc/passwd", "env_file: /etc/passwd is outside the folder"),
     ("environment: [A: b]", "environment: expected NAME=VALUE"),
@@ -193,7 +193,7 @@ def test_all_problems_are_reported_together_with_their_own_files() -> None:
 
 def test_a_refused_key_with_its_default_value_is_only_ignored() -> None:
     translation = translated(service("privileged: false\nnetwork_mode: bridge\ndevices: []\nrestart: always\nx-a: 1"))
-    assert translation.ignored_note.endswith("ignored: devices, network_mode, privileged, restart")
+    assert translation.ignored_note.endswith("ignored: devices, network_mode, privileged")
 
 
 @pytest.mark.parametrize(

@@ -106,7 +106,7 @@ def test_every_supported_key_reaches_a_readable_manifest() -> None:
         20,
     )
     assert (db.resources.memory_bytes, apps["proxy"].manifest.replicas) == (512 << 20, 2)
-    assert "restart" in translation.ignored_note and "time zone mounts" in translation.ignored_note
+    assert "time zone mounts" in translation.ignored_note
     for app in translation.apps:
         assert parse(unflatten(app.app, flatten(app.text))) == app.manifest  # as `apps set` rewrites it
 
@@ -266,3 +266,48 @@ def test_no_error_shows_the_value_of_a_variable_wherever_it_stands(value: str) -
             refused += 1
             assert "hunter2" not in str(error).lower()
     assert refused > 40
+
+
+@pytest.mark.parametrize(
+    ("keys", "may_complete"),
+    [
+        ("restart: no", True),
+        ("restart: on-failure:3", True),
+        ("restart: always\ndeploy: {restart_policy: {condition: none}}", True),
+        ("restart: unless-stopped", False),
+        ("user: app", False),
+    ],
+)
+def test_only_an_explicit_restart_policy_lets_a_service_complete(keys: str, may_complete: bool) -> None:
+    assert translated(service(keys)).apps[0].manifest.container.may_complete == may_complete
+
+
+def test_ulimits_reach_the_manifest() -> None:
+    translation = translated(service("ulimits: {nofile: {soft: 1000, hard: 2000}, memlock: -1, core: 0}"))
+    found = {each.name: str(each) for each in translation.apps[0].manifest.container.ulimits}
+    assert (found, translation.ignored_note.endswith("ulimits.core")) == (
+        {"memlock": "-1", "nofile": "1000:2000"},
+        True,
+    )
+    assert "expected a whole number" in problems(service("ulimits: {nofile: many}"))[0]
+
+
+@pytest.mark.parametrize(
+    ("keys", "files", "is_pulled"),
+    [
+        ("build: .", {"Dockerfile": ""}, False),
+        ("build: .\npull_policy: never", {"Dockerfile": ""}, False),
+        ("build: .\npull_policy: always", {"Dockerfile": ""}, True),
+        ("build: .", {}, True),
+        ("build: {context: server, dockerfile: Dockerfile.prod}", {}, True),
+    ],
+)
+def test_a_service_with_an_image_and_a_build_is_built_if_it_can_be(keys: str, files: dict, is_pulled: bool) -> None:
+    translation = translated(service(keys), files)
+    assert translation.apps[0].manifest.container.image == "nginx" * is_pulled
+    assert (any("is pulled" in each for each in translation.notices), translation.ignored_note) == (is_pulled, "")
+
+
+def test_an_empty_mounted_folder_is_named_as_not_shared() -> None:
+    notices = translated(service("volumes: [./inbox:/inbox, ./backups:/backups]"), {"inbox/": ""}).notices
+    assert [re.search(r"folder (\w+) is not shared", each)[1] for each in notices] == ["inbox", "backups"]

@@ -229,6 +229,28 @@ async def after_seconds(exchange):
     await exchange.respond(200, [], b"done")
 
 
+@pytest.mark.autojump
+@pytest.mark.parametrize(
+    ("config", "status"), [(IngressConfig(), 200), (IngressConfig(relay=RelayLimits(answer_s=2)), 504)]
+)
+async def test_a_container_has_more_time_unless_the_nodes_owner_has_set_the_limit(config, status):
+    async with field_of(config) as field, ClientConnection(await field.connect()) as connection:
+        await field.replica(ONE, after_seconds)
+        publish(field, Http(docker_defaults=True, is_compose=True), table_of(ONE))
+        answer = await connection.request("GET", "/61", host=HOST, deadline=trio.current_time() + 100)
+        body = await answer.read(1 << 16)
+        assert (answer.status, b"x-freecloud" in body) == (status, status == 504)
+
+
+async def test_a_compose_service_has_a_high_body_limit_and_a_hint_for_its_file():
+    async with field_of() as field, ClientConnection(await field.connect()) as connection:
+        publish(field, Http(docker_defaults=True, is_compose=True), table_of(ONE))
+        answer = await ask(connection, "/", HOST, **{"content-length": str(65 << 30)})
+        problem = json.loads(answer.body)
+        assert (answer.status, problem["detail"]) == (413, f"the limit is {64 << 30} bytes")
+        assert "x-freecloud" in problem["hint"]
+
+
 @pytest.mark.parametrize(("own_s", "status"), [(0, 504), (1, 504), (8, 200)])
 async def test_an_app_sets_its_timeout_above_or_below_the_nodes(own_s, status):
     async with field_of(IngressConfig(relay=RelayLimits(answer_s=2))) as field:

@@ -81,6 +81,8 @@ hostname: db
 extra_hosts: {a.example: 192.0.2.1}
 health: {command: [check, a b], start_period: 30s}
 project: blog
+ulimits: {nofile: "100:200", memlock: -1}
+restart: {policy: on-failure}
 """,
 )
 

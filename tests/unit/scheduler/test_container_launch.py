@@ -8,15 +8,13 @@ import pytest
 from consensus.ledger.records import Assignment, Release
 from mesh.errors import FailedError
 from scheduler.agent.container_checks import explain_no_connection
-from scheduler.agent.container_launch import _copy_files, as_exec, environment_of, with_node_address
+from scheduler.agent.container_launch import _copy_files, environment_of, with_node_address
 from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.agent.replica_plan import plan_of
-from scheduler.images.config import ImageConfig, LocalImage
 from scheduler.manifest.container_spec import Image
 from scheduler.manifest.manifest import encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.planning.filters import containers
-from scheduler.runtimes.runtime import FILE_BYTES_MAX, Launch
 
 BASE = "name: web\nimage: a\n"
 
@@ -44,14 +42,6 @@ def test_the_images_port_variable_stays_unless_the_user_names_a_port():
     assert environment_of(plan(), {}, (("PORT", "3000"),), {})["PORT"] == "3000"
     found = environment_of(plan("port: 81\nproject: blog"), {}, (), {})
     assert ("PORT" in found, found["HOSTNAME"]) == (False, "web-1")
-
-
-def test_a_command_in_a_container_may_write_a_large_file_to_a_volume(tmp_path):
-    around = SimpleNamespace(node={})
-    prepared = SimpleNamespace(host=None, image=LocalImage("", ImageConfig("amd64")))
-    launch = Launch("web-1", "", "", (), {}, tmp_path, tmp_path, tmp_path, (), (), None, None, False, 0, 0)
-    sizes = [as_exec(launch, plan(each), around, prepared, {}).file_bytes_max for each in ("", "volumes: {a: /a}")]
-    assert sizes == [0, FILE_BYTES_MAX]
 
 
 def test_only_the_nodes_own_ports_get_the_nodes_address():

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from daemon.version import FEATURE_LEVEL
 from mesh.errors import ManifestError, UpgradeNeeded, UsageError
 from scheduler.images.config import ImageConfig, ImageHealth, parse_config
 from scheduler.manifest.container_spec import CONTAINERS_LEVEL, Dockerfile, Image, SharedMount
@@ -33,7 +34,7 @@ def test_a_container_reserves_less_memory_than_its_limit_unless_it_states_one():
 
 def test_a_container_needs_its_feature_level_and_survives_encoding():
     manifest, _ = released("mounts: {/a: other/data:ro}\npublish: {'127.0.0.1:15432': 5432, 80: 81}")
-    stored = decode_manifest(encode_manifest(fit_to_level(manifest, CONTAINERS_LEVEL)))
+    stored = decode_manifest(encode_manifest(fit_to_level(manifest, FEATURE_LEVEL)))
     assert (stored, stored.container.images) == (manifest, tuple(IMAGES))
     assert stored.container.mounts == (SharedMount("/a", "other", "data", read_only=True),)
     assert (stored.network.publish, stored.container.loopback_ports) == (((80, 81), (15432, 5432)), (15432,))
@@ -151,11 +152,6 @@ def test_an_image_without_a_command_is_refused():
 def test_the_port_follows_from_the_image(lines, config, port, is_guess):
     manifest, notices = released(f"publish: 10000\n{lines}", **config)
     assert (manifest.network.port, manifest.network.publish, bool(notices)) == (port, ((10000, port),), is_guess)
-
-
-def test_a_volume_of_the_image_that_nothing_keeps_gets_a_warning():
-    _, notices = released("volumes: {data: /var/lib}", volumes=("/var/lib/db", "/cache"))
-    assert [("/cache" in each, "/var/lib" in each) for each in notices] == [(True, False)]
 
 
 def test_the_manifest_overrides_the_images_health_check_and_stop_signal():

@@ -14,12 +14,16 @@ import pytest
 import trio
 
 from mesh.errors import FailedError
+from scheduler.agent.container_checks import CommandProbe
 from scheduler.containers import wrapping
 from scheduler.containers.model import NODE_ADDRESS, Mount
 from scheduler.containers.sockets import container_socket, listening_addresses
+from scheduler.manifest.container_spec import Container, Ulimit
 from scheduler.manifest.manifest import Stop
+from scheduler.runtimes import etc_files
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.procfs import boottime, read_file, start_time_of
+from scheduler.runtimes.runtime import Run
 from scheduler.runtimes.shim_memory import descendants
 from tests.e2e.images import PAGE, PORT, Entry
 from tests.unit.scheduler_runtime.containers import (
@@ -285,11 +289,11 @@ async def test_a_container_reaches_its_services_and_local_ports_only(broker: dic
     assert (lines, asked) == (["hello", "hello", "refused"], [b"1 find postgres 5432"])
 
 
-async def test_names_resolve_through_a_resolver_on_loopback(
+async def test_a_running_container_follows_a_replaced_resolv_conf_to_a_resolver_on_loopback(
     node: Containers, home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (home / "resolv.conf").write_text("nameserver 127.0.0.53\n")
-    monkeypatch.setattr(wrapping, "RESOLVER", str(home / "resolv.conf"))
+    (home / "resolv.conf").write_text("nameserver 127.0.0.54\n")
+    monkeypatch.setattr(etc_files, "RESOLVER", str(home / "resolv.conf"))
     record = bytes.fromhex("c00c000100010000003c0004") + socket.inet_aton(FAR)
 
     async def resolver_double() -> None:
@@ -301,7 +305,13 @@ async def test_names_resolve_through_a_resolver_on_loopback(
         await server.bind(("127.0.0.53", 53))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(resolver_double)
-            assert f"Address: {FAR}" in await node.say("nslookup -type=a far.test")
+            launch = node.launch("echo up; until timeout 1 nslookup -type=a far.test; do sleep 0.1; done")
+            run = await node.start(launch, "up")
+            (home / "new").write_text("nameserver 127.0.0.53\n")
+            (home / "new").rename(home / "resolv.conf")
+            while f"Address: {FAR}" not in output(launch):
+                await run.renew(boottime())  # which wakes the shim
+                await trio.sleep(0.1)
             nursery.cancel_scope.cancel()
 
 
@@ -354,3 +364,30 @@ async def test_a_command_needs_a_running_container(node: Containers) -> None:
     await node.finish(launch)
     ended, lines = await node.finish(node.inside(launch, "true"))
     assert (ended.code, lines) == (126, ["freecloud: the container is not running"])
+
+
+async def test_a_container_gets_its_ulimits_and_may_size_a_huge_memory_file(node: Containers) -> None:
+    script = "dd if=/dev/null of=/dev/shm/code bs=1M seek=2097152 2>/dev/null && ulimit -Sn && ulimit -Hn && ulimit -t"
+    ulimits = (Ulimit("cpu", -1, -1), Ulimit("nofile", 100, 200))
+    assert await node.say(script, {"ulimits": ulimits}) == ["100", "200", "unlimited"]
+
+
+async def test_a_container_can_ping_itself(node: Containers) -> None:
+    assert any("1 packets received" in line for line in await node.say("ping -c 1 127.0.0.1"))
+
+
+async def test_a_health_command_that_cannot_be_executed_is_told_from_one_that_fails(
+    node: Containers, home: Path
+) -> None:
+    image_id = await node.unpack(files={"bin/check": "#!/bin/absent\n"})
+    container = node.launch(SERVE, {"image_id": image_id})
+    await node.start(container, "up")
+
+    async def run_inside(command: tuple[str, ...], folder: Path, log: Path) -> Run:
+        return await node.start(node.inside(container, "", command=command, run_folder=folder, log=log))
+
+    unusable = ("curl localhost", "/absent", "/www/index.html", "check", "curl localhost 2>/dev/null || exit 1")
+    for command in (*unusable, "sh -c 'exit 127'", "curl a || test -e /a", "wget -q localhost:1"):
+        spec = Container(health_command=command, docker_defaults=True)
+        failure = await CommandProbe(spec, 30.0, run_inside, home / "health", home / "log").check()
+        assert failure is not None and failure.cannot_run == (command in unusable), (home / "log").read_text()

@@ -72,3 +72,18 @@ def test_what_was_removed_and_is_still_open_counts_as_well(tmp_path: Path) -> No
             watch = DiskWatch((tmp_path,), limit_bytes=1 << 20, processes=lambda: [app.pid])
             assert watch.look() == "disk limit exceeded: 4 MiB of disk used, 1 MiB allowed"
     assert watch.look() is None
+
+
+@pytest.mark.parametrize("shortage", [{"f_bavail": 1000}, {"f_favail": 10}], ids=["space", "inodes"])
+def test_a_soft_limit_applies_only_while_the_disk_is_nearly_full(
+    shortage: dict[str, int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    disk = SimpleNamespace(f_frsize=4096, f_blocks=1 << 20, f_bavail=1 << 19, f_files=1000, f_favail=900)
+    monkeypatch.setattr("scheduler.agent.disk_watch.os.statvfs", lambda _: disk)
+    (tmp_path / "large").write_bytes(bytes(4 << 20))
+    large, modest = (DiskWatch((tmp_path,), limit, is_soft=True) for limit in (1 << 20, 8 << 20))
+    assert (large.look(), large.used_bytes >> 20, large.is_due()) == (None, 4, False)
+    vars(disk).update(shortage)
+    assert large.is_due()
+    assert large.look() == "disk limit exceeded: 4 MiB of disk used, 1 MiB allowed while the node's disk is nearly full"
+    assert modest.look() is None

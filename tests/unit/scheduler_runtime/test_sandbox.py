@@ -358,3 +358,24 @@ async def test_two_replicas_never_share_a_uid_and_one_keeps_its_own() -> None:
     assert len(set(uids)) == 2000
     assert uids[1] == sandbox.owner_of("web-1")
     assert uids[1] != other_node.owner_of("web-1")
+
+
+async def test_a_running_app_sees_a_resolv_conf_that_was_replaced(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
+    (home / "resolv.conf").write_text("nameserver 127.0.0.54\nsearch old.test\n")
+    monkeypatch.setattr("scheduler.runtimes.etc_files.RESOLVER", str(home / "resolv.conf"))
+    code = """
+read = lambda: open("/etc/resolv.conf").read()
+tell(text=read())
+while "old.test" in read():
+    time.sleep(0.05)
+tell(text=read())
+"""
+    launch = give(sandbox, launch_python(home / "apps" / "web-1", code, spoken=True, renewal_limit_s=16.0), "web-1")
+    async with hear(launch) as caller:
+        run = await ProcessRuntime(sandbox, groups=GROUPS).start(launch, deadline=soon())
+        assert "old.test" in (await caller.hear())["text"]
+        (home / "new").write_text("nameserver 127.0.0.53\n")
+        (home / "new").rename(home / "resolv.conf")
+        assert await caller.hear() == {"text": "nameserver 127.0.0.53\n"}
+    await run.stop(5)

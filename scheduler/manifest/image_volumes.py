@@ -1,0 +1,125 @@
+"""Turns the `VOLUME`s of an image into volumes of its app, and keeps them in later releases. No I/O.
+
+Such a volume is known by its name, which follows from its path. A compose project plans its own volumes instead.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import posixpath
+import re
+from collections.abc import Collection, Iterable
+from dataclasses import replace
+from pathlib import PurePosixPath
+
+from mesh.errors import UsageError
+from scheduler.manifest.manifest import CONTAINER_VOLUMES_MAX, Manifest, Rollout, VolumeSpec
+
+OPT_OUT = "`volumes: {}`"
+
+
+def volume_name(path: str) -> str:
+    """Name the volume for a path. This is a stored format: a change would separate apps from their data."""
+    slug = re.sub(r"[^a-z0-9]+", "-", path.rpartition("/")[2].lower())[:23].strip("-")
+    return f"{slug or 'v'}-{hashlib.sha256(path.encode('utf-8', 'surrogatepass')).hexdigest()[:6]}"
+
+
+def image_volumes_of(manifest: Manifest) -> list[VolumeSpec]:
+    return [each for each in manifest.volumes if manifest.container and each.name == volume_name(each.path)]
+
+
+def with_inherited(manifest: Manifest, before: Manifest) -> Manifest:
+    """Give a new release the image volumes of the one that it replaces, whatever its own image declares.
+
+    Raises:
+        UsageError: The manifest cannot keep one of them, and does not give it up.
+    """
+    if not _may_keep(manifest):
+        return manifest
+    for volume in image_volumes_of(before):
+        if any(each.name == volume.name for each in manifest.volumes):
+            continue
+        what = f"the data of {manifest.name} in {volume.path} is in the volume {volume.name}, which would not be used"
+        known = {each.name for each in before.volumes}
+        if other := next((each for each in manifest.volumes if each.path == volume.path), None):
+            if other.name not in known:
+                hint = (
+                    f"to keep the data, name the volume {volume.name}; "
+                    f"to start empty, first run `freecloud apps set {manifest.name} 'volumes={{}}'`"
+                )
+                raise UsageError(what, why=f"the new volume {other.name} has that path", hint=hint, code="app.settings")
+        elif volume.path not in _mounted(manifest):
+            if why := _obstacle(manifest, manifest.replicas):
+                hint = f"undo that, or set {OPT_OUT} to run without this data"
+                raise UsageError(what, why=why, hint=hint, code="app.settings")
+            manifest = _with_volume(manifest, volume.path)
+    return manifest
+
+
+def with_declared(
+    manifest: Manifest, declared: Iterable[str], *, replicas: int, is_new: bool, existing: Collection[str]
+) -> tuple[Manifest, list[str]]:
+    """Add volumes for the `VOLUME`s at which nothing is mounted. Return notices too, with a warning for each other one.
+
+    Args:
+        replicas: The number that the app will have.
+        is_new: Whether this is its first release. An app that has run without volumes is not tied to a node unasked.
+        existing: The names of the volumes that the mesh has for this app.
+    """
+    is_wanted, notices = is_new or bool(image_volumes_of(manifest)), []
+    for path in _uncovered(manifest, declared):
+        name = volume_name(path)
+        if (is_wanted or name in existing) and _may_keep(manifest) and not _obstacle(manifest, replicas):
+            manifest = _with_volume(manifest, path)
+            state = "existing" if name in existing else "new"
+            notices.append(
+                f"the image stores data in {path}, which is kept in the {state} volume {manifest.name}/{name}"
+            )
+        else:
+            taken = {each.name for each in manifest.volumes} | {*existing}
+            is_only = not taken and len(_uncovered(manifest, declared)) == 1
+            cure = f"add `volumes: {{{'data' if is_only else name}: {path}}}` to keep it"
+            notices.append(f"warning: the image stores data in {path}, which is lost at every restart; {cure}")
+    return manifest, notices
+
+
+def _may_keep(manifest: Manifest) -> bool:
+    container = manifest.container
+    if container is None or container.project:
+        return False
+    return bool(manifest.volumes) or "volumes" not in container.named
+
+
+def _obstacle(manifest: Manifest, replicas: int) -> str:
+    """Say why an app cannot get one more volume, or return ""."""
+    if max(replicas, manifest.autoscale.max if manifest.autoscale else 0) > 1:
+        return "an app with volumes cannot have more than one replica"
+    if manifest.volume_app not in ("", manifest.name):
+        return "an app that mounts the volumes of another cannot have its own"
+    return f"an app has at most {CONTAINER_VOLUMES_MAX} volumes" * (len(manifest.volumes) >= CONTAINER_VOLUMES_MAX)
+
+
+def _mounted(manifest: Manifest) -> list[str]:
+    container = manifest.container
+    assert container is not None
+    paths = [volume.path for volume in manifest.volumes if volume.path] + [mount.path for mount in container.mounts]
+    return paths + [path for path, _ in (*container.tmpfs, *container.files, *container.secret_files)]
+
+
+def _uncovered(manifest: Manifest, declared: Iterable[str]) -> list[str]:
+    """List the declared paths that are inside no mount of the manifest, and at which a volume can be mounted."""
+    own = {each.path for each in image_volumes_of(manifest)}
+    mounted = [path for path in _mounted(manifest) if path not in own]
+    paths = {posixpath.normpath("/" + path.lstrip("/")) for path in declared if path.isprintable() and len(path) < 1024}
+    return [
+        path
+        for path in sorted(paths - own)
+        if PurePosixPath(path).parts[1:2] not in ((), ("proc",), ("sys",), ("dev",))
+        and not any(PurePosixPath(path).is_relative_to(each) for each in mounted)
+    ]
+
+
+def _with_volume(manifest: Manifest, path: str) -> Manifest:
+    volumes = (*manifest.volumes, VolumeSpec(volume_name(path), path, failover_s=manifest.failover_s))
+    rollout = replace(manifest.rollout, max_unavailable=Rollout().max_unavailable, max_surge=Rollout().max_surge)
+    return replace(manifest, volumes=tuple(sorted(volumes, key=lambda each: each.name)), rollout=rollout)

@@ -17,15 +17,14 @@ ADVICE = {
     "labels": "the labels of the old nodes are not restored ({}); set them with `freecloud nodes label`",
     "zones": "the zones of the old nodes are not restored ({}); start the new nodes with `--zone`",
     "part_time": "the part-time nodes of the old mesh ({}) are not restored; join them again with `--part-time`",
+    "expose_public": "the old nodes {} hid private apps from outside; start the new ones with `--expose public`",
     "standalone": "the hosted nodes {} were standalone; set that up again with `freecloud nodes standalone`",
     "allowances": "the traffic allowances of the hosted nodes {} are not restored; see `freecloud nodes set`",
     "acme_directories": "the old nodes got their certificates from {}; start the new ones with the same ACME settings",
     "invites": "the unused invites of the old mesh ({}) are not valid here; make new ones with `freecloud invite`",
     "sign_ins": "the browsers' sign-ins to the dashboard ({}) are not restored; sign in again",
     "share_links": "any share links of the old mesh do not work here; make new ones with `freecloud storage share`",
-    "snapshots": "only the newest content of the volumes of {} is restored, without their older snapshots",
     "set_aside": "the set-aside folders of the volumes {} are not in the backup; they are only on the old nodes",
-    "postgres_archive": "PostgreSQL's archive of WAL is not restored, so it cannot go back to a time before now",
 }
 """The warning for each field of a `LEFT_BEHIND` entry."""
 

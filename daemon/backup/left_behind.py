@@ -8,14 +8,17 @@ from consensus.ledger.ledger_state import LedgerState
 from daemon.apps.domains.ownership import node_records
 from daemon.backup.target import listed
 from daemon.web.sign_ins import is_browser
+from gossip.record import NodeRecord
 from mesh.names import NodeId
 
 LEVEL = 30
 """The feature level of the first commands that can restore an archive with this record."""
 
 
-def left_behind(state: LedgerState, now_ms: int, *, has_objects: bool) -> dict[str, str]:
-    """Return the names or the number of each kind of thing, or "" if the mesh has none."""
+def left_behind(
+    state: LedgerState, now_ms: int, records: Iterable[NodeRecord | None], *, has_objects: bool
+) -> dict[str, str]:
+    """Return the names or the number of each kind of thing, or "" if there is none. `records` are from gossip."""
     members, volumes = state.active_members(), state.volumes
     trusted = [each for each in members.values() if each.trusted]
     invites = [each for each in state.invites.values() if not each.voided and each.expires_ms > now_ms]
@@ -27,14 +30,13 @@ def left_behind(state: LedgerState, now_ms: int, *, has_objects: bool) -> dict[s
         "labels": listed(f"{each.name} {key}={value}" for each in trusted for key, value in each.labels),
         "zones": listed({each.zone for each in trusted if each.zone}),
         "part_time": listed(each.name for each in trusted if each.is_part_time),
+        "expose_public": names(each.node_id for each in records if each is not None and each.expose == "public"),
         "standalone": names(state.standalone.nodes),
         "allowances": names(node for node, each in state.traffic.records.items() if each.allowance_bytes is not None),
         "acme_directories": listed({each.settings.directory for each in node_records(state)} - {""}),
         "invites": sum(len(each.used_by) < each.uses_max for each in invites),
         "sign_ins": sum(map(is_browser, state.tokens)),
         "share_links": has_objects,
-        "snapshots": listed(app for app, each in volumes.apps.items() if len(each.snapshots) > 1),
         "set_aside": listed({f"{each.app}/{each.name}" for each in volumes.leftovers if each.is_kept}),
-        "postgres_archive": state.postgres.server is not None,
     }
     return {kind: str(value or "") for kind, value in found.items()}

@@ -23,6 +23,7 @@ from daemon.backup.secret_kinds import SCHEDULE, Treatment, treatment_of
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.member_status import observed
 from daemon.files.cdn.service import PREFIX as PUBLIC_BUCKET
 from daemon.files.remotes.records import read_records
 from daemon.files.s3.management import has_bucket
@@ -91,7 +92,9 @@ async def read_section(
         *(_omitted(name, "this version does not know its kind") for name in state.secrets if not treatment_of(name)),
     ]
     if level >= left_behind.LEVEL:
-        records.append(("left_behind", left_behind.left_behind(state, wall_ms(), has_objects=has_objects(files))))
+        gossiped = [observed(core, node).record for node in state.active_members()]
+        found = left_behind.left_behind(state, wall_ms(), gossiped, has_objects=has_objects(files))
+        records.append(("left_behind", found))
     return [each for each in records if each[0] != "bucket_settings" or await _bucket_exists(files, each[1])]
 
 

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from cli.demo.failure import quote
 from mesh.errors import FailedError
 
 
@@ -23,7 +24,14 @@ def freecloud(home: Path, *words: str, timeout_s: float, stdin: str = "") -> str
     try:
         done = subprocess.run(command, input=stdin, capture_output=True, text=True, env=environment, timeout=timeout_s)
     except subprocess.TimeoutExpired as error:
+        _show(words[0], (error.stderr or b"").decode(errors="replace"))
         raise FailedError(what, why=f"timed out after {timeout_s:.0f} s") from error
     if done.returncode != 0:
-        raise FailedError(what, why="; ".join(done.stderr.strip().splitlines()))
+        _show(words[0], done.stderr)
+        raise FailedError(what, why=f"it exited with status {done.returncode}; its output is above")
     return done.stdout
+
+
+def _show(command: str, printed: str) -> None:
+    if lines := printed.strip().splitlines():
+        quote(f"`freecloud {command}` printed:", lines)

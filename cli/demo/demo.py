@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from cli.demo import demo_database, demo_files, demo_shards
+from cli.demo import demo_database, demo_files, demo_shards, failure
 from cli.demo.child import freecloud
 from daemon.client import Client
 from daemon.config.home import Home, daemon_pid
@@ -53,6 +53,7 @@ class Node:
     home: Path
     node_id: str = ""
     addresses: dict[str, str] = field(default_factory=dict)
+    was_killed: bool = False
 
     @property
     def client(self) -> Client:
@@ -79,6 +80,9 @@ def run(options: argparse.Namespace) -> int:
             kept = True
             _how_to_look(nodes, folder)
         return 0
+    except Exception:
+        failure.report([node.home for node in nodes], [node.home for node in nodes if node.was_killed])
+        raise
     finally:
         if not kept:
             stop_all(nodes)
@@ -109,6 +113,7 @@ def play(nodes: list[Node], data: demo_database.DataSet | None) -> Demo:
         if pid is None:
             raise FailedError(f"{leader.name} is not running")
         output.note(f"killing the leader, {leader.name} (kill -9 {pid})")
+        leader.was_killed = True
         kill_tree(leader, pid)
         killed_at = time.monotonic()
         new_leader = _wait("a new leader", lambda: _new_leader(rest, leader.name))
@@ -214,9 +219,9 @@ class Load:
         return text + (f" (first: {self.failures[0]})" if self.failures else "")
 
 
-def kill_tree(node: Node, pid: int) -> None:
+def kill_tree(node: Node, pid: int | None) -> None:
     """What a power cut of that machine would be: the daemon and everything that its home keeps running."""
-    pids = [pid]
+    pids = [] if pid is None else [pid]
     for folder in Path("/proc").iterdir():
         if not folder.name.isdigit() or int(folder.name) in (pid, os.getpid()):
             continue
@@ -236,9 +241,8 @@ def kill_tree(node: Node, pid: int) -> None:
 def stop_all(nodes: list[Node]) -> None:
     """End whatever still runs; the homes are thrown away, so nothing needs to move."""
     for node in nodes:
-        pid = daemon_pid(Home(node.home)) if node.home.exists() else None
-        if pid is not None:
-            kill_tree(node, pid)
+        if node.home.exists():  # the apps of a daemon that has crashed still run
+            kill_tree(node, daemon_pid(Home(node.home)))
     for node in nodes:
         if node.node_id:
             remove_groups(node.node_id)

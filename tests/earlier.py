@@ -18,6 +18,9 @@ RELEASED = "9701af0df39049877ba4f365546af05105291bdc"
 SECOND_RELEASE = "a037972864d20ee45ed888a8648d00dddac160d7"
 """The second release, at feature level 21."""
 
+THIRD_RELEASE = "354acc73ade5f16da3532b186a085c57570ffb23"
+"""Version 0.2.0, at feature level 29."""
+
 BEFORE_FILES = "cffb4766023f9848d8ee2846c6631d62030aabc1"
 """The last program that knows nothing of buckets."""
 

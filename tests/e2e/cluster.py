@@ -178,12 +178,14 @@ class Daemon:
             found = re.findall(r"Traceback of .*\n(?: .*\n)*(?!InjectedFault| ).*", log)
             TASK_FAILURES.extend(f"{self.name}: {text}" for text in found[:3])
 
-    def get(self, app: str, path: str = "/", *, timeout: float = 10.0) -> tuple[int, dict[str, str], bytes]:
+    def get(
+        self, app: str, path: str = "/", *, timeout: float = 10.0, method: str = "GET"
+    ) -> tuple[int, dict[str, str], bytes]:
         """One request through this node's ingress, retrying nothing."""
         host, _, port = self.addresses["ingress"].rpartition(":")
         connection = http.client.HTTPConnection(host, int(port), timeout=timeout)
         try:
-            connection.request("GET", path, headers={"Host": f"{app}.localhost:{port}"})
+            connection.request(method, path, headers={"Host": f"{app}.localhost:{port}"})
             response = connection.getresponse()
             return response.status, {key.lower(): value for key, value in response.getheaders()}, response.read()
         finally:

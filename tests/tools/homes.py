@@ -446,6 +446,12 @@ def with_authority(node: Daemon, level: int, folder: Path) -> ExitStack:
     return stack
 
 
+def change_program(program: Path) -> None:
+    for pattern, (before, now) in CHANGES.items():
+        for path in program.glob(pattern):
+            path.write_text(path.read_text().replace(before, now))
+
+
 def make(commit: str, kind: str = "level") -> Path:
     """Returns the archive."""
     named = subprocess.run(["git", "rev-parse", commit], cwd=ROOT, capture_output=True, text=True, check=True)
@@ -453,9 +459,7 @@ def make(commit: str, kind: str = "level") -> Path:
         folder = Path(temporary)
         folder.chmod(0o711)
         node = Daemon("n1", folder / "n1", environment=unpack(folder / "program", commit))
-        for pattern, (before, now) in CHANGES.items():
-            for path in (folder / "program").glob(pattern):
-                path.write_text(path.read_text().replace(before, now))
+        change_program(folder / "program")
         (level,) = re.findall(r"^FEATURE_LEVEL = (\d+)", (folder / "program/daemon/version.py").read_text(), re.M)
         give_key(node.home)
         with_restic(node)

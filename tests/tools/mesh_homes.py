@@ -18,7 +18,7 @@ from pathlib import Path
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.groups import get
 from tests.e2e.sql import ask
-from tests.earlier import ROOT, unpack
+from tests.earlier import RELEASED, ROOT, SECOND_RELEASE, unpack
 from tests.tools import homes
 from tests.tools.backup_homes import run
 
@@ -40,9 +40,11 @@ connect(tables._state._path, tables._state._key).wal_checkpoint(mode=apsw.SQLITE
 """Continues `homes.CLOSE_INDEX`. The encrypted write-ahead logs of three nodes would add 7 MB to the archive."""
 
 
-def give_keys(folder: Path) -> None:
+def give_keys(folder: Path, commit: str) -> None:
+    """Write the nodes' keys. Control groups are named by node id, so each new fixture gets other ids."""
+    salt = "" if commit[:10] in (RELEASED[:10], SECOND_RELEASE[:10]) else commit[:10]
     for name in NAMES:
-        homes.give_key(folder / name, name)
+        homes.give_key(folder / name, name + salt)
 
 
 def fill(mesh: Cluster, scratch: Path) -> None:
@@ -95,10 +97,11 @@ def use_remaining_features(node: Daemon, folder: Path) -> None:
     run(node, "auth", "tokens", "create", "laptop", "--scope", "read")
 
 
-def restore(mesh: Cluster, commit: str) -> None:
+def restore(mesh: Cluster, commit: str, *, keep_owners: bool = False) -> None:
     """Unpack the fixture of a release, and start its nodes with the mesh's environment."""
-    give_keys(mesh.folder)
-    subprocess.run(["tar", "x", "--no-same-owner", "-f", fixture_of(commit), "-C", mesh.folder], check=True)
+    give_keys(mesh.folder, commit)
+    owners = "--numeric-owner" if keep_owners else "--no-same-owner"
+    subprocess.run(["tar", "x", owners, "-f", fixture_of(commit), "-C", mesh.folder], check=True)
     mesh.nodes = [Daemon(name, mesh.folder / name, environment=dict(mesh.environment)) for name in NAMES]
     for node in mesh.nodes:
         homes.claim(node.home)
@@ -131,18 +134,23 @@ def make(commit: str) -> Path:
     full_id = subprocess.run(["git", "rev-parse", commit], cwd=ROOT, capture_output=True, text=True, check=True).stdout
     with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as temporary, cluster(Path(temporary)) as mesh:
         mesh.environment = unpack(mesh.folder / "program", commit)
-        give_keys(mesh.folder)
+        give_keys(mesh.folder, full_id)
         (level,) = re.findall(r"^FEATURE_LEVEL = (\d+)", (mesh.folder / "program/daemon/version.py").read_text(), re.M)
         fill_and_stop(mesh, int(level))
         pack(mesh, fixture_of(full_id))
     return fixture_of(full_id)
 
 
-def pack(mesh: Cluster, fixture: Path) -> None:
-    """Checkpoint the stopped nodes' databases with their own version, and archive their homes."""
+def checkpoint(mesh: Cluster) -> None:
+    """Checkpoint the stopped nodes' databases with their own version."""
     for name in NAMES:
         command = [sys.executable, "-c", homes.CLOSE_INDEX + CLOSE_TABLES, str(mesh.folder / name)]
         subprocess.run(command, env=os.environ | mesh.environment, check=True)
+
+
+def pack(mesh: Cluster, fixture: Path) -> None:
+    """Archive the homes of the stopped nodes."""
+    checkpoint(mesh)
     with tarfile.open(fixture, "x:xz") as archive:
         for path in (mesh.folder / name / part for name in NAMES for part in homes.KEPT):
             if path.exists():

@@ -20,6 +20,11 @@ PACKAGES = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "f
 FOLDER = PACKAGES / "program-restic" / "bin"
 
 
+def search_path():
+    """Return a PATH with which a node finds this restic."""
+    return f"{FOLDER}:{os.environ['PATH']}"
+
+
 def programs(mirror="none"):
     """Return a node's `Programs`. By default it downloads nothing."""
     from daemon.apps.packages.channel import Channel

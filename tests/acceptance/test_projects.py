@@ -448,3 +448,17 @@ def test_a_plan_places_each_service_after_the_earlier_ones(node: Daemon, tmp_pat
         (0, True),
     ]
     assert "c cannot be placed now" in node.run("deploy", str(folder), "--compose", "--plan").err
+
+
+def test_a_deploy_names_the_reachable_apps_once(mesh: Cluster, tmp_path: Path) -> None:
+    service = f'{{image: "box:1", command: [sh, -c, "{SERVE}"], ports: ["%d:8000"]}}'
+    pair = write(tmp_path / "pair", {"compose.yaml": f"services:\n  a: {service % 18091}\n  b: {service % 18092}\n"})
+    with cluster(mesh.folder / "open") as own:
+        own.environment = mesh.environment
+        (node,) = own.start(1, "--ingress", "0.0.0.0:0")
+        said = succeeded(node.run("deploy", str(pair), "--compose")).err
+        assert (said.count("anyone who can connect"), "can reach pair-a, pair-b;" in said) == (1, True), said
+        succeeded(node.run("down", "--now"))
+        succeeded(node.up("--expose", "public"))
+        said = succeeded(node.run("deploy", str(pair), "--compose")).err
+        assert ("anyone" in said, said.count("only inside visitors")) == (False, 2), said

@@ -138,7 +138,7 @@ export function withProjectLine(run: Run, line: ProjectLine): Run {
   const output = [...(deploy?.output ?? []), ...log].map((each) => `${service} | ${each}`);
   const next = withOutput(run, output);
   if (outcome) {
-    const warnings = [...line.warnings, ...line.notes];
+    const warnings = [...line.warnings, ...(line.access ?? []), ...line.notes];
     return { ...next, result: resultOf(outcome, text, { warnings, services: line.services }) };
   }
   return service ? { ...next, services: new Map(run.services).set(service, text) } : { ...next, status: text };

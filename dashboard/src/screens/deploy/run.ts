@@ -14,6 +14,8 @@ export interface Result {
   error?: ApiError;
   urls: string[];
   warnings: string[];
+  /** Who can reach the app, if an ingress is open. */
+  access?: string | undefined;
   /** The last log lines of a failed release that the output does not show already. */
   log: string[];
   /** The state in which the deploy of a compose project left each service. */
@@ -55,8 +57,9 @@ export function withLine(run: Run, line: DeployLine): Run {
   const text = line.text.replace(`${line.app}: `, "");
   const next = { ...withOutput(run, line.output), release: line.release };
   if (!line.outcome) return { ...next, status: text };
-  const { urls, warnings } = line;
-  return { ...next, result: resultOf(line.outcome, text, { urls, warnings, log: unseen(line.log, next.output) }) };
+  const { urls, warnings, access } = line;
+  const log = unseen(line.log, next.output);
+  return { ...next, result: resultOf(line.outcome, text, { urls, warnings, access, log }) };
 }
 
 /** Remove the end of the output from a log, matching backwards from its last line. */

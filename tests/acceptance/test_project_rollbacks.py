@@ -97,7 +97,7 @@ BROKEN_PAGE = "#!/bin/sh\nprintf 'Status: 500 Error\\r\\n\\r\\n'\n"
 BREAK = "rm /www/index.html; mkdir /www/cgi-bin; cp /index.cgi /www/cgi-bin; chmod +x /www/cgi-bin/index.cgi"
 
 
-def test_a_broken_front_page_is_rolled_back_and_every_volume_was_saved(node, tmp_path):  # noqa: F811
+def test_a_broken_front_page_is_rolled_back_and_every_volume_was_saved(mesh, node, tmp_path):  # noqa: F811
     files = {"compose.yaml": SITE, ".env": "START=true\nDEADLINE=60s\n", "index.cgi": BROKEN_PAGE}
     site = write(tmp_path / "site", files)
     deploy(node, site)
@@ -116,3 +116,11 @@ def test_a_broken_front_page_is_rolled_back_and_every_volume_was_saved(node, tmp
     inside(node, "site-db", "touch", "/data/later")
     assert set(states(projects(node, "rollback", "site", "--keep-data", "--yes")).values()) == {"healthy"}
     assert (page(node, "site-web"), inside(node, "site-db", "ls", "/data")) == (before, "later\n")
+
+    assert node.run("apps", "stop", "site-db").status == 0
+    for folder in [path for each in mesh.nodes for path in each.home.glob("volumes/site-db/containers/data.*")]:
+        folder.rename(tmp_path / folder.name)
+    write(site, {".env": "START=true; true\nDEADLINE=60s\n"})
+    done = node.run("deploy", str(site), "--compose")
+    assert (done.status, "warning: db: continuing without a new snapshot" in done.err) == (0, True), done.err
+    assert "no snapshot of site-db/data" in node.run("projects", "rollback", "site", "--dry-run").out

@@ -56,6 +56,7 @@ class PostgresStatus(TypedDict):
     can_fail_over: bool  # Whether writes would resume automatically after the loss of any one node
     connections: int  # Client sessions on the primary
     max_connections: int  # Limit for these
+    max_connections_per_database: int  # The part of that limit that one database may use
     databases: list[str]  # Names of its databases
     changed_at: str  # When the primary or the standby last changed (ISO 8601)
     reason: str  # Why

@@ -22,7 +22,7 @@ from mesh.errors import FreecloudError, UnavailableError, UsageError
 from mesh.names import NodeId
 from scheduler.postgres.health import Health
 from scheduler.postgres.model import State
-from scheduler.postgres.settings import SETTINGS
+from scheduler.postgres.settings import SETTINGS, connection_limit
 
 ARCHIVE_S = 3.0
 
@@ -33,6 +33,7 @@ STATES: dict[State, MemberState] = {State.INSTALLING: "installing", State.COPYIN
 async def read_status(node: PostgresNode) -> PostgresStatus:
     health = await node.watch.read()
     server, state = health.server, node.context.core.ledger.state.postgres
+    max_connections = dict(server.settings).get("max_connections", SETTINGS["max_connections"].default)
     return {
         "version": server.version,
         "epoch": server.epoch,
@@ -42,7 +43,8 @@ async def read_status(node: PostgresNode) -> PostgresStatus:
         "writable": health.commits and not health.is_read_only,
         "can_fail_over": health.can_fail_over,
         "connections": health.report(server.primary).connections,
-        "max_connections": dict(server.settings).get("max_connections", SETTINGS["max_connections"].default),
+        "max_connections": max_connections,
+        "max_connections_per_database": connection_limit(max_connections, len(state.databases)),
         "databases": sorted(state.databases),
         "changed_at": when(server.changed_ms),
         "reason": server.reason or "the server was created",

@@ -176,6 +176,7 @@ def test_the_nodes_own_sessions_take_none_of_the_clients_connections(folder):
         with pytest.raises(psycopg.OperationalError, match="too many connections"):
             connect(node)
         assert printed(node, "create", "second")["created"]
+        assert "of 10, at most 8 for each database" in succeed(node, "db", "postgres").out
 
 
 @pytest.mark.parametrize("role", ["primary", "standby"])

@@ -54,14 +54,12 @@ def configure(place: Any) -> None:
 
 
 def status(options: argparse.Namespace) -> int:
-    from scheduler.postgres.settings import connection_limit
-
     with _newer_route():
         answer: PostgresStatus = client_of(options).get(PATH)
     if options.json:
         output.result(answer)
         return 0
-    share = connection_limit(answer["max_connections"], len(answer["databases"]))
+    share = answer.get("max_connections_per_database", answer["max_connections"])  # an older node lacks it
     cap = f", at most {share} for each database" * (share < answer["max_connections"])
     output.fields(
         {

@@ -24,6 +24,7 @@ from consensus.ledger.records import App, Assignment, Release, ReleaseState
 from consensus.proposals.refusal_texts import error_of
 from gossip.members import MemberState
 from gossip.view import MemberView
+from mesh.added_fields import at_level
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, MissingError, RefusedError, UnavailableError, UpgradeNeeded, UsageError
 from mesh.names import NodeId
@@ -373,7 +374,7 @@ class Scheduler:
     async def plan_manifest(self, manifest: Manifest) -> Forecast:
         manifest = with_pending_secrets(manifest, self._ledger.state.secrets)
         self.check(manifest)
-        manifest = fit_to_level(manifest, self._level())
+        manifest = at_level(manifest, self._level())
         return forecast_deploy(await self.view_for(manifest), manifest)
 
     async def view_for(self, manifest: Manifest) -> ClusterView:

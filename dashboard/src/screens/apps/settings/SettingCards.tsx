@@ -20,7 +20,7 @@ const IMAGE: Setting = ["image", "Image", "A name with a tag or a digest."];
 
 const RESOURCES: Setting[] = [
   ["resources.memory", "Memory", "Such as 512Mi or 2Gi."],
-  ["resources.cpu", "CPU", "Cores to reserve, such as 0.5."],
+  ["resources.cpu", "CPU", "Its share of a busy node, in cores, such as 0.5."],
   ["resources.disk", "Disk", "For its files, without volumes."],
 ];
 const HEALTH_PATH: Setting = ["health.path", "Health check path", "Such as /health. Empty: an open port is enough."];

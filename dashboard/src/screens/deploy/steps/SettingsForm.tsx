@@ -161,7 +161,7 @@ export function SettingsForm({ manifest, draft, replicasNow }: SettingsFormProps
             !hasImage &&
             field("port", "Port", "The port that other apps connect to.", { inputMode: "numeric", placeholder: "80" })}
           {!draft.wish?.image && field("source", "Source folder", "Relative to the manifest.", { placeholder: "." })}
-          {field("resources.cpu", "CPU", "Cores reserved for each replica.", {
+          {field("resources.cpu", "CPU", "The share of a busy node for each replica, in cores.", {
             inputMode: "decimal",
             placeholder: "0.25",
           })}

@@ -40,7 +40,7 @@ def read_resources(top: Section, is_container: bool) -> Resources:
 def _reserved_bytes(section: Section) -> int | None:
     if not section.has("memory_reserved"):
         return None
-    if isinstance(node := section.node_of("memory_reserved"), Scalar) and node.text == AUTO:
+    if isinstance(node := section.node_of("memory_reserved"), Scalar) and node.text.lower() == AUTO:
         return 0
     return section.size_bytes("memory_reserved", 0, MEMORY_BYTES_MIN, MEMORY_BYTES_MAX)
 

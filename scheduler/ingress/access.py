@@ -22,6 +22,9 @@ FORWARDING_HEADERS = frozenset(
 )
 """Headers that proxies, CDNs and tunnels add, and that browsers do not send."""
 
+CLIENT_HEADERS = frozenset((b"x-real-ip", b"x-client-ip", b"true-client-ip", b"cf-connecting-ip", b"fly-client-ip"))
+"""Headers in which a proxy names its client."""
+
 
 class InsideRule:
     """Tells inside visitors from outside ones.
@@ -43,7 +46,10 @@ class InsideRule:
         hops = tokens_of(request.headers, b"x-forwarded-for")
         earlier = hops[: -len(endpoints.forwarded_for)]
         is_near = len(hops) <= HOPS_MAX and all(self._has(hop_address(hop)) for hop in earlier)
-        return is_near and self._has(endpoints.visitor)
+        # A proxy that sets only one of these headers passes on whatever X-Forwarded-For its client has sent.
+        named = (hop_address(value) for name, value in request.headers if name in CLIENT_HEADERS)
+        is_confirmed = all(self._has(each) or (each and each in map(hop_address, hops)) for each in named)
+        return is_near and is_confirmed and self._has(endpoints.visitor)
 
 
 def _is_forwarded(request: RequestHead) -> bool:

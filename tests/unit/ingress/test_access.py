@@ -111,6 +111,8 @@ async def test_each_request_on_a_proxys_connection_has_its_own_visitor(taken):  
         ({}, True),
         ({"x_forwarded_for": f"{INSIDE}, 10.0.0.1"}, True),
         ({"x_forwarded_for": "::ffff:192.168.1.2"}, True),
+        ({"x_forwarded_for": INSIDE, "x_real_ip": INSIDE}, True),
+        ({"x_forwarded_for": INSIDE, "x_real_ip": OUTSIDE}, False),
         ({"x_forwarded_for": "[fd00::2]:4711"}, True),
         ({"x_forwarded_for": f"{INSIDE}, {OUTSIDE}"}, False),
         ({"x_forwarded_for": f"{INSIDE}, {OUTSIDE}, 10.0.0.1"}, False),

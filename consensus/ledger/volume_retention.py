@@ -26,3 +26,10 @@ def with_retention(record: AppVolumes, now_ms: int) -> AppVolumes:
     if record.operation is not None:
         kept.add(record.operation.snapshot)
     return replace(record, snapshots=tuple(each for each in snapshots if each.number in kept))
+
+
+def outlasts(record: AppVolumes, number: int, more: int, now_ms: int) -> bool:
+    """Check whether a snapshot is still kept after this many more have been taken."""
+    last = record.snapshots[-1]
+    taken = (replace(last, number=last.number + count, created_ms=now_ms) for count in range(1, more + 1))
+    return with_retention(replace(record, snapshots=(*record.snapshots, *taken)), now_ms).snapshot(number) is not None

@@ -75,10 +75,10 @@ async def snapshot_project(
     return saved, warnings
 
 
-async def store_checkpoint(services: Services, project: str, checkpoint: Checkpoint) -> Checkpoint:
-    """Add a checkpoint, and return it with its number."""
+async def store_checkpoint(services: Services, project: str, checkpoint: Checkpoint, keep: int = 0) -> Checkpoint:
+    """Add a checkpoint without dropping number `keep`, and return it with its number."""
     require_level(services.ledger.state, LEVEL, "this mesh cannot keep checkpoints yet")
-    return (await _change(services, project, lambda history: appended(history, checkpoint)))[-1]
+    return (await _change(services, project, lambda history: appended(history, checkpoint, keep)))[-1]
 
 
 async def mark_success(services: Services, project: str, number: int) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from consensus.ledger.volume_records import AppVolumes
+from consensus.ledger.volume_retention import outlasts
 from daemon.api.apps.app_removal import describe_removal
 from daemon.api.apps.image_store_handlers import check_rollback
 from daemon.api.apps.secrets import app_secrets_of
@@ -18,6 +19,9 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.projects import ProjectCheckpoint, ProjectRollback, RestoredVolumes, RolledBackService
 from daemon.secrets.app_secrets import BY_USER
 from mesh.errors import MissingError, UsageError
+
+SNAPSHOTS_MEANWHILE, MEANWHILE_MS = 2, 3600 * 1000
+"""Stopping an app and saving the present each take a snapshot before the restore begins."""
 
 
 async def preview_rollback(call: Call) -> ProjectRollback:
@@ -108,6 +112,10 @@ def _add_restore(services: Services, plan: ProjectRollback, record: AppVolumes, 
         if saved.repository != record.repository or (snapshot := record.snapshot(saved.snapshot)) is None:
             what, why = f"cannot roll back {plan['name']}", f"snapshot {saved.snapshot} of {app} is no longer stored"
             raise MissingError(what, why=why, hint="choose a later checkpoint with --to, or add --keep-data")
+        if not outlasts(record, snapshot.number, SNAPSHOTS_MEANWHILE, wall_ms() + MEANWHILE_MS):
+            why = f"snapshot {snapshot.number} of {app} would expire while the present state is saved"
+            hint = f"restore it first with `freecloud volumes restore {app} {snapshot.number}`, and add --keep-data"
+            raise MissingError(f"cannot roll back {plan['name']}", why=why, hint=hint)
         names = list(plan_restore(current_view(services), app, None, snapshot.number).operation.names)
         restored: RestoredVolumes = {"app": app, "volumes": names, "snapshot": snapshot.number}
         plan["volumes"].append(restored)

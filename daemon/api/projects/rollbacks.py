@@ -134,7 +134,7 @@ class _Rollback:
         for app, warning in warnings.items():
             self._report.warn(self._report.service_of(app), warning)
         saved = await store_checkpoint(
-            self._services, self._project, replace(present, before="rollback", volumes=volumes)
+            self._services, self._project, replace(present, before="rollback", volumes=volumes), keep=self._number
         )
         await self._report.say(f"saved the present state as checkpoint {saved.number}")
         return saved

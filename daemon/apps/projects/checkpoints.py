@@ -59,8 +59,8 @@ class Checkpoint:
     has_succeeded: bool = False  # the change that followed it
 
 
-def appended(history: Sequence[Checkpoint], new: Checkpoint) -> list[Checkpoint]:
-    """Number a checkpoint and add it, and drop the oldest ones that do not fit.
+def appended(history: Sequence[Checkpoint], new: Checkpoint, keep: int = 0) -> list[Checkpoint]:
+    """Number a checkpoint and add it, and drop the oldest ones that do not fit, apart from number `keep`.
 
     A failed deploy may have changed the data, so the attempts that follow it keep pointing to its checkpoint.
     """
@@ -70,7 +70,7 @@ def appended(history: Sequence[Checkpoint], new: Checkpoint) -> list[Checkpoint]
         is_retry = not new.was_healthy or new.created_ms - last.created_ms < RETRY_MS
         first = last.first if is_retry else number
     kept = [*history, replace(new, number=number, first=first)]
-    needed = {number, default_of(kept)}
+    needed = {number, default_of(kept), keep}
     while len(kept) > KEPT or len(encode(kept)) > BYTES_MAX:
         if (oldest := next((each for each in kept if each.number not in needed), None)) is None:
             bare = {name: replace(app, variables=None) for name, app in new.apps.items()}

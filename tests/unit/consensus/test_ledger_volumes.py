@@ -24,7 +24,7 @@ from consensus.ledger.volume_records import (
     VolumeOperation,
     for_volumes,
 )
-from consensus.ledger.volume_retention import DAY_MS
+from consensus.ledger.volume_retention import DAY_MS, outlasts
 from tests.sim.volumes import APP, NAME, World
 from tests.unit.consensus.test_ledger_state import Script, code
 
@@ -96,6 +96,8 @@ def test_retention_keeps_recent_daily_and_protected_snapshots(mesh):
         mesh.save(number, Reason.MANUAL if number in (105, 135) else Reason.SCHEDULE)
     mesh.save(200)
     assert [each.number for each in mesh.record.snapshots] == [135, *range(140, 200, 10), *range(193, 201)]
+    now_ms = mesh.world.script.time_ms
+    assert [outlasts(mesh.record, number, 2, now_ms) for number in (194, 195)] == [False, True]
 
 
 def test_removing_the_last_volume_gives_up_its_folder_and_repository(mesh):

@@ -50,6 +50,11 @@ def test_the_default_is_the_state_before_the_first_attempt_at_the_last_update(ch
     assert (choose("shop", history, None).number, len(history)) == (default, min(len(checkpoints), KEPT))
 
 
+def test_a_rollback_keeps_the_checkpoint_that_it_returns_to():
+    history = appended(history_of(*[GOOD] * KEPT), replace(GOOD, before="rollback"), keep=1)
+    assert [each.number for each in history] == [1, *range(3, KEPT + 2)]
+
+
 def test_a_checkpoint_is_stored_whole_and_shows_no_value():
     assert history_of(GOOD) == [replace(GOOD, number=1, first=1)]
     assert "canary" not in repr(GOOD)

@@ -58,6 +58,9 @@ DIRECT_LEVEL = 26
 GIT_LEVEL = 29
 """The feature level that adds deploys from Git, tokens for one app, and `Commit`."""
 
+DEFAULTS_LEVEL = 30
+"""The feature level that adds measured memory, updates in place, and Docker's defaults for containers."""
+
 DETECTED = re.compile(r"^# detected in project (\w+)$", re.MULTILINE)
 """The comment that `freecloud deploy` adds to a detected manifest."""
 
@@ -509,6 +512,9 @@ def fit_to_level(manifest: Manifest, level: int) -> Manifest:
     """
     if (container := manifest.container) is not None:
         _require_level({"image": container.image, "dockerfile": container.dockerfile}, level, CONTAINERS_LEVEL)
+        _require_level({"ulimits": container.ulimits, "restart.policy": container.may_complete}, level, DEFAULTS_LEVEL)
+    is_reserved = manifest.resources.memory_reserved_bytes is not None
+    _require_level({"resources.memory_reserved": is_reserved}, level, DEFAULTS_LEVEL)
     hosted = {"direct: true": manifest.is_direct, "bucket": manifest.hosted and manifest.bucket}
     _require_level(hosted, level, DIRECT_LEVEL)
     postgres = {"database: {engine: postgres}": manifest.wants_postgres, "extensions": manifest.extensions}

@@ -20,7 +20,7 @@ from scheduler.images.index import WRONG_ARCHITECTURE, wrong_architecture
 from scheduler.images.manifest import short
 from scheduler.manifest.container_spec import CONTAINERS_LEVEL, Container, Image
 from scheduler.manifest.image_volumes import with_declared
-from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
+from scheduler.manifest.manifest import DEFAULTS_LEVEL, Manifest, decode_manifest, encode_manifest, fit_to_level
 from scheduler.manifest.with_image import with_images
 from scheduler.planning.cluster_view import look
 from scheduler.planning.image_nodes import ImageNode, capable_nodes, eligible_nodes
@@ -72,14 +72,20 @@ class ReleaseImages:
         config, state = await services.images.store.config(images[0].digest), services.ledger.state
         manifest, notices = with_images(manifest, images, config)
         record = state.volumes.apps.get(manifest.name)
+        may_add = _level(services) >= DEFAULTS_LEVEL  # an older node would drop such a volume from the next release
         manifest, kept = with_declared(
             manifest,
             config.volumes,
             replicas=replicas_after(state.apps.get(manifest.name), manifest),
-            is_new=draft.base is None,
-            existing=[each.name for each in record.volumes] if record else [],
+            is_new=may_add and draft.base is None,
+            existing=[each.name for each in record.volumes] if record and may_add else [],
         )
         return replace(draft, manifest=manifest, notices=(*draft.notices, *notices, *kept))
+
+
+def _level(services: Services) -> int:
+    mesh = services.ledger.state.mesh
+    return 0 if mesh is None else mesh.feature_level
 
 
 async def prepare_images(
@@ -114,7 +120,9 @@ async def prepare_images(
         for architecture in wanted:
             own = [node for node in nodes if node.architecture == architecture]
             workers = own if builds else capable_nodes(view, services.identity.node_id)
-            request = PrepareImage(encode_manifest(manifest), architecture, bundle or "")
+            request = PrepareImage(
+                encode_manifest(fit_to_level(manifest, _level(services))), architecture, bundle or ""
+            )
             try:
                 images.append(await _prepare_on_any(services, workers, manifest, request, emit))
             except UsageError as error:

@@ -58,7 +58,8 @@ async def check_project(
     if request.project.is_named_after_folder:
         check_same_folder(request.project.name, [current_text(state, app) for app in members], request.folder_ids)
     volumes = {app: [each.name for each in record.volumes] for app, record in state.volumes.apps.items()}
-    facts = Facts(images or {}, volumes, current_manifests(state), request.folders)
+    level = 0 if state.mesh is None else state.mesh.feature_level
+    facts = Facts(images or {}, volumes, current_manifests(state), request.folders, level)
     translation = await trio.to_thread.run_sync(translate, request.project, facts)
     apps = {each.service: each for each in translation.apps}
     kept = {each.app for each in translation.apps} | request.project.inactive_apps

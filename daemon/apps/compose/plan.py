@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from daemon.apps.compose.problems import Ignored, Place
 from mesh.dataclass import dataclass
+from scheduler.manifest.manifest import DEFAULTS_LEVEL
 
 if TYPE_CHECKING:
     from scheduler.images.config import ImageConfig
@@ -36,6 +37,7 @@ class Facts:
     volumes: Mapping[str, Collection[str]] = field(default_factory=dict)  # names by app, also of removed apps
     apps: Mapping[str, Manifest] = field(default_factory=dict)  # the current manifest of every deployed app
     folders: Mapping[str, FolderUse] = field(default_factory=dict)  # by `Question.folder`
+    level: int = DEFAULTS_LEVEL  # the mesh's feature level
 
 
 @dataclass(frozen=True, slots=True)

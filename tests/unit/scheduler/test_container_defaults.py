@@ -9,7 +9,7 @@ from consensus.ledger.records import Release
 from daemon.api.apps.container_limits import limits_on_node
 from daemon.config.limits import NodeLimits
 from mesh.added_fields import level_of
-from mesh.errors import FailedError, ManifestError, UsageError
+from mesh.errors import FailedError, ManifestError, UpgradeNeeded, UsageError
 from scheduler.agent.container_launch import environment_of, limits_of
 from scheduler.agent.diagnosis import explain_error
 from scheduler.agent.health_programs import alternatives_of, blocking_program, unexecuted_program
@@ -33,8 +33,16 @@ def limits(lines="", level=30, **node):
     )
 
 
+@pytest.mark.parametrize(
+    "line", ["ulimits: {nofile: 5000}", "restart: {policy: on-failure}", "resources: {memory_reserved: auto}"]
+)
+def test_a_new_key_is_refused_until_every_node_can_read_it(line):
+    with pytest.raises(UpgradeNeeded):
+        fit_to_level(parse(BASE + line), 29)
+
+
 def test_a_release_of_an_older_version_keeps_its_limits():
-    older = fit_to_level(parse(BASE + "ulimits: {nofile: 5000}\nrestart: {policy: on-failure}"), 29)
+    older = fit_to_level(parse(BASE), 29)
     assert (level_of(older), level_of(older.ingress_http), older.container.has_soft_disk_limit) == (0, 0, False)
     assert limits_of(older.container, OF_NODE) == OF_NODE
     base = release_of(fit_to_level(parse(BASE), 29))

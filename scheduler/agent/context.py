@@ -24,7 +24,7 @@ from scheduler.agent.restart_delay import RetryFacts
 from scheduler.builds.builder import Builder
 from scheduler.builds.store import AppBuilds
 from scheduler.builds.toolchain import Toolchain, load_toolchain
-from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, STATIC, MemoryUse
+from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, STATIC
 from scheduler.planning.model import FETCHING
 from scheduler.runtimes.command import shell_command
 from scheduler.runtimes.logs import log_path
@@ -300,7 +300,7 @@ def bare_launch(
         writable=(),
         secrets_folder=None,
         limits=around.allowance.limits(plan.cpu, plan.memory_limit_bytes, plan.disk_bytes),
-        memory_reserved_bytes=plan.memory_bytes if plan.memory_use is MemoryUse.STATED else plan.memory_reserved_bytes,
+        memory_reserved_bytes=plan.guaranteed_memory_bytes,
         exclusive=plan.exclusive,
         renewal_limit_s=EXCLUSIVE_LIMIT_S if plan.exclusive else RENEWAL_LIMIT_S,
         entitled=entitled,

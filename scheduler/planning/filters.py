@@ -67,9 +67,10 @@ class NodeAllocation:
         assert self.facts.record is not None, "a node that told nothing is no place"
         return self.facts.record
 
-    def take(self, app: str, resources: Resources, sign: int = 1) -> None:
+    def take(self, app: str, resources: Resources, sign: int = 1, *, one_off: bool = False) -> None:
         """Count a replica in, or out with sign -1."""
-        memory_bytes, disk_bytes = sign * self.memory_for(app, resources), sign * reservations.disk_bytes(resources)
+        memory_bytes = sign * self.memory_for(app, resources, one_off=one_off)
+        disk_bytes = sign * reservations.disk_bytes(resources)
         self.cpu_used += sign * resources.cpu
         self.memory_used_bytes += memory_bytes
         self.disk_used_bytes += disk_bytes
@@ -78,9 +79,11 @@ class NodeAllocation:
         self.memory_of_app[app] = self.memory_of_app.get(app, 0) + memory_bytes
         self.disk_of_app[app] = self.disk_of_app.get(app, 0) + disk_bytes
 
-    def memory_for(self, app: str, resources: Resources) -> int:
-        """Return the memory that a replica reserves on this node."""
-        return reservations.memory_bytes(app, resources, self.measured, is_trusted=self.member.trusted)
+    def memory_for(self, app: str, resources: Resources, *, one_off: bool = False) -> int:
+        """Return the memory that a replica reserves on this node. A replica's use says nothing about a command's."""
+        return reservations.memory_bytes(
+            app, resources, {} if one_off else self.measured, is_trusted=self.member.trusted
+        )
 
 
 def empty_room(view: ClusterView, member: Member) -> NodeAllocation:
@@ -112,6 +115,7 @@ class PlacementRequest:
     one_off: bool = False  # a release command or a cron run
     companions: tuple[Manifest, ...] = ()  # other apps that must fit on the same node
     replaces: Resources | None = None  # of the replica whose room it takes; needing no more than that always fits
+    is_return: bool = False  # the release returns after a failed update, and so gets its room back in any case
 
 
 Filter = Callable[[NodeAllocation, PlacementRequest], str | None]
@@ -225,10 +229,12 @@ def cpu(room: NodeAllocation, wish: PlacementRequest) -> str | None:
 def memory(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     """A measured reservation has no slack, so it must also leave the daemon its share."""
     manifests = (wish.manifest, *wish.companions)
-    wanted = room.memory_for(wish.app, wish.manifest.resources)
+    wanted = room.memory_for(wish.app, wish.manifest.resources, one_off=wish.one_off)
     wanted += sum(room.memory_for(each.name, each.resources) for each in wish.companions)
-    if wish.replaces is not None and wanted <= room.memory_for(wish.app, wish.replaces):
-        return None
+    if wish.replaces is not None:
+        held = room.record.memory_bytes if wish.is_return else room.memory_for(wish.app, wish.replaces)
+        if wanted <= held:
+            return None
     is_measured = room.member.trusted and all(each.resources.memory_use is not MemoryUse.STATED for each in manifests)
     total = app_memory_bytes(room.record.memory_bytes) if is_measured else room.record.memory_bytes
     return _lack("memory", total - room.memory_used_bytes, wanted, room.memory_of_app)
@@ -238,7 +244,8 @@ def disk(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     """What runs there may have taken its share of the free bytes already: counted twice, which only errs on the
     safe side, because a full disk is every neighbour's failure."""
     wanted = sum(reservations.disk_bytes(each.resources) for each in (wish.manifest, *wish.companions))
-    if wish.replaces is not None and wanted <= min(reservations.disk_bytes(wish.replaces), room.record.disk_free_bytes):
+    fits = wish.replaces is not None and (wish.is_return or wanted <= reservations.disk_bytes(wish.replaces))
+    if fits and wanted <= room.record.disk_free_bytes:
         return None
     return _lack("disk", room.record.disk_free_bytes - room.disk_used_bytes, wanted, room.disk_of_app)
 

@@ -11,12 +11,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from consensus.ledger.records import App, Assignment
+from scheduler.manifest.manifest import DEFAULTS_LEVEL
 from scheduler.planning.filters import PlacementRequest, refusal
 from scheduler.planning.model import ClusterView, Condition, Replica
 from scheduler.planning.placement import ClusterAllocation
 from scheduler.planning.rollout import is_good
-
-IN_PLACE_LEVEL = 30
 
 
 def choose(
@@ -64,7 +63,7 @@ def _is_allowed(view: ClusterView, wish: PlacementRequest, old: Assignment) -> b
 
 def can_wait(view: ClusterView, old: Assignment) -> bool:
     """Check whether a replica's node knows `replaces`. An untrusted node may be below the mesh's level."""
-    return view.members[old.node].feature_level >= IN_PLACE_LEVEL
+    return view.members[old.node].feature_level >= DEFAULTS_LEVEL
 
 
 def due_to_stop(view: ClusterView, replicas: Sequence[Replica]) -> list[Replica]:

@@ -254,7 +254,7 @@ class RunPlanner:
         if isinstance(answer, Unplaced) and record is None and is_release_command and wish.manifest.rollout.in_place:
             answer = self._beside_replica(wish) or answer
         if isinstance(answer, Placed):
-            self._landscape.add(answer.node, app.name, release)
+            self._landscape.add(answer.node, app.name, release, one_off=True)
         return answer
 
     def _beside_replica(self, wish: PlacementRequest) -> Placed | None:

@@ -61,7 +61,7 @@ class ClusterAllocation:
         for assignment in view.assignments.values():
             self.add(assignment.node, assignment.app, assignment.release)
         for run in view.active_runs():
-            self.add(run.node, run.app, run.release)
+            self.add(run.node, run.app, run.release, one_off=True)
 
     def room(self, node_id: NodeId) -> NodeAllocation | None:
         return self._rooms.get(node_id)
@@ -69,11 +69,11 @@ class ClusterAllocation:
     def rooms(self) -> Iterable[NodeAllocation]:
         return self._rooms.values()
 
-    def add(self, node_id: NodeId, app: str, release: int, sign: int = 1) -> None:
+    def add(self, node_id: NodeId, app: str, release: int, sign: int = 1, *, one_off: bool = False) -> None:
         """Count a replica of this release on a node, or take it out again with sign -1."""
         room = self._rooms.get(node_id)
         if room is not None:
-            room.take(app, self.resources_of(app, release), sign)
+            room.take(app, self.resources_of(app, release), sign, one_off=one_off)
 
     def resources_of(self, app: str, release: int) -> Resources:
         return self._resources.get((app, release), Resources())

@@ -153,7 +153,10 @@ class _AppPlan:
         seen = self._view.seen
         troubled = (node for name, number, node in seen.trouble if (name, number) == (app.name, app.current))
         release = self._view.releases[app.name, app.current]
-        self._wish = PlacementRequest(app.name, app.current, release.bundle, manifest, frozenset(troubled))
+        is_return = app.state is ReleaseState.FAILED and app.current == app.previous_stable
+        self._wish = PlacementRequest(
+            app.name, app.current, release.bundle, manifest, frozenset(troubled), is_return=is_return
+        )
         self._volumes = self._view.volumes.get(manifest.volume_app)
         self._abandoned: NodeId | None = None
         if self._volumes is None:

@@ -118,6 +118,14 @@ class ReplicaPlan:
         return 0 if self.memory_use is MemoryUse.UNLIMITED else self.memory_bytes
 
     @property
+    def guaranteed_memory_bytes(self) -> int:
+        """The memory that its owner has reserved. The default limit of an older release's container is not."""
+        is_default = self.container is not None and "resources.memory" not in self.container.named
+        return (
+            self.memory_bytes if self.memory_use is MemoryUse.STATED and not is_default else self.memory_reserved_bytes
+        )
+
+    @property
     def must_listen(self) -> bool:
         """Whether a container is healthy only while it listens on its `port`."""
         is_named = self.container is not None and "port" in self.container.named

@@ -100,6 +100,18 @@ def test_an_update_that_needs_no_more_succeeds_on_a_node_that_is_over_its_capaci
     assert (serving(cluster), len(cluster.healthy("other"))) == ([2], 1)
 
 
+def test_the_old_release_gets_its_room_back_although_a_neighbour_has_grown():
+    cluster = full_mesh()
+    cluster.deploy(parse("name: other\ncommand: serve\nresources: {memory: 1Gi, memory_reserved: auto}"))
+    cluster.settle()
+    cluster.memory_mib["other"] = 448
+    cluster.broken.add(("web", cluster.deploy(parse(WEB.replace("700Mi", "200Mi")))))
+    cluster.settle()
+    assert serving(cluster) == []
+    pass_deadline(cluster)
+    assert serving(cluster) == [1]
+
+
 def test_a_node_that_cannot_wait_loses_the_old_replica_at_once():
     cluster = full_mesh(level=29)
     cluster.deploy(parse(WEB))

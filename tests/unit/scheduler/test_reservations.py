@@ -7,8 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger.records import Release, ReleaseState
+from consensus.ledger.records import Assignment, Release, ReleaseState
 from mesh.errors import ManifestError
+from scheduler.agent.replica_plan import plan_of
 from scheduler.manifest.drafts import draft_change, draft_deploy
 from scheduler.manifest.manifest import MIB, MemoryUse, decode_manifest, encode_manifest, fit_to_level
 from scheduler.manifest.manifest_reader import parse
@@ -90,10 +91,31 @@ def test_a_stated_size_is_reserved_however_little_is_used(resources):
         (BOX + "resources: {memory: 1Gi}", MemoryUse.STATED),
     ],
 )
-def test_the_meaning_of_memory_is_stored_once_every_node_can_read_it(text, use):
+def test_the_meaning_of_memory_is_stored(text, use):
     assert decode_manifest(stored(text).manifest).resources.memory_use is use
+
+
+@pytest.mark.parametrize("text", [APP, DETECTED, BOX])
+def test_a_mesh_with_an_older_node_stores_the_older_meaning(text):
     older = decode_manifest(stored(text, level=29).manifest)
     assert (older.resources.memory_use, older.rollout.in_place) == (MemoryUse.STATED, False)
+
+
+@pytest.mark.parametrize(
+    ("text", "level", "mib"), [(BOX, 29, 0), (BOX + "resources: {memory: 1Gi}", 29, 1024), (DETECTED, 30, 0)]
+)
+def test_only_stated_memory_protects_an_app_on_a_machine_that_runs_short(text, level, mib):
+    assignment = Assignment("web-1", "web", 1, member(1).node_id, 1, 0, "")
+    assert plan_of(assignment, stored(text, level)).guaranteed_memory_bytes == mib * MIB
+
+
+def test_a_cron_job_does_not_need_the_memory_of_its_apps_replica():
+    cluster = small_node()
+    jobs = "cron: [{name: tidy, schedule: '* * * * *', command: tidy}]\n"
+    assert deploy(cluster, APP + jobs + "resources: {memory: 2Gi, memory_reserved: auto}", used_mib=1024)
+    cluster.wall_ms += 60_000
+    cluster.settle()
+    assert [run.job for run in cluster.view().active_runs()] == ["tidy"]
 
 
 def test_setting_the_memory_of_a_detected_app_states_it_until_it_is_unset():

@@ -227,6 +227,7 @@ NEVER_MET = {
     "AppImage",
     "AppLogin",
     "BackupFailure",
+    "Exposure",
     "ExtraCopies",
     "ImageRelease",
     "Job",

@@ -36,7 +36,7 @@ from scheduler.builds.programs import path_fingerprint, visible_programs
 from scheduler.bundles.bundles import BundleStore
 from scheduler.bundles.retention import needed_bundles
 from scheduler.manifest.container_spec import ARCHITECTURES, CONTAINERS_LEVEL
-from scheduler.manifest.manifest import APPS_LEVEL, SERVICES_LEVEL
+from scheduler.manifest.manifest import APPS_LEVEL, DEFAULTS_LEVEL, SERVICES_LEVEL
 from scheduler.runtimes.capacity import node_capacity, node_quota
 from scheduler.runtimes.sandbox import SandboxLevel
 
@@ -161,7 +161,8 @@ class OwnRecord:
 
             self._gauge, self._memory = PressureGauge(), MemoryGauge()
         self._pressures = await self._gauge.measure(replicas)
-        await self._memory.measure(replicas)
+        if mesh.feature_level >= DEFAULTS_LEVEL:
+            await self._memory.measure(replicas)
 
     def _publish(self, record: NodeRecord) -> None:
         """Publish the gossip record. If it is too large, log an event; the other nodes keep the previous record."""

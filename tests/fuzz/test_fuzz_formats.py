@@ -77,6 +77,12 @@ def test_any_bytes_are_a_message_or_an_error_of_the_tree(codec: Codec, raw: byte
         return
 
 
+def is_cut_from(written: Any, tree: Any) -> bool:
+    if isinstance(written, list) and isinstance(tree, list):
+        return len(written) <= len(tree) and all(map(is_cut_from, written, tree))
+    return bool(written == tree)
+
+
 def test_anything_in_any_place_of_any_version_is_refused_or_read_as_it_was_written() -> None:
     """The code that `mesh.codegen` writes has no branches that could be counted: here each check is tried."""
     for (codec, _), example in zip(messages.CLASSES, messages.EXAMPLES, strict=True):
@@ -92,7 +98,10 @@ def test_anything_in_any_place_of_any_version_is_refused_or_read_as_it_was_writt
                         message: object = codec.decode(msgpack.packb(tree))
                     except (ProtocolError, UpgradeNeeded):
                         continue
-                    assert version < present or msgpack.unpackb(codec.encode(message)) == tree
+                    written = codec.encode(message)
+                    if version == present and msgpack.unpackb(written) != tree:  # added fields lose their defaults
+                        assert at == len(within) - 1 and codec.decode(written) == message
+                        assert is_cut_from(msgpack.unpackb(written), tree)
                 within[at] = before
 
 

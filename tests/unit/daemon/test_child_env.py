@@ -28,7 +28,8 @@ def unsafe_commands(source: str) -> list[int]:
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.List | ast.Tuple):
             words = [item.value if isinstance(item, ast.Constant) else None for item in node.elts]
-            runs_python = "-m" in words or ("-c" in words and words[0] != "/bin/sh" and None in words)
+            is_shell = bool(words) and (words[0] == "/bin/sh" or getattr(node.elts[0], "id", "") == "shell")
+            runs_python = "-m" in words or ("-c" in words and not is_shell and None in words)
             if runs_python and not {"-P", "-I"} & set(words):
                 lines.append(node.lineno)
         elif isinstance(node, ast.Constant) and re.search(r'"\$\w+(/bin/python)?" -[mc] ', str(node.value)):

@@ -29,7 +29,7 @@ class Held:
         self.plan = plan
         self.retiring = False
         self.report = None
-        self.end = trio.Event()
+        self.end, self.ended = trio.Event(), trio.Event()
         Held.last = self
 
     def retire(self, reason: str, **waits: float) -> None:

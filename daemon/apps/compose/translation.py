@@ -116,7 +116,7 @@ class _Translator:
 
     def _for_older_nodes(self, entries: dict[str, Node]) -> dict[str, Node]:
         """Leave out the settings that a node of version 0.2.0 cannot read."""
-        late = {key: entries[key] for key in ("restart", "ulimits") if key in entries}
+        late: dict[str, Node] = {key: entries[key] for key in ("restart", "ulimits") if key in entries}
         kept = {key: node for key, node in entries.items() if key not in late}
         if (resources := kept.pop("resources", None)) is not None:
             sizes = dict(resources.entries())

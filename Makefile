@@ -86,14 +86,14 @@ demo: setup ## start five nodes with an app, a database and files, then kill the
 
 quick: ## run the linters, type checks and the tests that start no daemon
 	@$(TWO_JOBS) lint page-test
-	$(PARALLEL) -n 2 -m "not slow and not soak" --ignore tests/acceptance --ignore tests/browser tests
+	$(PARALLEL) -n 2 -m "not slow and not nightly and not soak" --ignore tests/acceptance --ignore tests/browser tests
 
 test: system ## run `quick` and the tests with real daemons, as CI does
 	@$(TWO_JOBS) lint page-test oidc restic postgres
-	$(PARALLEL) -m "not soak" tests
+	$(PARALLEL) -m "not nightly and not soak" tests
 
 unit: setup oidc restic postgres ## run the unit tests
-	$(PARALLEL) -m "not soak" tests/unit
+	$(PARALLEL) -m "not nightly and not soak" tests/unit
 
 sim: setup ## run the simulator; SEEDS=n sets the number of seeds, SEED=n replays one
 ifdef SEED
@@ -103,10 +103,10 @@ else
 endif
 
 e2e: setup system oidc restic postgres $(NODE_STAMP) ## run the tests with real daemons
-	$(PARALLEL) -m "not soak" tests/acceptance tests/browser
+	$(PARALLEL) -m "not nightly and not soak" tests/acceptance tests/browser
 
 conformance: setup system ## compare with PostgreSQL, and run third-party clients and test cases
-	$(PARALLEL) -m "not soak" tests/conformance
+	$(PARALLEL) -m "not nightly and not soak" tests/conformance
 
 fuzz: setup ## fuzz the parsers
 	$(PYTEST) tests/fuzz

@@ -40,10 +40,10 @@ def assign_tier(item: pytest.Item) -> None:
     """Add the marks that follow from a test's folder, its fixtures and `soak_except`."""
     if item.nodeid.startswith(SLOW_FOLDERS) or SLOW_FIXTURES.intersection(getattr(item, "fixturenames", ())):
         item.add_marker(pytest.mark.slow)
-    if kept := item.get_closest_marker("soak_except"):
+    if kept := item.get_closest_marker("nightly_except"):
         case = item.name.partition("[")[2].removesuffix("]")
         if not any(re.search(pattern, case) for pattern in kept.args):
-            item.add_marker(pytest.mark.soak)
+            item.add_marker(pytest.mark.nightly)
 
 
 def requires_data() -> bool:

@@ -28,7 +28,7 @@ def mesh() -> Iterator[Cluster]:
         yield made
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_sessions_of_all_nodes_take_turns(mesh: Cluster) -> None:
     def increment(node: Daemon) -> None:
         with closing(connect(node)) as client:

@@ -159,7 +159,7 @@ def test_an_alert_is_sent_and_resolved_across_a_change_of_leader(
         wait_until("both events", lambda: events_of(second, alert) == ["alert.opened", "alert.resolved"])
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_no_quorum_is_shown_and_sent_without_a_leader_and_then_resolved(mesh: Cluster, hook: WebhookDouble) -> None:
     survivor, *others = start(mesh, 3, hook)
     for node in others:
@@ -172,7 +172,7 @@ def test_no_quorum_is_shown_and_sent_without_a_leader_and_then_resolved(mesh: Cl
     assert received(hook, alert) == ["firing", "resolved"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_lost_node_leaves_copies_missing_and_a_stopped_or_removed_one_is_no_alert(
     mesh: Cluster, hook: WebhookDouble, tmp_path: Path
 ) -> None:
@@ -198,7 +198,7 @@ def test_a_lost_node_leaves_copies_missing_and_a_stopped_or_removed_one_is_no_al
     wait_resolved(node, hook, down)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_lost_holder_leaves_shards_with_too_few_copies(mesh: Cluster, hook: WebhookDouble) -> None:
     node, _, victim = nodes = start(mesh, 3, hook)
     fill(node)
@@ -210,7 +210,7 @@ def test_a_lost_holder_leaves_shards_with_too_few_copies(mesh: Cluster, hook: We
     wait_resolved(node, hook, alert)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_single_node_with_no_byte_left_on_its_disk_sends_the_alert(mesh: Cluster, hook: WebhookDouble) -> None:
     home = mesh.folder / "n1"
     if not mounts.can_mount(home):
@@ -225,7 +225,7 @@ def test_a_single_node_with_no_byte_left_on_its_disk_sends_the_alert(mesh: Clust
         node.destroy()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_failing_app_and_its_errors_reach_a_destination_that_was_down(
     mesh: Cluster, hook: WebhookDouble, tmp_path: Path
 ) -> None:
@@ -246,7 +246,7 @@ def test_a_failing_app_and_its_errors_reach_a_destination_that_was_down(
     wait_resolved(node, hook, errors, meanwhile=request("/"))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_failed_cron_job_is_an_alert_until_it_succeeds(mesh: Cluster, hook: WebhookDouble, tmp_path: Path) -> None:
     (node,) = start(mesh, 1, hook)
     job = {"name": "mail", "schedule": "* * * * *"}

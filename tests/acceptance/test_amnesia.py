@@ -185,7 +185,7 @@ def test_an_emptied_disk_returns_as_a_learner_even_if_it_is_emptied_twice(three:
     leaders.check(first, victim)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_clone_beside_its_original_ends_at_every_start_and_the_original_does_not_notice(
     three: Cluster, folder: Path
 ) -> None:
@@ -238,7 +238,7 @@ def restarted(node: Daemon) -> Done:
     return start(node)
 
 
-@pytest.mark.soak_except("^1$")
+@pytest.mark.nightly_except("^1$")
 @pytest.mark.parametrize("starts", [1, 3])
 def test_a_snapshot_of_the_disk_from_before_the_last_start_is_old_however_often_it_was_started(
     three: Cluster, folder: Path, starts: int
@@ -277,7 +277,7 @@ def test_a_snapshot_of_the_disk_from_before_the_last_start_is_old_however_often_
     leaders.check(*three.nodes)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_original_that_was_paused_while_a_copy_took_its_place_ends_and_says_nothing_in_its_name(
     three: Cluster,
 ) -> None:
@@ -303,7 +303,7 @@ def test_an_original_that_was_paused_while_a_copy_took_its_place_ends_and_says_n
     leaders.check(*three.nodes)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_of_two_clones_started_at_once_one_takes_the_place_and_one_ends(three: Cluster) -> None:
     first, _, original = three.nodes
     kept, leaders = Kept(), Leaders()
@@ -329,7 +329,7 @@ def test_of_two_clones_started_at_once_one_takes_the_place_and_one_ends(three: C
 # --- a lost majority --------------------------------------------------------------------------------------------
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_two_survivors_of_five_recover_and_the_old_ones_are_fenced_when_they_return(mesh: Cluster) -> None:
     mesh.start(5)
     all_vote(mesh)
@@ -381,7 +381,7 @@ def recover(mesh: Cluster, asked: Daemon, lost: list[Daemon]) -> None:
     assert again.status == 4 and "there is nothing to recover" in again.err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_moved_home_of_a_mesh_that_has_no_others_waits_for_its_owner_s_word(mesh: Cluster, folder: Path) -> None:
     """It may be an old copy of a home that others still follow: it gives no vote, but its owner may go on from it."""
     (only,) = mesh.start(1)
@@ -405,7 +405,7 @@ def test_a_moved_home_of_a_mesh_that_has_no_others_waits_for_its_owner_s_word(me
     leaders.check(moved)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_emptied_home_without_anybody_to_learn_from_says_so(mesh: Cluster) -> None:
     first, second = mesh.start(2)
     first.destroy()

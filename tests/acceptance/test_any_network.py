@@ -97,7 +97,7 @@ def test_the_commands_show_the_transport_and_why_it_is_not_better(mesh):
     assert [(reason["transport"], reason["node"]) for reason in unused] == [("tcp", "office"), ("tcp", "gateway")]
 
 
-@pytest.mark.parametrize("site", ["home-a", pytest.param("office", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("site", ["home-a", pytest.param("office", marks=pytest.mark.nightly)])
 def test_a_node_with_only_https_deploys_and_reads_logs_and_runs_commands(mesh, site, tmp_path):
     (tmp_path / "app.yaml").write_text(MANIFEST.format(site=site))
     (tmp_path / "index.html").write_text(f"hello from {site}")
@@ -120,7 +120,7 @@ def test_a_node_with_only_https_writes_rows_and_files(mesh, tmp_path):
     assert (tmp_path / "copy" / "photo.bin").read_bytes() == content
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_following_logs_resumes_after_the_edge_restarts(mesh, tmp_path):
     command = "sh -c 'i=0; while :; do i=$((i+1)); echo count $i; sleep 0.1; done'"
     (tmp_path / "app.yaml").write_text(

@@ -127,7 +127,7 @@ def test_curl_verifies_the_owners_certificate_and_downloads_a_share_link(node, a
     assert done.stdout == b"heron", done.stderr
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("http2", ["true", "false"])
 def test_prometheus_verifies_the_owners_certificate(node, authority, tmp_path, http2):
     program = shutil.which("prometheus") or pytest.skip("Prometheus is not installed")
@@ -178,7 +178,7 @@ def test_a_renewed_certificate_is_served_without_a_restart(node, authority):
     assert not [warning for warning in node.status()["warnings"] if "certificate" in warning]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_without_names_a_program_that_sends_alpn_still_gets_the_pinned_certificate(mesh):
     node = mesh.add(*WILDCARD)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -191,7 +191,7 @@ def test_without_names_a_program_that_sends_alpn_still_gets_the_pinned_certifica
     assert node.client.get("/v1/nodes/n1")["api_url"] == f"https://{ADDRESS}:{port_of(node)}"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_wildcard_listener_keeps_its_self_signed_certificate_and_makes_usable_links(mesh):
     node = mesh.add(*WILDCARD, "--names", NAME)
     stored = node.home / "api-cert.pem"
@@ -210,7 +210,7 @@ def test_a_wildcard_listener_keeps_its_self_signed_certificate_and_makes_usable_
     assert served_fingerprint(node, stored, ADDRESS) == fingerprint
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_new_listen_address_renews_the_certificate_and_tokens_stay_valid(mesh):
     node = mesh.add(*WILDCARD)
     stored, environment = node.home / "api-cert.pem", {"FREECLOUD_TOKEN": token_of(node)}
@@ -230,7 +230,7 @@ def test_an_unusable_flag_stops_the_start_and_is_not_remembered(mesh, authority)
     assert [path.name for path in node.home.iterdir()] == ["daemon.log"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_restart_warns_about_an_expired_or_missing_certificate_and_goes_on(mesh, authority):
     expired = authority.issue("expired", NAME, days=(-90, -1))
     node = Daemon("n1", mesh.folder / "n1")
@@ -246,7 +246,7 @@ def test_a_restart_warns_about_an_expired_or_missing_certificate_and_goes_on(mes
     wait_until("it is served", lambda: served_fingerprint(node, authority.root) == fixed.fingerprint)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_released_node_reads_the_records_of_new_nodes_and_keeps_its_pins(mesh, tmp_path):
     mesh.environment = older(tmp_path / "released", RELEASED)
     old = mesh.add(*WILDCARD)

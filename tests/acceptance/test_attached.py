@@ -282,7 +282,7 @@ def test_no_file_and_no_response_contains_the_password(mesh: Cluster) -> None:
         assert found_in([*files_in(node.home), *answers], SECRETS) == set()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_holder_is_attached_at_a_hidden_prompt_with_a_warning(mesh: Cluster, engine: Engine) -> None:
     first = mesh.nodes[0]
     words = ("db", "attach", "spare", "--size", "400M")
@@ -297,7 +297,7 @@ def test_a_holder_is_attached_at_a_hidden_prompt_with_a_warning(mesh: Cluster, e
     }  # fmt: skip
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_detaching_a_holder_moves_its_shards_away_and_drops_its_schema(mesh: Cluster, engine: Engine) -> None:
     first, second = mesh.nodes
     attach(first, "extra", engine.create("extra"), "--size", "400G")
@@ -312,7 +312,7 @@ def test_detaching_a_holder_moves_its_shards_away_and_drops_its_schema(mesh: Clu
     ask(first, "DROP TABLE spread")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_number_of_instances_is_limited(mesh: Cluster, engine: Engine) -> None:
     client, names = mesh.nodes[0].client, [f"many{number}" for number in range(INSTANCES_MAX - 1)]
     body = {"url": engine.url(), "role": "database"}
@@ -324,7 +324,7 @@ def test_the_number_of_instances_is_limited(mesh: Cluster, engine: Engine) -> No
     assert all(client.delete(f"/v1/db/instances/{name}")["detached"] for name in names)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_app_that_changes_its_database_is_told_where_its_data_stays(
     mesh: Cluster, engine: Engine, tmp_path: Path
 ) -> None:
@@ -340,7 +340,7 @@ def test_an_app_that_changes_its_database_is_told_where_its_data_stays(
     first.client.delete("/v1/apps/guestbook")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_dead_engine_and_a_changed_password_give_clear_errors(mesh: Cluster, tmp_path: Path) -> None:
     first, second = mesh.nodes
     with ExitStack() as running:
@@ -359,7 +359,7 @@ def test_a_dead_engine_and_a_changed_password_give_clear_errors(mesh: Cluster, t
     assert first.run("db", "detach", "mortal").status == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_client_that_does_not_read_holds_the_engine_back(mesh: Cluster, engine: Engine) -> None:
     with connect(mesh.nodes[1]) as connection:
         rows = connection.cursor().stream("SELECT repeat('x', 100000) FROM generate_series(1, 3000)")
@@ -369,7 +369,7 @@ def test_a_client_that_does_not_read_holds_the_engine_back(mesh: Cluster, engine
         assert sum(len(text) for (text,) in rows) == 2999 * 100_000
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_statement_of_a_client_that_has_left_is_cancelled(mesh: Cluster, engine: Engine) -> None:
     with subprocess.Popen(["psql", url_of(mesh.nodes[0]), "-c", SLEEP]) as client:
         wait_for_sleepers(engine, 1)
@@ -377,7 +377,7 @@ def test_the_statement_of_a_client_that_has_left_is_cancelled(mesh: Cluster, eng
     wait_for_sleepers(engine, 0)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_url_survives_a_key_rotation_and_a_restart(mesh: Cluster) -> None:
     """Removing a node rotates the data key."""
     first, second = mesh.nodes

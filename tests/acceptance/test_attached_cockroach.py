@@ -20,7 +20,7 @@ from tests.e2e.cluster import WAIT_S, cluster, wait_until
 from tests.e2e.containers import CACHE
 from tests.e2e.engine import free_port
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 COCKROACH = CACHE / "cockroach" / "bin" / "cockroach"
 QUIET = {"COCKROACH_SKIP_ENABLING_DIAGNOSTIC_REPORTING": "true"}

@@ -19,7 +19,7 @@ ROWS = 3000
 BODY = "it's ä 😀 \\"
 SCHEMAS = "SELECT nspname FROM pg_namespace WHERE nspname LIKE 'freecloud%'"
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 
 @pytest.fixture

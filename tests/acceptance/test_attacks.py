@@ -15,7 +15,7 @@ from tests.e2e.attackers import ADDRESSES, APP, ATTACKS, BOTH, Attack, attacked
 from tests.e2e.cluster import wait_until
 from tests.e2e.harm import CLOSED
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 ASKED = 10
 SOON = {"http_head_s": 2, "http_body_idle_s": 2, "http_body_mib": 1, "websocket_ping_s": 1, "auth_failures": 2}

@@ -141,7 +141,7 @@ def test_cpu_adds_a_replica_and_an_idle_app_stops(node: Daemon, tmp_path: Path) 
     assert (app.show()["autoscale"], app.show()["replicas"]) == (None, 1)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_memory_and_cpu_add_replicas_and_remove_them(node: Daemon, tmp_path: Path) -> None:
     app = App(node, tmp_path, "hoarder")
     app.deploy(autoscale={"max": 2, "memory": "40%", "cooldown": "2s"})
@@ -156,7 +156,7 @@ def test_memory_and_cpu_add_replicas_and_remove_them(node: Daemon, tmp_path: Pat
     app.apps("remove")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_deploys_and_rollbacks_of_an_idle_app(node: Daemon, tmp_path: Path) -> None:
     app, idle = App(node, tmp_path, "idler"), {"min": 0, "max": 2, "requests": 20, "cooldown": "2s"}
     app.deploy(replicas=3)
@@ -199,7 +199,7 @@ def clients(app: App, count: int, results: Counter[bool]) -> Iterator[None]:
             thread.join()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_deploy_succeeds_while_the_app_wants_more_replicas_than_fit(tmp_path: Path) -> None:
     with mesh_of(1) as mesh:
         app = App(mesh.nodes[0], tmp_path, "filler")
@@ -215,7 +215,7 @@ def test_a_deploy_succeeds_while_the_app_wants_more_replicas_than_fit(tmp_path: 
         assert (2, "the mesh is full, and the rollout of release 2 needs room") in [each[1:] for each in app.changes()]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_tenfold_step_reaches_the_maximum_and_then_zero_although_the_leader_dies(tmp_path: Path) -> None:
     with mesh_of(3) as mesh:
         mesh.wait_voters()

@@ -224,7 +224,7 @@ def test_a_destroyed_mesh_is_restored_elsewhere_with_one_command(backup: Backup,
         check_refused(node, backup.path, "cannot restore into this mesh")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("kind", ["file", "table", "secret"])
 def test_a_mesh_that_holds_anything_is_refused(backup: Backup, kind: str) -> None:
     with new_mesh(["127.0.0.22"]) as mesh:
@@ -248,7 +248,7 @@ def kill_restore(node: Daemon, backup: Backup, reached: Callable[[], object]) ->
             process.kill()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_restore_that_is_killed_in_each_section_can_be_repeated(backup: Backup) -> None:
     with new_mesh(["127.0.0.32", "127.0.0.33", "127.0.0.34"]) as mesh:
         node = mesh.nodes[0]

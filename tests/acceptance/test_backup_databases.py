@@ -14,7 +14,7 @@ from tests.e2e.engine import Engine
 from tests.e2e.shards import ACCOUNTS, SETTLE_S, Bank, stored
 from tests.e2e.teller import EACH, connect
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 engine, mesh, other_mesh = holders.engine, holders.mesh, holders.mesh
 

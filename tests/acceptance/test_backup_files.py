@@ -28,7 +28,7 @@ from mesh.errors import ConflictError, FreecloudError, UnreachableError, UsageEr
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.s3 import create_key, s3_client
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 PASSPHRASE = "correct horse battery"
 MIB = 1024 * 1024

@@ -126,7 +126,7 @@ def test_a_deletion_in_a_bucket_with_versioning_frees_the_space(node: Daemon, mo
     assert stored() == [foreign, foreign]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_run_fails_while_its_disk_is_away(node: Daemon, tmp_path: Path) -> None:
     (folder := tmp_path / "mounted").mkdir()
     backup(node, "schedule", "set", folder, "--cron", "* * * * *")
@@ -139,7 +139,7 @@ def test_a_run_fails_while_its_disk_is_away(node: Daemon, tmp_path: Path) -> Non
     node.client.delete(PATH)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_wrong_schedule_is_refused_and_changes_nothing(node: Daemon, tmp_path: Path) -> None:
     backup(node, "schedule", "set", tmp_path, "--cron", "@yearly")
     before = schedule_of(node)
@@ -165,7 +165,7 @@ def test_a_wrong_schedule_is_refused_and_changes_nothing(node: Daemon, tmp_path:
     assert "no backup schedule" in backup(node, "schedule", "remove", status=3).err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_failure_is_shown_and_retried_and_deletes_nothing(node: Daemon) -> None:
     old = f"our home/{scheduled_name(node.status()['mesh']['id'], 0)}"
     with S3MultipartDouble() as service:
@@ -185,7 +185,7 @@ def test_a_failure_is_shown_and_retried_and_deletes_nothing(node: Daemon) -> Non
     node.client.delete(PATH)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_newest_complete_archive_outlives_archives_with_omissions(tmp_path: Path) -> None:
     def back_up() -> dict[str, Any]:
         before = (schedule_of(node) or {}).get("last_success")
@@ -236,7 +236,7 @@ def test_the_removal_of_the_node_that_makes_the_backups_is_reported(tmp_path: Pa
         wait_until("the alert resolves", lambda: "backup-failed" not in alerts())
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_another_node_takes_over_and_a_folder_stays_with_its_node(tmp_path: Path) -> None:
     reached, released = threading.Event(), threading.Event()
 
@@ -268,7 +268,7 @@ def test_another_node_takes_over_and_a_folder_stays_with_its_node(tmp_path: Path
         assert backup(first, "verify", tmp_path, "--json").json["location"] == success["location"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_backup_is_started_and_followed_through_another_node(tmp_path: Path) -> None:
     reached, released = threading.Event(), threading.Event()
 
@@ -314,7 +314,7 @@ def test_a_backup_is_started_and_followed_through_another_node(tmp_path: Path) -
         assert "and it is not running" in backup(asked, "schedule", "run", "--yes", status=5).err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_released_node_runs_the_schedule_but_gets_no_request(tmp_path: Path) -> None:
     (folder := tmp_path / "backups").mkdir()
     with new_mesh(0) as mesh:
@@ -360,7 +360,7 @@ def round_trip(node: Daemon, service: Any) -> None:
         assert "CARRIED" in fresh.nodes[0].run("secrets", "list").out
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_another_mesh_can_be_the_destination_but_not_the_mesh_itself(node: Daemon) -> None:
     with new_mesh(1) as other:
         (holder,) = other.nodes
@@ -373,7 +373,7 @@ def test_another_mesh_can_be_the_destination_but_not_the_mesh_itself(node: Daemo
         round_trip(node, service)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @needs_garage
 def test_garage_can_be_the_destination(node: Daemon) -> None:
     with garage() as service:

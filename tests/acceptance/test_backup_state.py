@@ -35,7 +35,7 @@ from tests.e2e.s3_double import S3Double
 from tests.providers.double import cloud
 from tests.providers.vercel import VercelDouble
 
-pytestmark = [pytest.mark.soak, needs_pebble]
+pytestmark = [pytest.mark.nightly, needs_pebble]
 
 PASSPHRASE = "correct horse battery"
 SHOP = "shop.example.com"

@@ -91,7 +91,7 @@ def test_an_app_finds_its_volume_in_a_restored_mesh(tmp_path):
         assert read(node, "wiki", "/data/note") == CONTENT
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_backup_without_a_node_and_an_interrupted_restore(tmp_path, monkeypatch):
     archive = tmp_path / "mesh.fcbackup"
     with new_mesh(3) as mesh:

@@ -98,7 +98,7 @@ def knows_pressure(node: Daemon, replica_id: str, field: str) -> bool:
     return any(one["id"] == replica_id and one[field] and one["pressure_factor"] > 1 for one in scores(node, "hungry"))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_replica_that_is_short_of_memory_gets_fewer_requests(mesh: Cluster, tmp_path: Path) -> None:
     first, second = mesh.start(2)
     pressed = press(first, tmp_path, "memory", cpu="1")
@@ -113,7 +113,7 @@ def test_a_replica_that_is_short_of_memory_gets_fewer_requests(mesh: Cluster, tm
     assert "(memory 9" in run(second, "apps", "why", "hungry")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_every_node_hears_of_a_replica_that_uses_up_its_cpu_share(mesh: Cluster, tmp_path: Path) -> None:
     """The request shares are not checked: how far it exceeds its share depends on the machine's other work."""
     nodes = mesh.start(2)

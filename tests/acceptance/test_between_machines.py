@@ -49,7 +49,7 @@ def told_to_listen_at(refused: Done) -> str:
     return found[1]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_mesh_that_began_on_one_machine_takes_in_others_once_it_listens_to_them(mesh: NetworkCluster) -> None:
     first, second, third = mesh.strangers(3)
     assert first.up().status == 0

@@ -15,7 +15,7 @@ from tests.e2e.cluster import cluster
 CHANGE = "chmod -R go-rw . && chown -R $(id -u) . && find . -exec touch -c {} +"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_lone_node_restarts_with_quorum_after_its_file_modes_and_times_changed() -> None:
     folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
     try:
@@ -32,7 +32,7 @@ def test_a_lone_node_restarts_with_quorum_after_its_file_modes_and_times_changed
         shutil.rmtree(folder, ignore_errors=True)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.root
 def test_a_file_system_without_birth_times_and_fallocate_tells_chown_from_a_restore(tmp_path: Path) -> None:
     if os.getuid() != 0 or not Path("/dev/loop-control").exists():

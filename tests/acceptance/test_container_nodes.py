@@ -20,7 +20,7 @@ from tests.e2e.vm import USER, Machine, machine
 from tests.tools.restic import require_restic
 from tests.unit.scheduler_runtime.targets import require_own_network
 
-pytestmark = [pytest.mark.soak, pytest.mark.skipif(bool(images.missing()), reason=str(images.missing()))]
+pytestmark = [pytest.mark.nightly, pytest.mark.skipif(bool(images.missing()), reason=str(images.missing()))]
 
 START = f"""\
 #!/bin/sh

@@ -22,7 +22,7 @@ from tests.tools.restic import require_restic
 from tests.unit.scheduler_runtime.targets import require_own_network
 
 pytestmark = [
-    pytest.mark.soak,
+    pytest.mark.nightly,
     pytest.mark.deadline(1200),
     pytest.mark.skipif(bool(images.missing()), reason=str(images.missing())),
 ]

@@ -126,14 +126,14 @@ def is_healthy(mesh: NetworkCluster, nodes: list[Resident]) -> bool:
     raise AssertionError(" / ".join(nodes[0].client.get("/v1/apps/witness/why")["lines"]))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_node_that_its_leader_does_not_hear_takes_part_by_way_of_the_others(mesh: NetworkCluster) -> None:
     leader = mesh.leader()
     mute = next(node for node in mesh.rest(leader) if node is not holder(mesh, leader))
     nothing_moves_though_nothing_passes(mesh, leader, mute, one_way=True)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_two_that_do_not_hear_each_other_and_are_heard_by_all_lose_nothing(mesh: NetworkCluster) -> None:
     """The leader, and the node that runs what is exclusive: it has to go on, in the same process."""
     leader = mesh.leader()
@@ -188,7 +188,7 @@ def both_tell(one: Resident, other: Resident) -> bool:
     )
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_flapping_node_moves_nothing(mesh: NetworkCluster) -> None:
     leader = mesh.leader()
     flapping = next(node for node in mesh.rest(leader) if node is not holder(mesh, leader))
@@ -272,7 +272,7 @@ def events(node: Resident) -> list[str]:
     return [event["kind"] for event in node.client.lines("GET", "/v1/events", query={"follow": 0}, timeout=10.0)]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_at_the_far_end_of_a_chain_the_ledger_is_changed(mesh: NetworkCluster) -> None:
     """Only neighbours hear each other; whoever leads, every node is three links from it at most."""
     leader = mesh.leader()

@@ -48,7 +48,7 @@ def test_the_only_node_of_a_mesh_leaves_its_damaged_log_where_it_is_and_refuses(
         assert not list(Home(only.home).lost_and_found.iterdir())
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_one_of_two_keeps_its_damaged_log_says_what_is_wrong_and_recover_loses_nothing(folder: Path) -> None:
     with cluster(folder) as mesh:
         # Of two equal logs `recover` takes that of the greater id: so it may be the one that was learnt anew.
@@ -79,7 +79,7 @@ def test_one_of_two_keeps_its_damaged_log_says_what_is_wrong_and_recover_loses_n
         assert (aside / "log" / log.name).read_bytes() == content
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_it_makes_no_majority_with_one_that_lacks_what_it_had_acknowledged(folder: Path) -> None:
     with cluster(folder) as mesh:
         holder, behind, victim = mesh.start(3)

@@ -15,7 +15,7 @@ from tests.e2e.namespaces import missing
 from tests.tools.postgres_mirror import mirror_environment
 
 MISSING = missing()
-pytestmark = [pytest.mark.root, pytest.mark.soak, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
+pytestmark = [pytest.mark.root, pytest.mark.nightly, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
 
 UPLINKS_MS = {"n1": 0, "n2": 120, "n3": 10}
 

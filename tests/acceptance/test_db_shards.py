@@ -79,7 +79,7 @@ def test_shards_are_listed_and_pinned(mesh: Cluster) -> None:
         node.client.post("/v1/db/shards/forget", {"shards": []})
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_forgetting_a_lost_shard_makes_its_table_usable(mesh: Cluster) -> None:
     nodes = mesh.start(3)
     node = nodes[0]

@@ -135,7 +135,7 @@ def test_a_missing_command_names_the_install_line_and_the_old_release_keeps_serv
     assert [each["id"] for each in site.replicas("flask") if each["health"] == "healthy"] == [before]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_log_has_times_and_no_lines_of_a_removed_app_of_the_same_name(site: Site) -> None:
     def has_ended(count: int) -> bool:
         events = map(json.loads, site.mesh.nodes[0].run("events", "--json").out.splitlines())
@@ -152,7 +152,7 @@ def test_the_log_has_times_and_no_lines_of_a_removed_app_of_the_same_name(site: 
     assert f"{last['log_at'][last['log'].index('later')]} again-" in site.run("apps", "logs", "again")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.skipif(not shutil.which("node", path="/usr/local/bin:/usr/bin"), reason="needs Node.js")
 def test_a_missing_node_module_names_the_install_line(site: Site) -> None:
     files = {"package.json": '{"dependencies": {"express": "^4"}}', "server.js": 'require("express");'}

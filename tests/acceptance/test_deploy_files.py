@@ -27,7 +27,7 @@ from tests.e2e.cluster import Done, freecloud, wait_until
 from tests.e2e.compose import FILE, SERVICES, Compose, Podman, compose, ok, podman_with_dns, tool
 from tests.e2e.containers import ROOT
 
-pytestmark = [pytest.mark.soak, pytest.mark.root, pytest.mark.deadline(1800)]
+pytestmark = [pytest.mark.nightly, pytest.mark.root, pytest.mark.deadline(1800)]
 
 KUBERNETES = str(ROOT / "deploy/kubernetes")
 

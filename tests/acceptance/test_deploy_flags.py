@@ -19,7 +19,7 @@ from tests.e2e.cluster import Daemon, cluster, freecloud
 from tests.unit.cli.test_pack import write
 
 pytestmark = [
-    pytest.mark.soak,
+    pytest.mark.nightly,
     pytest.mark.skipif(bool(why := images.missing() or registry.missing()), reason=why or ""),
 ]
 

@@ -96,7 +96,7 @@ def world_with(sandbox: str) -> Iterator[World]:
 
 
 @pytest.mark.parametrize(
-    "sandbox", ["uid", *(pytest.param(each, marks=pytest.mark.soak) for each in ("bubblewrap", "landlock"))]
+    "sandbox", ["uid", *(pytest.param(each, marks=pytest.mark.nightly) for each in ("bubblewrap", "landlock"))]
 )
 def test_a_hosted_app_reaches_its_database_with_no_trusted_node(sandbox: str) -> None:
     with world_with(sandbox) as world:
@@ -118,7 +118,7 @@ def test_a_hosted_app_reaches_its_database_with_no_trusted_node(sandbox: str) ->
             assert PASSWORD not in text and quote(PASSWORD, safe="") not in text
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_admin_allows_changes_and_withdraws_the_url() -> None:
     with world_with("auto") as world:
         laptop = world.laptop

@@ -52,7 +52,7 @@ def folder() -> Iterator[Path]:
 # --- killed at a system call ----------------------------------------------------------------------------------
 
 
-@pytest.mark.soak_except("^compaction$")
+@pytest.mark.nightly_except("^compaction$")
 @traced
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.name.replace(" ", "-"))
 def test_a_daemon_killed_at_a_system_call_comes_back_with_all_it_promised(
@@ -71,7 +71,7 @@ def test_a_daemon_killed_at_a_system_call_comes_back_with_all_it_promised(
 # --- a failed fsync -------------------------------------------------------------------------------------------
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @traced
 def test_a_failed_fsync_ends_the_node_with_one_line_and_the_others_go_on(folder: Path) -> None:
     with cluster(folder) as mesh:
@@ -99,7 +99,7 @@ def test_a_failed_fsync_ends_the_node_with_one_line_and_the_others_go_on(folder:
         serves(victim, kept)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @traced
 @pytest.mark.parametrize("error", ["EIO", "ENOSPC"])
 def test_a_disk_that_fails_at_a_start_ends_it_with_one_line_or_is_lived_with(folder: Path, error: str) -> None:
@@ -160,7 +160,7 @@ def test_a_full_disk_refuses_writes_goes_on_serving_and_resumes_by_itself(folder
         serves(node, kept)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.root
 def test_a_leader_whose_disk_is_full_hands_over_and_nothing_is_refused(folder: Path) -> None:
     if not mounts.can_mount(folder / "probe"):
@@ -182,7 +182,7 @@ def test_a_leader_whose_disk_is_full_hands_over_and_nothing_is_refused(folder: P
         serves(full, kept)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.root
 def test_files_rows_and_deploys_go_on_while_the_leader_has_no_room_for_its_state(folder: Path) -> None:
     if not mounts.can_mount(folder / "probe"):
@@ -214,7 +214,7 @@ def test_files_rows_and_deploys_go_on_while_the_leader_has_no_room_for_its_state
         assert full.pid == pid, "it was restarted"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.root
 def test_a_node_whose_disk_is_nearly_full_lets_machines_with_room_join(folder: Path) -> None:
     if not mounts.can_mount(folder / "probe"):
@@ -333,7 +333,7 @@ def records(log: Path) -> list[int]:
     return [found.start() for found in re.finditer(RECORD, log.read_bytes())]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_damaged_files_are_learnt_anew_or_told_and_what_is_told_to_do_works(folder: Path) -> None:
     with cluster(folder) as mesh:
         victim = Victim(mesh, folder)
@@ -415,7 +415,7 @@ def rotten_key(victim: Victim, home: Home) -> None:
 # --- power cut ------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.root
 def test_a_power_cut_of_all_nodes_at_once_loses_nothing_that_was_acknowledged(folder: Path) -> None:
     if not mounts.PowerDisk.works():

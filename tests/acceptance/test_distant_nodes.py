@@ -64,7 +64,7 @@ def count_events(nodes: list[Node]) -> Counter[str]:
     return Counter(event["kind"] for events in lines for event in events)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(WATCH_S + 300)
 def test_a_long_round_trip_through_edge_and_proxy_brings_no_false_death(
     net: Internet, record_property: Callable[[str, object], None]

@@ -15,7 +15,7 @@ from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.pebble import needs_pebble, pebble, wait_for_certificate
 from tests.e2e.uplink import FETCH_S_MAX, in_the_machines_network
 
-pytestmark = [needs_pebble, pytest.mark.soak]
+pytestmark = [needs_pebble, pytest.mark.nightly]
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "django"
 DOMAIN = "tasks.example.com"

@@ -29,7 +29,7 @@ from tests.e2e.secret_search import files_in, found_in
 from tests.e2e.uplink import in_the_machines_network
 from tests.unit.scheduler_runtime.targets import FAR, remote_machine
 
-pytestmark = [pytest.mark.soak, pytest.mark.deadline(900)]
+pytestmark = [pytest.mark.nightly, pytest.mark.deadline(900)]
 
 INDEX_PASSWORD = "index-canary-5d1e"
 SLEEPING = "FROM busybox\nRUN echo waiting now && sleep 86399\n"

@@ -190,7 +190,7 @@ def test_a_failed_order_names_its_cure_and_succeeds_after_it(ca: Pebble, mesh: C
     assert node.run("domains", "remove", name).status == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_domains_follow_deploys_without_https(ca: Pebble, tmp_path: Path) -> None:
     with cluster(tmp_path) as mesh:
         mesh.environment.update(ca.environment)
@@ -222,7 +222,7 @@ def test_domains_follow_deploys_without_https(ca: Pebble, tmp_path: Path) -> Non
         assert ca.orders() == orders
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_renewal_survives_the_death_of_a_leader_that_serves_no_https(tmp_path: Path) -> None:
     with pebble(tmp_path / "ca", lifetime_s=60) as ca, cluster(tmp_path) as mesh:
         mesh.environment.update(ca.environment)
@@ -246,7 +246,7 @@ def test_renewal_survives_the_death_of_a_leader_that_serves_no_https(tmp_path: P
         assert ca.orders() == 2
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_failing_renewal_is_shown_and_opens_an_alert_until_it_succeeds(tmp_path: Path) -> None:
     def alerts() -> list[str]:
         return [each["subject"] for each in node.status()["alerts"] if each["code"].startswith("certificate-")]
@@ -266,7 +266,7 @@ def test_a_failing_renewal_is_shown_and_opens_an_alert_until_it_succeeds(tmp_pat
         wait_until("the alerts resolve", lambda: not alerts(), limit_s=120)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_certificates_survive_key_rotation_and_a_restart_without_flags(tmp_path: Path) -> None:
     name = "shop.apps.example.com"
     with pebble(tmp_path / "ca") as ca, cluster(tmp_path) as mesh:

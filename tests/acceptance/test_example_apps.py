@@ -45,7 +45,7 @@ def test_flask_with_a_procfile(nodes):
     assert page_on_all(nodes, "flask") == b"Hello from Flask\n"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_notes_keeps_its_sqlite_database_in_the_next_release(nodes):
     assert "warning" not in deploy(nodes[0], EXAMPLES / "notes").err
     assert b"No notes yet" in page_on_all(nodes, "notes")
@@ -58,14 +58,14 @@ def test_notes_keeps_its_sqlite_database_in_the_next_release(nodes):
     assert (b"<h1>Shopping" in page, page.count(b"milk &lt;b&gt;")) == (True, 1)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_fastapi_with_pyproject(nodes):
     deploy(nodes[1], EXAMPLES / "fastapi")
     assert json.loads(page_on_all(nodes, "fastapi")) == {"message": "Hello from FastAPI"}
 
 
 @needs_npm
-@pytest.mark.soak_except("unlocked")
+@pytest.mark.nightly_except("unlocked")
 @pytest.mark.parametrize("name", ["unlocked", "locked"])
 def test_express(nodes, tmp_path, name):
     source = shutil.copytree(EXAMPLES / "express", tmp_path / name)
@@ -77,7 +77,7 @@ def test_express(nodes, tmp_path, name):
 
 
 @needs_npm
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_vite_single_page_app(nodes):
     deploy(nodes[0], EXAMPLES / "vite")
     page = page_on_all(nodes, "vite", "/about/team")
@@ -87,7 +87,7 @@ def test_a_vite_single_page_app(nodes):
     assert nodes[0].get("vite", "/package.json")[0] == 404
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_django_with_migrations_a_worker_and_a_cron_job(nodes):
     node = nodes[0]
     assert node.run("secrets", "set", "DJANGO_SECRET_KEY", stdin="for this test").status == 0

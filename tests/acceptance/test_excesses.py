@@ -47,7 +47,7 @@ def node() -> Iterator[AttackedNode]:
         yield made
 
 
-@pytest.mark.soak_except("stayers at the ingress", "followers")
+@pytest.mark.nightly_except("stayers at the ingress", "followers")
 @pytest.mark.parametrize("attack", EXCESSES, ids=str)
 def test_a_crowd_meets_the_limit_is_counted_and_others_are_served(node: AttackedNode, attack: Attack) -> None:
     pid, before = node.daemon.pid, node.counted()

@@ -161,7 +161,7 @@ def test_influxdb_refusals_are_counted_or_explained(database: Influxdb) -> None:
         assert (delivery.is_misconfigured, delivery.retry, cause in delivery.error) == (True, (0,), True)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_metrics_reach_the_influxdb_2_double(node: Daemon) -> None:
     with InfluxDouble() as server:
         secrets = f"{server.url}/api/v2/write?org=acme%20inc&bucket=mesh\r\ntoken: {server.token}\r\n"
@@ -170,7 +170,7 @@ def test_metrics_reach_the_influxdb_2_double(node: Daemon) -> None:
     assert (row.tags["node"], row.fields) == ("n1", {"value": 1})
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_metrics_and_logs_reach_the_otlp_double(node: Daemon) -> None:
     log_before_adding(node, "before-otlp")
     with OtlpDouble() as collector, destination(node, "otlp", collector.url, "--signals", "metrics,logs"):
@@ -198,7 +198,7 @@ def test_failures_of_bulk_lose_only_what_is_counted(node: Daemon) -> None:
         )
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_outage_longer_than_the_logs_loses_only_what_is_counted(node: Daemon) -> None:
     with BulkDouble() as server, destination(node, "elastic", server.url, "--no-test"):
         server.outage = Response(0)
@@ -214,7 +214,7 @@ def test_an_outage_longer_than_the_logs_loses_only_what_is_counted(node: Daemon)
         wait_until("the others are counted", lambda: counts(node)["dropped"] == len(lines) - len(stored()))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @needs_opensearch
 def test_opensearch_has_each_line_once_across_restarts(search: OpenSearch, node: Daemon) -> None:
     def stored() -> list[dict[str, Any]]:
@@ -241,7 +241,7 @@ def test_opensearch_has_each_line_once_across_restarts(search: OpenSearch, node:
         assert counts(node)["dropped"] == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @needs_opensearch
 def test_opensearch_takes_a_data_stream_and_reports_single_items(search: OpenSearch) -> None:
     mappings = {"properties": {"message": {"type": "integer"}}}

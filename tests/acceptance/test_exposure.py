@@ -69,7 +69,7 @@ def test_the_owner_is_warned_on_every_node_until_it_chooses(tmp_path):
 
 
 @pytest.mark.root
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.skipif(bool(missing()), reason=missing())
 @pytest.mark.parametrize("wildcard", ["0.0.0.0", "[::]"])
 def test_a_server_with_a_public_address_prints_urls_that_open_and_hides_private_apps(tmp_path, wildcard):

@@ -22,7 +22,7 @@ from bench.meshes import APP, deploy, mesh, scratch
 from bench.serf import DOWN, Ear, busy, events, listen
 from tests.e2e.cluster import Daemon, wait_until
 
-pytestmark = [pytest.mark.soak, pytest.mark.default_timing]
+pytestmark = [pytest.mark.nightly, pytest.mark.default_timing]
 
 Members = tuple[Daemon, list[Daemon]]
 ANSWERS_MIN = 3

@@ -67,7 +67,7 @@ def test_a_fault_in_a_build_fails_its_deploy_and_the_next_one_works(mesh):
     assert deploy(node, "faulty", manifest).status == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_fault_in_a_release_command_fails_its_deploy(mesh):
     with failing(mesh, "run", node := mesh.nodes[0], "the release command of faulty"):
         done = deploy(node, "faulty", f"{SITE}release_command: sleep 600\n")
@@ -82,14 +82,14 @@ def test_a_fault_in_a_request_fails_that_request(mesh):
     assert node.client.get("/v1/secrets")["secrets"] == []
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_apps_keep_running_through_a_fault_in_the_planner(mesh):
     with failing(mesh, "planner", node := mesh.nodes[0], "the background task 'scheduler'"):
         waiting = node.begin("deploy", write_app(node, "later", SITE))
     check_deployed(waiting)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_orders_arrive_after_faults_on_the_trusted_and_on_the_untrusted_node(mesh):
     first = mesh.nodes[0]
     other = Daemon("visitor", mesh.folder / "visitor", environment=dict(mesh.environment))

@@ -15,7 +15,7 @@ from tests.e2e.cluster import Daemon, cluster, wait_until
 DESCRIPTORS = 256
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_app_is_served_while_silent_connections_at_either_door_would_take_every_descriptor() -> None:
     with scratch() as folder, cluster(folder) as mesh:
         node = Daemon("n1", folder / "n1", prefix=("sh", "-c", f'ulimit -n {DESCRIPTORS}; exec "$@"', "sh"))

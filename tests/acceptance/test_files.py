@@ -98,7 +98,7 @@ def test_a_folder_survives_a_holder_and_is_whole_again(mesh: Cluster, tmp_path: 
     assert same(source, tmp_path / "back" / "mine")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_node_that_was_drained_takes_nothing_with_it(mesh: Cluster, tmp_path: Path) -> None:
     *staying, leaving = nodes = mesh.start(4)
 

@@ -42,7 +42,7 @@ def set_to_work(stack: ExitStack, nodes: Sequence[Daemon], books: rivals.Books) 
     return [stack.enter_context(Filer(number, nodes)) for number in range(2)]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_what_was_answered_is_there_and_linearizable_whoever_is_killed(folder: Path) -> None:
     """Ten kills; `python -m bench.files_kept --full` makes two hundred."""
     books, rng = rivals.Books(), random.Random(7)
@@ -90,7 +90,7 @@ def test_a_power_cut_of_all_nodes_at_once_loses_no_file_that_was_acknowledged(fo
         assert not books.wrong(nodes)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_two_nodes_of_different_zones_go_for_good_at_once_and_all_has_three_copies_again(folder: Path) -> None:
     rng = random.Random(2)
     objects = {f"o{number}": rng.randbytes(rng.choice((20_000, 200_000))) for number in range(60)}
@@ -115,7 +115,7 @@ def test_two_nodes_of_different_zones_go_for_good_at_once_and_all_has_three_copi
         wait_until("it is told to be done", lambda: is_at_rest(rest[0], len(rest)))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_nobody_is_removed_with_the_last_copies_and_what_has_none_is_named(folder: Path) -> None:
     content = random.Random(3).randbytes(3 << 20)
     with cluster(folder) as mesh:
@@ -141,7 +141,7 @@ def test_nobody_is_removed_with_the_last_copies_and_what_has_none_is_named(folde
         assert first.run("storage", "check").status == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_what_was_put_after_two_nodes_were_drained_stays_when_both_are_removed(folder: Path) -> None:
     content = random.Random(4).randbytes(3 << 20)
     with cluster(folder) as mesh:
@@ -160,7 +160,7 @@ def test_what_was_put_after_two_nodes_were_drained_stays_when_both_are_removed(f
         assert b"".join(first.client.content("GET", path_of(BUCKET, "novel"))) == content
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_object_whose_end_is_gone_is_told_so_and_named_in_no_log(folder: Path) -> None:
     with cluster(folder) as mesh:
         (node,) = mesh.start(1)

@@ -96,7 +96,7 @@ def _refusal(folder: Path, token: str) -> tuple[int, str]:
     return done.status, word
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_apps_outlive_the_daemon_and_a_dead_node_is_replaced(mesh: Cluster) -> None:
     nodes = mesh.start(3)
     done = nodes[0].run("deploy", "--manifest", str(EXAMPLE))

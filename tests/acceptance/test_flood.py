@@ -15,7 +15,7 @@ from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.half_open import half_open
 from tests.e2e.insider import refused
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 DESCRIPTORS = 256
 HALF_OPEN = 1000

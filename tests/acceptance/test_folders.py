@@ -95,7 +95,7 @@ def test_a_folder_comes_back_and_an_unreadable_one_stops_nothing(node: Daemon, t
     assert (contents(back), attributes(back)) == (contents(mine), attributes(mine))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_delete_removes_a_read_only_folder(node: Daemon, tmp_path: Path) -> None:
     mine = make_folder(tmp_path / "shrinking")
     storage(node, "sync", mine, "--exclude", "read-only")
@@ -103,7 +103,7 @@ def test_delete_removes_a_read_only_folder(node: Daemon, tmp_path: Path) -> None
     assert not (mine / "read-only").exists()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_object_with_irregular_parts_is_compared_and_keeps_its_metadata(node: Daemon, tmp_path: Path) -> None:
     s3, content = s3_client(node, create_key(node, "parts")), random.Random(2).randbytes(11 * MIB)
     place = {"Bucket": "parts", "Key": "odd/a"}
@@ -139,7 +139,7 @@ def run_client(node: Daemon, home: Path, name: str, *words: str | Path) -> str:
     return done.stdout
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_files_keep_their_modes_and_times_to_and_from_rclone(node: Daemon, tmp_path: Path) -> None:
     mine, flags = make_folder(tmp_path / "mine", 12), ("--metadata", "--s3-upload-cutoff=6M")
     run_client(node, tmp_path, "rclone", "sync", *flags, mine, "fc:rclone/theirs")
@@ -152,7 +152,7 @@ def test_files_keep_their_modes_and_times_to_and_from_rclone(node: Daemon, tmp_p
         assert attributes(copied, folders=False) == attributes(mine, folders=False)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_folders_go_to_and_from_the_aws_cli(node: Daemon, tmp_path: Path) -> None:
     mine = make_folder(tmp_path / "mine", 17)
     run_client(node, tmp_path, "aws", "s3", "sync", mine, "s3://aws/theirs")
@@ -164,7 +164,7 @@ def test_folders_go_to_and_from_the_aws_cli(node: Daemon, tmp_path: Path) -> Non
     assert contents(tmp_path / "theirs") == contents(tmp_path / "back") == contents(mine)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_daemon_of_the_released_version_takes_folders(tmp_path: Path) -> None:
     mine, back = make_folder(tmp_path / "mine"), tmp_path / "back" / "mine"
     with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as folder, cluster(Path(folder)) as mesh:

@@ -37,7 +37,7 @@ def test_removing_files_from_a_full_disk_makes_room_and_keeps_the_other_files(fo
             assert (folder / "back" / name).read_bytes() == (folder / name).read_bytes()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_status_shows_the_space_that_removed_files_still_take(folder):
     (folder / "big").write_bytes(os.urandom(3 * MIB))
     with cluster(folder) as mesh:

@@ -9,7 +9,7 @@ import pytest
 from bench.meshes import scratch
 from tests.e2e.cluster import cluster, wait_until
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 PROGRAM = """
 import http.server, os

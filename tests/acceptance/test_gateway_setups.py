@@ -19,7 +19,7 @@ from tests.e2e.cluster import Cluster, cluster, wait_until
 from tests.e2e.pebble import needs_pebble, pebble, wait_for_certificate
 from tests.earlier import RELEASED
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 GATEWAY = "gw.example.com"
 

@@ -166,7 +166,7 @@ def test_redirects_uploads_and_websockets_pass(world: World, url: str, app: str)
         assert connection.recv(100) == b"\x81\x05hello"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_apps_http_settings_hold_at_both_gateways(world: World) -> None:
     lines = "public: true\nuntrusted: hosted\nreplicas: 3\nsticky: true\nhttp: {max_body: 300Mi}"
     deploy(world.laptop, "chat", f"{lines}\nresources: {{memory: 320Mi}}")  # it reads a body whole
@@ -206,7 +206,7 @@ def test_a_response_is_streamed(world: World, url: str) -> None:
         assert response.read() == b"second\n"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_node_joins_through_a_gateway_during_a_flood_of_stalled_links(world: World) -> None:
     late = world.net.node(world.net.neighbour(world.laptop.machine), "late")
     token = world.laptop.run("invite").out.strip()
@@ -218,7 +218,7 @@ def test_a_node_joins_through_a_gateway_during_a_flood_of_stalled_links(world: W
     assert world.server.run("nodes", "remove", "late").status == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_restart_changes_or_removes_the_url_for_all_members(world: World) -> None:
     laptop, server = world.laptop, world.server
 
@@ -236,7 +236,7 @@ def test_a_restart_changes_or_removes_the_url_for_all_members(world: World) -> N
     wait_until("private apps are served again", lambda: laptop.get("admin")[0] == 200)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_hosted_gateway_without_a_link_is_healthy_and_serves_its_own_replicas(world: World) -> None:
     url = world.urls["hosted"]
     for node in (world.laptop, world.server):

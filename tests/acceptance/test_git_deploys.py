@@ -199,7 +199,7 @@ def test_paths_and_links_stay_inside_the_checkout(node, server):
     assert [node.get("web", f"/{name}.txt")[0] for name in ("word", "key", "hosts")] == [200, 404, 404]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_mistakes_in_the_source_are_named(node, server, other_server):
     repository = server.repository("notes")
     tagged = repository.commit(site("notes"))
@@ -238,7 +238,7 @@ def test_mistakes_in_the_source_are_named(node, server, other_server):
     serves(node, "notes", "one")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_process_and_variables_are_deployed_from_a_url(node, server, tmp_path):
     repository = server.repository("jobs")
     serve = 'printf "$WORD" > index.html && exec python3 -m http.server $PORT'
@@ -253,7 +253,7 @@ def test_a_process_and_variables_are_deployed_from_a_url(node, server, tmp_path)
     assert node.client.get("/v1/apps/api-worker")["kind"] == "worker"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_force_pushes_failures_and_a_deleted_branch_leave_the_app_serving(node, server):
     repository = server.repository("wiki")
     first = repository.commit(site("wiki"))
@@ -278,7 +278,7 @@ def test_force_pushes_failures_and_a_deleted_branch_leave_the_app_serving(node, 
     assert branch(node, "wiki")["problem"] is None
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("has_release", [False, True])
 def test_a_commit_is_deployed_once_although_its_leader_is_killed(mesh, node, server, has_release):
     repository = server.repository(f"kills-{has_release}")
@@ -301,7 +301,7 @@ def test_a_commit_is_deployed_once_although_its_leader_is_killed(mesh, node, ser
     wait_until("its checkout is deleted", lambda: not list(leader.home.glob("checkouts/*")))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.skipif(os.getuid() != 0 or not SSHD.exists(), reason="needs root and openssh-server")
 def test_a_deploy_key_opens_its_repository_and_the_host_key_is_pinned(node, server, ssh_port, tmp_path):
     repository = server.repository("keyed")
@@ -367,7 +367,7 @@ def test_a_token_for_one_app_deploys_it_and_nothing_more(node, server, tmp_path)
     assert "a valid API token is required" in as_token("apps", "list").err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_token_cannot_get_back_access_through_a_rollback(node, server):
     old, new = server.repository("old"), server.repository("new")
     old.commit(site("kept"))
@@ -390,7 +390,7 @@ def test_a_token_cannot_get_back_access_through_a_rollback(node, server):
         assert "would give kept the domain kept.test" in as_token(*words).err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_commit_that_failed_while_following_was_paused_is_reported_as_failed(node, server):
     repository = server.repository("manual")
     repository.commit(site("manual"))

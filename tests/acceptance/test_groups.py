@@ -50,7 +50,7 @@ def voters_of(node: Daemon) -> dict[int, set[str]]:
     return {group["group"]: set(group["voters"]) for group in groups_of(node)}
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_idle_groups_have_no_timer_and_no_open_file_and_get_other_leaders_when_a_node_dies(mesh: Cluster) -> None:
     """Memory, processor and seconds are figures of `python -m bench.groups`."""
     nodes = founded(mesh, 3)
@@ -71,7 +71,7 @@ def test_idle_groups_have_no_timer_and_no_open_file_and_get_other_leaders_when_a
     wait_until("who returns to be caught up, unasked", lambda: are_at_rest(nodes))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_groups_go_to_their_places_on_the_ring_while_they_work_and_leave_a_node_that_drains(mesh: Cluster) -> None:
     first = mesh.add("--zone", "z0")
     found_all(first)
@@ -91,7 +91,7 @@ def test_groups_go_to_their_places_on_the_ring_while_they_work_and_leave_a_node_
     check_all_work(nodes, b"moved")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_nodes_that_are_drained_and_stopped_one_after_the_other_leave_each_group_a_quorum(mesh: Cluster) -> None:
     *others, last = founded(mesh, 4)
     ids = {node.name: node.status()["node"]["id"] for node in others}
@@ -119,7 +119,7 @@ def test_one_of_two_leaves_all_groups_before_it_is_removed(mesh: Cluster) -> Non
     check_all_work([last], b"one")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_emptied_disk_votes_in_no_group_before_it_has_learnt_it_anew(mesh: Cluster) -> None:
     keeper, emptied, absent = nodes = founded(mesh, 3)
     absent.kill_daemon()
@@ -148,7 +148,7 @@ def check_old_copies_say_so(node: Daemon, lost: set[int]) -> None:
     assert elsewhere.status == 0 and "no quorum" not in elsewhere.err, elsewhere.err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_groups_that_lost_their_majority_while_the_ledger_did_not_are_recovered_alone(mesh: Cluster) -> None:
     nodes = founded(mesh, 4)
     wait_until("the ring to know all four", lambda: len(set(map(frozenset, voters_of(nodes[0]).values()))) > 2)
@@ -177,7 +177,7 @@ def test_groups_that_lost_their_majority_while_the_ledger_did_not_are_recovered_
     assert {get(node, bucket, "word") for bucket in BUCKETS.values() for node in gone} == {b"recovered"}
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_last_of_three_recovers_the_ledger_and_all_groups_at_once(mesh: Cluster) -> None:
     *gone, last = nodes = founded(mesh, 3)
     for node in nodes:

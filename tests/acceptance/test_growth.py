@@ -14,7 +14,7 @@ from consensus.layout.table import COPIES, PARTITIONS
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.customer import Customer, content_at
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 BUCKET = "growing"
 ZONES = ("attic", "basement", "cloud", "attic", "basement")

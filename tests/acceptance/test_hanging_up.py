@@ -30,7 +30,7 @@ from tests.e2e.receivers import webhook_double
 from tests.e2e.s3 import create_key, s3_client
 from tests.providers.double import NO_PROVIDERS
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 MANIFEST = "name: listener\nsource: ./src\ncommand: python3 -m http.server $PORT\n"
 MARK = "begun-for-one-who-hung-up"

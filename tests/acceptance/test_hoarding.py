@@ -17,7 +17,7 @@ from tests.e2e.attacked_node import MEMORY_MIB_MAX, AttackedNode, attacked_node
 from tests.e2e.attackers import ADDRESSES, APP
 from tests.e2e.cluster import wait_until
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 MEMORY_MIB = 256
 HOARDED = b"POST / HTTP/1.1\r\nHost: %b.localhost\r\nContent-Length: 65000\r\n\r\n" % APP.encode() + bytes(64_000)

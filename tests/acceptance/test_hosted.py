@@ -243,7 +243,7 @@ def test_a_query_can_be_cancelled(world: World, method: str) -> None:
             thread.join()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_sessions_are_bounded(world: World) -> None:
     wait_until("earlier sessions have ended", lambda: not world.laptop.status()["database"]["connections"])
     with ExitStack() as held:
@@ -306,7 +306,7 @@ def join_from_home(net: Internet, gateway: Node, name: str) -> Node:
     return node
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_newer_of_two_starts_wins_and_the_older_stays_up() -> None:
     with network() as net:
         gateway = start_gateway(net)
@@ -321,7 +321,7 @@ def test_the_newer_of_two_starts_wins_and_the_older_stays_up() -> None:
             assert "stops dialling" not in service.log(new)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_members_come_and_go_around_a_hosted_node() -> None:
     with network() as net:
         gateway = start_gateway(net)
@@ -344,7 +344,7 @@ def test_members_come_and_go_around_a_hosted_node() -> None:
             wait_until("the warning has gone", lambda: not stale())
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_database_fails_over_to_another_trusted_node() -> None:
     with network() as net:
         machines = [net.machine("open") for _ in range(3)]
@@ -385,7 +385,7 @@ def homes_around_a_hosted_node() -> Iterator[tuple[Service, Node, list[Node]]]:
             yield service, box, homes
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_only_relay_is_not_removed_until_there_is_another() -> None:
     with homes_around_a_hosted_node() as (service, _, (laptop, pi, _nas)):
         done = pi.run("nodes", "remove", "box")
@@ -397,7 +397,7 @@ def test_the_only_relay_is_not_removed_until_there_is_another() -> None:
             wait_until("writes go on", lambda: laptop.run("nodes", "label", "pi", "a=b").status == 0)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_nodes_that_joined_later_get_back_into_a_wiped_node_without_a_quorum() -> None:
     with homes_around_a_hosted_node() as (service, box, (laptop, pi, _nas)):
         assert [warning for warning in pi.status()["warnings"] if "lacks nas, pi" in warning]
@@ -414,7 +414,7 @@ def test_nodes_that_joined_later_get_back_into_a_wiped_node_without_a_quorum() -
         wait_until("the warning has gone", lambda: "lacks" not in str(pi.status()["warnings"]))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_file_with_the_key_is_private(tmp_path: Path) -> None:
     with network() as net:
         laptop = net.node(net.machine("cone"), "laptop")
@@ -426,7 +426,7 @@ def test_the_file_with_the_key_is_private(tmp_path: Path) -> None:
         assert (file.stat().st_mode & 0o777, len(variables_in(file.read_text()))) == (0o600, 2)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_app_on_a_hosted_node_gets_its_postgres_database() -> None:
     environment = mirror_environment()
     with network() as net:

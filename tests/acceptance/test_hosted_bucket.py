@@ -18,7 +18,7 @@ from tests.e2e.cluster import wait_until
 from tests.e2e.hosted import PORT
 from tests.e2e.internet import missing
 
-pytestmark = [pytest.mark.soak, pytest.mark.skipif(bool(missing()), reason=missing())]
+pytestmark = [pytest.mark.nightly, pytest.mark.skipif(bool(missing()), reason=missing())]
 
 APP = """
 import json, os, boto3

@@ -18,7 +18,7 @@ from tests.e2e.offline_packages import wheelhouse
 from tests.e2e.outside_database import outside_database
 from tests.e2e.uplink import in_the_machines_network
 
-pytestmark = [pytest.mark.soak, pytest.mark.skipif(bool(missing()), reason=missing())]
+pytestmark = [pytest.mark.nightly, pytest.mark.skipif(bool(missing()), reason=missing())]
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "django"
 HOST = "box.onrender.example"

@@ -73,7 +73,7 @@ def unprotected() -> dict[str, str]:
     return tried("none")
 
 
-@pytest.mark.soak_except("bubblewrap")
+@pytest.mark.nightly_except("bubblewrap")
 @pytest.mark.root
 @pytest.mark.parametrize("rung", RUNGS)
 def test_a_hostile_app_gets_nowhere_on_this_rung_and_everywhere_without(rung: str, unprotected: dict[str, str]) -> None:
@@ -84,7 +84,7 @@ def test_a_hostile_app_gets_nowhere_on_this_rung_and_everywhere_without(rung: st
     assert len(succeed) >= TRIES_MIN
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_neighbour_answers_all_the_while_that_a_hostile_app_floods_its_node() -> None:
     """Log, disk, memory, processes: each meets its bound, is told, and costs nobody else a request."""
     with scene("auto") as made:

@@ -24,7 +24,7 @@ from mesh.security.invite import decode_token
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.insider import honest
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 
 @pytest.fixture(scope="module")

@@ -44,7 +44,7 @@ from tests.e2e.insider import Insider, honest, insider, refused, remove, send_da
 from tests.sim.lies import SEEN
 from tests.unit.mesh.nodes import next_event, soon
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 UNDECLARED = Method("ledger.give-me-all", Rumour, Rumour, GOSSIP, Role.ANYONE, Priority.CONTROL, CallType.UNARY)
 

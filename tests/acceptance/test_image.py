@@ -18,7 +18,7 @@ from tests.e2e.cluster import Done, wait_until
 from tests.e2e.containers import REMAPPED, ROOT, Container, Engine
 from tests.e2e.internet import Internet, Machine, Node
 
-pytestmark = [pytest.mark.soak, pytest.mark.root, pytest.mark.deadline(900)]
+pytestmark = [pytest.mark.nightly, pytest.mark.root, pytest.mark.deadline(900)]
 
 MIB = 1 << 20
 GUESTBOOK = ROOT / "cli/demo/guestbook"

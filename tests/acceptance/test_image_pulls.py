@@ -31,7 +31,7 @@ from tests.e2e.secret_search import files_in, found_in
 from tests.tools.schema_check import misfits_printed
 
 MISSING = images.missing() or registry.missing()
-pytestmark = [pytest.mark.soak, pytest.mark.skipif(bool(MISSING), reason=MISSING or "")]
+pytestmark = [pytest.mark.nightly, pytest.mark.skipif(bool(MISSING), reason=MISSING or "")]
 
 FOREIGN = "arm64" if ARCHITECTURE == "amd64" else "amd64"
 CLOSED = "127.0.0.1:2"

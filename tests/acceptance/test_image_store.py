@@ -15,7 +15,7 @@ from tests.tools.backup_homes import PASSPHRASE, run
 from tests.tools.schema_check import misfits_printed
 
 MISSING = images.missing() or registry.missing()
-pytestmark = [pytest.mark.soak, pytest.mark.skipif(bool(MISSING), reason=MISSING or "")]
+pytestmark = [pytest.mark.nightly, pytest.mark.skipif(bool(MISSING), reason=MISSING or "")]
 
 ENVIRONMENT = {"FREECLOUD_BACKUP_PASSPHRASE": PASSPHRASE}
 

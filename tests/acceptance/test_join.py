@@ -53,7 +53,7 @@ def members(node: Daemon) -> set[str]:
     return {str(row["name"]) for row in node.client.get("/v1/nodes")["nodes"]}
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_one_use_token_used_by_ten_at_once_admits_exactly_one(mesh: Cluster, folder: Path) -> None:
     first, *others = mesh.start(3)  # three vote: the one that is admitted can be killed, and they still decide
     token = mesh.token(uses=1)
@@ -79,7 +79,7 @@ def again_with_the_answer_lost(asked: Daemon, admitted: Daemon, token: str) -> N
     wait_until("it is a member as before", lambda: admitted.status()["quorum"]["has_quorum"])
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_one_use_token_used_while_the_majority_is_gone_admits_exactly_one_when_it_is_back(
     mesh: Cluster, folder: Path
 ) -> None:

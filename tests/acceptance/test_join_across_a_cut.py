@@ -22,7 +22,7 @@ from tests.e2e.namespaces import MESH_PORT, NetworkCluster, Resident, missing, n
 
 MISSING = missing()
 pytestmark = [
-    pytest.mark.soak,
+    pytest.mark.nightly,
     pytest.mark.root,
     pytest.mark.skipif(bool(MISSING), reason=f"cuts in network namespaces: {MISSING}"),
 ]
@@ -53,7 +53,7 @@ def all_join(joiners: list[Resident], token: str) -> list[Done]:
         return list(pool.map(lambda one: one.join(token, "--listen", f"{one.host.address}:{MESH_PORT}"), joiners))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_one_use_token_used_by_ten_on_both_sides_of_a_cut_admits_exactly_one(mesh: NetworkCluster) -> None:
     nodes = list(mesh.nodes)
     wait_until("all vote", lambda: all(len(quorum(node)["voters"]) == NODES for node in nodes))

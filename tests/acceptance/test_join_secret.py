@@ -100,7 +100,7 @@ def test_three_nodes_form_one_mesh_and_report_their_health(peers: Peers) -> None
     assert peers.secret not in peers.stop(0, 1, 2)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(400)
 def test_a_first_node_that_lost_its_disk_never_creates_a_second_mesh(peers: Peers) -> None:
     peers.start(0, 1, 2)
@@ -123,7 +123,7 @@ def test_a_first_node_that_lost_its_disk_never_creates_a_second_mesh(peers: Peer
     wait_until("the lost node is removed", lambda: peers.nodes[1].run("nodes", "remove", "n0").status == 0, 90, 1)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(400)
 def test_a_node_needs_the_secret_only_to_join(peers: Peers) -> None:
     other = secrets.token_hex(32)
@@ -140,7 +140,7 @@ def test_a_node_needs_the_secret_only_to_join(peers: Peers) -> None:
     assert peers.mesh_id() == mesh_id
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_untrusted_node_is_ready_while_it_has_a_link(tmp_path_factory: pytest.TempPathFactory) -> None:
     with cluster(tmp_path_factory.mktemp("health")) as mesh:
         (trusted,) = mesh.start(1)

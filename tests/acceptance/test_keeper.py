@@ -175,7 +175,7 @@ def test_locking_stops_a_task_and_the_command_finishes_its_rotation(world: World
     assert railway.tokens == {world.token("railway")}
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_unlock_rotates_what_is_due_and_doctor_asks_for_the_rest(world: World) -> None:
     vercel, render = world.log_in("vercel", age_days=30), world.log_in("render", age_days=45)
     assert "rotated the Vercel token" in world.ok("vault", "unlock").err
@@ -190,7 +190,7 @@ def test_unlock_rotates_what_is_due_and_doctor_asks_for_the_rest(world: World) -
     assert "no credential is due" in world.ok("vault", "rotate").err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_keeper_refreshes_an_oauth_login_before_its_refresh_token_expires() -> None:
     with oidc_provider() as server, new_world(server) as (world, _):
         login = DeviceLogin("vercel", CLIENT_ID)
@@ -204,7 +204,7 @@ def test_a_keeper_refreshes_an_oauth_login_before_its_refresh_token_expires() ->
         assert world.doubles["vercel"].accepts(world.token("vercel"))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_task_removes_a_site(world: World, tmp_path: Path) -> None:
     vercel = world.log_in("vercel")
     world.vault.unlock()
@@ -216,7 +216,7 @@ def test_a_task_removes_a_site(world: World, tmp_path: Path) -> None:
     assert not vercel.resources()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_terminal_asks_for_the_token_that_cannot_be_created(world: World) -> None:
     world.log_in("render").tokens.add("rnd_second")
     with dialog(world.node, "vault", "rotate", "render") as user:
@@ -227,14 +227,14 @@ def test_a_terminal_asks_for_the_token_that_cannot_be_created(world: World) -> N
     assert world.token("render") == "rnd_second"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_failed_rotation_becomes_a_warning(world: World) -> None:
     world.log_in("vercel", age_days=31).tokens.clear()
     world.vault.allow("vercel")
     wait_until("the warning", lambda: "automatic rotation of the Vercel credential failed" in world.warnings())
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_tasks_are_bounded_can_be_cancelled_and_end_with_the_daemon() -> None:
     with new_world() as (world, _):
         doubles = [world.log_in(name) for name in ("render", "railway", "vercel")]
@@ -261,7 +261,7 @@ def _is_running(pid: int) -> bool:
     return False
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.skipif(not shutil.which("nginx"), reason="nginx is not installed")
 def test_a_node_that_costs_money_is_added_after_consent_then_refreshed_and_removed(world: World) -> None:
     fly = world.log_in("fly")
@@ -275,7 +275,7 @@ def test_a_node_that_costs_money_is_added_after_consent_then_refreshed_and_remov
     assert not fly.resources()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.skipif(not shutil.which("nginx"), reason="nginx is not installed")
 def test_a_keeper_polls_the_log_of_a_sleeping_node_and_wakes_it(tmp_path: Path) -> None:
     with new_world() as (world, made):

@@ -46,7 +46,7 @@ def lose_tables(node: Daemon) -> None:
     shutil.rmtree(Home(node.home).parts / PART)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_it_fetches_them_though_nothing_can_be_committed_without_it(folder: Path) -> None:
     with cluster(folder) as mesh:
         other, victim = voters(mesh)
@@ -58,7 +58,7 @@ def test_it_fetches_them_though_nothing_can_be_committed_without_it(folder: Path
         assert "kept" in ask(victim, "UPDATE t SET word = word RETURNING word")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_recover_says_before_and_after_that_they_are_given_up(folder: Path) -> None:
     with cluster(folder) as mesh:
         other, victim = voters(mesh)
@@ -72,7 +72,7 @@ def test_recover_says_before_and_after_that_they_are_given_up(folder: Path) -> N
         ask(victim, "CREATE TABLE t AS SELECT 'anew' AS word")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_who_returns_with_them_sets_them_aside_and_gets_those_of_the_survivor(folder: Path) -> None:
     with cluster(folder) as mesh:
         other, victim = voters(mesh)
@@ -90,7 +90,7 @@ def test_who_returns_with_them_sets_them_aside_and_gets_those_of_the_survivor(fo
         assert len(list(Home(other.home).lost_and_found.glob(f"*/parts/{PART}/*.state"))) == 1
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_another_survivor_that_lacks_them_keeps_its_memory(folder: Path) -> None:
     with cluster(folder) as mesh:
         lost, first, second = voters(mesh, 3)

@@ -65,7 +65,7 @@ def assert_on_all_nodes(mesh: Cluster, count: int) -> None:
             assert wait_until(f"{node.name} answers", stored, limit_s=300) == (count, count * (count - 1) // 2)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(1800)
 def test_a_copy_is_stored_on_all_nodes(mesh: Cluster, follower: Connection) -> None:
     follower.execute(ORDERS)
@@ -73,7 +73,7 @@ def test_a_copy_is_stored_on_all_nodes(mesh: Cluster, follower: Connection) -> N
     assert_on_all_nodes(mesh, ROWS)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(1800)
 def test_a_restore_in_one_transaction_adds_its_keys_after_the_rows(mesh: Cluster, follower: Connection) -> None:
     with follower.transaction():
@@ -88,7 +88,7 @@ def test_a_restore_in_one_transaction_adds_its_keys_after_the_rows(mesh: Cluster
     assert_on_all_nodes(mesh, ROWS)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(1800)
 def test_the_rows_come_back_from_the_worker_for_a_schema_change(mesh: Cluster, follower: Connection) -> None:
     follower.execute(ORDERS)
@@ -98,7 +98,7 @@ def test_the_rows_come_back_from_the_worker_for_a_schema_change(mesh: Cluster, f
     assert_on_all_nodes(mesh, ROWS)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(1800)
 def test_a_duplicate_key_in_the_last_line_stores_nothing(mesh: Cluster, follower: Connection) -> None:
     follower.execute(ORDERS)

@@ -58,7 +58,7 @@ def test_one_of_two_is_removed_and_the_other_decides_alone(two: Cluster, is_lead
     wait_until("the removed one has ended", lambda: gone.pid is None)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_only_voter_is_removed_and_who_has_just_started_takes_its_place(two: Cluster) -> None:
     """While one of two is drained the other votes alone; removed at once, it would take the ledger along."""
     first, second = two.nodes
@@ -74,7 +74,7 @@ def test_the_only_voter_is_removed_and_who_has_just_started_takes_its_place(two:
     assert first.run("nodes", "label", "n1", "left=alone").status == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_two_that_are_removed_at_the_same_moment_leave_a_mesh_that_decides() -> None:
     """Each removal alone leaves a majority of three; both together would leave one voter that waits for two. So the
     second is refused; or it comes when the first is done, and its node gives up its vote before it goes."""
@@ -100,7 +100,7 @@ def test_two_that_are_removed_at_the_same_moment_leave_a_mesh_that_decides() -> 
         assert leader.run("nodes", "label", leader.name, "still=deciding").status == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("is_leader", [False, True], ids=["the-follower", "the-leader"])
 def test_one_of_two_is_drained_and_stopped_at_once_and_the_other_decides_alone(two: Cluster, is_leader: bool) -> None:
     leader = two.leader()
@@ -112,7 +112,7 @@ def test_one_of_two_is_drained_and_stopped_at_once_and_the_other_decides_alone(t
     assert written.status == 0, written.err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_last_one_to_stop_waits_for_nobody_to_take_its_apps(two: Cluster) -> None:
     first, second = two.nodes
     assert first.run("deploy", "--manifest", str(EXAMPLE)).status == 0
@@ -124,7 +124,7 @@ def test_the_last_one_to_stop_waits_for_nobody_to_take_its_apps(two: Cluster) ->
     wait_until("its apps are back", lambda: first.get("whereami")[0] == 200)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_who_is_told_to_stop_and_then_not_to_goes_on_as_it_was(two: Cluster, tmp_path: Path) -> None:
     first, second = two.nodes
     assert first.run("nodes", "label", "n2", "disk=ssd").status == 0
@@ -161,7 +161,7 @@ def test_who_was_stopped_is_back_in_service_and_is_what_its_owner_says_now(two: 
     assert (row["state"], row["zone"]) == ("draining", "attic"), "who was drained by hand stays so"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_one_of_two_that_starts_alone_shows_what_it_knows(two: Cluster) -> None:
     first = two.nodes[0]
     for node in two.nodes:

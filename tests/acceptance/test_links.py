@@ -12,7 +12,7 @@ from tests.e2e.namespaces import missing, network_cluster
 from tests.earlier import RELEASED, NoHistory, unpack
 from tests.tiers import missing_data
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 ALL_DIRECT = {("n1", "n2"): False, ("n1", "n3"): False, ("n2", "n3"): False}
 

@@ -52,7 +52,7 @@ def test_state_topics_send_the_documents_of_their_routes(node, live):
     assert live.data(live.subscribe("status")).keys() == node.status().keys()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_change_sends_the_document_and_an_age_sends_only_gauges(node, live):
     nodes, status = live.subscribe("nodes"), live.subscribe("status")
     assert live.data(nodes)["nodes"][0]["labels"] == {}
@@ -149,7 +149,7 @@ def test_silent_sockets_are_limited_and_lock_nobody_out(node):
         assert silent[0].problem()["code"] == "limit.streams"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_socket_without_a_token_is_closed(node):
     with Live(node) as live:
         assert "arrive within 5 s" in live.problem()["title"]
@@ -173,14 +173,14 @@ def test_a_new_token_takes_over_and_its_revocation_closes_the_idle_socket(node):
         assert_closed(live)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_expired_token_closes_the_idle_socket(node):
     with Live(node, new_token(node, "read", life_ms=5_000)["token"]) as live:
         assert live.problem()["code"] == "token"
         assert_closed(live)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_long_tail_arrives_whole_and_a_slow_client_loses_counted_lines(node, live):
     deploy_talker(node, "flood")
     say(node, "flood", "x" * 120, 10_000)
@@ -201,7 +201,7 @@ def test_a_long_tail_arrives_whole_and_a_slow_client_loses_counted_lines(node, l
     assert dropped + sum(len(batch["lines"]) for batch in batches) == 16_000
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_logs_include_nodes_that_join_or_return_and_repeat_no_line(mesh, node, live):
     def listening(lines):
         return {line["node"] for line in lines if line["text"] == "listening"}
@@ -234,7 +234,7 @@ def test_logs_include_nodes_that_join_or_return_and_repeat_no_line(mesh, node, l
     assert len(logged) == len(set(logged))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_logs_are_followed_from_a_node_of_the_released_version(tmp_path):
     with tempfile.TemporaryDirectory(prefix="fc-") as folder, cluster(Path(folder)) as made:
         try:

@@ -11,7 +11,7 @@ from tests.acceptance.shared.test_http_settings import PROGRAM, request
 from tests.e2e.cluster import cluster, wait_until
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_stopping_replica_finishes_a_request_within_the_apps_timeout(tmp_path):
     (tmp_path / "app.py").write_text(PROGRAM)
     (tmp_path / "app.yaml").write_text("name: slow\ncommand: python3 app.py\nenv: {MODE: fine}\nhttp: {timeout: 2m}\n")

@@ -201,7 +201,7 @@ def test_prometheus_scrapes_a_node_with_the_documented_configuration(mesh: Clust
 
 
 @needs_prometheus
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_prometheus_scrapes_over_tls_with_the_self_signed_certificate(own_mesh: Cluster, tmp_path: Path) -> None:
     (node,) = own_mesh.start(1, "--http", "0.0.0.0:0", "--names", "cloud.test")
     token = node.run("auth", "tokens", "create", "prometheus", "--scope", "read").out
@@ -253,7 +253,7 @@ def test_a_dead_node_is_silent_and_the_others_still_respond(mesh: Cluster) -> No
     wait_until("its adopted replica is measured", lambda: total(second, "freecloud_app_memory_bytes", app="web"))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_node_that_was_down_leaves_a_gap(own_mesh: Cluster) -> None:
     first, second = own_mesh.start(2)
     wait_until("n2 has written a row", lambda: any(path.stat().st_size for path in second.home.glob("metrics/*")))
@@ -271,7 +271,7 @@ def test_a_node_that_was_down_leaves_a_gap(own_mesh: Cluster) -> None:
     wait_until("there are values before and after a gap", has_gap)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_hung_old_and_untrusted_nodes_do_not_break_a_query(own_mesh: Cluster, tmp_path: Path) -> None:
     try:
         own_mesh.environment = unpack(tmp_path / "released", RELEASED)
@@ -293,7 +293,7 @@ def test_hung_old_and_untrusted_nodes_do_not_break_a_query(own_mesh: Cluster, tm
     assert [node["name"] for node in top["nodes"] if node["cpu_percent"] is not None] == ["n2"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_app_has_its_own_statements_and_its_series_go_with_it(own_mesh: Cluster) -> None:
     (own_mesh.folder / "n1").mkdir()
     (own_mesh.folder / "n1" / "freecloud.toml").write_text("[limits]\nsql_idle_s = 1\n")

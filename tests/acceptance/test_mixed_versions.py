@@ -41,7 +41,7 @@ def upgrade(node: Daemon) -> None:
     assert done.status == 0, done.err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_mesh_is_upgraded_node_by_node_and_can_do_more_when_all_are(mesh: Cluster, tmp_path: Path) -> None:
     mesh.environment = before = older(tmp_path / "older", BEFORE_FILES)
     nodes = mesh.start(3)
@@ -71,7 +71,7 @@ def test_a_mesh_is_upgraded_node_by_node_and_can_do_more_when_all_are(mesh: Clus
     assert "upgrade" in back.err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_files_of_an_older_program_are_there_and_get_versions_when_all_know_them(mesh: Cluster, tmp_path: Path) -> None:
     mesh.environment = older(tmp_path / "older", BEFORE_VERSIONS)
     first, second = nodes = mesh.start(2)
@@ -93,7 +93,7 @@ def test_files_of_an_older_program_are_there_and_get_versions_when_all_know_them
         assert node.run("storage", "cat", "letter.txt", "--version", "null").out == "dear heron"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_old_buckets_stay_in_the_ledger_and_new_ones_lie_in_groups(mesh: Cluster, tmp_path: Path) -> None:
     mesh.environment = older(tmp_path / "older", BEFORE_GROUPS)
     first, _, last = nodes = mesh.start(3)

@@ -15,7 +15,7 @@ from tests.e2e.cluster import Cluster, Daemon, cluster
 from tests.e2e.engine import engine_in
 from tests.e2e.sql import ask
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 ROW_BYTES = 2048
 ROWS = BUFFER_BYTES_MAX // ROW_BYTES * 5 // 4

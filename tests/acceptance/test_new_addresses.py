@@ -109,7 +109,7 @@ def test_three_nodes_restart_at_new_addresses_and_regain_their_quorum(lan: Netwo
     wait_until("the searches end", lambda: not any(map(is_searching, nodes)))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_running_nodes_follow_their_machines_to_new_addresses(lan: NetworkCluster) -> None:
     nodes = start(lan, 3)
     pids = [node.pid for node in nodes]
@@ -120,7 +120,7 @@ def test_running_nodes_follow_their_machines_to_new_addresses(lan: NetworkCluste
     assert [node.pid for node in nodes] == pids
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_node_that_had_left_finds_the_others_after_all_have_moved(lan: NetworkCluster) -> None:
     *stayed, left = start(lan, 3)
     assert left.run("down").status == 0
@@ -136,7 +136,7 @@ def listens_anew(node: Resident) -> bool:
     return status["node"]["addresses"]["mesh"].startswith(node.host.address) and status["quorum"]["has_quorum"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_search_ends_with_a_killed_daemon(lan: NetworkCluster) -> None:
     first, second = start(lan, 2)
     second.kill_daemon()
@@ -145,7 +145,7 @@ def test_the_search_ends_with_a_killed_daemon(lan: NetworkCluster) -> None:
     wait_until("the search ends", lambda: not is_searching(first))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_without_discovery_the_advice_is_nodes_reach_and_it_works(lan: NetworkCluster) -> None:
     first, second = nodes = start(lan, 2, "--discovery", "none")
     restart_at_new_addresses(nodes, "192.168.7")

@@ -50,14 +50,14 @@ def outcome(mesh: Cluster) -> Outcome:
         return storm.outcome()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_no_get_fails_whose_response_had_not_begun(outcome: Outcome) -> None:
     assert len(outcome.shots) > 600
     broken = outcome.broken_promises()
     assert not broken, "\n".join(f"{shot}\n  {outcome.failed.get(shot.request_id)}" for shot in broken)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_every_other_failure_stands_in_a_relays_log_and_nothing_else_does(outcome: Outcome) -> None:
     unserved = {shot.request_id: shot for shot in outcome.unserved()}
     assert unserved, "nothing was under way to the node that was killed"
@@ -70,18 +70,18 @@ def test_every_other_failure_stands_in_a_relays_log_and_nothing_else_does(outcom
         assert account["replica"].startswith(APP)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_replica_that_is_replaced_or_taken_away_finishes_what_it_has_begun(outcome: Outcome) -> None:
     torn = outcome.gracelessly_ended()
     assert not torn, "\n".join(f"{shot}\n  {outcome.failed.get(shot.request_id)}" for shot in torn)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_what_may_be_done_twice_was_asked_of_another_replica(outcome: Outcome) -> None:
     assert outcome.retries, "no GET without a response was under way to the node that was killed"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_no_post_is_done_twice_and_none_served_was_not_done(outcome: Outcome) -> None:
     posts = {shot.request_id: shot for shot in outcome.shots if shot.wish.method == "POST"}
     assert len(posts) > 100
@@ -89,12 +89,12 @@ def test_no_post_is_done_twice_and_none_served_was_not_done(outcome: Outcome) ->
     assert all(outcome.took[request_id] == 1 for request_id, shot in posts.items() if shot.served)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_relays_counted_every_request(outcome: Outcome) -> None:
     assert outcome.requests == Counter(shot.node for shot in outcome.shots)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_no_get_fails_without_a_response_when_a_node_falls_silent(mesh: Cluster) -> None:
     run(mesh.nodes[0], "deploy", "--manifest", str(MANIFEST))
     with SteadyClient(APP, mesh.nodes, RATE, SLOW) as client:

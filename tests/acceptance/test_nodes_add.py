@@ -176,7 +176,7 @@ def test_without_a_terminal_a_kill_and_a_failed_build_are_repeated_under_one_nam
     assert world.render.resources() == [added["service_name"]]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("provider", PROVIDERS)
 def test_an_add_that_is_killed_at_any_request_can_be_repeated(world: World, provider: str) -> None:
     double, line = world.doubles[provider], world.add_line(provider)
@@ -194,7 +194,7 @@ def test_an_add_that_is_killed_at_any_request_can_be_repeated(world: World, prov
     assert request > 5
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("provider", PROVIDERS)
 def test_a_killed_add_or_remove_leaves_nothing_after_a_remove(world: World, provider: str) -> None:
     world.cloud.containers.run_nodes = False
@@ -217,7 +217,7 @@ def test_a_killed_add_or_remove_leaves_nothing_after_a_remove(world: World, prov
             break
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("provider", PROVIDERS)
 def test_concurrent_adds_make_one_service_for_each_name(world: World, provider: str) -> None:
     lines = [world.add_line(provider), world.add_line(provider), world.add_line(provider, "--name", "other")]
@@ -229,7 +229,7 @@ def test_concurrent_adds_make_one_service_for_each_name(world: World, provider: 
     assert len(world.cloud.containers.all) == 2
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("provider", ["render", "railway"])
 def test_a_failed_build_is_retried_with_another_source_which_is_remembered(world: World, provider: str) -> None:
     double = world.doubles[provider]
@@ -246,7 +246,7 @@ def test_a_failed_build_is_retried_with_another_source_which_is_remembered(world
     assert world.node.client.get("/v1/services")["sources"][0]["image"] == IMAGE
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(1500)
 def test_the_upload_of_a_clone_or_a_wheel_installs_and_runs_a_node(world: World, tmp_path: Path) -> None:
     railway = world.doubles["railway"]
@@ -272,7 +272,7 @@ def test_the_upload_of_a_clone_or_a_wheel_installs_and_runs_a_node(world: World,
     assert of_clone <= of_wheel and all("guestbook" in path.parts for path in of_wheel - of_clone)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_costs_are_asked_for_and_a_refusal_leaves_nothing(world: World) -> None:
     world.cloud.containers.run_nodes = False
     paid = world.add_line("render", "--plan", "starter", "--no-wait")
@@ -291,7 +291,7 @@ def test_costs_are_asked_for_and_a_refusal_leaves_nothing(world: World) -> None:
     assert not world.ok(*paid, "--yes", "--json").json["sleeps"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_wait_is_bounded_and_a_repeat_does_not_deploy_again(world: World) -> None:
     world.cloud.containers.run_nodes = False
     world.render.fail("POST /v1/services$", DROP, after=True)
@@ -302,7 +302,7 @@ def test_the_wait_is_bounded_and_a_repeat_does_not_deploy_again(world: World) ->
     assert "has not connected yet" in world.warnings()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_login_to_another_workspace_is_not_taken_for_a_deleted_service(world: World) -> None:
     world.cloud.containers.run_nodes = False
     world.render.owners.append({"id": "tea-second", "name": "Second", "email": "owner@example.com", "type": "team"})
@@ -320,7 +320,7 @@ def test_a_login_to_another_workspace_is_not_taken_for_a_deleted_service(world: 
     assert (world.services(), len(world.render.services)) == ({}, 1)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("provider", PROVIDERS)
 def test_refresh_sets_the_members_and_removing_a_trusted_node_runs_it(world: World, provider: str) -> None:
     def listed() -> int:
@@ -341,7 +341,7 @@ def test_refresh_sets_the_members_and_removing_a_trusted_node_runs_it(world: Wor
     assert listed() == 2
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("provider", ["render", "railway"])
 def test_a_renamed_service_is_reused_and_deleted_and_a_missing_one_is_reported(world: World, provider: str) -> None:
     world.cloud.containers.run_nodes = False

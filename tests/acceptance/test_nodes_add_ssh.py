@@ -23,7 +23,7 @@ from tests.earlier import RELEASED, NoHistory, unpack
 from tests.tiers import missing_data
 from tests.tools.schema_check import misfits_printed
 
-pytestmark = [pytest.mark.soak, pytest.mark.root, pytest.mark.deadline(900)]
+pytestmark = [pytest.mark.nightly, pytest.mark.root, pytest.mark.deadline(900)]
 
 ADD_S = 600
 

@@ -10,7 +10,7 @@ import pytest
 from tests.e2e.sshd import SSHD
 from tests.e2e.vm import machine
 
-pytestmark = [pytest.mark.soak, pytest.mark.deadline(3600)]
+pytestmark = [pytest.mark.nightly, pytest.mark.deadline(3600)]
 
 SETUP = """
 mv /opt/freecloud /opt/first

@@ -130,7 +130,7 @@ def test_the_archives_have_every_kind_of_entry() -> None:
     assert stored == KINDS, "commit, and run `python -m tests.tools.archives HEAD`"
 
 
-@pytest.mark.soak_except("^level-21-66b1")
+@pytest.mark.nightly_except("^level-21-66b1")
 @pytest.mark.parametrize("fixture", FIXTURES, ids=lambda fixture: fixture.stem)
 def test_an_archive_is_restored_with_all_its_contents(node: Daemon, fixture: Path) -> None:
     printed = run(node, "backup", "restore", str(fixture), "--json")

@@ -480,7 +480,7 @@ def test_the_index_of_chunks_is_used_as_it_is_and_says_what_a_scan_finds(home: H
     assert len(found[0]) >= 3
 
 
-@pytest.mark.soak_except(f"^level-{max(RELEASED_LEVELS)}-")  # the releases have meshes of their own
+@pytest.mark.nightly_except(f"^level-{max(RELEASED_LEVELS)}-")  # the releases have meshes of their own
 @pytest.mark.parametrize("fixture", FIXTURES, ids=short)
 def test_a_daemon_starts_on_it_and_has_everything(
     node: Daemon, home: Home, remote: S3Double | None, fixture: Path, tmp_path: Path
@@ -537,7 +537,7 @@ def test_a_daemon_starts_on_it_and_has_everything(
     assert not list(home.lost_and_found.iterdir())
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("fixture", list(filter(has_sql, FIXTURES)), ids=short)
 def test_a_stored_table_is_sharded_and_keeps_its_rows(node: Daemon, fixture: Path) -> None:
     homes.convert_kept([node])
@@ -576,7 +576,7 @@ def test_a_converted_index_has_the_rows_that_its_entries_make(home: Home, fixtur
     assert digest_of(home.parts / INDEX, snapshot[1]) == digest_of(tmp_path, None)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("fixture", FIRST_FORMS, ids=short)
 def test_a_converted_index_goes_on_through_starts_and_new_keys(node: Daemon, fixture: Path, tmp_path: Path) -> None:
     """Its objects do not say which key opens them, and the newest one is another after a node was removed."""

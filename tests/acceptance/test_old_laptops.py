@@ -17,7 +17,7 @@ from tests.tools import homes
 from tests.tools.laptop_homes import ALLOWANCE_BYTES, LAPTOPS, NAME
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("fixture", sorted(LAPTOPS.glob("*.tar.xz")), ids=lambda path: path.name.partition(".")[0])
 def test_a_stored_part_time_node_recovers_the_mesh(fixture: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as folder, cluster(Path(folder)) as mesh:

@@ -219,7 +219,7 @@ def test_a_second_app_shares_a_database_whose_owner_cannot_be_removed(app: App, 
     output_of(app.apps("remove"))
 
 
-@pytest.mark.parametrize("where", ["follower", pytest.param("leader", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("where", ["follower", pytest.param("leader", marks=pytest.mark.nightly)])
 def test_a_release_command_runs_once_when_the_leader_is_killed(app: App, where: str) -> None:
     leader = app.mesh.leader()
     app.node = next(node for node in app.mesh.nodes if node is not leader)
@@ -241,7 +241,7 @@ def test_a_release_command_runs_once_when_the_leader_is_killed(app: App, where: 
     assert ([run["state"] for run in app.runs()], app.starts()) == (["succeeded"], 1)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(600)
 def test_a_cron_slot_runs_once_when_the_leader_is_killed(app: App) -> None:
     leader = app.mesh.leader()

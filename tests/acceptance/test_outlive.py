@@ -65,7 +65,7 @@ def deployed(node: Daemon, app: StrayApp) -> int:
     return int(body)
 
 
-@pytest.mark.soak_except("bubblewrap")
+@pytest.mark.nightly_except("bubblewrap")
 @pytest.mark.parametrize("rung", RUNGS)
 def test_a_daemon_killed_and_restarted_finds_its_app_under_the_same_pids_strays_included(
     folder: Path, rung: str
@@ -90,7 +90,7 @@ def test_a_daemon_killed_and_restarted_finds_its_app_under_the_same_pids_strays_
         node.destroy()
 
 
-@pytest.mark.soak_except("bubblewrap")
+@pytest.mark.nightly_except("bubblewrap")
 @pytest.mark.parametrize("rung", RUNGS)
 def test_a_daemon_that_stays_away_leaves_no_orphan(folder: Path, rung: str) -> None:
     """Here it may stay away for 4 s instead of 60."""
@@ -116,7 +116,7 @@ def test_a_daemon_that_stays_away_leaves_no_orphan(folder: Path, rung: str) -> N
         running.process.wait(10)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_deployed_through_a_node_that_is_then_destroyed_an_app_is_placed_elsewhere_from_the_second_copy(
     folder: Path,
 ) -> None:
@@ -162,7 +162,7 @@ def _replica(node: Daemon) -> str:
     return str(node.client.get("/v1/apps/whereami")["placed"][0]["id"])
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.root
 def test_a_daemon_with_real_time_priority_has_its_sandbox_and_keeps_its_priority_to_itself(folder: Path) -> None:
     if os.getuid() != 0 or shutil.which("chrt") is None:

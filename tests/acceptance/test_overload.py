@@ -18,7 +18,7 @@ from tests.e2e.mounts import PowerDisk
 from tests.e2e.starved import starved
 from tests.e2e.steady_client import SteadyClient, Wish
 
-pytestmark = [pytest.mark.soak, pytest.mark.default_timing]
+pytestmark = [pytest.mark.nightly, pytest.mark.default_timing]
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "whereami" / "app.yaml"
 APP = "whereami"

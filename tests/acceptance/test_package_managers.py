@@ -99,9 +99,9 @@ def deploy_with(node, folder: Path, manager: str, declared: str, files: dict[str
     ("declared", "files", "expected"),
     [
         ("pnpm@10.12.1", {"pnpm-lock.yaml": PNPM_LOCK}, "pnpm/10.12.1"),
-        pytest.param("", {"pnpm-lock.yaml": PNPM_LOCK}, "pnpm/9.", marks=pytest.mark.soak),
-        pytest.param("", {"yarn.lock": YARN_LOCK}, "yarn/1.", marks=pytest.mark.soak),
-        pytest.param("yarn@4.13.0", {"yarn.lock": BERRY_LOCK}, "yarn/4.13.0", marks=pytest.mark.soak),
+        pytest.param("", {"pnpm-lock.yaml": PNPM_LOCK}, "pnpm/9.", marks=pytest.mark.nightly),
+        pytest.param("", {"yarn.lock": YARN_LOCK}, "yarn/1.", marks=pytest.mark.nightly),
+        pytest.param("yarn@4.13.0", {"yarn.lock": BERRY_LOCK}, "yarn/4.13.0", marks=pytest.mark.nightly),
     ],
     ids=["pnpm", "pnpm-by-lock-file", "yarn", "yarn-pnp"],
 )
@@ -110,7 +110,7 @@ def test_the_projects_manager_is_downloaded(node, tmp_path: Path, declared: str,
     assert answer.startswith(f"1s {expected}")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_build_that_installs_for_itself_gets_its_manager(node, tmp_path: Path) -> None:
     files = {
         "app.yaml": "name: site\nruntime: static\nroot: web\nbuild: cd web && pnpm install && pnpm -v > index.html\n",
@@ -121,7 +121,7 @@ def test_a_build_that_installs_for_itself_gets_its_manager(node, tmp_path: Path)
     assert node.get("site")[2] == b"10.12.1\n"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_nodes_own_manager_is_replaced_only_if_it_cannot_read_the_project(tmp_path: Path) -> None:
     with scratch() as folder, cluster(folder / "mesh") as made:
         prefix = folder / "node"
@@ -135,7 +135,7 @@ def test_the_nodes_own_manager_is_replaced_only_if_it_cannot_read_the_project(tm
         assert answer.startswith("1s pnpm/9.") and "this node's pnpm cannot install the project" in output
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_go_module_is_built_without_caches_in_its_source(node, tmp_path: Path) -> None:
     done = deploy(node, tmp_path, GO_FILES)
     assert done.status == 0, done

@@ -114,7 +114,7 @@ def test_a_release_keeps_its_versions_until_they_are_refreshed(node, channel):
     assert not misfits_printed("apps packages", node.run("apps", "packages", "web", "--json").out)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_restored_app_gets_its_locked_versions(node, channel, mesh):
     channel.publish("saved", "1.0")
     ok(node, "deploy", project(node, "web", "packages: [saved]", "saved"))
@@ -216,7 +216,7 @@ def test_an_untrusted_node_installs_what_a_trusted_node_resolved(node, channel, 
     assert not (far.home / "packages" / ".index").exists()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_python_and_java_from_conda_forge(uplink):
     with scratch() as folder, cluster(folder) as made:
         (node,) = made.start(1)

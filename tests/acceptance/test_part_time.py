@@ -84,7 +84,7 @@ def test_a_leader_becomes_part_time_and_the_other_node_works_while_it_sleeps(mes
     assert get(laptop, BUCKET, "asleep") == content
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.default_timing
 def test_no_statement_or_upload_fails_in_twenty_suspensions_and_the_laptop_recovers_all(mesh: Cluster) -> None:
     server, laptop = mesh.add(), mesh.add("--part-time")
@@ -150,7 +150,7 @@ def test_no_statement_or_upload_fails_in_twenty_suspensions_and_the_laptop_recov
     ok(laptop, "nodes", "remove", "n1")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.default_timing
 def test_status_suggests_part_time_for_a_voter_that_is_often_away(mesh: Cluster) -> None:
     server, laptop = mesh.start(2)

@@ -56,7 +56,7 @@ def recover(laptop: Daemon, server: Daemon) -> str:
     return ok(laptop, "recover", "--yes", laptop.status()["mesh"]["id"]).out
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.default_timing
 def test_nothing_waits_for_the_laptop_and_it_runs_the_apps_after_a_recovery(mesh: Cluster) -> None:
     server, laptop = mesh.add(), mesh.add("--part-time")
@@ -91,7 +91,7 @@ def test_nothing_waits_for_the_laptop_and_it_runs_the_apps_after_a_recovery(mesh
     run_volumes(laptop, "snapshot", "notes")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_replicas_leave_a_node_that_becomes_part_time_and_volumes_wait_for_the_user(mesh: Cluster) -> None:
     laptop = mesh.add()
     for version in (1, 2, 3):

@@ -110,7 +110,7 @@ def test_a_laptop_follows_the_files_and_delays_nothing_while_it_sleeps(tmp_path:
         objects.check(laptop)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_recovery_on_the_laptop_brings_back_every_file(tmp_path: Path) -> None:
     with cluster(tmp_path) as mesh:
         server, laptop = server_and_laptop(mesh)
@@ -130,7 +130,7 @@ def test_recovery_on_the_laptop_brings_back_every_file(tmp_path: Path) -> None:
         wait_until("the laptop holds all", lambda: holders(laptop) == {laptop.name: PARTITIONS})
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.root
 def test_a_laptop_with_a_full_disk_says_so_and_the_check_names_what_a_recovery_lost(tmp_path: Path) -> None:
     if not mounts.can_mount(tmp_path / "probe"):
@@ -150,7 +150,7 @@ def test_a_laptop_with_a_full_disk_says_so_and_the_check_names_what_a_recovery_l
         assert "--force" in laptop.run("nodes", "remove", server.name).err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_garbage_is_collected_while_the_laptop_sleeps_and_it_can_be_removed_asleep(tmp_path: Path) -> None:
     with cluster(tmp_path) as mesh:
         mesh.environment = HASTY
@@ -169,7 +169,7 @@ def test_garbage_is_collected_while_the_laptop_sleeps_and_it_can_be_removed_asle
         objects.check(server)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_roles_change_both_ways_without_loss(tmp_path: Path) -> None:
     with cluster(tmp_path) as mesh:
         laptop = mesh.add()
@@ -189,7 +189,7 @@ def test_roles_change_both_ways_without_loss(tmp_path: Path) -> None:
         assert files(laptop)["chunks_here"] == 7
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_sleeping_holder_becomes_part_time(tmp_path: Path) -> None:
     with cluster(tmp_path) as mesh:
         one, two, laptop = mesh.start(3)
@@ -207,7 +207,7 @@ def test_a_sleeping_holder_becomes_part_time(tmp_path: Path) -> None:
         objects.check(laptop)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_node_without_a_quorum_serves_public_and_shared_files(tmp_path: Path) -> None:
     with cluster(tmp_path) as mesh:
         server, other = mesh.start(2)

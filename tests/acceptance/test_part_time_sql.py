@@ -146,7 +146,7 @@ class Client(AtWork):
             self.errors.append(f"{error.sqlstate} {error}")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_no_statement_fails_on_the_server_while_a_laptop_sleeps_with_locks(mesh: Cluster) -> None:
     server, laptop = start(mesh)
     sql(server, "CREATE TABLE log (id serial PRIMARY KEY); CREATE TABLE other (id int)")
@@ -178,7 +178,7 @@ def test_no_statement_fails_on_the_server_while_a_laptop_sleeps_with_locks(mesh:
     assert "LOST" not in recover(laptop) and contents(laptop) == expected
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_buffer_does_not_fill_while_a_laptop_sleeps_in_a_transaction(mesh: Cluster) -> None:
     server, laptop = start(mesh)
     with connect(laptop) as sleeper:
@@ -195,7 +195,7 @@ def test_the_buffer_does_not_fill_while_a_laptop_sleeps_in_a_transaction(mesh: C
     assert "LOST" not in recover(laptop) and sql(laptop, total) == expected
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_recovery_from_an_older_copy_names_its_shards(mesh: Cluster, tmp_path: Path) -> None:
     """The laptop's SQL process is stopped, so that its store is trimmed and its extra copy is not."""
     server, laptop = start(mesh)
@@ -225,7 +225,7 @@ def test_recovery_from_an_older_copy_names_its_shards(mesh: Cluster, tmp_path: P
     assert list(Home(server.home).shards.glob("ahead-*.db")), "its newer rows are kept"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_changes_of_role_and_the_removal_of_a_part_time_node_lose_no_row(mesh: Cluster) -> None:
     server, laptop = mesh.start(2)
     sql(server, TABLES)

@@ -147,7 +147,7 @@ def writing(writer: Node, reader: Node) -> Iterator[Writes]:
         assert b"".join(reader.client.content("GET", path_of("files", str(number)))) == content_of(number)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_websocket_takes_over_from_tcp_that_is_silently_dropped(net):
     gateway, _ = start_gateway(net, has_tcp=True)
     homes = join_homes(net, "cone", "symmetric")
@@ -161,7 +161,7 @@ def test_a_websocket_takes_over_from_tcp_that_is_silently_dropped(net):
     assert not events(net.cluster.nodes, "refused.stranger", "refused.method")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_edge_that_reloads_or_restarts_marks_no_node_down(net):
     _, edge = start_gateway(net)
     homes = join_homes(net, "cone", "proxy-only")
@@ -176,7 +176,7 @@ def test_an_edge_that_reloads_or_restarts_marks_no_node_down(net):
     assert not events(net.cluster.nodes, "node.down")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_another_gateway_relays_when_the_edge_in_use_is_killed(net):
     first, first_edge = start_gateway(net)
     second = net.node(net.machine("open"), "second")
@@ -190,7 +190,7 @@ def test_another_gateway_relays_when_the_edge_in_use_is_killed(net):
         wait_until("the other gateway relays", lambda: link(*homes).get("via") == spare.name)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_relay_takes_over_from_webrtc_until_udp_passes_again(net):
     start_gateway(net)
     one, other = join_homes(net, "cone", "cone", flags=("--stun", net.stun))
@@ -204,7 +204,7 @@ def test_the_relay_takes_over_from_webrtc_until_udp_passes_again(net):
     assert not events(net.cluster.nodes, "node.down")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("delay_ms", [75, 300])
 def test_distant_homes_keep_their_leader_through_an_untrusted_gateway(net, delay_ms):
     homes = [net.node(net.machine("cone", delay_ms=delay_ms), f"home{number}") for number in range(3)]

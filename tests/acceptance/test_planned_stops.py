@@ -133,7 +133,7 @@ def start(nodes: Sequence[Daemon], *flags: str) -> None:
         assert done.status == 0, done.err + Home(node.home).daemon_log.read_text()[-3000:]
 
 
-@pytest.mark.soak_except("n3")
+@pytest.mark.nightly_except("n3")
 @pytest.mark.parametrize("lost", ["n1", "n2", "n3"])
 def test_any_two_of_three_stopped_nodes_serve_everything(mesh: Cluster, lost: str) -> None:
     data = filled(mesh, 3)
@@ -147,7 +147,7 @@ def test_any_two_of_three_stopped_nodes_serve_everything(mesh: Cluster, lost: st
     assert voters_of(rest[0]) == {frozenset({"n1", "n2", "n3"})}
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_three_nodes_that_are_stopped_at_the_same_moment_keep_their_votes(mesh: Cluster) -> None:
     data = filled(mesh, 3)
     for stopping in [node.begin("down", "--now") for node in mesh.nodes]:
@@ -157,7 +157,7 @@ def test_three_nodes_that_are_stopped_at_the_same_moment_keep_their_votes(mesh: 
     data.check(mesh.nodes[1:])
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_five_stopped_nodes_restart_without_the_last_one(mesh: Cluster) -> None:
     data = filled(mesh, 5)
     for node in mesh.nodes[:2]:
@@ -171,7 +171,7 @@ def test_five_stopped_nodes_restart_without_the_last_one(mesh: Cluster) -> None:
     data.check(mesh.nodes[:4])
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_one_of_two_nodes_keeps_working_only_if_the_other_was_drained_first(mesh: Cluster) -> None:
     data = filled(mesh, 2)
     first, second = mesh.nodes
@@ -189,7 +189,7 @@ def test_one_of_two_nodes_keeps_working_only_if_the_other_was_drained_first(mesh
     data.check(mesh.nodes)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("through", ["n1", "n2", "n3"])
 def test_cold_copies_of_all_homes_come_back_at_new_addresses(mesh: Cluster, through: str) -> None:
     data = filled(mesh, 3)
@@ -217,7 +217,7 @@ def test_cold_copies_of_all_homes_come_back_at_new_addresses(mesh: Cluster, thro
     ok(chosen, "storage", "check", "--read")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_three_nodes_shrink_to_one_and_grow_again(mesh: Cluster) -> None:
     data = filled(mesh, 3)
     *leaving, last = mesh.nodes

@@ -12,7 +12,7 @@ from tests.e2e.cluster import cluster
 from tests.e2e.managed_postgres import PATH, connect
 from tests.tools.postgres_mirror import mirror_environment
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 DATABASES = f"{PATH}/databases"
 APP = "name: shop\ncommand: exec python3 -m http.server $PORT\n"

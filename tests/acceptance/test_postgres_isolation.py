@@ -10,7 +10,7 @@ from tests.e2e.cluster import wait_until
 from tests.e2e.managed_postgres import PATH, connect, postgres_cluster, wait_for_copies
 from tests.e2e.mounts import can_mount, fill, small_disk
 
-pytestmark = [pytest.mark.soak, pytest.mark.default_timing, pytest.mark.deadline(600)]
+pytestmark = [pytest.mark.nightly, pytest.mark.default_timing, pytest.mark.deadline(600)]
 
 
 def has_ended(session):

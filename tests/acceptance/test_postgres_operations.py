@@ -19,7 +19,7 @@ from tests.e2e.managed_postgres import COPIES_S, PATH, connect, postgres_cluster
 from tests.e2e.mounts import can_mount, fill, small_disk
 from tests.e2e.postgres_clients import frozen, processes_of, send_signal
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from tests.acceptance.postgres.test_restore import leftovers, names, now, restor
 from tests.e2e.cluster import wait_until
 from tests.e2e.managed_postgres import COPIES_S, PATH, connect, postgres_cluster, wait_for_copies
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 FILL = "CREATE TABLE {} AS SELECT id, repeat('x', 500) FROM generate_series(1, {}) id"
 

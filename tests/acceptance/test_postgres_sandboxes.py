@@ -36,7 +36,7 @@ def query(node, statement):
     return done.out
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("level", "prefix"),
     [

@@ -10,7 +10,7 @@ from tests.e2e.offline_packages import conda_mirror
 from tests.e2e.postgres_clients import superuser_on
 from tests.tools.postgres_mirror import FOLDER, mirror_environment
 
-pytestmark = [pytest.mark.soak, pytest.mark.usefixtures("uplink")]
+pytestmark = [pytest.mark.nightly, pytest.mark.usefixtures("uplink")]
 
 VERSION = "SELECT extversion FROM pg_extension WHERE extname = 'vector'"
 

@@ -21,7 +21,7 @@ from tests.acceptance.test_projects import (  # noqa: F401 - two fixtures
 from tests.e2e.cluster import wait_until
 from tests.tools.schema_check import misfits_printed
 
-pytestmark = [pytest.mark.soak, pytest.mark.skipif(bool(MISSING), reason=MISSING or "")]
+pytestmark = [pytest.mark.nightly, pytest.mark.skipif(bool(MISSING), reason=MISSING or "")]
 
 WIKI = f"""
 services:

@@ -24,7 +24,7 @@ from tests.e2e.cluster import WAIT_S, Cluster, Daemon, Done, cluster, command_en
 from tests.tools.schema_check import misfits_printed
 
 MISSING = images.missing() or registry.missing()
-pytestmark = [pytest.mark.soak, pytest.mark.skipif(bool(MISSING), reason=MISSING or "")]
+pytestmark = [pytest.mark.nightly, pytest.mark.skipif(bool(MISSING), reason=MISSING or "")]
 
 SERVE = "trap 'exit 0' TERM; httpd -f -p 8000 -h /www & wait $$!"
 PASSWORD = "compose-canary-51c9"

@@ -136,7 +136,7 @@ def test_a_terminal_asks_for_the_provider_the_passphrase_the_token_and_the_works
     assert (world.credential("render").token, world.credential("render").workspace) == (render.token, "tea-second")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_over_ssh_the_user_pastes_the_redirected_address(world):
     world.add(RailwayDouble)
     variables = {"SSH_TTY": "/dev/pts/1", "FREECLOUD_RAILWAY_CLIENT_ID": CLIENT_ID}
@@ -163,7 +163,7 @@ def test_two_processes_refresh_once(world):
     assert (new.refresh_claim, new.refresh_token != old.refresh_token) == ("", True)
 
 
-@pytest.mark.parametrize("was_received", [False, pytest.param(True, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("was_received", [False, pytest.param(True, marks=pytest.mark.nightly)])
 def test_a_kill_during_a_refresh(world, monkeypatch, was_received):
     world.expired_login()
     held = world.oidc.hold("POST /token", after=was_received)
@@ -180,7 +180,7 @@ def test_a_kill_during_a_refresh(world, monkeypatch, was_received):
     assert not world.credential("vercel").refresh_claim
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_slow_refresh_keeps_its_claim_beyond_the_lease(world):
     old = world.expired_login()
     held = world.oidc.hold("POST /token")
@@ -219,7 +219,7 @@ def test_only_invalid_grant_ends_a_login(world, monkeypatch):
     assert world.vault.read("vercel").keepers == new.keepers
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_token_that_is_still_valid_outlasts_a_failed_refresh(world):
     old = world.expired_login()
     world.change("vercel", expires_ms=now_ms() + 240_000)
@@ -228,7 +228,7 @@ def test_a_token_that_is_still_valid_outlasts_a_failed_refresh(world):
     assert world.oidc.refresh_tokens_sent() == [old.refresh_token]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_session_follows_a_new_token_and_a_login_keeps_keepers_workspace_and_age(world):
     render = world.add(RenderDouble)
     render.owners.append(SECOND)
@@ -241,14 +241,14 @@ def test_a_session_follows_a_new_token_and_a_login_keeps_keepers_workspace_and_a
     assert session.adapter.whoami().name == "owner@example.com"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_token_that_cannot_create_tokens_is_not_rotated(world):
     fly = world.add(FlyDouble)
     assert log_in_with_token(world.vault, "fly", fly.add_token("organization")).credential.rotation == "refused"
     assert log_in_with_token(world.vault, "fly", fly.token).credential.rotation == "auto"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_check_completes_an_entry_that_the_browser_wrote(world):
     render = world.add(RenderDouble)
     world.vault.write(Credential("render", render.token, now_ms(), workspace="My workspace"), 0)
@@ -286,7 +286,7 @@ def test_the_connector_gives_a_token_to_one_provider_and_stores_it_if_it_can(wor
     assert connector(token=render.token)("render").is_stored
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_tokens_for_all_five_and_their_status(world):
     doubles = [world.add(kind) for kind in (FlyDouble, NetlifyWithTickets, RailwayDouble, RenderDouble, VercelDouble)]
     for double in doubles:
@@ -304,7 +304,7 @@ def test_tokens_for_all_five_and_their_status(world):
     assert doubles[4].is_valid(doubles[4].token)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_device_flow_and_a_second_login_with_the_stored_client(world):
     world.add(VercelDouble)
     with dialog(world.node, "auth", "login", "--provider", "vercel", "--client-id", CLIENT_ID, "--no-browser") as user:
@@ -329,7 +329,7 @@ def test_netlify_tickets(world):
     assert world.credential("netlify").token in netlify.tokens - {netlify.token}
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_failed_login_changes_nothing(world):
     render, netlify = world.add(RenderDouble), world.add(NetlifyWithTickets)
     netlify.denies = True
@@ -357,7 +357,7 @@ def test_a_failed_login_changes_nothing(world):
     assert world.auth("status", "--json").json == {"logins": []}
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_another_workspace_and_a_logout_warn_about_sites(world, tmp_path):
     netlify = world.add(NetlifyWithTickets)
     netlify.teams.append({"id": "5a1f00000000000000000002", "slug": "second", "name": "Second"})
@@ -376,7 +376,7 @@ def test_another_workspace_and_a_logout_warn_about_sites(world, tmp_path):
     assert "still at Netlify: site blog" in world.auth("logout").err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_first_token_is_used_once_if_the_user_declines_the_vault_and_a_bad_one_creates_none(world, tmp_path):
     netlify = world.add(NetlifyWithTickets)
     (tmp_path / "blog").mkdir()
@@ -395,7 +395,7 @@ def test_a_first_token_is_used_once_if_the_user_declines_the_vault_and_a_bad_one
         assert node.run("auth", "login", "--provider", "netlify", "--token", "-", stdin=netlify.token).status == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_logout_revokes_a_rotated_token_and_removes_a_login_that_nodes_use(world):
     vercel, render = world.add(VercelDouble), world.add(RenderDouble)
     log_in_with_token(world.vault, "vercel", vercel.token)

@@ -73,7 +73,7 @@ def world() -> Iterator[World]:
         yield World(laptop, net.machine("open"), render, railway, fly, str(folder / "app.yaml"))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_fly_makes_nothing_without_an_image_and_consent_to_its_cost(world: World) -> None:
     """This test comes first, because the mesh reuses the image of an earlier `nodes add`."""
     world.log_in("fly")
@@ -101,7 +101,7 @@ def test_an_app_answers_at_the_nodes_url_and_removal_leaves_nothing(world: World
     ok(laptop, "apps", "remove", "web")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("provider", "step"),
     [
@@ -125,7 +125,7 @@ def test_a_killed_add_is_finished_by_the_same_command(world: World, provider: st
     world.remove(double)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("provider", ["railway", "fly"])
 def test_a_refresh_restarts_the_node_as_the_same_member(world: World, provider: str) -> None:
     double, laptop = world.log_in(provider), world.laptop
@@ -139,7 +139,7 @@ def test_a_refresh_restarts_the_node_as_the_same_member(world: World, provider: 
     ok(laptop, "apps", "remove", "web")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_failed_build_shows_its_log_and_the_next_attempt_succeeds(world: World) -> None:
     world.log_in("railway").fail_builds = True
     done = world.laptop.run(*world.adding("railway"))

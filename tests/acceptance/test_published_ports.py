@@ -15,7 +15,7 @@ from tests.tiers import missing_data
 MISSING = missing()
 pytestmark = [
     pytest.mark.root,
-    pytest.mark.soak,
+    pytest.mark.nightly,
     pytest.mark.skipif(bool(MISSING), reason=f"the test internet: {MISSING}"),
 ]
 

@@ -88,7 +88,7 @@ def test_a_site_is_published_updated_listed_and_removed_at_both_providers(world,
     assert node.client.get("/v1/sites") == {"sites": []}
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("provider", PROVIDERS)
 @pytest.mark.parametrize(("step", "then"), [(CREATE, "deploy"), (CREATE, "remove"), (UPLOAD, "deploy")])
 def test_a_killed_deploy_can_be_repeated_or_removed(world, tmp_path: Path, provider, step, then) -> None:
@@ -109,7 +109,7 @@ def test_a_killed_deploy_can_be_repeated_or_removed(world, tmp_path: Path, provi
     assert double.resources() == []
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_app_in_the_mesh_and_its_site_are_removed_separately(world, tmp_path: Path) -> None:
     node, double = world[0], world[1]["vercel"]
     folder = write(tmp_path / "both", {"index.html": "home"})
@@ -138,7 +138,7 @@ def test_a_site_keeps_the_detection_rules_of_its_first_deploy(world, tmp_path: P
         assert node.run("apps", "remove", name, "--provider", "vercel").status == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_only_the_meshs_own_site_is_changed(world, tmp_path: Path) -> None:
     node, double = world[0], world[1]["netlify"]
     folder, double.names_taken = write(tmp_path / "own", {"index.html": "first"}), 1
@@ -156,7 +156,7 @@ def test_only_the_meshs_own_site_is_changed(world, tmp_path: Path) -> None:
     double.sites.clear()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_build_runs_in_a_copy_without_the_users_tokens(world, tmp_path: Path) -> None:
     node, double = world[0], world[1]["vercel"]
     script = (
@@ -185,7 +185,7 @@ def test_a_build_runs_in_a_copy_without_the_users_tokens(world, tmp_path: Path) 
     double.projects.pop(project.id).server.close()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("files", "flags", "cause"),
     [

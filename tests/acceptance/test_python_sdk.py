@@ -143,7 +143,7 @@ def test_values_keep_their_types_and_read_only_is_enforced(cloud) -> None:
     check_sql(cloud)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_same_holds_on_the_managed_postgresql() -> None:
     with (
         new_cluster() as outer,
@@ -191,7 +191,7 @@ def test_a_file_within_an_archive_is_uploaded(cloud, tmp_path) -> None:
         cloud.storage.download("plain", f"{tmp_path}/absent/")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_token_for_one_app_deploys_a_project_without_a_manifest(cloud, mesh, access, tmp_path) -> None:
     (tmp_path / "index.html").write_text("one")
     cloud.apps.deploy(tmp_path, name="site")
@@ -312,7 +312,7 @@ def test_the_guide_runs_on_a_project_without_a_manifest(cloud, access, tmp_path,
     assert "shop" not in [each["name"] for each in cloud.apps.list()]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_worker_does_not_get_the_database_of_a_namesake(cloud, tmp_path) -> None:
     main, worker = write_namesakes(tmp_path)
     cloud.apps.deploy(main)
@@ -324,7 +324,7 @@ def test_a_worker_does_not_get_the_database_of_a_namesake(cloud, tmp_path) -> No
         cloud.apps.remove(name)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_life_of_an_app_with_a_volume(cloud, tmp_path) -> None:
     cloud.apps.deploy(project(tmp_path / "keeper", "volumes: {data: {path: data}}\n"))
     assert [each["name"] for each in cloud.volumes.list(app="keeper")] == ["data"]
@@ -341,7 +341,7 @@ def test_the_life_of_an_app_with_a_volume(cloud, tmp_path) -> None:
     wait_until("the app is gone", lambda: not cloud.apps.list())
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_git_url_an_image_and_a_dockerfile_are_deployed(tmp_path) -> None:
     if why := images.missing() or registry.missing():
         pytest.skip(why)

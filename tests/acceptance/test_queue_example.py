@@ -17,7 +17,7 @@ from tests.e2e.uplink import in_the_machines_network
 MISSING = missing()
 pytestmark = [
     pytest.mark.root,
-    pytest.mark.soak,
+    pytest.mark.nightly,
     pytest.mark.skipif(bool(MISSING), reason=f"the test internet: {MISSING}"),
 ]
 

@@ -89,7 +89,7 @@ def check_telemetry_and_autoscaling_are_refused(new: Daemon, old: Daemon, folder
     assert [app["name"] for app in old.client.get("/v1/apps")["apps"]] == ["whereami"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_rolling_upgrade_keeps_apps_rows_and_files_and_accepts_writes(mesh: Cluster, tmp_path: Path) -> None:
     use_released_version(mesh, tmp_path)
     mesh_homes.fill(mesh, tmp_path)
@@ -120,7 +120,7 @@ def test_a_rolling_upgrade_keeps_apps_rows_and_files_and_accepts_writes(mesh: Cl
         assert not list((node.home / "lost+found").iterdir())
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_released_node_keeps_the_quorum_through_an_outage_and_then_gains_alerts_and_autoscaling(
     mesh: Cluster, tmp_path: Path
 ) -> None:

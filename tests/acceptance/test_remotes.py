@@ -109,7 +109,7 @@ def test_a_lost_file_is_read_from_the_remote(mesh: Cluster) -> None:
     assert read(node, "a") == content
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "serve",
     [SupabaseDouble, FirebaseDouble, pytest.param(garage, marks=needs_garage)],
@@ -136,7 +136,7 @@ def test_lost_files_are_restored_through_a_node_that_is_not_the_keeper(mesh: Clu
     assert read(keeper, "after") == after
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_remote_that_fails_its_test_or_is_misspelt_stores_nothing(mesh: Cluster) -> None:
     (node,) = start(mesh, 1)
     with S3Double() as service:
@@ -163,7 +163,7 @@ def test_a_remote_that_fails_its_test_or_is_misspelt_stores_nothing(mesh: Cluste
     assert "no remote" in run(node, "storage", "remote", "remove", "near", status=3).err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_only_unused_chunks_under_the_prefix_are_deleted_and_the_cap_holds(mesh: Cluster) -> None:
     (node,) = start(mesh, 1)
     with S3Double() as service:
@@ -194,7 +194,7 @@ def test_only_unused_chunks_under_the_prefix_are_deleted_and_the_cap_holds(mesh:
         assert service.objects == foreign
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("state", "switch", "value"),
     [("paused", "paused", True), ("throttled", "throttle_s", 1), ("full", "capacity", 0), ("refused", "revoked", True)],
@@ -214,7 +214,7 @@ def test_a_failing_remote_holds_up_nothing_and_catches_up(mesh: Cluster, state: 
         wait_for(other, state="ok", chunks=2, warning=None)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_altered_chunks_are_never_served(mesh: Cluster) -> None:
     (node,) = start(mesh, 1)
     with FirebaseDouble() as service:
@@ -234,7 +234,7 @@ def test_altered_chunks_are_never_served(mesh: Cluster) -> None:
         assert run(node, "storage", "check", "--json", status=1).json["lost"] == 1
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_second_keeper_takes_over(mesh: Cluster) -> None:
     first, second, third = start(mesh, 3)
     mesh.wait_voters()
@@ -251,7 +251,7 @@ def test_a_second_keeper_takes_over(mesh: Cluster) -> None:
         wait_for(third, state="ok", chunks=4)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_vault_commands_handle_a_remote_and_no_node_sees_its_secret(mesh: Cluster) -> None:
     first, second = start(mesh, 2)
     with SupabaseDouble() as service:
@@ -287,7 +287,7 @@ def test_the_vault_commands_handle_a_remote_and_no_node_sees_its_secret(mesh: Cl
         wait_for(second, state="ok", chunks=2)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_terminal_asks_for_the_key_the_vault_and_whether_to_delete(mesh: Cluster) -> None:
     (node,) = start(mesh, 1)
     passphrase = PASSPHRASE["FREECLOUD_VAULT_PASSPHRASE"]

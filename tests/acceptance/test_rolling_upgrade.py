@@ -24,7 +24,7 @@ from tests.e2e.teller import connect
 from tests.earlier import RELEASED, SECOND_RELEASE
 from tests.tools.deploy_homes import APP, check_pending_secrets, deploy_word
 
-pytestmark = [pytest.mark.soak, pytest.mark.deadline(900)]
+pytestmark = [pytest.mark.nightly, pytest.mark.deadline(900)]
 
 NEW = f"{VERSION} (level {FEATURE_LEVEL})"
 

@@ -13,7 +13,7 @@ from tests.e2e.cluster import Cluster, cluster
 from tests.e2e.sql_kills import kill_amid_work
 from tests.postgres import programs
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 
 @pytest.fixture

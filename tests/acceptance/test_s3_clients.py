@@ -152,7 +152,7 @@ def test_boto3_presigned_urls(port: Port) -> None:
         assert port.fetch(url, "DELETE")[0] == 403
 
 
-@pytest.mark.soak_except("https")
+@pytest.mark.nightly_except("https")
 def test_files_pass_between_boto3_and_the_storage_command(port: Port, tmp_path: Path) -> None:
     s3, bucket = port.bucket("both")
     content = random.Random(1).randbytes(9 * MIB + 1)
@@ -202,7 +202,7 @@ def test_django_storages(port: Port, acl: str, tmp_path: Path) -> None:
     assert stored == ["media/export.bin", "static/css/site.css"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_aws_cli(port: Port, tmp_path: Path) -> None:
     def aws(*words: str | Path) -> str:
         return port.run(tmp_path, tool("aws"), "s3", *words)
@@ -226,7 +226,7 @@ def test_aws_cli(port: Port, tmp_path: Path) -> None:
     assert name not in aws("ls")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_rclone(port: Port, tmp_path: Path) -> None:
     def rclone(*words: str | Path) -> str:
         remote = {"TYPE": "s3", "PROVIDER": "Other", "ENV_AUTH": "true", "ENDPOINT": endpoint_of(port.node)}
@@ -249,7 +249,7 @@ def test_rclone(port: Port, tmp_path: Path) -> None:
     assert bucket.removeprefix("fc:") not in rclone("lsd", "fc:")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_restic(port: Port, tmp_path: Path) -> None:
     def restic(*words: str | Path) -> str:
         variables = {

@@ -148,7 +148,7 @@ def test_an_app_uses_its_bucket_with_unmodified_boto3(mesh: Cluster, tmp_path: P
     assert [each["key"] for each in second.client.get("/v1/buckets/uploads")["objects"]] == ["release", "web"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_workers_cron_jobs_and_exec_get_the_bucket_too(mesh: Cluster, tmp_path: Path) -> None:
     first = mesh.nodes[0]
     job = {"name": "tick", "schedule": "* * * * *", "command": "python app.py cron"}
@@ -163,7 +163,7 @@ def test_workers_cron_jobs_and_exec_get_the_bucket_too(mesh: Cluster, tmp_path: 
     first.client.delete("/v1/apps/jobs")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_apps_key_follows_its_releases_and_can_be_replaced(mesh: Cluster, tmp_path: Path) -> None:
     first, second = mesh.nodes
     manifest = write_app(tmp_path, "blog", bucket="blog-one")
@@ -194,7 +194,7 @@ def test_an_apps_key_follows_its_releases_and_can_be_replaced(mesh: Cluster, tmp
     assert [key for key in first.client.get("/v1/s3/keys")["keys"] if key["app"] == "blog"] == []
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_bucket_does_not_replace_an_apps_own_credentials(mesh: Cluster, tmp_path: Path) -> None:
     first = mesh.nodes[0]
     succeeds(first.run("secrets", "set", "AWS_ACCESS_KEY_ID", "--app", "mail", stdin="elsewhere"))
@@ -224,7 +224,7 @@ def test_a_token_gains_no_access_through_a_key_or_an_app(mesh: Cluster) -> None:
     assert holder("deploy", "data").post("/v1/apps/plan", request)["steps"][0]["text"] == "the bucket private"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_deploy_token_redeploys_an_app_only_with_the_bucket_that_it_has(mesh: Cluster, tmp_path: Path) -> None:
     first = mesh.nodes[0]
     remote = {"FREECLOUD_NODE": f"http://{first.addresses['http']}", "FREECLOUD_TOKEN": token_for(first, "deploy")}
@@ -235,7 +235,7 @@ def test_a_deploy_token_redeploys_an_app_only_with_the_bucket_that_it_has(mesh: 
     first.client.delete("/v1/apps/wiki")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_commands_print_what_a_client_needs_and_refuse_bad_input(mesh: Cluster) -> None:
     first, second = mesh.nodes
     printed = second.run("storage", "keys", "create", "--name", "laptop", "--read-only")
@@ -261,7 +261,7 @@ def test_the_commands_print_what_a_client_needs_and_refuse_bad_input(mesh: Clust
     assert first.client.get("/v1/buckets")["buckets"] == before
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_request_with_a_sampled_traceparent_has_a_span_without_names(mesh: Cluster) -> None:
     first, trace_id = mesh.nodes[0], secrets.token_hex(16)
     client = s3_client(first, create_key(first, "private-bucket"))
@@ -277,7 +277,7 @@ def test_a_request_with_a_sampled_traceparent_has_a_span_without_names(mesh: Clu
     assert "private" not in repr(span)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_another_machine_needs_tls_and_the_printed_certificate(tmp_path: Path) -> None:
     if missing := namespaces.missing():
         pytest.skip(missing)
@@ -299,7 +299,7 @@ def test_another_machine_needs_tls_and_the_printed_certificate(tmp_path: Path) -
             assert answer.readline().startswith(b"HTTP/1.1 403")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_keys_need_every_node_upgraded_and_survive_a_restart_and_a_node_removal(tmp_path: Path) -> None:
     with cluster(tmp_path / "mesh") as made:
         made.environment = older(tmp_path / "older", BEFORE_AUTOSCALING)
@@ -323,7 +323,7 @@ def test_keys_need_every_node_upgraded_and_survive_a_restart_and_a_node_removal(
             wait_until("it reads", lambda client=client: refusal(client.get_object, Bucket="kept", Key="a") == "")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_mesh_has_at_most_200_keys_of_users(tmp_path: Path) -> None:
     with cluster(tmp_path / "mesh") as made:
         node = made.add()

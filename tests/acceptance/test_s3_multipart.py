@@ -114,7 +114,7 @@ def collect(nodes: list[Daemon], client: Any) -> None:
     wait_until("the collectors have run", lambda: not any(path.exists() for path in garbage), limit_s=180)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.root
 def test_the_collector_and_the_loss_of_a_node_during_an_upload_lose_nothing(tmp_path: Path) -> None:
     if not can_mount(tmp_path / "disk"):

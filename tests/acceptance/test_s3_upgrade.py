@@ -16,7 +16,7 @@ from tests.e2e.groups import get, put
 from tests.e2e.s3 import create_key, endpoint_of, s3_client
 from tests.tools import homes, s3_homes
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 BUCKET = "files"
 NEW_COMMANDS = (

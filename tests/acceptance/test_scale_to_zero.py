@@ -109,7 +109,7 @@ def test_fifty_requests_cause_one_wake_and_the_app_returns_to_zero(pair: Cluster
     assert app.changes() == [(1, 0), (0, 1), (1, 0)]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_open_stream_keeps_the_app_awake(pair: Cluster) -> None:
     app = App("stream", pair.nodes[0]).deploy(ONE_REPLICA)
     app.wait_zero()
@@ -120,7 +120,7 @@ def test_an_open_stream_keeps_the_app_awake(pair: Cluster) -> None:
     app.wait_zero()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_requests_that_race_with_the_scale_down_succeed(pair: Cluster) -> None:
     app = App("race", pair.nodes[0]).deploy(ONE_REPLICA)
     for at, delay_s in enumerate((0.0, 0.0, 0.05, 0.2, 0.5, 1.0, 1.5, 2.0)):
@@ -130,7 +130,7 @@ def test_requests_that_race_with_the_scale_down_succeed(pair: Cluster) -> None:
         assert (status, seen.get("size")) == (200, 200_000 if at % 3 else 1), seen
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_app_that_fails_to_start_says_so(pair: Cluster) -> None:
     command = """sh -c 'test "$FREECLOUD_REPLICA" = broken-1 && exec python3 app.py'"""
     app = App("broken", pair.nodes[0]).deploy(ONE_REPLICA, command)
@@ -140,7 +140,7 @@ def test_an_app_that_fails_to_start_says_so(pair: Cluster) -> None:
     app.wait_zero()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_untrusted_gateway_wakes_an_app_and_keeps_its_own_replica_awake() -> None:
     with mesh_of(1) as mesh, socket.create_server(("127.0.0.1", 0)) as unused:
         port, gateway = unused.getsockname()[1], Daemon("gateway", mesh.folder / "gateway")
@@ -159,7 +159,7 @@ def test_an_untrusted_gateway_wakes_an_app_and_keeps_its_own_replica_awake() -> 
         app.wait_zero()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_wake_survives_the_leaders_death_and_fails_clearly_without_a_quorum() -> None:
     with mesh_of(3) as mesh:
         mesh.wait_voters()
@@ -201,7 +201,7 @@ class Load:
         return results
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_replica_that_is_scaled_away_finishes_slow_requests(pair: Cluster) -> None:
     app = App("slow", pair.nodes[0]).deploy("autoscale: {min: 1, max: 2, requests: 20, cooldown: 2s}")
     with closing(Load(app, pair.nodes)) as load:
@@ -215,7 +215,7 @@ def test_a_replica_that_is_scaled_away_finishes_slow_requests(pair: Cluster) -> 
     assert len({seen["node"] for _, seen in answers}) == 2
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(600)
 def test_no_request_fails_from_one_to_the_maximum_to_zero_with_the_leader_killed() -> None:
     with mesh_of(3) as mesh:

@@ -148,7 +148,7 @@ def test_every_feature_survives_a_rolling_upgrade_and_a_fault_in_its_tasks(mesh:
         check_features(mesh, remote)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_every_feature_keeps_its_data_if_all_nodes_are_upgraded_at_once(mesh: Cluster) -> None:
     mesh.environment = dict(NO_PROVIDERS)
     with s3_homes.remote_double() as remote:

@@ -8,7 +8,7 @@ from tests.e2e.ports import deploy_echo
 from tests.e2e.services import ask, deploy_client
 from tests.unit.scheduler_runtime.targets import require_own_network
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 
 def test_adopted_replicas_connect_again_and_open_connections_delay_no_stop(tmp_path):

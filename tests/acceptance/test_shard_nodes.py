@@ -88,7 +88,7 @@ def test_rows_drain_and_are_read_through_every_node_after_a_holder_is_killed(mes
     wait_until("a warning", lambda: warns(first, "SQL shards with too few reachable copies"))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(SOAK_S)
 def test_no_acknowledged_row_is_lost_whoever_is_killed_during_moves(mesh: Cluster) -> None:
     kills = sized(5, full=50)
@@ -98,7 +98,7 @@ def test_no_acknowledged_row_is_lost_whoever_is_killed_during_moves(mesh: Cluste
     assert outcome.during_moves > 0 and outcome.killed.total() == kills
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(SOAK_S)
 def test_six_nodes_store_half_each_and_a_seventh_takes_its_share(mesh: Cluster) -> None:
     nodes = mesh.start(6)
@@ -129,7 +129,7 @@ def test_six_nodes_store_half_each_and_a_seventh_takes_its_share(mesh: Cluster) 
     assert total(nodes[6]) == (30_000, 30_000 * 30_001 // 2)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(SOAK_S)
 def test_a_statement_fails_while_every_holder_of_its_shard_is_away(mesh: Cluster) -> None:
     nodes = mesh.start(6)
@@ -158,7 +158,7 @@ def test_a_statement_fails_while_every_holder_of_its_shard_is_away(mesh: Cluster
     assert total(asker) == TOTAL
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(SOAK_S)
 def test_writes_outlast_a_dead_holder_and_it_gets_its_shards_back(mesh: Cluster) -> None:
     """The rows are more than the buffer takes, so the leader has to drop the holder."""
@@ -179,7 +179,7 @@ def test_writes_outlast_a_dead_holder_and_it_gets_its_shards_back(mesh: Cluster)
     assert total(nodes[2]) == (last, last * (last + 1) // 2)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(SOAK_S)
 def test_shards_follow_growth_restarts_a_lost_file_and_a_removal(mesh: Cluster) -> None:
     configure(mesh, 4, sql_idle_s=3)
@@ -212,7 +212,7 @@ def test_shards_follow_growth_restarts_a_lost_file_and_a_removal(mesh: Cluster) 
     assert total(nodes[1]) == TOTAL
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(SOAK_S)
 def test_the_survivor_of_a_lost_majority_recovers_all_rows(mesh: Cluster) -> None:
     nodes = mesh.start(3)
@@ -233,7 +233,7 @@ def test_the_survivor_of_a_lost_majority_recovers_all_rows(mesh: Cluster) -> Non
     assert [total(node) for node in nodes] == [(ROWS + 1, TOTAL[1])] * 3
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(SOAK_S)
 def test_the_last_copy_of_a_shard_outlives_a_reset_of_its_nodes_raft_state(mesh: Cluster) -> None:
     first, _, holder = nodes = mesh.start(3)

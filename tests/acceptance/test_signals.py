@@ -67,7 +67,7 @@ def test_a_node_whose_terminal_ends_it_says_goodbye(node: Daemon, sent: signal.S
     assert (running.returncode, "Traceback" in said) == (0, False), said
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_what_a_node_was_told_to_ignore_it_ignores(node: Daemon) -> None:
     """By nohup, or by a shell that has what it runs in the background ignore Ctrl-C."""
     node.prefix = ("sh", "-c", 'trap "" HUP INT; exec "$@"', "sh")

@@ -117,7 +117,7 @@ def test_an_idle_node_gets_no_byte_and_one_visitor_wakes_it() -> None:
         assert world.shown()["traffic"]["sent_bytes"] > 10_000, "it reports its traffic before it sleeps"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_visitor_reaches_a_laptop_behind_nat_through_its_keeper() -> None:
     with world_of("cone", idle_s=5) as world:
         first, render = world.first, world.render
@@ -141,7 +141,7 @@ def test_a_visitor_reaches_a_laptop_behind_nat_through_its_keeper() -> None:
         assert "of the workspace's 750 free hours" in ok(first, "nodes", "show", "box")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_each_demand_wakes_it_and_a_restart_does_not() -> None:
     with world_of("cone") as world:
         world.add_by_hand()
@@ -178,7 +178,7 @@ def test_each_demand_wakes_it_and_a_restart_does_not() -> None:
         assert "does not sleep" in first.run("nodes", "wake", "first").err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_node_that_does_not_wake_loses_its_replicas_and_is_left_alone() -> None:
     with world_of("cone", wake_s=15) as world:
         world.add_by_hand()
@@ -203,7 +203,7 @@ def test_a_node_that_does_not_wake_loses_its_replicas_and_is_left_alone() -> Non
         wait_until("it is back in service", lambda: not world.shown()["out"])
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_two_homes_meet_through_a_gateway_that_sleeps() -> None:
     with world_of("symmetric", idle_s=20) as world:
         world.add_by_hand()

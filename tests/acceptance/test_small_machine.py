@@ -85,7 +85,7 @@ def test_an_update_that_does_not_fit_takes_the_old_replicas_place_and_gives_it_b
     assert [each["release"] for each in replicas(node).values()] == [2]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_many_idle_apps_run_together_and_each_can_be_updated(node, tmp_path):
     apps, count = [f"app{number}" for number in range(sized(9, full=20))], sized(3, full=10)
     service = {"image": "box:1", "command": ["sh", "-c", SERVE]}
@@ -101,7 +101,7 @@ def test_many_idle_apps_run_together_and_each_can_be_updated(node, tmp_path):
     assert found == [(2, "healthy")] * (len(apps) + count)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("hog", HOGS)
 def test_an_app_that_takes_all_memory_harms_no_other(node, tmp_path, hog):
     worked(deploy(node, tmp_path / "web"))

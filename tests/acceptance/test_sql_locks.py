@@ -55,7 +55,7 @@ def waiting(node: Daemon, text: str) -> Future[str]:
     return answer
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @needs_programs
 def test_pgbench_through_all_nodes_at_once_has_no_failure(mesh: Cluster) -> None:
     open_branches(mesh.nodes[0])

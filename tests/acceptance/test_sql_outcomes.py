@@ -76,7 +76,7 @@ def test_no_insert_is_lost_whoever_dies_while_permits_are_out_and_commits_deferr
     assert [mistake for each in inserters for mistake in each.wrong(rows)] == []
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_what_is_under_way_when_the_majority_falls_silent_is_told_08007(mesh: Cluster) -> None:
     """It takes `COMMIT_S`: for so long the node tries to learn the outcome."""
     leader, *others = leader_first(mesh)

@@ -107,7 +107,7 @@ def value(client: Connection, text: str) -> int | str:
 # --- 11: small. It comes first, for it is about nodes that have had no load -------------------------------------------
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_idle_node_with_a_thousand_tables_weighs_less_than_60_mb(mesh: Cluster) -> None:
     make_tables(mesh.nodes[0])
     wait_until("the daemons are alone", lambda: all(len(parts_of(node)) == 1 for node in mesh.nodes))
@@ -322,7 +322,7 @@ def test_a_name_that_is_nobodys_has_one_salt_at_all_nodes_as_a_role_has(mesh: Cl
     assert len({salt_told(node, role) for node in mesh.nodes for role in ("one", "another")}) == 2
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_and_keeps_it_when_the_keys_of_the_mesh_change() -> None:
     with scratch() as folder, cluster(folder) as mesh:
         stays, goes = mesh.start(2)
@@ -349,7 +349,7 @@ def test_a_role_has_what_it_is_granted_by_wire_api_and_command(mesh: Cluster, cl
     assert refused.status != 0 and "permission denied" in refused.err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("level", ["strong", "local"])
 def test_the_last_of_a_stream_of_inserts_is_seen_by_the_next_query(mesh: Cluster, level: str) -> None:
     """A stream outlasts the leader's lease, so that commits are deferred (docs/design/sql.md)."""

@@ -109,7 +109,7 @@ def busy_cores() -> Iterator[None]:
         yield
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(3600)
 def test_mixed_statements_never_fail_on_a_busy_machine(tmp_path: Path) -> None:
     rounds = STATEMENTS // ROUND

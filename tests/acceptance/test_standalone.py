@@ -118,9 +118,9 @@ def index_key(service: Any) -> str:
     "serve",
     [
         other_mesh,
-        pytest.param(garage, marks=[needs_garage, pytest.mark.soak]),
-        pytest.param(SupabaseDouble, marks=pytest.mark.soak),
-        pytest.param(public_supabase, marks=pytest.mark.soak),
+        pytest.param(garage, marks=[needs_garage, pytest.mark.nightly]),
+        pytest.param(SupabaseDouble, marks=pytest.mark.nightly),
+        pytest.param(public_supabase, marks=pytest.mark.nightly),
     ],
     ids=["s3-port", "garage", "supabase", "public-supabase"],
 )
@@ -150,7 +150,7 @@ def test_a_wiped_node_serves_its_app_without_a_trusted_node_and_without_building
         wait_until("only the index is left", lambda: len(objects_in(service)) == 1)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_new_release_replaces_the_old_one_and_a_link_wins_over_an_older_bucket() -> None:
     with S3Double() as service, world_with(service) as world:
         laptop, box = world.laptop, world.box
@@ -183,7 +183,7 @@ def _is_reader(pid: int) -> bool:
     return b"daemon.edge.standalone.child" in Path(f"/proc/{pid}/cmdline").read_bytes()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_damaged_objects_are_refused_and_replaced() -> None:
     with S3Double() as service, world_with(service) as world:
         laptop, box = world.laptop, world.box
@@ -212,7 +212,7 @@ def test_damaged_objects_are_refused_and_replaced() -> None:
         assert world.page()["stamp"] == stamp
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_with_the_bucket_down_the_node_uses_its_link_and_the_mesh_says_so() -> None:
     with S3Double() as service, world_with(service) as world:
         laptop, box = world.laptop, world.box
@@ -239,7 +239,7 @@ def test_with_the_bucket_down_the_node_uses_its_link_and_the_mesh_says_so() -> N
         assert world.page()["text"] == FIRST
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_cap_counts_and_removing_the_node_deletes_its_objects() -> None:
     with S3Double() as service, world_with(service) as world:
         laptop = world.laptop
@@ -254,7 +254,7 @@ def test_the_cap_counts_and_removing_the_node_deletes_its_objects() -> None:
         wait_until("the objects are deleted", lambda: not service.objects and not world.warnings())
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_another_keeper_continues_and_an_unlisted_one_is_reported() -> None:
     with S3Double() as service, world_with(service, nodes=3) as world:
         first, second, _ = world.mesh.nodes
@@ -285,7 +285,7 @@ def test_another_keeper_continues_and_an_unlisted_one_is_reported() -> None:
         assert world.page("/", host="guests.example")["stamp"] == stamp
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_command_refuses_what_the_container_must_not_get_or_cannot_use() -> None:
     with S3Double() as service, new_mesh() as mesh:
         (laptop,) = mesh.start(1)
@@ -319,7 +319,7 @@ def test_the_command_refuses_what_the_container_must_not_get_or_cannot_use() -> 
         assert not service.objects
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.skipif(not shutil.which("nginx"), reason="nginx is not installed")
 def test_the_command_sets_the_variable_at_the_provider_and_refresh_keeps_it() -> None:
     with S3Double() as service, new_world() as world:
@@ -341,7 +341,7 @@ def test_the_command_sets_the_variable_at_the_provider_and_refresh_keeps_it() ->
         world.wait_alive("render")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.skipif(not shutil.which("nginx"), reason="nginx is not installed")
 def test_a_deploy_reaches_a_sleeping_node_and_a_visitor_wakes_it_without_the_laptop() -> None:
     with S3Double() as service, new_mesh() as mesh, cloud(mesh.folder) as made:

@@ -11,7 +11,7 @@ from tests.acceptance.test_hosted import state_of
 from tests.e2e.cluster import wait_until
 from tests.e2e.free_hosting import FREE_CPUS, SLOW_S, free_hosting, missing
 
-pytestmark = [pytest.mark.soak, pytest.mark.skipif(bool(missing()), reason=missing())]
+pytestmark = [pytest.mark.nightly, pytest.mark.skipif(bool(missing()), reason=missing())]
 
 
 @pytest.mark.deadline(SLOW_S)

@@ -18,7 +18,7 @@ cron: [{name: long, schedule: "* * * * *", command: sleep 500}]
 """
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_stop_ends_cron_runs_and_survives_a_restart_and_a_restore(tmp_path: Path) -> None:
     (tmp_path / "web").mkdir()
     (tmp_path / "web" / "app.py").write_text(PROGRAM)

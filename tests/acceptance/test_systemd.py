@@ -12,7 +12,7 @@ import pytest
 from tests.e2e.vm import USER, Machine, machine
 from tests.tools.schema_check import misfits_printed
 
-pytestmark = [pytest.mark.soak, pytest.mark.deadline(1800)]
+pytestmark = [pytest.mark.nightly, pytest.mark.deadline(1800)]
 
 WEB = """\
 import os, signal, socket, sys, time, uuid

@@ -188,7 +188,7 @@ def test_names_are_unique_the_number_is_bounded_and_changes_need_the_admin_scope
         assert not hook.alerts(code="test")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_replaced_token_takes_over_the_queue(mesh: Cluster) -> None:
     node = mesh.nodes[0]
     with LineCounter() as influx:
@@ -203,7 +203,7 @@ def test_a_replaced_token_takes_over_the_queue(mesh: Cluster) -> None:
         assert any(int(line.split()[-1]) == started for line in influx.lines)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_terminal_is_asked_for_the_token_without_echo(mesh: Cluster) -> None:
     with LineCounter() as influx:
         words = ("telemetry", "add", "influx", "--url", influx.write_url, "--with-token")
@@ -211,7 +211,7 @@ def test_a_terminal_is_asked_for_the_token_without_echo(mesh: Cluster) -> None:
     assert shown.status == 0 and "added influx" in shown.raw and TOKEN not in shown.raw
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_destinations_survive_key_rotation_and_a_restart_and_reach_a_new_node(own_mesh: Cluster) -> None:
     (node,) = own_mesh.start(1)
 
@@ -232,7 +232,7 @@ def test_destinations_survive_key_rotation_and_a_restart_and_reach_a_new_node(ow
         wait_for_all(node, 2, "both members send", lambda row: row["sent"])
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_apps_are_served_while_every_signal_fails_and_the_queues_are_flushed_at_shutdown(own_mesh: Cluster) -> None:
     (node,) = own_mesh.start(1)
     (source := own_mesh.folder / "web").mkdir()
@@ -253,7 +253,7 @@ def test_apps_are_served_while_every_signal_fails_and_the_queues_are_flushed_at_
     assert sum('"GET / HTTP/1.1" 200' in line.text for line in collector.logs) >= 50
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_process_uses_the_proxy_and_the_certificate_authority_of_its_node(own_mesh: Cluster) -> None:
     authority = Authority(own_mesh.folder)
     issued, context = authority.issue("influx", "127.0.0.1"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

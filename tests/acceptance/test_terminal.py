@@ -132,7 +132,9 @@ def use_s3(node: Daemon, stack: ExitStack) -> None:
     wait_until("the remote is idle", lambda: node.client.get("/v1/remotes")["remotes"][0]["state"] == "ok")
 
 
-@pytest.mark.soak_except("^status", "^nodes list", "^apps show", "^db shards", "^secrets", "^storage remote", "^alerts")
+@pytest.mark.nightly_except(
+    "^status", "^nodes list", "^apps show", "^db shards", "^secrets", "^storage remote", "^alerts"
+)
 @pytest.mark.parametrize("words", SHOWING, ids=" ".join)
 def test_on_a_terminal_of_60_columns_nothing_is_wider_and_nothing_is_cut(words: list[str], node: Daemon) -> None:
     for _ in range(ATTEMPTS):
@@ -230,7 +232,7 @@ def test_a_deploy_into_a_pipe_rewrites_no_line(node: Daemon) -> None:
     assert "\r\x1b[K" in shown.raw, "a terminal is shown one line that is rewritten"
 
 
-@pytest.mark.soak_except("^status", "^events", "logs", "help")
+@pytest.mark.nightly_except("^status", "^events", "logs", "help")
 @pytest.mark.parametrize("words", [*SHOWING, ["--help"], ["deploy", "--help"], ["completion"]], ids=" ".join)
 def test_a_reader_that_has_enough_ends_it_quietly(words: list[str], node: Daemon) -> None:
     line = f"{COMMAND} {' '.join(words)} | head -n 1; exit ${{PIPESTATUS[0]}}"

@@ -121,7 +121,7 @@ def restart_apps(node: Daemon) -> None:
         run(node, "apps", "restart", app)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_rolling_upgrade_keeps_data_limits_and_urls(mesh: Cluster, tmp_path: Path) -> None:
     use_released_version(mesh, tmp_path, THIRD_RELEASE)
     mesh.environment |= environment()

@@ -27,7 +27,7 @@ def new_token(node: Daemon, life: str) -> str:
     return done.out.strip()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.skipif(faketime() is None, reason="faketime is not installed (tests/system-packages.sh)")
 def test_a_token_lives_as_long_as_was_said_wherever_it_is_made_and_asked_for(tmp_path: Path) -> None:
     with cluster(tmp_path / "mesh") as mesh:

@@ -152,7 +152,7 @@ def test_one_trace_connects_the_ingress_the_app_sql_and_files(mesh: Mesh) -> Non
     assert "private" not in repr(spans).lower()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_share_link_is_traced_only_with_its_proof(mesh: Mesh, monkeypatch: pytest.MonkeyPatch) -> None:
     client, trace_id = mesh.front.client, secrets.token_hex(16)
     client.call("PUT", "/v1/buckets/private-links")

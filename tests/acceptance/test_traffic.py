@@ -14,7 +14,7 @@ from tests.acceptance.test_remotes import chunks_on
 from tests.e2e.cluster import wait_until
 from tests.e2e.internet import Node, missing
 
-pytestmark = [pytest.mark.skipif(bool(missing()), reason=missing()), pytest.mark.soak]
+pytestmark = [pytest.mark.skipif(bool(missing()), reason=missing()), pytest.mark.nightly]
 
 FILE_BYTES = 900_000
 

@@ -132,7 +132,7 @@ def test_it_gives_back_what_all_others_have_lost_and_can_read_nothing_of_it(mesh
     assert b"".join(first.client.content("GET", path)) == content
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_one_that_keeps_nothing_and_says_it_does_is_found_and_given_nothing_more(mesh: Cluster, tmp_path: Path) -> None:
     first = start_eager(mesh)
     guest = add_guest(mesh)
@@ -148,7 +148,7 @@ def test_one_that_keeps_nothing_and_says_it_does_is_found_and_given_nothing_more
     assert first.client.get("/v1/files")["on_guests"] == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_who_listens_on_the_wire_to_it_hears_nothing(mesh: Cluster, tmp_path: Path) -> None:
     first = start_eager(mesh)
     path = f"/v1/buckets/{WORDS['bucket']}/{WORDS['key']}"
@@ -172,7 +172,7 @@ def test_who_listens_on_the_wire_to_it_hears_nothing(mesh: Cluster, tmp_path: Pa
     assert not any(found_in(flow, WORDS) for flow in sealed)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("way", [["drain", "guest", "--wait"], ["remove", "guest"]], ids=["drain", "remove"])
 def test_what_it_alone_has_is_brought_back_before_it_goes(mesh: Cluster, tmp_path: Path, way: list[str]) -> None:
     first, content = start_eager(mesh), os.urandom(3 << 20)

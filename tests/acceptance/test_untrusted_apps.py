@@ -112,7 +112,7 @@ def test_an_app_is_built_served_inspected_and_moved(mesh: Cluster) -> None:
     wait_until("its replicas have stopped", lambda: far.status()["apps"]["replicas"] == 0)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_node_whose_version_has_no_autoscaling_runs_an_autoscaled_app(mesh: Cluster, tmp_path: Path) -> None:
     """An untrusted node does not hold back the mesh's feature level, so it may stay on its version for long."""
     try:
@@ -129,7 +129,7 @@ def test_a_node_whose_version_has_no_autoscaling_runs_an_autoscaled_app(mesh: Cl
     assert answer(first).startswith("far ")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_replicas_outlast_the_trusted_nodes_and_move_when_their_node_stays_away(mesh: Cluster) -> None:
     first, second = mesh.start(2)
     far = add_untrusted(mesh)
@@ -155,7 +155,7 @@ def test_replicas_outlast_the_trusted_nodes_and_move_when_their_node_stays_away(
     wait_until("it runs nothing", lambda: far.status()["apps"]["replicas"] == 0)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_failure_is_diagnosed_and_a_removed_node_stops_its_replicas(mesh: Cluster) -> None:
     (first,) = mesh.start(1)
     far = add_untrusted(mesh, "--unsandboxed", FREECLOUD_SANDBOX="none")
@@ -169,7 +169,7 @@ def test_a_failure_is_diagnosed_and_a_removed_node_stops_its_replicas(mesh: Clus
     assert not [path for path in (far.home / "apps").iterdir() if path.name.startswith("web")]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_live_logs_and_a_terminal_session_carry_only_harmless_text(mesh: Cluster) -> None:
     (first,) = mesh.start(1)
     add_untrusted(mesh)
@@ -184,7 +184,7 @@ def test_live_logs_and_a_terminal_session_carry_only_harmless_text(mesh: Cluster
     assert (shown.status, "\x1b[31mred!" in shown.raw) == (0, True), shown
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.skipif(bool(missing()), reason=missing())
 def test_a_leader_without_a_direct_link_places_serves_and_shows_logs(mesh: Cluster) -> None:
     with internet(mesh.folder) as net:
@@ -207,7 +207,7 @@ def start_hosted(mesh: Cluster, variables: dict[str, str]) -> Daemon:
     return node
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_guestbook_keeps_its_rows_when_its_hosted_node_is_wiped(mesh: Cluster, uplink: None) -> None:
     (first,) = mesh.start(1)
     with socket.create_server(("127.0.0.1", 0)) as free:

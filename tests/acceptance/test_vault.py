@@ -45,7 +45,7 @@ def test_a_vault_is_created_unlocked_shared_and_locked(mesh):
     assert (name, kind, *rest) == ("render", "token", "due", "(manual)", "n1")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_commands_without_a_terminal_say_what_they_need(mesh):
     (node,) = mesh.nodes
     assert "no vault" in vault(node, "list").err
@@ -66,7 +66,7 @@ def test_commands_without_a_terminal_say_what_they_need(mesh):
     assert vault(node, "init", "--json", passphrase=PASSPHRASE).json["entries"] == []
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_terminal_hides_the_passphrase_and_confirms_a_reset(mesh):
     (node,) = mesh.nodes
     vault(node, "init", passphrase=PASSPHRASE)
@@ -79,7 +79,7 @@ def test_a_terminal_hides_the_passphrase_and_confirms_a_reset(mesh):
     assert open_unlocked(node.client) is None
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_restart_locks_and_a_remote_token_gets_no_key(mesh):
     (node,) = mesh.nodes
     vault(node, "unlock", passphrase=PASSPHRASE)
@@ -94,7 +94,7 @@ def test_a_restart_locks_and_a_remote_token_gets_no_key(mesh):
     assert open_with_passphrase(node.client, PASSPHRASE).read("render").credential == CREDENTIAL
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_two_nodes_create_one_vault_and_removing_a_keeper_makes_rotation_due(mesh):
     mesh.add()
     first, second = mesh.nodes

@@ -79,7 +79,7 @@ def test_a_recovery_continues_from_the_snapshot_and_the_old_node_keeps_its_folde
     wait_until("the folder is deleted", lambda: not (old.home / "volumes" / APP).exists())
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(3000)
 @pytest.mark.parametrize(("blow", "stays_down"), [("destroy", False), ("destroy", True), ("kill_daemon", False)])
 def test_a_kill_at_each_step_of_a_move_loses_nothing_and_leaves_one_writer(mesh, blow, stays_down):
@@ -115,7 +115,7 @@ def test_a_kill_at_each_step_of_a_move_loses_nothing_and_leaves_one_writer(mesh,
     wait_until("one folder is left", lambda: len(list(mesh.folder.glob(f"n*/volumes/{APP}/data.*"))) == 1)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_fifty_snapshots_of_a_busy_database_are_sound(mesh):
     (node,) = mesh.start(1)
     deploy(node, mesh.folder, APP)
@@ -132,7 +132,7 @@ def test_fifty_snapshots_of_a_busy_database_are_sound(mesh):
     assert not [line for line in run(node, "events").out.splitlines() if "failed" in line]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_failover_replaces_a_dead_node_and_a_drain_moves_the_volume(mesh):
     deploy(mesh.start(3)[0], mesh.folder, APP, "failover: 30s")
     first = holder(mesh, mesh.nodes[0])
@@ -153,7 +153,7 @@ def test_a_failover_replaces_a_dead_node_and_a_drain_moves_the_volume(mesh):
         writer.check(first)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_missing_folder_is_an_error_that_a_restore_cures(mesh):
     (node,) = mesh.start(1)
     deploy(node, mesh.folder, APP)
@@ -171,7 +171,7 @@ def test_a_missing_folder_is_an_error_that_a_restore_cures(mesh):
     assert ask(node, APP, "/notes") == [1]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_volume_that_fills_the_disk_stops_its_app_and_loses_nothing(tmp_path):
     if not can_mount(tmp_path):
         pytest.skip("needs root, to mount a small file system")
@@ -190,7 +190,7 @@ def test_a_volume_that_fills_the_disk_stops_its_app_and_loses_nothing(tmp_path):
         assert ask(node, APP, "/notes") == [1]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_another_app_cannot_read_a_volume_or_its_mirror(mesh):
     (node,) = mesh.start(1)
     for name in (APP, "other"):
@@ -204,7 +204,7 @@ def test_another_app_cannot_read_a_volume_or_its_mirror(mesh):
     assert run(node, "apps", "exec", APP, "-n", "--", "head", "-c6", "data/notes.db").out.strip() == "SQLite"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_file_saved_by_renaming_is_kept_and_a_damaged_volume_can_be_restored(mesh):
     (node,) = mesh.start(1)
     (source := mesh.folder / "source").mkdir()
@@ -225,7 +225,7 @@ def test_a_file_saved_by_renaming_is_kept_and_a_damaged_volume_can_be_restored(m
     assert len(listed(node)["set_aside"]) == len(list(node.home.glob(f"volumes/{APP}/data.*/locked"))) == 1
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_deploy_with_a_release_command_and_a_new_volume_waits_for_a_move(mesh):
     node = mesh.start(3)[0]
     deploy(node, mesh.folder, APP, "snapshots: off")

@@ -15,7 +15,7 @@ from tests.e2e.volume_commands import run_volumes
 from tests.tools.restic import require_restic
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(600)
 def test_down_saves_the_volume_and_a_recovery_continues_from_there(tmp_path):
     require_restic()
@@ -56,7 +56,7 @@ def test_down_saves_the_volume_and_a_recovery_continues_from_there(tmp_path):
         assert notes("/notes") == [7]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(600)
 def test_an_operation_continues_when_its_caller_hangs_up_but_half_an_upload_changes_nothing(tmp_path):
     require_restic()

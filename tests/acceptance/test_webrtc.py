@@ -138,7 +138,7 @@ def test_two_cone_nats_go_direct_and_outlive_their_relay(net: Internet) -> None:
         assert "Traceback" not in Home(node.home).daemon_log.read_text()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_without_a_stun_server_a_lan_goes_direct_and_nothing_else_is_contacted(net: Internet) -> None:
     start_hub(net, gateway=True)
     home = net.machine("cone")
@@ -150,7 +150,7 @@ def test_without_a_stun_server_a_lan_goes_direct_and_nothing_else_is_contacted(n
         assert counted == {"names": 0, "stun_server": 0, "stun_elsewhere": 0}
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_mesh_without_a_gateway_or_stun_server_does_not_try(net: Internet) -> None:
     start_hub(net)
     a, b = join(net, net.machine("cone"), "a"), join(net, net.machine("cone"), "b")
@@ -161,7 +161,7 @@ def test_a_mesh_without_a_gateway_or_stun_server_does_not_try(net: Internet) -> 
         assert not any(packets(node).values())
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_symmetric_nat_stays_on_the_relay_and_the_children_end(net: Internet) -> None:
     _, a, b = two_homes(net, "symmetric")
     wait_for_reason(a, "b", "the NAT in front of b uses random ports")
@@ -170,7 +170,7 @@ def test_a_symmetric_nat_stays_on_the_relay_and_the_children_end(net: Internet) 
     wait_until("both children have ended", lambda: not children(a) + children(b), limit_s=4 * WAIT_S)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_without_udp_no_child_is_started(net: Internet) -> None:
     start_hub(net)
     blocked = net.machine("symmetric")
@@ -180,7 +180,7 @@ def test_without_udp_no_child_is_started(net: Internet) -> None:
     assert not children(a) + children(b)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_node_with_webrtc_turned_off_stays_on_the_relay(net: Internet) -> None:
     start_hub(net)
     a = join(net, net.machine("cone"), "a", "--stun", net.stun)
@@ -217,7 +217,7 @@ def wait_for_writes(acknowledged: dict[str, bytes]) -> None:
     wait_until("more writes are acknowledged", lambda: len(acknowledged) >= before + 5)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("fault", ["child", "udp"])
 def test_the_relay_takes_over_and_nothing_is_lost(net: Internet, fault: str) -> None:
     _, a, b = two_homes(net)
@@ -241,7 +241,7 @@ def test_the_relay_takes_over_and_nothing_is_lost(net: Internet, fault: str) -> 
         assert "down" not in [event["kind"] for event in node.run("nodes", "why", peer, "--json").json["history"]]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("delay_ms", [0, 100])
 def test_a_large_upload_causes_no_election_and_no_suspicion(net: Internet, delay_ms: int) -> None:
     hub, a, b = two_homes(net, delay_ms=delay_ms)
@@ -261,7 +261,7 @@ def test_a_large_upload_causes_no_election_and_no_suspicion(net: Internet, delay
     assert get(b, "a") == content
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL], ids=lambda number: number.name)
 def test_the_child_ends_with_its_daemon_and_a_restart_goes_direct_again(net: Internet, number: signal.Signals) -> None:
     _, a, b = two_homes(net)

@@ -139,7 +139,7 @@ def test_a_laptop_joins_through_a_proxy_and_the_edge_sees_only_ciphertext(net: I
     assert PASSWORD not in done.out + done.err + Home(laptop.home).daemon_log.read_text()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_join_names_the_proxy_or_edge_and_its_fault(net: Internet) -> None:
     server, office = net.machine("open"), net.machine("proxy-only", login=("me", PASSWORD))
     host = server.site.public_address
@@ -178,7 +178,7 @@ def test_join_names_the_proxy_or_edge_and_its_fault(net: Internet) -> None:
     assert "if this network needs a proxy, set HTTPS_PROXY" in refusal(clerk, f"https://{host}", NO_PROXY=host)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_join_waits_for_a_gateway_that_starts_late_and_a_restart_needs_no_token(net: Internet) -> None:
     server = net.machine("open")
     url = net.edge(server).url
@@ -202,7 +202,7 @@ def test_a_join_waits_for_a_gateway_that_starts_late_and_a_restart_needs_no_toke
     wait_until("both see both", lambda: Cluster.alive(gateway) == Cluster.alive(laptop) == 2)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_second_home_joins_through_an_untrusted_gateway(net: Internet) -> None:
     first = net.node(net.machine("cone"), "first")
     assert first.up().status == 0

@@ -691,7 +691,7 @@ def test_a_removed_node_stops_says_why_and_stays_out() -> None:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_who_was_removed_while_it_was_away_hears_of_it_from_any_member_and_remembers_it() -> None:
     folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
     made = Cluster(folder)

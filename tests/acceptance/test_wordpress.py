@@ -19,7 +19,7 @@ from tests.e2e.apart import is_apart
 from tests.e2e.cluster import cluster, wait_until
 from tests.tools.restic import require_restic
 
-pytestmark = [pytest.mark.soak, pytest.mark.deadline(3600)]
+pytestmark = [pytest.mark.nightly, pytest.mark.deadline(3600)]
 
 COMPOSE = """\
 services:

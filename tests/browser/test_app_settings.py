@@ -124,7 +124,7 @@ def test_a_read_only_sign_in_changes_no_setting_and_opens_no_terminal(browser, n
             assert json.loads(answer)["problem"]["code"] == code
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_token_for_one_app_is_created_on_the_page(page, node):
     visit(page, "/credentials")
     page.get_by_role("button", name="Create token").first.click()
@@ -136,7 +136,7 @@ def test_a_token_for_one_app_is_created_on_the_page(page, node):
     assert [each["name"] for each in node.client.get("/v1/tokens")["tokens"] if each.get("app")] == ["tuned-ci"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_failed_release_keeps_the_changes_for_correction(page, node):
     dialog = page.get_by_role("dialog")
     visit(page, "/apps/tuned/settings")
@@ -167,7 +167,7 @@ def test_a_failed_release_keeps_the_changes_for_correction(page, node):
     assert "autoscale.max" not in settings(node) and request(node, "tuned") == 200
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_stopping_ends_the_terminal_and_starting_brings_the_app_back(page, node):
     visit(page, "/apps/tuned")
     open_terminal(page)

@@ -143,7 +143,7 @@ def test_an_autoscaled_app_shows_why_it_is_idle_and_cannot_be_scaled_by_hand(pag
     node.client.delete("/v1/apps/quiet")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_service_shows_its_connections_and_its_volume_is_saved_and_restored(page, mesh, tmp_path):
     node = mesh.nodes[0]
     with socket.create_server(("127.0.0.1", 0)) as free:
@@ -209,7 +209,7 @@ def test_logs_are_followed_filtered_and_downloaded(page, shop):
     assert re.fullmatch(rf"\S+Z shop-\d+ {re.escape(MARKUP)}\n", download.value.path().read_text())
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_paused_log_stays_still_while_its_lines_are_evicted(page, mesh, tmp_path):
     node = mesh.nodes[0]
     deploy(node, tmp_path, "chatty")
@@ -252,7 +252,7 @@ def test_a_paused_log_stays_still_while_its_lines_are_evicted(page, mesh, tmp_pa
     node.client.delete("/v1/apps/chatty")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_app_is_restarted_rolled_back_and_removed(page, mesh, tmp_path):
     node = mesh.nodes[0]
     deploy(node, tmp_path, "blog")
@@ -295,7 +295,7 @@ def test_an_app_is_restarted_rolled_back_and_removed(page, mesh, tmp_path):
     check_screen(page, "app-missing")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_domain_is_added_and_removed(page, shop):
     visit(page, "/apps/shop/domains")
     button(page, "Add domain").click()
@@ -315,7 +315,7 @@ def test_a_domain_is_added_and_removed(page, shop):
     assert shop.client.get("/v1/domains?app=shop")["domains"] == []
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_replicas_are_listed_with_their_placement_and_failed_requests(page, shop):
     visit(page, "/apps")
     expect(page.get_by_role("table", name="Apps")).to_contain_text("shop.localhost")
@@ -333,7 +333,7 @@ def test_replicas_are_listed_with_their_placement_and_failed_requests(page, shop
     check_screen(page, "app-scale")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_read_only_sign_in_sees_the_app_with_disabled_controls(browser, shop):
     with new_page(browser) as page:
         sign_in(page, shop, "--scope", "read")
@@ -350,7 +350,7 @@ def test_a_read_only_sign_in_sees_the_app_with_disabled_controls(browser, shop):
         expect(page.get_by_role("log")).to_contain_text("started")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_charts_and_logs_continue_after_a_failover(blank_page, own_mesh, tmp_path):
     page = blank_page
     nodes = own_mesh.start(3)
@@ -381,7 +381,7 @@ def test_charts_and_logs_continue_after_a_failover(blank_page, own_mesh, tmp_pat
     check_screen(charts, "app-metrics-failover")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_failed_release_and_a_failed_certificate_are_explained(blank_page, own_mesh, tmp_path):
     page = blank_page
     with socket.socket() as authority:

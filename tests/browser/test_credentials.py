@@ -77,7 +77,7 @@ def test_a_secret_is_set_and_its_value_is_nowhere_in_the_page(page, mesh):
     assert "PAGE_SECRET" not in str(mesh.nodes[0].client.get("/v1/secrets"))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_token_dialogs_are_accessible(page):
     dialog = _create_token(page, "nightly backup")
     check_screen(page, "credentials-create-token")
@@ -90,7 +90,7 @@ def test_the_token_dialogs_are_accessible(page):
     check_screen(page, "credentials-revoke-token")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_revoking_a_sign_in_signs_that_browser_out(page, browser, mesh):
     with new_page(browser) as other:
         sign_in(other, mesh.nodes[0], "--scope", "deploy")
@@ -108,7 +108,7 @@ def test_revoking_a_sign_in_signs_that_browser_out(page, browser, mesh):
     expect(page.locator("[data-connection]")).to_have_count(0)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_app_gets_its_secret_after_a_restart(page, mesh):
     node = mesh.nodes[0]
     done = node.run("deploy", str(ROOT / "examples" / "whereami"), "--name", "keeper")

@@ -193,7 +193,7 @@ def test_a_read_only_sign_in_gets_no_action_on_files(blank_page, mesh):
     expect(page.get_by_role("main")).not_to_contain_text("private.txt")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_long_lists_of_versions_and_deleted_files_come_in_pages(page, mesh):
     node, dialog = mesh.nodes[0], page.get_by_role("dialog")
     _bucket(node, "long-history", {f"gone/{number:03}": "x" for number in range(105)}, versioning=True)
@@ -217,7 +217,7 @@ def test_long_lists_of_versions_and_deleted_files_come_in_pages(page, mesh):
     expect(rows).to_have_count(105)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_screens_are_accessible(page, mesh):
     node, dialog = mesh.nodes[0], page.get_by_role("dialog")
     files = {"logo.svg": SVG, "notes.md": "draft", "old/notes.md": "taken", "old/report.pdf": "x"}

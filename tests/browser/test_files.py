@@ -90,7 +90,7 @@ def test_a_file_with_an_awkward_name_is_uploaded_downloaded_shared_and_deleted(p
     assert list(_objects(node, "awkward")) == ["empty ü+%41.txt"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_keys_that_look_like_paths_address_their_own_objects(page, mesh):
     node = mesh.nodes[0]
     _open_bucket(page, node, "paths")
@@ -123,7 +123,7 @@ def test_keys_that_look_like_paths_address_their_own_objects(page, mesh):
     assert set(_objects(node, "paths")) == {"x", "..", "/y", "a%2Fb #?+/y"}
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_folders_are_uploaded_by_chooser_and_by_drop_and_listed_in_pages(page, mesh, tmp_path):
     node = mesh.nodes[0]
     _open_bucket(page, node, "folders")
@@ -154,7 +154,7 @@ def test_folders_are_uploaded_by_chooser_and_by_drop_and_listed_in_pages(page, m
     check_screen(page, "files-folder")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_large_upload_is_cancelled_retried_and_continues_on_another_screen(page, mesh, tmp_path):
     node, content = mesh.nodes[0], os.urandom(12 << 20)
     (tmp_path / "large.bin").write_bytes(content)
@@ -183,7 +183,7 @@ def test_a_large_upload_is_cancelled_retried_and_continues_on_another_screen(pag
     check_screen(page, "files-failed")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_bucket_list_and_the_dialogs_are_accessible(page, mesh):
     node, dialog = mesh.nodes[0], page.get_by_role("dialog")
     _open_bucket(page, node, "dialogs")
@@ -222,7 +222,7 @@ def test_the_bucket_list_and_the_dialogs_are_accessible(page, mesh):
     expect(page.get_by_text("There is no bucket named dialogs")).to_be_visible()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_file_that_changed_after_it_was_listed_is_not_deleted(page, mesh):
     node = mesh.nodes[0]
     _open_bucket(page, node, "changing")
@@ -234,7 +234,7 @@ def test_a_file_that_changed_after_it_was_listed_is_not_deleted(page, mesh):
     assert list(_objects(node, "changing")) == ["report"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_downloads_and_share_links_use_the_address_that_the_browser_uses(blank_page, mesh):
     """Through a tunnel, the browser knows the node by another address than the one that it listens on."""
     page, node = blank_page, mesh.nodes[0]
@@ -250,7 +250,7 @@ def test_downloads_and_share_links_use_the_address_that_the_browser_uses(blank_p
     expect(page.locator("[data-copy=link]")).to_contain_text("http://localhost:")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_files_and_sql_work_after_a_failover_and_are_readable_without_a_quorum(blank_page, own_mesh):
     page = blank_page
     first, second, third = own_mesh.start(3)

@@ -13,7 +13,7 @@ from playwright.sync_api import expect
 
 from tests.e2e.browser import check_screen, sign_in, visit
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 HTML = "<img src=x onerror=alert(1)>"
 ZONES = ("amsterdam", "berlin", "home", HTML)

@@ -63,7 +63,7 @@ def test_the_page_continues_through_another_node_after_a_kill(own_mesh, blank_pa
     expect(page.get_by_role("list", name="Problems").get_by_text("n1 is down")).to_have_count(0)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_page_leaves_a_frozen_node(own_mesh, blank_page):
     page, (first, _, _) = blank_page, own_mesh.start(3)
     open_page(page, first)
@@ -71,7 +71,7 @@ def test_the_page_leaves_a_frozen_node(own_mesh, blank_page):
     assert serving_node(page, own_mesh) is not first
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_page_waits_for_its_only_node_to_restart(own_mesh, blank_page):
     page, (node,) = blank_page, own_mesh.start(1)
     open_page(page, node)
@@ -88,7 +88,7 @@ def test_the_page_waits_for_its_only_node_to_restart(own_mesh, blank_page):
     assert page.evaluate("window.loadedOnce")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_revocation_signs_out_an_idle_page_after_a_failover(own_mesh, blank_page):
     page, (first, second, _) = blank_page, own_mesh.start(3)
     open_page(page, first)
@@ -132,7 +132,7 @@ def browse_from_another_machine(mesh, laptop):
         assert page.evaluate("window.loadedOnce")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_browser_on_another_machine_survives_a_cut_network_and_a_lost_quorum(own_mesh):
     if reason := missing():
         pytest.skip(reason)

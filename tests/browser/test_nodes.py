@@ -121,7 +121,7 @@ def test_the_overview_shows_the_mesh_and_leads_to_the_map(page, mesh):
     expect(page.get_by_role("heading", level=1)).to_have_text("n2")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_reader_sees_everything_and_can_change_nothing(blank_page, mesh):
     page = blank_page
     sign_in(page, mesh.nodes[0], "--scope", "read")
@@ -140,7 +140,7 @@ def test_a_reader_sees_everything_and_can_change_nothing(blank_page, mesh):
     check_screen(page, "node-missing")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_first_steps_add_an_untrusted_node_at_another_address(blank_page, own_mesh):
     page = blank_page
     sign_in(page, own_mesh.add("--listen", f"{ADDRESS}:6900"))
@@ -184,7 +184,7 @@ def busy_mesh(own_mesh):
     return own_mesh
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_drain_moves_replicas_and_can_be_undone(blank_page, busy_mesh):
     page, first = blank_page, busy_mesh.nodes[0]
     sign_in(page, first)
@@ -219,7 +219,7 @@ def test_a_drain_moves_replicas_and_can_be_undone(blank_page, busy_mesh):
     assert first.client.get("/v1/nodes/n3")["state"] == "alive"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_killed_nodes_are_explained_until_the_quorum_is_lost(blank_page, busy_mesh):
     page = blank_page
     first, second, third = busy_mesh.nodes
@@ -265,7 +265,7 @@ def test_killed_nodes_are_explained_until_the_quorum_is_lost(blank_page, busy_me
     check_screen(page, "overview-no-quorum")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_refused_removal_can_be_forced(blank_page, busy_mesh):
     page, (first, _, third) = blank_page, busy_mesh.nodes
     sign_in(page, first)

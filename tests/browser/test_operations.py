@@ -60,7 +60,7 @@ def test_a_backup_is_started_on_the_page_and_its_archive_verifies(page, mesh, fo
     expect(dialog).to_contain_text("This deletes the oldest archive")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_running_and_a_failed_backup_are_shown(page, mesh, folder):
     backup(mesh.nodes[0], "schedule", "run")
     visit(page, "/operations")
@@ -134,7 +134,7 @@ def test_the_overview_warns_of_data_without_a_backup(own_mesh, blank_page, tmp_p
     expect(page.get_by_text("this mesh has SQL tables")).to_have_count(0)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_empty_screens_are_accessible(blank_page, mesh):
     page = blank_page
     sign_in(page, mesh.nodes[0], "--scope", "read")
@@ -190,7 +190,7 @@ def test_a_webhook_is_added_tested_from_every_node_and_removed(page, mesh):
     assert mesh.nodes[0].client.get("/v1/telemetry")["destinations"] == []
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_collector_gets_the_chosen_signals_and_headers(browser, page, mesh):
     visit(page, "/operations/destinations")
     with OtlpDouble() as collector:
@@ -229,7 +229,7 @@ def test_a_collector_gets_the_chosen_signals_and_headers(browser, page, mesh):
         remove_destination(page, "otlp")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_database_is_restored_to_a_time_in_the_browsers_zone(own_mesh, browser):
     own_mesh.environment |= mirror_environment()
     first, second = own_mesh.start(2)

@@ -13,7 +13,7 @@ INSERT INTO readings VALUES (1, '[2,5)');
 CREATE MATERIALIZED VIEW totals AS SELECT count(*) FROM readings"""
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_managed_database_is_queried_through_the_standby_and_its_members_are_shown(own_mesh, blank_page):
     own_mesh.environment |= mirror_environment()
     first, second = own_mesh.start(2)

@@ -148,7 +148,7 @@ def test_the_page_goes_from_no_vault_to_a_hosted_node_and_sends_no_secret(blank_
     assert (login["provider"], login["ok"], login["account"]) == ("render", True, "owner@example.com")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_token_is_stored_without_unlocking_the_node(page, world):
     visit(page, "/credentials/providers")
     expect(page.locator("[data-provider]")).to_have_count(5)
@@ -186,7 +186,7 @@ def test_a_token_is_stored_without_unlocking_the_node(page, world):
     assert not world.railway.requests
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_new_token_keeps_the_keepers_and_a_rejected_one_changes_nothing(page, world):
     render, vault = world.render, create_vault(world.node.client, PASSPHRASE)
     old = Credential("render", render.token, issued_ms=ROTATE_AFTER_MS, account="owner", workspace="tea-first")
@@ -220,7 +220,7 @@ def test_a_new_token_keeps_the_keepers_and_a_rejected_one_changes_nothing(page, 
     assert world.entry("render") is None
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_node_rotates_keeps_and_revokes_a_login(page, world):
     first = world.railway.token
     world.log_in(world.railway)
@@ -253,7 +253,7 @@ def test_the_node_rotates_keeps_and_revokes_a_login(page, world):
     wait_until("the tasks are dismissed", lambda: not world.node.client.get("/v1/provider-tasks")["tasks"])
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_cost_is_asked_first_and_removal_deletes_the_service(page, world):
     world.log_in(world.fly)
     dialog = describe_node(page, "fly")
@@ -280,7 +280,7 @@ def test_a_cost_is_asked_first_and_removal_deletes_the_service(page, world):
     assert not world.fly.resources()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_failed_add_is_shown_after_a_reload_and_can_be_finished(page, world):
     render = world.render
     render.fail_builds, held = True, render.hold("POST /v1/services")
@@ -330,7 +330,7 @@ def test_a_failed_add_is_shown_after_a_reload_and_can_be_finished(page, world):
     assert (len(render.resources()), world.node.client.get("/v1/services")["services"]) == (1, [])
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_node_that_is_asleep_is_no_problem_and_can_be_woken(blank_page, own_mesh):
     page = blank_page
     with new_world(own_mesh, limits="sleep_idle_s = 5") as world:
@@ -357,7 +357,7 @@ def test_a_node_that_is_asleep_is_no_problem_and_can_be_woken(blank_page, own_me
         expect(page.locator("[data-sleep=awake]")).to_be_visible()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_published_site_is_listed_and_deleted_and_a_reader_can_change_nothing(browser, page, world, tmp_path):
     (tmp_path / "app.yaml").write_text("name: shop\nruntime: static\n")
     (tmp_path / "index.html").write_text("home")
@@ -392,7 +392,7 @@ def test_a_published_site_is_listed_and_deleted_and_a_reader_can_change_nothing(
     assert not world.netlify.resources()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_page_on_plain_http_encrypts_without_webcrypto_and_warns_before_an_unlock(blank_page, own_mesh):
     page = blank_page
     with socket.create_server(("127.0.0.1", 0)) as probe:

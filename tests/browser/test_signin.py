@@ -192,7 +192,7 @@ def test_a_deployed_app_cannot_act_as_the_user(page, mesh, tmp_path):
         node.client.delete("/v1/apps/signin-app")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_app_gets_no_connection_on_its_stopped_nodes_api_port(own_mesh, tmp_path):
     """A page served there would have the dashboard's origin, and could sign with the browser's key."""
     (node,) = own_mesh.start(1)
@@ -209,7 +209,7 @@ def test_an_app_gets_no_connection_on_its_stopped_nodes_api_port(own_mesh, tmp_p
         socket.create_connection(("127.0.0.1", api_port), timeout=3).close()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_sign_in_survives_a_restart_of_its_node(blank_page, own_mesh):
     (node,) = own_mesh.start(1)
     sign_in(blank_page, node)
@@ -221,14 +221,14 @@ def test_a_sign_in_survives_a_restart_of_its_node(blank_page, own_mesh):
     expect_live(blank_page)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_browser_without_indexeddb_is_signed_in_for_the_tab(blank_page, mesh):
     blank_page.add_init_script("Object.defineProperty(window, 'indexedDB', { value: undefined })")
     sign_in(blank_page, mesh.nodes[0])
     expect(blank_page.get_by_text("lasts until you close or reload the tab")).to_be_visible()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_browser_without_ed25519_is_told_so_and_leaves_the_link_usable(browser, blank_page, mesh):
     link = sign_in_link(mesh.nodes[0])
     blank_page.add_init_script(
@@ -241,7 +241,7 @@ def test_a_browser_without_ed25519_is_told_so_and_leaves_the_link_usable(browser
         expect_live(other)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_page_loads_from_an_ipv6_address(blank_page, own_mesh):
     node = own_mesh.add("--http", "[::1]:6780")
     blank_page.goto(sign_in_link(node))
@@ -249,7 +249,7 @@ def test_the_page_loads_from_an_ipv6_address(blank_page, own_mesh):
     expect_live(blank_page)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_chromium_follows_the_commands_local_redirect(blank_page, mesh):
     with Redirect(sign_in_link(mesh.nodes[0])) as server:
         threading.Thread(target=server.serve_forever).start()
@@ -260,7 +260,7 @@ def test_chromium_follows_the_commands_local_redirect(blank_page, mesh):
     expect_live(blank_page)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_over_tls_a_sign_in_continues_at_a_node_that_joined_after_the_page_loaded(browser, own_mesh):
     if not is_apart():
         pytest.skip("listening beyond loopback needs a network namespace; run pytest as root with -n")

@@ -193,14 +193,14 @@ def test_the_browsers_arguments_do_not_hold_the_code(mesh, command, tmp_path):
     assert SigningClient(node).redeem(code).status == 200
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_expired_code_is_refused(mesh):
     code = new_code(mesh.nodes[0])
     time.sleep(CODE_LIFE_S)
     assert SigningClient(mesh.nodes[0]).redeem(code).json["title"] == "this sign-in link has expired"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_without_a_quorum_a_code_signs_in_at_one_node_until_it_can_be_stored(own_mesh):
     first, second, third = own_mesh.start(3)
     earlier = signed_in(first)
@@ -222,7 +222,7 @@ def test_without_a_quorum_a_code_signs_in_at_one_node_until_it_can_be_stored(own
     assert revoked.renew(first).refusal == ENDED
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_nodes_origin_is_admitted_while_it_is_down_and_after_its_removal(own_mesh):
     first, second, third = own_mesh.start(3)
     client, page = signed_in(third), {"Origin": origin_of(third)}

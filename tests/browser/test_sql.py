@@ -65,7 +65,7 @@ def test_results_are_exact_and_html_stays_text(page):
     expect(page.get_by_label("SQL statements")).to_contain_text("_nope")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_editor_completes_names_and_lets_the_focus_go(page, mesh):
     _rows(mesh.nodes[0], 'CREATE TABLE zebras (id int, "Stripe Count" int); INSERT INTO zebras VALUES (1, 77)')
     visit(page, "/sql")
@@ -111,7 +111,7 @@ def test_a_destructive_statement_runs_only_after_a_question(page, mesh):
     assert _rows(node, "SELECT to_regclass('doomed')") == [[None]]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_changes_that_were_rolled_back_are_marked(page, mesh):
     node = mesh.nodes[0]
     _rows(node, "CREATE TABLE ledger_lines (n int PRIMARY KEY)")
@@ -138,7 +138,7 @@ def test_changes_that_were_rolled_back_are_marked(page, mesh):
     assert _rows(node, "SELECT 1 FROM pg_database WHERE datname = 'undone'") == []
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_cancelled_run_stops_and_saves_nothing(page, mesh):
     node = mesh.nodes[0]
     _rows(node, "CREATE TABLE cancelled (n int PRIMARY KEY)")
@@ -156,7 +156,7 @@ def test_a_cancelled_run_stops_and_saves_nothing(page, mesh):
     expect(page.get_by_text("Ran 1 statement")).to_be_visible()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_large_result_is_counted_but_only_its_first_rows_are_kept(page):
     visit(page, "/sql")
     run(page, "SELECT n, md5(n::text), n % 2 = 0 AS even, now(), ARRAY[n, 1] FROM generate_series(1, 25000) n")
@@ -172,7 +172,7 @@ def test_a_large_result_is_counted_but_only_its_first_rows_are_kept(page):
     check_screen(page, "sql-row")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_selection_runs_in_the_chosen_database_and_is_remembered(page):
     visit(page, "/sql")
     run(page, 'CREATE DATABASE "second one"')
@@ -212,7 +212,7 @@ def test_a_read_only_sign_in_is_told_why_it_cannot_use_sql_and_files(blank_page,
     expect(page.get_by_role("tooltip")).to_have_text("This sign-in lacks the data scope.")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_screens_of_a_read_only_sign_in_are_accessible(blank_page, mesh):
     sign_in(blank_page, mesh.nodes[0], "--scope", "read")
     for route, title in (("sql", "SQL"), ("files", "Files"), ("credentials", "Credentials")):

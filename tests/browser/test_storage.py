@@ -71,7 +71,7 @@ def test_a_bucket_is_made_public_and_private_again(page, mesh):
     wait_until("the file is private", lambda: _status(url) == 403)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_website_shows_the_error_of_its_cdn(blank_page, own_mesh):
     page, node = blank_page, own_mesh.start(1)[0]
     node.client.call("PUT", "/v1/buckets/site")
@@ -94,7 +94,7 @@ def test_a_website_shows_the_error_of_its_cdn(blank_page, own_mesh):
         check_screen(page, "storage-public")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_remote_shows_its_use_and_its_error_as_text(blank_page, own_mesh):
     page, node = blank_page, own_mesh.start(1)[0]
     node.environment = {**node.environment, "FREECLOUD_VAULT_PASSPHRASE": "correct horse battery staple"}

@@ -261,7 +261,7 @@ def test_a_row_that_changed_or_vanished_is_not_overwritten(page, mesh):
         _conflicts(page, mesh.nodes[0], connection)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_change_in_the_last_column_of_a_wide_table_is_noticed(page, mesh):
     with _connect(mesh.nodes[1]) as connection:
         columns = ", ".join(f"c{number} numeric DEFAULT 1" for number in range(300))
@@ -278,7 +278,7 @@ def test_a_change_in_the_last_column_of_a_wide_table_is_noticed(page, mesh):
         assert connection.execute("SELECT c0, c299 FROM wide").fetchall() == [(2, 3)]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_rows_are_paged_sorted_and_filtered(page, mesh):
     with _connect(mesh.nodes[1]) as connection:
         _browsing(page, connection)
@@ -288,7 +288,7 @@ def test_an_app_can_use_the_tables_that_were_made_as_it(page, mesh, tmp_path):
     _as_an_app(page, mesh.nodes[0], tmp_path, "note-book", "true")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_sharded_tables_work_alike_and_the_screens_are_accessible(own_mesh, blank_page, tmp_path):
     page, nodes, options = blank_page, own_mesh.start(2), " WITH (shard_key = id)"
     sign_in(page, nodes[0])
@@ -305,7 +305,7 @@ def test_sharded_tables_work_alike_and_the_screens_are_accessible(own_mesh, blan
     _as_an_app(page, nodes[0], tmp_path, "shop", "true", look)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_managed_postgres_works_alike(own_mesh, blank_page, tmp_path):
     own_mesh.environment |= mirror_environment()
     page, (node,) = blank_page, own_mesh.start(1)
@@ -318,7 +318,7 @@ def test_the_managed_postgres_works_alike(own_mesh, blank_page, tmp_path):
     _as_an_app(page, node, tmp_path, "shop", "{engine: postgres}")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_attached_server_works_alike(own_mesh, blank_page, tmp_path_factory):
     page, (node,) = blank_page, own_mesh.start(1)
     with engine_in(tmp_path_factory.mktemp("engine")) as engine:
@@ -329,7 +329,7 @@ def test_an_attached_server_works_alike(own_mesh, blank_page, tmp_path_factory):
             _conflicts(page, node, connection)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_import_route_takes_options_reports_notes_and_has_a_limit(mesh):
     client = mesh.nodes[0].client
 
@@ -350,7 +350,7 @@ def test_the_import_route_takes_options_reports_notes_and_has_a_limit(mesh):
         assert [list(row.values()) for row in _texts(connection, "prices")] == [["1", "2", "1.234", "café"]]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_replaced_password_of_the_superuser_is_not_shown(own_mesh):
     (node,) = own_mesh.start(1)
     assert node.run("db", "query", "ALTER ROLE freecloud PASSWORD 'chosen'").status == 0
@@ -358,7 +358,7 @@ def test_a_replaced_password_of_the_superuser_is_not_shown(own_mesh):
         node.client.post("/v1/db/logins/password", {"role": "freecloud"})
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_import_with_a_bad_row_stores_nothing(page, mesh):
     with _connect(mesh.nodes[0]) as connection:
         connection.execute("CREATE TABLE seats (id int PRIMARY KEY, guest text NOT NULL)")

@@ -77,7 +77,7 @@ def test_a_browser_signs_in_and_downloads_after_accepting_the_self_signed_certif
     expect(accepting.get_by_text("use https:// instead of http://")).to_be_visible()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("by", ["name", "address"])
 def test_the_page_fails_over_between_nodes_over_https(own_mesh, accepting, by):
     nodes = [own_mesh.add(*WILDCARD, *(["--names", f"n{n}.test"] if by == "name" else [])) for n in (1, 2, 3)]
@@ -107,7 +107,7 @@ def nginx(folder: Path, upstream: str):
             process.terminate()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_dashboard_works_behind_a_reverse_proxy_with_its_own_name(own_mesh, accepting, tmp_path):
     node = own_mesh.add("--names", "proxy.test")
     with nginx(tmp_path, node.addresses["http"]):

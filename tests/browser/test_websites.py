@@ -11,7 +11,7 @@ UPLOAD = """url => fetch(url, {method: 'PUT', body: 'png', headers: {'content-ty
     .then(response => [response.status, response.headers.get('etag')], () => 'blocked')"""
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_website_runs_scripts_and_uploads_across_origins(browser, own_mesh):
     node = own_mesh.add()
     s3 = s3_client(node, create_key(node, "site", "uploads"))

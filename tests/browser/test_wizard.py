@@ -195,7 +195,7 @@ def test_an_archive_gets_its_mistake_fixed_and_its_missing_secret(wizard, mesh, 
     assert answer_of(node, "wizard-blog") == {"files": {"server.py": False}, "env": {"WIZARD_KEY": "s3cret-value"}}
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_failed_deploy_shows_the_reason_and_can_be_fixed(wizard, mesh, tmp_path):
     page = wizard
     manifest = "name: wizard-broken\nbuild: echo '<i>built</i>'\ncommand: python3 -c 'import no_such_module'\n"
@@ -223,7 +223,7 @@ def test_a_failed_deploy_shows_the_reason_and_can_be_fixed(wizard, mesh, tmp_pat
     assert "server.py" in answer_of(mesh.nodes[0], "wizard-broken")["files"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_another_project_replaces_an_app_only_when_asked_and_keeps_its_scale(wizard, mesh, tmp_path):
     page, node = wizard, mesh.nodes[0]
     assert node.run("deploy", str(write(tmp_path / "one" / "wizard-site", START))).status == 0
@@ -245,7 +245,7 @@ def test_another_project_replaces_an_app_only_when_asked_and_keeps_its_scale(wiz
     expect(page.get_by_role("button", name="Replace wizard-site")).to_be_enabled()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_further_process_and_a_failed_update_leave_the_main_app_serving(wizard, mesh, tmp_path):
     page, node = wizard, mesh.nodes[0]
     folder = write(tmp_path / "wizard-pair", {**START, "Procfile": "web: python3 server.py\nworker: sleep 600\n"})
@@ -292,7 +292,7 @@ def test_detection_refuses_more_paths_than_a_source_may_have(mesh):
         mesh.nodes[0].client.post("/v1/apps/detect", {**request, "listing": request["listing"] + "\0a"})
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_dropped_folder_and_a_tar_with_links_give_the_files_that_the_cli_selects(wizard, tmp_path):
     page, folder = wizard, tricky_repository(tmp_path / "wizard-dropped")
     drop(page, folder)
@@ -316,7 +316,7 @@ def test_a_dropped_folder_and_a_tar_with_links_give_the_files_that_the_cli_selec
         expect(paths).to_have_text(wanted)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("example", ["flask", "vite", "express", "fastapi"])
 def test_an_example_gets_the_manifest_that_the_cli_detects(wizard, mesh, tmp_path, example):
     page, folder = wizard, shutil.copytree(ROOT / "examples" / example, tmp_path / f"wizard-{example}")
@@ -331,7 +331,7 @@ def test_an_example_gets_the_manifest_that_the_cli_detects(wizard, mesh, tmp_pat
     assert download.value.path().read_text() == (folder / "app.yaml").read_text()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_deploy_is_followed_through_another_node_when_its_node_dies(blank_page, own_mesh, tmp_path):
     page, (first, second, _) = blank_page, own_mesh.start(3)
     assert first.run("nodes", "label", "n2", "role=web").status == 0

@@ -26,7 +26,7 @@ secrets:
 """
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.skipif(bool(why := images.missing() or registry.missing()), reason=why or "")
 def test_an_image_a_dockerfile_and_a_compose_file_are_deployed(blank_page, own_mesh, tmp_path):
     page = blank_page

@@ -168,7 +168,7 @@ def test_a_released_archive_loads(fixture: Path, ours: Engine, theirs: Connect, 
         extract(old, "engine")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_every_table_loads_alone(ours: Engine, saved: Saved, theirs: Connect, postgres: Postgres) -> None:
     run(new_database(ours, "odd"), SHOP)
     everything, name = ours.save(), ""

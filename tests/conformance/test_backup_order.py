@@ -82,7 +82,7 @@ def test_a_script_loads_into_both_engines(ours: Engine, theirs: Connect, tmp_pat
         assert_same(ours, restore(database(target, "freecloud"), script), SHARDING)
 
 
-@pytest.mark.soak_except("True")
+@pytest.mark.nightly_except("True")
 @pytest.mark.parametrize("is_old", [False, True])
 def test_an_archive_restores(ours: Engine, unordered: tuple[Saved, bytes], tmp_path: Path, is_old: bool) -> None:
     with engine(tmp_path) as target:

@@ -108,7 +108,7 @@ def _small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("query.worker.session.WorkerSession.copied_together", 64)
 
 
-@pytest.mark.soak_except("ordinary-worker", "ascending-worker", "sharded-session")
+@pytest.mark.nightly_except("ordinary-worker", "ascending-worker", "sharded-session")
 @pytest.mark.parametrize("where", ["session", "worker", "both"])
 @pytest.mark.parametrize("name", LOADS)
 def test_rows_and_errors(postgres: Postgres, monkeypatch: pytest.MonkeyPatch, name: str, where: str) -> None:

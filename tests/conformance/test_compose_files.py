@@ -33,7 +33,7 @@ from scheduler.manifest.manifest_reader import parse
 from tests.e2e.compose import tool
 from tests.unit.compose.samples import PROJECTS
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 CHECKOUT = Path.home() / ".cache/freecloud-tests/awesome-compose"
 ENVIRONMENT = {"HOME": "/home/someone"}

@@ -105,7 +105,7 @@ def read(table: str, options: str, said: bytes, size: int) -> object:
     return [tuple(line.fields) for line in rows]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_lines_mean_the_same_however_they_are_cut(server: psycopg.Connection) -> None:
     random = Random(15)
     for _ in range(3_000):

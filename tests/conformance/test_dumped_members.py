@@ -52,7 +52,7 @@ def test_a_backup_moves_to_postgres_and_back(ours: tuple[Connect, Connect], thei
     assert probe(ours[0]) == probe(theirs) == probe(ours[1])
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_app_owns_its_types_and_functions_after_a_restore(ours: tuple[Connect, Connect], tmp_path: Path) -> None:
     run(ours[0], "CREATE ROLE app_x; CREATE SCHEMA AUTHORIZATION app_x")
     own = """SET ROLE app_x; SET search_path = app_x; CREATE TYPE mood AS ENUM ('ok');
@@ -63,7 +63,7 @@ def test_an_app_owns_its_types_and_functions_after_a_restore(ours: tuple[Connect
     assert run(ours[1], f"SET ROLE app_x; {changes}; SELECT a FROM app_x.v") == [("1",)]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_pg_dump_makes_the_same_database_in_both(server: dumps.Server) -> None:
     def there_and_back(conninfo: str) -> None:
         here, original = dumps.Server(conninfo), server.new(DEFINITIONS + GRANTS)

@@ -90,7 +90,7 @@ def through_the_protocol(database: str) -> list[object]:
     return seen
 
 
-@pytest.mark.parametrize("in_worker", [False, pytest.param(True, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("in_worker", [False, pytest.param(True, marks=pytest.mark.nightly)])
 async def test_parameters_results_and_copy_in_both_formats(
     theirs: Server, monkeypatch: pytest.MonkeyPatch, in_worker: bool
 ) -> None:
@@ -102,14 +102,14 @@ async def test_parameters_results_and_copy_in_both_formats(
     await served(compare)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_worker_gives_the_same_results(postgres: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     hand_over_all(monkeypatch, to_and_fro=False)
     script = next(script for script in scripts.SCRIPTS if script.stem == "enums")
     scripts.test_a_session_does_what_postgresql_does(postgres, tmp_path, script)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_psql_and_pg_dump_show_the_same(theirs: Server) -> None:
     def compare(conninfo: str) -> None:
         server = Server(conninfo)

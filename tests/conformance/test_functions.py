@@ -43,7 +43,7 @@ def test_every_aggregate_answers_as_postgresql_does(postgres: Postgres) -> None:
     check(found, len(asked))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_all_that_the_manual_lists_is_called_by_clients_as_in_postgresql(postgres: Postgres) -> None:
     found = listed.compare(postgres.conninfo(), CALLS_OF_EACH, random.Random(SEED))
     assert not {name: asked[0] for name, asked in listed.wrong_ones(found).items()}

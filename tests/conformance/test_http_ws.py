@@ -157,7 +157,7 @@ async def is_open(stream: trio.SocketStream) -> bool:
     return bool(told.answers)
 
 
-@pytest.mark.soak_except("-(server|daemon)-whole$", "-relay-warm$")
+@pytest.mark.nightly_except("-(server|daemon)-whole$", "-relay-warm$")
 @cases("http1-cases.jsonl")
 async def test_http1_case_is_answered_as_the_rfc_says(case: dict[str, Any], way: str, door: Door) -> None:
     expect = case["expect"]
@@ -190,7 +190,7 @@ async def test_http1_case_is_answered_as_the_rfc_says(case: dict[str, Any], way:
         nursery.cancel_scope.cancel()  # last: a wait behind it would end the test, and pass it
 
 
-@pytest.mark.soak_except("-whole$")
+@pytest.mark.nightly_except("-whole$")
 @cases("websocket-cases.jsonl", kind="handshake")
 async def test_websocket_handshake_is_answered_as_the_rfc_says(case: dict[str, Any], way: str, door: Door) -> None:
     async with door.connected(way) as stream:
@@ -274,7 +274,7 @@ async def close_codes(frames: Frames) -> tuple[list[int | None], bool]:
     return codes, other
 
 
-@pytest.mark.soak_except("-whole$")
+@pytest.mark.nightly_except("-whole$")
 @cases("websocket-cases.jsonl", kind="frames")
 async def test_websocket_frames_are_answered_as_the_rfc_says(case: dict[str, Any], way: str, door: Door) -> None:
     sent = trio.Event()

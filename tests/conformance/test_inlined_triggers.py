@@ -102,7 +102,7 @@ def interpreter(monkeypatch: pytest.MonkeyPatch) -> Mock:
     return counted
 
 
-@pytest.mark.soak_except("^now", "return-old", "when-row", "operation", "bad-zone")
+@pytest.mark.nightly_except("^now", "return-old", "when-row", "operation", "bad-zone")
 @pytest.mark.parametrize("name", [*INLINED, *CALLED])
 def test_writes_have_postgres_results(postgres: Postgres, interpreter: Mock, name: str) -> None:
     talk = partial(answers, (INLINED | CALLED)[name])
@@ -110,7 +110,7 @@ def test_writes_have_postgres_results(postgres: Postgres, interpreter: Mock, nam
     assert interpreter.called == (name in CALLED)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", ["keywords", "return-old", "when-row", "key"])
 def test_a_sharded_table_has_the_same_results(interpreter: Mock, name: str) -> None:
     def sharded(client: Client) -> list[object]:

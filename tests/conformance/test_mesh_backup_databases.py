@@ -196,7 +196,7 @@ def test_roles_owners_grants_and_rows_come_back(
     assert [text.split(";")[0] for text in target.warnings] == ["the shard eu is no longer pinned to paris"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_interrupted_restore_can_be_repeated(source: Engine, target: Engine) -> None:
     fill(source)
     source.run("ALTER ROLE freecloud SET freecloud.default_sharding = hash; ALTER ROLE freecloud SET role = staff")

@@ -11,7 +11,7 @@ SHARES = {"numbers": 0.2, "oids": 0.3, "arrays": 0.3}
 """Of the other families all is asked."""
 
 
-@pytest.mark.soak_except("dates", "arrays", "oids")
+@pytest.mark.nightly_except("dates", "arrays", "oids")
 @pytest.mark.parametrize("family", FAMILIES)
 async def test_each_pair_of_types_meets_as_in_postgresql(postgres: Postgres, family: str) -> None:
     wrong = await differences(postgres.conninfo(), family, SHARES.get(family, 1))

@@ -52,7 +52,7 @@ def our_outcomes(folder: Path, statements: list[str]) -> list[tuple[object, obje
     return trio.run(run)
 
 
-@pytest.mark.soak_except("control", "errors", "functions", "triggers", "variables")
+@pytest.mark.nightly_except("control", "errors", "functions", "triggers", "variables")
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.stem)
 def test_a_script_does_what_it_does_in_postgresql(postgres: Postgres, tmp_path: Path, script: Path) -> None:
     statements = split(script.read_text())

@@ -98,7 +98,7 @@ def test_a_shop_and_an_airport_get_postgresqls_answers(mirror: Mirror) -> None:
     assert not data_sets.differences(mirror, data_sets.questions("nycflights"))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_tpch_gets_postgresqls_answers(mirror: Mirror, tmp_path: Path) -> None:
     outside("tpch")
     try:

@@ -214,7 +214,7 @@ def brief_inline_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(routine_host, "INLINE_S", 0.01)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.usefixtures("brief_inline_calls")
 async def test_endless_functions_leave_the_threads_to_others_and_end_on_cancel() -> None:
     def client(connection: psycopg.Connection) -> None:

@@ -81,7 +81,7 @@ def test_a_session_does_what_postgresql_does(postgres: Postgres, tmp_path: Path,
             server.execute("drop database scripts")
 
 
-@pytest.mark.soak_except("cascades-hash")
+@pytest.mark.nightly_except("cascades-hash")
 @pytest.mark.parametrize("strategy", STRATEGIES)
 @pytest.mark.parametrize("script", KEYED, ids=lambda script: script.stem)
 def test_sharded_tables_do_the_same(

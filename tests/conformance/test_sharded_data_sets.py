@@ -199,7 +199,7 @@ def compare(data: DataSet, strategy: str, folder: Path) -> None:
     with_server(folder / "s", ask_sharded)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_converting_and_draining_a_shop_changes_no_answer(tmp_path: Path) -> None:
     def ask(client: Client, store: StandaloneStore) -> None:
         SHOP.load(client)
@@ -216,18 +216,18 @@ STRATEGIES = pytest.mark.parametrize("strategy", ["hash", "range", "directory"])
 
 
 @STRATEGIES
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_sharded_shop_gives_the_same_answers(strategy: str, tmp_path: Path) -> None:
     compare(SHOP, strategy, tmp_path)
 
 
 @STRATEGIES
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_sharded_flights_give_the_same_answers(strategy: str, tmp_path: Path) -> None:
     compare(AIRPORT, strategy, tmp_path)
 
 
 @STRATEGIES
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_sharded_tpch_gives_the_same_answers(strategy: str, tpch: DataSet, tmp_path: Path) -> None:
     compare(tpch, strategy, tmp_path)

@@ -70,7 +70,7 @@ def outcome(connection: psycopg.Connection, line: str, effect: str) -> list[obje
     return [sorted(each[1], key=str) if len(each) == 2 else each for each in answers]
 
 
-@pytest.mark.soak_except("lock-whole", "write-whole")
+@pytest.mark.nightly_except("lock-whole", "write-whole")
 @pytest.mark.parametrize("tables", ["whole", "sharded"])
 @pytest.mark.parametrize("effect", EFFECTS)
 async def test_the_same_rows_have_effects(

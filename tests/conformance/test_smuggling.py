@@ -127,7 +127,7 @@ def pieces_of(request: bytes, way: str) -> list[bytes]:
     return [request]
 
 
-@pytest.mark.soak_except("whole$", "warm$")
+@pytest.mark.nightly_except("whole$", "warm$")
 @pytest.mark.parametrize("way", ["whole", "bytewise", "warm", "warm-get"])
 @pytest.mark.parametrize("kind", ["by-length", "by-chunks"])
 @pytest.mark.parametrize("request_bytes", CASES.values(), ids=CASES.keys())

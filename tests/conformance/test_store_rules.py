@@ -137,7 +137,7 @@ def _listed(table: Table) -> str:
     return ", ".join(column.name for column in table.columns)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_what_breaks_a_key_is_what_postgresql_says(postgres: Postgres) -> None:
     with psycopg.connect(postgres.conninfo()) as judge:
         judge.execute(MADE)

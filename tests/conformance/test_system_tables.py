@@ -85,7 +85,7 @@ def statements_in(name: str) -> list[str]:
     return [line for line in (HERE / name).read_text().splitlines() if line and not line.startswith("--")]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_psql_shows_the_same_by_every_command_that_looks_at_the_database(conninfo: str, folder: Path) -> None:
     found = await differences(folder, conninfo, statements_in("psql_commands.txt"), sort=False)
     assert not found, "\n".join(found)

@@ -176,7 +176,7 @@ COMMENT ON TRIGGER tallied ON items IS 'keeps totals';
 """
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_psql_and_pg_dump_show_triggers_as_postgresql_does(theirs: Server) -> None:  # noqa: F811
     def test(one: str, _: str) -> None:
         ours, original = Server(one), theirs.new(DUMPED)

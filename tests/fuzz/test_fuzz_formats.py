@@ -54,7 +54,7 @@ VALUES = st.recursive(
 )
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @given(st.sampled_from(KINDS), st.lists(VALUES, max_size=24), st.sampled_from([0, 0, 0, -1, -2, 1]))
 @settings(max_examples=sized(100, full=300), deadline=None)
 def test_any_fields_of_any_kind_are_a_message_or_an_error_of_the_tree(

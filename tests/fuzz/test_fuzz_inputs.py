@@ -15,7 +15,7 @@ from tests.fuzz.run import FLOOR, GROWTH_MIB_MAX, hammer, shared_out
 from tests.fuzz.targets import MANIFEST, TARGETS, Target
 
 INPUTS = 4_000
-TRACED = [pytest.param(each, marks=[pytest.mark.soak] * (each.name == "compose")) for each in TARGETS]
+TRACED = [pytest.param(each, marks=[pytest.mark.nightly] * (each.name == "compose")) for each in TARGETS]
 """Tracing the compose loader takes several seconds."""
 
 

@@ -13,7 +13,7 @@ from tests.providers.suite import NAME, SPEC, NodeHostSuite
 
 
 class SeveralObjectsSuite(NodeHostSuite):
-    @pytest.mark.soak_except("response lost")
+    @pytest.mark.nightly_except("response lost")
     @pytest.mark.parametrize(("status", "after"), [(DROP, True), (502, False)], ids=["response lost", "request lost"])
     def test_a_removal_can_be_repeated_after_an_interruption_at_any_request(self, double, status, after):
         self.open(double).create(SPEC)

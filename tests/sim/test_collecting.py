@@ -22,7 +22,7 @@ def test_what_objects_need_stays_and_all_else_is_gone_after_two_hours() -> None:
     assert not wrong
 
 
-@pytest.mark.soak_except("uploads under way", "old versions", "what lists name")
+@pytest.mark.nightly_except("uploads under way", "old versions", "what lists name")
 @pytest.mark.parametrize("bug", BUGS)
 @pytest.mark.deadline(600)
 def test_a_planted_bug_is_found(bug: str) -> None:

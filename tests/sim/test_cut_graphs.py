@@ -8,7 +8,7 @@ from tests.sim.cut_graphs import GRAPHS, PAIRS, judge, kinds, neighbours, run
 from tests.sim.effects import workers
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_writes_are_served_wherever_somebody_reaches_a_majority_and_nowhere_else() -> None:
     graphs = list(kinds())
     assert (len(graphs), graphs[0], graphs[-1]) == (34, 0, GRAPHS - 1), "as many graphs of five nodes are known"

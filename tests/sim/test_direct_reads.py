@@ -173,13 +173,13 @@ def test_every_checker_passes_under_all_faults(seed):
     assert not simulate(replace(drawn, workloads=workloads, direct_reads=True)).failure
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", range(1, 21))
 def test_reads_stay_linearizable_while_leaders_are_deposed(seed):
     assert not simulate(deposed_leaders(seed)).failure
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_those_runs_catch_a_node_that_believes_the_leader_alone(monkeypatch):
     take = DirectReads._take_reply
 

@@ -113,7 +113,7 @@ def test_no_zone_keeps_a_majority_of_the_voters_if_that_can_be_avoided(size: int
             assert (len(voters), learners, largest <= count // 2) == (count, frozenset(), is_avoidable), mesh
 
 
-@pytest.mark.soak_except("^aabb$")
+@pytest.mark.nightly_except("^aabb$")
 @pytest.mark.parametrize("zones", ["aabb", "aabc", "aaabbb", "aaaabbb"])
 def test_an_idle_simulated_mesh_appends_nothing_to_its_logs(zones: str) -> None:
     mesh = Mesh(0, len(zones), voters=voter_rules.voter_count(len(zones)))

@@ -17,7 +17,7 @@ NEARBY = 60
 KEPT_MUTANTS = [mutant for mutant in all_mutants() if mutant.name in KEPT]
 
 
-@pytest.mark.soak_except("^2-", "^21-", "^27-", "^103-", "^107-")
+@pytest.mark.nightly_except("^2-", "^21-", "^27-", "^103-", "^107-")
 @pytest.mark.parametrize("mutant", KEPT_MUTANTS, ids=lambda mutant: f"{mutant.number}-{mutant.name.replace(' ', '-')}")
 @pytest.mark.filterwarnings("default:.*was moved by a change")
 def test_a_checker_catches_it_in_the_kept_seed(mutant: Mutant | GossipMutant) -> None:

@@ -180,7 +180,7 @@ def _hold_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reconcile, "is_held", lambda view, app, manifest: False)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("plant", "checker"),
     [(_forget_slots, "command-once"), (_place_lost_runs_again, "command-once"), (_hold_nothing, "command-first")],

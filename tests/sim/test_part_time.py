@@ -35,7 +35,7 @@ class RoleMesh(Mesh):
         return next(name for name in self.names if self.node(name).agreeing.group.is_leader)
 
 
-@pytest.mark.soak_except("True-2", "True-3")
+@pytest.mark.nightly_except("True-2", "True-3")
 @pytest.mark.parametrize("size", [2, 3, 5])
 @pytest.mark.parametrize("keeps_follower", [False, True])
 def test_the_last_always_on_node_works_alone_and_the_others_catch_up(size: int, keeps_follower: bool) -> None:
@@ -67,7 +67,7 @@ def test_two_nodes_cannot_both_become_part_time_at_once() -> None:
     assert not mesh.agrees(server, RemoveMember(node_id(server), "the last always-on node"))
 
 
-@pytest.mark.soak_except("0")
+@pytest.mark.nightly_except("0")
 @pytest.mark.parametrize("seed", range(30))
 def test_voters_follow_the_roles_through_crashes(seed: int) -> None:
     """The simulator's checkers watch for two leaders and for lost or diverging entries throughout."""

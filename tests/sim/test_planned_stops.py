@@ -84,7 +84,7 @@ class Mesh:
         return {*self.node(name).configurations(), *group.configurations()} - {frozenset()}
 
 
-@pytest.mark.soak_except("False-3", "True-5-n3")
+@pytest.mark.nightly_except("False-3", "True-5-n3")
 @pytest.mark.parametrize(("size", "lost"), [(3, "n1"), (3, "n2"), (3, "n3"), (5, "n3"), (5, "n5")])
 @pytest.mark.parametrize("is_reversed", [False, True])
 def test_a_stopped_mesh_restarts_without_any_one_node(size: int, lost: str, is_reversed: bool) -> None:

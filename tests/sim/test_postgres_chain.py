@@ -121,7 +121,7 @@ def run_seeds(rules, seeds):
         World(seed, 3 + seed % 2, rules).run(FAULTY_S)
 
 
-@pytest.mark.soak_except("early promotion", "confirmation")
+@pytest.mark.nightly_except("early promotion", "confirmation")
 @pytest.mark.parametrize(
     ("rules", "failure"),
     [

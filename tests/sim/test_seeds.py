@@ -95,7 +95,7 @@ def test_every_seed_of_sharded_tables_is_green() -> None:
     assert summary.ambushed
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_seeds_of_sharded_tables_catch_trimming_above_the_floor(monkeypatch: pytest.MonkeyPatch) -> None:
     due = trimming._marks_up_to
     monkeypatch.setattr(trimming, "_marks_up_to", lambda state, shard, floor: due(state, shard, floor + 20))
@@ -103,7 +103,7 @@ def test_seeds_of_sharded_tables_catch_trimming_above_the_floor(monkeypatch: pyt
     assert any(report.checker == "once" for report in reports)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", ["a retry runs again", "vote for any log"])
 def test_seeds_of_tables_catch_a_planted_bug(name: str) -> None:
     (mutant,) = (one for one in all_mutants() if one.name == name)
@@ -112,13 +112,13 @@ def test_seeds_of_tables_catch_a_planted_bug(name: str) -> None:
         assert any(report.checker in mutant.checkers for report in reports)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", FINDINGS, ids=FINDINGS.values())
 def test_a_seed_that_has_found_a_fault_is_green(seed: int) -> None:
     assert not simulate(draw(seed)).failure
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(600)
 def test_each_kind_of_fault_changes_an_outcome() -> None:
     """`python -m tests.sim.effects` counts on, and wants a fifth of all seeds."""

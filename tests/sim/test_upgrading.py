@@ -43,7 +43,7 @@ def test_the_old_program_is_that_commit_and_has_nothing_of_todays(old: Program) 
         assert not [home for home in homes if home.startswith(("mesh.", "gossip.", "consensus.", "daemon."))]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_mesh_is_upgraded_under_faults_and_nothing_diverges() -> None:
     seen = Counter[str]()
     for seed in SEEDS:
@@ -56,7 +56,7 @@ def test_a_mesh_is_upgraded_under_faults_and_nothing_diverges() -> None:
     assert seen["looks at which a new node led"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_seed_tells_the_same_story_each_time() -> None:
     assert upgrade(SEEDS[0]).digest == upgrade(SEEDS[0]).digest
 

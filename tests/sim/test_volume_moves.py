@@ -37,7 +37,7 @@ def test_no_write_is_lost_and_the_app_ends_up_running(failover_s):
     assert (OperationKind.RECOVER in committed) == bool(failover_s)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("rules", [Rules(fence=False), Rules(remember_fills=False), Rules(lease=False)])
 def test_the_simulation_notices_a_missing_safeguard(rules):
     def run_all():

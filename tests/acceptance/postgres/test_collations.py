@@ -68,7 +68,7 @@ def test_a_promoted_primary_rebuilds_outdated_indexes_and_reports_duplicates(mes
     printed(primary, "drop", "sorted", "--yes")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_only_the_database_that_is_being_rebuilt_holds_its_clients(mesh):
     primary, other, _ = wait_for_copies(mesh, 3)
     printed(primary, "create", "slow")

@@ -124,7 +124,7 @@ def test_an_app_gets_a_database_that_no_other_app_can_open(node, deploy):
     assert "2-shop" not in sizes and sizes["first"] > 1_000_000
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_deploy_switches_an_app_only_if_it_leaves_no_data_behind(node, deploy):
     deploy("old", "database: true\n")
     deploy("old-worker", "database: old\n")
@@ -150,7 +150,7 @@ def test_a_deploy_switches_an_app_only_if_it_leaves_no_data_behind(node, deploy)
     assert url_of(node, "old").endswith("/old")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_app_can_name_a_database_without_an_owner_until_it_changes_its_engine(node, deploy):
     node.client.post(DATABASES, {"name": "copy"}, timeout=120)
     deploy("reader", "database: {engine: copy}\n")
@@ -188,7 +188,7 @@ def test_a_name_that_is_taken_is_refused_and_the_attach_commands_leave_the_serve
         node.client.delete("/v1/db/instances/first")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_every_listed_extension_can_be_created_without_running_code_of_the_role(node):
     node.client.post(DATABASES, {"name": "all-of-them"}, timeout=120)
     with pytest.raises(FreecloudError, match="same name as that of all-of-them"):
@@ -234,7 +234,7 @@ def test_a_login_keeps_its_settings_and_may_turn_read_only_off(node):
         viewer.execute("CREATE TABLE public.by_viewer (); DROP TABLE public.by_viewer")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_one_login_gets_all_the_connections_that_status_shows(node):
     url = login_to(node, "pooled")
     printed(node, "create", "beside")
@@ -255,7 +255,7 @@ def test_one_login_gets_all_the_connections_that_status_shows(node):
         printed(node, "set", "--reset", "max_connections")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_role_keeps_its_password_and_leaves_connections_to_the_others(node):
     node.client.post(DATABASES, {"name": "careless"}, timeout=120)
     with connect(node, "careless") as session:
@@ -265,7 +265,7 @@ def test_a_role_keeps_its_password_and_leaves_connections_to_the_others(node):
     wait_until("logins work again", lambda: node.run("db", "query", "--database", "careless", "SELECT 1").status == 0)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_db_commands_work_through_a_node_without_the_primary(node, tmp_path):
     def db(*words, **options):
         return run(node, "db", *words, "--database", "tools", **options)

@@ -167,7 +167,7 @@ def test_citext_in_a_schema_of_its_own_still_ignores_case(node, tmp_path):
     assert values(node, "caseless-2", "SHOW search_path") == ['mine, public, "Ext s"']
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("flags", [(), ("--csv",)], ids=["sql", "csv"])
 def test_citext_from_the_built_in_engine_still_ignores_case(node, tmp_path, flags):
     source, path = f"caseless_{len(flags)}", str(tmp_path / "dump")
@@ -180,7 +180,7 @@ def test_citext_from_the_built_in_engine_still_ignores_case(node, tmp_path, flag
     run(node, "db", "query", f"DROP DATABASE {source}")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_dump_of_another_server_loses_only_its_roles(node, tmp_path):
     (path := tmp_path / "dump.sql").write_text(FOREIGN, "latin-1")
     done = node.run("db", "restore", str(path), "--database", create(node, "foreign"))
@@ -190,7 +190,7 @@ def test_a_dump_of_another_server_loses_only_its_roles(node, tmp_path):
     assert done.status and "already exists" in done.err and "line 17" in done.err and "create fresh" in done.err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("script", "cause"),
     [
@@ -210,7 +210,7 @@ def test_a_script_that_fails_leaves_nothing(node, tmp_path, script, cause):
     assert values(node, "first", "SELECT to_regclass('left_over')") == [None]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("has_table", [False, True])
 def test_a_failed_restore_leaves_an_extension_in_its_schema(node, has_table):
     name = f"vectors-{has_table:d}"
@@ -237,7 +237,7 @@ UPDATE limits SET most = 1
 """
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_rows_that_no_longer_pass_a_check_are_restored(node, tmp_path):
     run(node, "db", "query", "--database", create(node, "checked"), CHANGING_CHECKS)
     run(node, "db", "backup", str(tmp_path / "dump.sql"), "--database", "checked")
@@ -251,7 +251,7 @@ def test_rows_that_no_longer_pass_a_check_are_restored(node, tmp_path):
     assert "n_fits" in node.run("db", "query", "--database", "checked-2", "INSERT INTO bookings VALUES (2, 1)").err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_custom_dump_that_is_cut_off_is_refused(node, tmp_path):
     whole = b"".join(node.client.content("GET", f"{PATH}/databases/dumped/dump"))
     (path := tmp_path / "dump").write_bytes(whole[:-20])
@@ -260,7 +260,7 @@ def test_a_custom_dump_that_is_cut_off_is_refused(node, tmp_path):
     assert values(node, "cut", "SELECT to_regclass('log')") == [None]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_stock_tools_load_the_dumps_and_make_one_that_is_loaded(node, tmp_path):
     def stock(program, database, *arguments):
         path = next(folders_under(node.home).packages.glob(f"{ENVIRONMENT}*/bin/{program}"))
@@ -283,7 +283,7 @@ def test_stock_tools_load_the_dumps_and_make_one_that_is_loaded(node, tmp_path):
         assert values(node, database, f"TABLE {table}") == ["[1]"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_csv_keeps_working_and_omits_no_hidden_rows(node, tmp_path):
     with connect(node, create(node, "as-csv")) as session:
         session.execute("CREATE TABLE t (a int); INSERT INTO t VALUES (1)")
@@ -295,7 +295,7 @@ def test_csv_keeps_working_and_omits_no_hidden_rows(node, tmp_path):
     assert node.run("db", "backup", str(tmp_path / "hidden"), "--csv", "--database", "as-csv").status
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_few_dumps_run_at_once_and_a_change_of_the_primary_breaks_them_off(mesh, node):
     with connect(node, create(node, "bulky")) as session:
         session.execute("CREATE TABLE t AS SELECT repeat('x', 100000) FROM generate_series(1, 1000)")
@@ -315,7 +315,7 @@ def test_few_dumps_run_at_once_and_a_change_of_the_primary_breaks_them_off(mesh,
     run(node, "db", "postgres", "drop", "bulky", "--yes")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_restore_brings_the_server_back_before_the_apps_and_can_be_resumed(tmp_path):
     with scratch() as folder, postgres_cluster(folder, 1) as old:
         (node,) = old.nodes

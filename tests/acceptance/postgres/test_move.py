@@ -102,7 +102,7 @@ def test_an_app_moves_with_everything_in_its_schema_and_stays(node, deploy):
     assert database_of(node, "old-shop") == "old-shop"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_moved_app_never_returns_to_its_old_tables_by_way_of_a_copy(node, deploy, tmp_path):
     deploy("news", "database: true\n")
     deploy("news-jobs", "database: news\n")
@@ -125,7 +125,7 @@ def test_a_moved_app_never_returns_to_its_old_tables_by_way_of_a_copy(node, depl
     assert database_of(node, "news") == "news-copy"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_tables_of_a_removed_app_are_not_left_behind(node, deploy):
     deploy("wiki", "database: true\n")
     with session(node, "wiki") as old:
@@ -162,7 +162,7 @@ def test_a_killed_command_leaves_the_app_on_its_old_data(node, deploy):
     assert "halted: the move" not in warnings(node)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_leader_starts_the_app_when_the_moving_node_freezes(mesh, node, deploy):
     other = next(each for each in mesh.nodes if each is not node)
     deploy("frozen", "database: true\n")
@@ -179,7 +179,7 @@ def test_the_leader_starts_the_app_when_the_moving_node_freezes(mesh, node, depl
     assert database_of(other, "frozen") == "freecloud"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_database_with_data_of_its_own_is_never_replaced(node, deploy):
     deploy("filled", "database: true\n")
     run(node, "db", "postgres", "create", "filled")
@@ -190,7 +190,7 @@ def test_a_database_with_data_of_its_own_is_never_replaced(node, deploy):
         assert new.execute("SELECT n FROM mine").fetchall() == [(1,)]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_another_writer_fails_the_move_and_the_next_attempt_replaces_the_copy(node, deploy):
     deploy("busy", "database: true\n")
     with session(node, "busy") as writer:
@@ -208,7 +208,7 @@ def test_another_writer_fails_the_move_and_the_next_attempt_replaces_the_copy(no
     assert f"{count} rows" in run(node, "db", "move", "busy", "--to", "postgres", "--yes")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_cancelled_move_ends_and_a_switchover_during_the_next_loses_nothing(node, deploy):
     deploy("shaken", "database: true\n")
     with closing(session(node, "shaken")) as writer:
@@ -225,7 +225,7 @@ def test_a_cancelled_move_ends_and_a_switchover_during_the_next_loses_nothing(no
     assert "3 rows in 1 table" in run(node, "db", "move", "shaken", "--to", "postgres", "--yes")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_failed_deploy_names_the_way_past_an_sql_error(node, deploy):
     def release(statement):
         return f"release_command: psql -v VERBOSITY=terse -c '{statement}' $DATABASE_URL\n"

@@ -15,7 +15,7 @@ from tests.e2e.managed_postgres import PATH, connect, postgres_cluster, wait_for
 from tests.e2e.postgres_clients import Writers, frozen, postmaster_of
 from tests.tools.postgres_mirror import mirror_environment
 
-pytestmark = [pytest.mark.soak, pytest.mark.default_timing, pytest.mark.deadline(900)]
+pytestmark = [pytest.mark.nightly, pytest.mark.default_timing, pytest.mark.deadline(900)]
 
 
 @pytest.mark.parametrize("count", [2, 3])

@@ -69,7 +69,7 @@ def test_a_client_of_protocol_3_2_can_log_in_and_cancel(node):
         assert "canceling statement due to user request" in psql.communicate(timeout=60)[1]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_statement_of_a_client_that_has_left_is_cancelled(node):
     with connect(node) as connection:
         connection.pgconn.send_query(SLEEP.encode())

@@ -85,7 +85,7 @@ def outcome(session, timeout_s):
         return "failed"
 
 
-@pytest.mark.soak_except("cancel request-own node", "timeout in a block-other node")
+@pytest.mark.nightly_except("cancel request-own node", "timeout in a block-other node")
 @pytest.mark.parametrize("place", [0, 2], ids=["own node", "other node"])
 @pytest.mark.parametrize("interruption", INTERRUPTIONS)
 def test_an_interrupted_commit_is_hidden_until_the_standby_has_it(chain, table, open_session, interruption, place):
@@ -107,7 +107,7 @@ def test_an_interrupted_commit_is_hidden_until_the_standby_has_it(chain, table, 
         assert own.answer(ANSWER_S) == []
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("setting", "statement"),
     [
@@ -142,7 +142,7 @@ def read_ids(node, table):
         return connection.execute(f"SELECT id FROM {table}").fetchall()
 
 
-@pytest.mark.soak_except("backend")
+@pytest.mark.nightly_except("backend")
 @pytest.mark.parametrize("victim", ["backend", "postmaster"])
 def test_a_restarted_primary_admits_nobody_before_a_barrier(chain, table, open_session, victim):
     primary, insert = chain[0], f"INSERT INTO {table} VALUES (1) ON CONFLICT DO NOTHING"
@@ -178,7 +178,7 @@ def test_a_primary_whose_folder_is_deleted_is_replaced_while_new_connections_wai
     wait_until("the old folder is deleted", lambda: not data.parents[1].exists())
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_standby_whose_folder_is_deleted_is_copied_again(mesh, chain, table):
     primary, standby, spare = chain
     (data,) = Home(standby.home).postgres.glob("*/work/data")
@@ -189,7 +189,7 @@ def test_a_standby_whose_folder_is_deleted_is_copied_again(mesh, chain, table):
     assert read_ids(standby, table) == []
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_spare_replaces_a_standby_whose_wal_receiver_hangs(mesh, chain, table, open_session):
     primary, standby, spare = chain
     own, receiver = open_session(primary), [pid for pid, name in processes_of(standby).items() if "walrec" in name]

@@ -57,7 +57,7 @@ def test_only_one_of_several_simultaneous_deploys_gets_a_new_domain(mesh, tmp_pa
     assert [owners(mesh.nodes[0])[name] for name in names] == apps * 2
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_django_is_healthy_when_it_allows_only_a_domain_that_was_added_by_command(node):
     source = node.home.parent / "source-tasks"
     unused = shutil.ignore_patterns("__pycache__", "LC_MESSAGES", "contrib")

@@ -120,7 +120,7 @@ def test_settings_and_secrets_change_in_one_release_that_can_be_previewed(app: A
     assert "removed when a deploy succeeds" in worked(app.other.run("secrets", "list", "--app", app.name))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_failed_change_is_rolled_back_and_forgotten(app: App, mesh: Cluster) -> None:
     worked(app.deploy("first"))
     done = app.apps("set", "env.MODE=crash", "env.OTHER=1")

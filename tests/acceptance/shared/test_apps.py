@@ -237,7 +237,7 @@ def test_a_release_that_never_gets_healthy_takes_nothing_away_and_says_why(
     assert "release 2 failed" in worked(app.apps("why"))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_first_release_that_fails_stays_and_is_explained_by_its_last_words(failures: dict[str, Failure]) -> None:
     app, done = failures["first"].app, failures["first"].done
     assert done.status == 1
@@ -379,7 +379,7 @@ def test_a_replica_that_ends_is_started_again_and_counted(app: App) -> None:
     assert "exit status 5" in worked(app.apps("logs"))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_one_that_keeps_ending_is_given_up_when_the_manifest_says_so(app: App) -> None:
     restart = {"backoff": "100ms..200ms", "give_up_after": 2}
     assert app.deploy("crash", restart=restart).status == 1

@@ -19,6 +19,6 @@ def service(node):
     return SimpleNamespace(kind="s3", settings={"endpoint": endpoint_of(node), "bucket": BUCKET}, credential=credential)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 class TestS3Port(BackendContract):
     pass

@@ -43,7 +43,7 @@ def test_the_python_example_prints_a_row_and_an_error_code(remote, tmp_path):
     assert done.stdout.splitlines() == ["True", "[[42]]", "not-found"], done.stderr
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_generated_typescript_client_queries_the_database(node, remote, tmp_path):
     modules = ROOT / "dashboard/node_modules"
     if not (modules / ".bin/tsc").exists():

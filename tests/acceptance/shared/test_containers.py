@@ -64,7 +64,7 @@ def test_an_image_serves_from_another_node_with_its_files_and_secrets(mesh, node
     wait_until("its folder is deleted", lambda: not list((mesh.nodes[1].home / "apps").glob("hello-*")))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_rollback_and_a_restart_give_a_fresh_container_of_the_stored_image(node, folder):
     deployed(node, folder, "roll", files={"www/index.html": "one"})
     deployed(node, folder, "roll", files={"www/index.html": "two"})
@@ -78,7 +78,7 @@ def test_a_rollback_and_a_restart_give_a_fresh_container_of_the_stored_image(nod
     assert inside(node, "roll", "echo $A $(id -u) $(cat /www/index.html)") == "b 1000 one\n"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_every_port_of_a_service_is_reached_by_name_and_when_published(mesh, node, folder):
     script = f"httpd -p 81 -h /etc; httpd -p 127.0.0.1:82 -h /www; {SERVE.format(80)}"
     lines = f"kind: service\nconstraints: {{name: n3}}\ncommand: [sh, -c, '{script}']\n"
@@ -94,7 +94,7 @@ def test_every_port_of_a_service_is_reached_by_name_and_when_published(mesh, nod
         assert b"app:x:1000" in client.makefile("rb").read()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_images_health_check_decides_and_restarts(node, folder):
     check = {"Test": ["CMD-SHELL", "test ! -e /tmp/ill || { echo it is ill; exit 1; }"], "Interval": 10**9}
     deployed(node, folder, "checked", config={"Healthcheck": check | {"Retries": 1}})
@@ -103,7 +103,7 @@ def test_the_images_health_check_decides_and_restarts(node, folder):
     assert "health command: it is ill" in node.run("apps", "logs", "checked").out
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_commands_the_database_and_a_bucket_work_as_for_a_process(node, folder):
     probe = (
         'nc "$FREECLOUD_DB_HOST" "$FREECLOUD_DB_PORT" </dev/null && wget -S -O- "$AWS_ENDPOINT_URL" 2>&1 | grep HTTP'
@@ -123,7 +123,7 @@ def test_commands_the_database_and_a_bucket_work_as_for_a_process(node, folder):
     assert "a  b" in node.run("apps", "logs", "tasks", "--replica", run["id"]).out
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_writable_layer_counts_against_the_disk_limit(node, folder):
     deployed(node, folder, "flood", "resources: {disk: 4Mi}\n")
     node.run("apps", "exec", "flood", "--", "sh", "-c", "for n in 1 2 3; do head -c 3000000 /dev/zero > /$n; done")
@@ -133,7 +133,7 @@ def test_the_writable_layer_counts_against_the_disk_limit(node, folder):
     assert "disk limit exceeded" in node.run("apps", "logs", "flood").out
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("lines", "words"),
     [
@@ -150,7 +150,7 @@ def test_a_mistake_is_named_and_the_old_release_keeps_serving(node, folder, line
     assert node.get("wrong")[2].decode() == images.PAGE
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_container_scales_to_zero_and_wakes(node, folder):
     deployed(node, folder, "sleepy", "autoscale: {min: 0, max: 2, requests: 10, cooldown: 5s}\n")
     wait_until("it is at zero", lambda: not node.client.get("/v1/apps/sleepy")["placed"], 90)

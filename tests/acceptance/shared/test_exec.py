@@ -124,7 +124,7 @@ def test_pipes_carry_exact_bytes_both_ways_with_stderr_apart(mesh: Mesh, through
     assert (done.returncode, done.stderr, done.stdout == content) == (0, b"aside", True)
 
 
-@pytest.mark.soak_except("cat list.*")
+@pytest.mark.nightly_except("cat list.*")
 @pytest.mark.parametrize("source", ["cat list |", "exec < list;"])
 def test_a_script_keeps_the_input_that_the_command_does_not_read(mesh: Mesh, source: str, tmp_path: Path) -> None:
     (tmp_path / "list").write_text("one\ntwo\n")
@@ -135,7 +135,11 @@ def test_a_script_keeps_the_input_that_the_command_does_not_read(mesh: Mesh, sou
 
 @pytest.mark.parametrize(
     ("words", "warns"),
-    [(["--", "true"], False), (["-n", "--", "cat"], False), pytest.param(["--", "cat"], True, marks=pytest.mark.soak)],
+    [
+        (["--", "true"], False),
+        (["-n", "--", "cat"], False),
+        pytest.param(["--", "cat"], True, marks=pytest.mark.nightly),
+    ],
 )
 def test_stdin_that_never_closes_does_not_hang_a_script(mesh: Mesh, words: list[str], warns: bool) -> None:
     reader, writer = os.pipe()
@@ -152,7 +156,7 @@ def test_the_exit_status_is_1_unless_a_flag_asks_for_the_commands(mesh: Mesh) ->
     assert (done.returncode, [json.loads(line)["exit_code"] for line in done.stdout.splitlines()]) == (7, [None, 7])
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_command_that_runs_out_of_memory_says_so(mesh: Mesh) -> None:
     done = mesh.run("-i", "--", "python3", "-c", "import time; held = b'x' * (200 << 20); time.sleep(600)", input=b"")
     message = b"freecloud: killed: out of memory (limit 64Mi); raise resources.memory in app.yaml\n"
@@ -187,7 +191,7 @@ def test_a_terminal_with_piped_input_gets_its_end(mesh: Mesh) -> None:
     assert (done.returncode, done.stdout) == (0, b"a\r\nb\r\n2\r\n")
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, pytest.param(signal.SIGKILL, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("number", [signal.SIGTERM, pytest.param(signal.SIGKILL, marks=pytest.mark.nightly)])
 def test_leaving_ends_the_command_and_its_children(mesh: Mesh, number: signal.Signals) -> None:
     seconds = f"600.{os.getpid()}"
     with terminal(mesh.command("-it", "--", "sh", "-c", f"setsid sleep {seconds} & echo begun; wait")) as shell:
@@ -262,7 +266,7 @@ def test_a_wrong_message_is_named_and_ends_the_session(mesh: Mesh, messages: lis
     mesh.wait_no_command_left()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_released_node_runs_the_command_without_input(tmp_path: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as folder, cluster(Path(folder)) as made:
         try:

@@ -26,7 +26,7 @@ def deploy(node: Daemon, name: str, folder: Path) -> None:
     assert done.status == 0, done.err
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_app_has_nothing_of_one_whose_name_begins_alike(node: Daemon, tmp_path: Path) -> None:
     """The replicas of `web` are called web-1 and web-2, and so is the other app."""
     for name in ("web", "web-1"):

@@ -60,7 +60,7 @@ def test_a_proxy_carries_more_than_its_window_and_a_half_close_to_another_node(o
     assert opened["err"] == ""
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_client_that_reads_nothing_is_slowed_down_and_loses_nothing(other):
     with proxy(other, "echo", "0:") as opened, connect(opened["address"]) as connection:
         connection.settimeout(2)
@@ -74,7 +74,7 @@ def test_a_client_that_reads_nothing_is_slowed_down_and_loses_nothing(other):
             assert replies.read() == bytes(sent) + b"bye"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_remote_proxy_needs_the_admin_scope_and_ends_with_its_token(other):
     assert remote(other, "deploy")[0].run("proxy", "echo").status == 4
     admin, token_id = remote(other, "admin")
@@ -87,7 +87,7 @@ def test_a_remote_proxy_needs_the_admin_scope_and_ends_with_its_token(other):
     assert "closed a connection" in opened["err"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("words", "status", "text"),
     [
@@ -112,7 +112,7 @@ def test_a_client_that_breaks_the_protocol_gets_an_error(other, messages):
         assert '"code": "usage"' in reply
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_proxy_outlives_a_restart_of_the_replica(other):
     with proxy(other, "echo", "0:7") as opened, connect(opened["address"]) as connection:
         connection.sendall(b"a")

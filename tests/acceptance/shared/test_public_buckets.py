@@ -183,7 +183,7 @@ def test_varnish_misses_hits_and_is_purged_by_a_write_through_another_node(mesh:
         assert fetch(f"{cdn}/kept.txt").headers["x-cache"] == "HIT"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.skipif(VARNISHD is None, reason="Varnish is not installed")
 def test_a_whole_bucket_is_purged_on_request_and_when_it_becomes_private(mesh: Cluster, s3: Any) -> None:
     node = mesh.nodes[0]
@@ -239,7 +239,7 @@ def test_every_kind_of_change_is_purged_at_cloudflare(mesh: Cluster, s3: Any, tm
         assert TOKEN not in str(node.client.get("/v1/cdn/edge")) + str(node.client.get("/v1/secrets"))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_failed_purges_are_counted_and_retried(mesh: Cluster, s3: Any) -> None:
     first, second = mesh.nodes[:2]
     s3.create_bucket(Bucket="retry")

@@ -123,7 +123,7 @@ def test_a_file_that_changes_during_the_upload_leaves_nothing(transfer: Transfer
     assert store.find(KEY) == before
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_part_that_another_client_replaced_is_not_joined(transfer: Transfer) -> None:
     def replace() -> None:
         transfer.before_body = lambda: None
@@ -145,7 +145,7 @@ def test_a_node_without_the_routes_gets_one_request(transfer: Transfer, monkeypa
     assert transfer.finish() == [SIZE]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_object_is_replaced_in_a_bucket_without_room_for_parts(transfer: Transfer, node: Daemon) -> None:
     transfer.finish()
     assert node.run("storage", "quota", "large", "20Mi").status == 0
@@ -154,7 +154,7 @@ def test_an_object_is_replaced_in_a_bucket_without_room_for_parts(transfer: Tran
     assert node.run("storage", "quota", "large", "none").status == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_upload_of_an_s3_client_is_left_alone(transfer: Transfer, node: Daemon) -> None:
     s3 = s3_client(node, create_key(node, "large"))
     other = s3.create_multipart_upload(Bucket="large", Key=KEY)["UploadId"]

@@ -41,7 +41,7 @@ def test_an_app_reaches_a_service_on_another_node_whichever_is_deployed_first(me
         assert (status, b"private service" in body) == (404, True)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_app_is_placed_beside_its_service_and_its_commands_reach_it(node, folder):
     assert deploy_echo(node, folder, "queue", "constraints: {name: n3}\n").status == 0
     more = "uses: [queue]\nrelease_command: python3 client.py queue 7\n"
@@ -61,7 +61,7 @@ def test_an_app_is_placed_beside_its_service_and_its_commands_reach_it(node, fol
     assert any(each.startswith("near: it uses queue, which is stopped") for each in node.status()["warnings"])
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_connection_wakes_a_service_and_an_app_reaches_a_web_app(node, folder):
     scaling = "autoscale: {min: 0, max: 2, requests: 10, cooldown: 5s}\n"
     assert (done := deploy_echo(node, folder, "sleepy", scaling)).status == 0, done.err

@@ -12,7 +12,7 @@ from tests.e2e.teller import connect
 ROWS = 6000
 """The worker process copies and counts so many."""
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 
 def test_all_nodes_agree_on_labels_and_their_order(mesh) -> None:

@@ -12,7 +12,7 @@ from tests.conformance.test_extensions import SCHEMA
 from tests.e2e.cluster import Cluster, Daemon
 from tests.e2e.teller import connect
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 
 @pytest.fixture(scope="module")

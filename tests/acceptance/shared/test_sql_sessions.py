@@ -62,7 +62,7 @@ def over_the_wire(connection: Connection, rng: random.Random) -> Ask:
     return answer
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("level", LEVELS)
 async def test_lists_that_are_appended_to_through_all_nodes_show_no_anomaly(mesh: Cluster, level: str) -> None:
     rng, elements, names = random.Random(level), count(1), count()

@@ -33,7 +33,7 @@ ROUNDS, WRITERS = 5, 6
 
 
 @pytest.mark.parametrize(
-    "sharded", ["", pytest.param("WITH (shard_key = id)", marks=pytest.mark.soak)], ids=["whole", "sharded"]
+    "sharded", ["", pytest.param("WITH (shard_key = id)", marks=pytest.mark.nightly)], ids=["whole", "sharded"]
 )
 def test_concurrent_writers_keep_a_counter_through_triggers(mesh: Cluster, sharded: str) -> None:
     def write(writer: int) -> list[str]:
@@ -60,7 +60,7 @@ def test_concurrent_writers_keep_a_counter_through_triggers(mesh: Cluster, shard
             assert value(client, counted) == value(client, found) == f"{ROUNDS * WRITERS} {ROUNDS * WRITERS}"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_neither_an_insert_permit_nor_the_worker_skips_a_new_trigger(mesh: Cluster) -> None:
     leader = mesh.leader()
     one, other = (node for node in mesh.nodes if node is not leader)

@@ -13,7 +13,7 @@ from tests.e2e.browser import chromium, chromium_path, new_page
 from tests.e2e.cluster import cluster
 from tests.tiers import missing_data
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 TOUR = """async ({ token, node }) => {
   const sdk = await import("/dist/browser.js"), cloud = sdk.connect(node ?? undefined, { token });

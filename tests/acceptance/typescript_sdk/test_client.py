@@ -125,7 +125,7 @@ def test_the_local_socket_and_a_token_file_are_the_defaults(project, mesh, varia
     assert run(project, program, remote) == "n1\n"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_app_is_managed_from_deploy_to_removal(js, mesh, git, tmp_path):
     folder = write_app(tmp_path / "managed")
     assert mesh.nodes[0].run("deploy", folder).status == 0
@@ -167,7 +167,7 @@ def test_an_app_is_managed_from_deploy_to_removal(js, mesh, git, tmp_path):
     js(program, APP=folder, OTHER=write_app(tmp_path / "other" / "managed"), GIT=repository.url)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize(("name", "manifest"), [("detected", None), ("stored", "database: true")])
 def test_a_token_for_one_app_deploys_it(js, tmp_path, name, manifest):
     program = """
@@ -180,7 +180,7 @@ def test_a_token_for_one_app_deploys_it(js, tmp_path, name, manifest):
     js(program, APP=write_app(tmp_path / name, manifest))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_worker_does_not_get_the_database_of_a_namesake(js, tmp_path):
     main, worker = write_namesakes(tmp_path)
     program = """
@@ -191,7 +191,7 @@ def test_a_worker_does_not_get_the_database_of_a_namesake(js, tmp_path):
     js(program, MAIN=main, WORKER=worker)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_volume_is_restored_from_a_snapshot(js, tmp_path):
     program = """
     await cloud.apps.deploy(process.env.APP, { name: "renamed" });
@@ -202,7 +202,7 @@ def test_a_volume_is_restored_from_a_snapshot(js, tmp_path):
     js(program, APP=write_app(tmp_path / "kept", "volumes: {data: {path: data}}"))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_image_and_a_dockerfile_run_as_containers(project, tmp_path):
     if why := images.missing() or registry.missing():
         pytest.skip(why)
@@ -279,7 +279,7 @@ assert.equal((await early().apps.deploy(LATER)).outcome, "healthy");
 """
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_work_continues_while_the_first_node_is_killed(project, tmp_path):
     with tls_mesh() as mesh:
         mesh.nodes[1].client.post("/v1/nodes/n2/labels", {"labels": ["runs=apps"]})

@@ -85,7 +85,7 @@ def members(archive: bytes) -> dict[str, tuple[int, bytes]]:
         return {member.name: (member.mode, member.isfile() and tar.extractfile(member).read()) for member in tar}
 
 
-@pytest.mark.soak_except("repository", "work-tree", "link-outside", "unreadable-file")
+@pytest.mark.nightly_except("repository", "work-tree", "link-outside", "unreadable-file")
 @pytest.mark.parametrize("case", CASES)
 def test_the_sdk_packs_what_the_cli_packs(project, case):
     script, expected = CASES[case]

@@ -61,7 +61,7 @@ def compare(servers: Servers, name: str, command: Sequence[str | Path], **variab
     assert printed[0] == printed[1]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.skipif(not (JDBC.exists() and shutil.which("javac")), reason="no JDK, or no libpostgresql-jdbc-java")
 def test_debians_jdbc_driver(servers: Servers) -> None:
     compare(servers, "jdbc", ["java", "-XX:TieredStopAtLevel=1", "-cp", JDBC, PROGRAMS / "TalkJdbc.java"])
@@ -80,7 +80,7 @@ def test_node_postgres(servers: Servers, tmp_path: Path) -> None:
     compare(servers, "node", ["node", PROGRAMS / "talk_node.js"], NODE_PATH=str(tmp_path / "node_modules"))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_djangos_migrations_and_admin(servers: Servers, tmp_path: Path) -> None:
     try:
         suites.install(tmp_path, f"django=={suites.DJANGO}", *suites.FOR_DJANGO)

@@ -148,7 +148,7 @@ def run(script: str, folder: Path, variables: Variables) -> subprocess.Completed
     )  # fmt: skip
 
 
-@pytest.mark.soak_except("node_pg_migrate")
+@pytest.mark.nightly_except("node_pg_migrate")
 @pytest.mark.parametrize("tool", TOOLS)
 def test_a_tool_prints_the_same_as_on_postgresql(
     servers: Servers, installed: Callable[[str], Path], tmp_path: Path, tool: str
@@ -167,7 +167,7 @@ def test_a_tool_prints_the_same_as_on_postgresql(
     assert ours == theirs
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("tool", GATED)
 def test_migrators_at_two_nodes_exclude_each_other(
     servers: Servers, installed: Callable[[str], Path], tmp_path: Path, tool: str
@@ -192,7 +192,7 @@ def test_migrators_at_two_nodes_exclude_each_other(
     assert "migrating" not in again.stdout and again.stdout.endswith("0\n")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_migrators_that_wait_for_each_other_apply_each_migration_once(
     servers: Servers, installed: Callable[[str], Path], tmp_path: Path
 ) -> None:

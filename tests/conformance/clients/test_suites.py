@@ -34,7 +34,7 @@ def conninfo(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield found
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("suite", SOME)
 def test_what_passes_with_postgresql_passes_here(packages: Path, conninfo: str, suite: str) -> None:
     passed = suites.run(suite, packages, conninfo, *SOME[suite])

@@ -105,7 +105,7 @@ async def test_a_place_is_free_again_after_a_refusal_while_others_keep_theirs() 
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_only_a_crowd_of_large_bodies_is_paced() -> None:
     senders = Senders()
     assert await senders.seconds_for(PLACES, ONE, 16) == await senders.seconds_for(200, OWNER, 16) == 0

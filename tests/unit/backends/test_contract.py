@@ -21,7 +21,7 @@ class TestDoubles(BackendContract):
             yield double
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.slow
 @needs_garage
 class TestGarage(BackendContract):

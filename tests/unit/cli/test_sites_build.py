@@ -33,7 +33,7 @@ def test_the_lock_file_chooses_the_installer_which_gets_no_secret(tmp_path, monk
     assert (tmp_path / "source/called").read_text() == f"{command} [] [x]\n"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("install", ["requirements.txt", "pyproject.toml"])
 def test_a_python_build_gets_an_environment_of_its_own(tmp_path: Path, install: str) -> None:
     files = {"requirements.txt": "pip\n", "pyproject.toml": '[project]\nname = "site"\ndependencies = ["pip"]\n'}

@@ -262,7 +262,7 @@ environment: {DB_PASSWORD: literal-secret, db.password: dotted-secret, PORT: 80}
     assert any("stores unencrypted" in notice for notice in translation.notices)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("value", ["hunter2", "hunter2 '$\n"])
 def test_no_error_shows_the_value_of_a_variable_wherever_it_stands(value: str) -> None:
     refused = 0

@@ -250,7 +250,7 @@ async def test_what_breaks_off_goes_on_where_it_was(tmp_path: Path) -> None:
         assert other.tin.reads <= len(PAYLOAD) // PIECE_BYTES + 1 + breaks, "a break costs one piece"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_copy_that_is_cut_off_at_two_hundred_random_bytes_loses_a_piece_each_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -272,7 +272,7 @@ async def test_a_client_that_disconnects_does_not_end_the_job(store):
     assert len(store.stored()) == 1
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.slow
 async def test_restic_saves_prunes_checks_and_restores_and_is_stopped_when_fenced(store, tmp_path):
     require_restic()

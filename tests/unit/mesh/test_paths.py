@@ -107,7 +107,7 @@ async def call(caller: Node, callee: Node) -> None:
     assert await caller.peers.call(callee.id, ANY_ECHO, Text("x"), deadline=soon()) == Text(f"{caller.id[:4]} x")
 
 
-@pytest.mark.parametrize("count", [10, pytest.param(20, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("count", [10, pytest.param(20, marks=pytest.mark.nightly)])
 async def test_many_nodes_behind_nat_all_meet_through_one_untrusted_gateway(tmp_path, count):
     async with network(tmp_path, count + 1) as ((gateway, *homes), net):
         net.distrust(gateway)

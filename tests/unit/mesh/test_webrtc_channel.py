@@ -62,7 +62,7 @@ async def test_a_channel_is_a_stream(capfd: pytest.CaptureFixture[str]) -> None:
     assert capfd.readouterr().err == ""
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_reader_that_does_not_read_stops_the_sender_after_one_window() -> None:
     async with children() as (one, other):
         sender, receiver = await connect(one, other)
@@ -79,7 +79,7 @@ async def test_a_reader_that_does_not_read_stops_the_sender_after_one_window() -
         await receiver.aclose()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_killed_child_ends_its_channels_and_is_replaced() -> None:
     async with children() as (one, other):
         ours, theirs = await connect(one, other)

@@ -125,7 +125,7 @@ def make(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[
         yield make_world
 
 
-@pytest.mark.parametrize("provider", ["vercel", "railway", pytest.param("fly", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("provider", ["vercel", "railway", pytest.param("fly", marks=pytest.mark.nightly)])
 def test_rotation_on_day_30_survives_a_kill_at_each_step(make: Any, provider: str) -> None:
     world, states = make(provider), set()
     for step in itertools.count():
@@ -148,8 +148,8 @@ def test_rotation_on_day_30_survives_a_kill_at_each_step(make: Any, provider: st
     assert states == {"auto", "creating", "verifying", "revoking"}
 
 
-@pytest.mark.parametrize("provider", ["vercel", pytest.param("railway", marks=pytest.mark.soak)])
-@pytest.mark.parametrize("second_is_killed", [False, pytest.param(True, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("provider", ["vercel", pytest.param("railway", marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("second_is_killed", [False, pytest.param(True, marks=pytest.mark.nightly)])
 def test_a_second_rotator_at_each_step_never_revokes_the_live_token(
     make: Any, provider: str, second_is_killed: bool
 ) -> None:

@@ -24,7 +24,7 @@ def engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Engine]:
         yield made
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("user", METHODS)
 @pytest.mark.parametrize(("sslmode", "is_encrypted"), [("disable", "f"), ("prefer", "t"), ("require", "t")])
 def test_each_login_method_works(engine: Engine, user: str, sslmode: str, is_encrypted: str) -> None:
@@ -33,7 +33,7 @@ def test_each_login_method_works(engine: Engine, user: str, sslmode: str, is_enc
     assert found.rows == [(user, is_encrypted)]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_certificate_is_verified_as_the_mode_says(engine: Engine) -> None:
     root, by_name = engine.root.read_text(), engine.url(query="sslmode=verify-full")
     by_number = by_name.replace("localhost", "127.0.0.1")
@@ -50,7 +50,7 @@ def test_the_certificate_is_verified_as_the_mode_says(engine: Engine) -> None:
             InstanceClient(parse_url(url, roots))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_batch_is_one_transaction_and_may_exceed_the_socket_buffers(engine: Engine) -> None:
     with closing(InstanceClient(parse_url(engine.create("batches")))) as client:
         client.script("CREATE TABLE t (id int PRIMARY KEY, body bytea)")
@@ -62,7 +62,7 @@ def test_a_batch_is_one_transaction_and_may_exceed_the_socket_buffers(engine: En
         assert (raised.value.sqlstate, client.query("SELECT count(*) FROM t").rows) == ("23505", [("2001",)])
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_statement_is_cancelled_or_times_out(engine: Engine) -> None:
     with ThreadPoolExecutor() as threads, closing(InstanceClient(parse_url(engine.url()))) as client:
         sleeping = threads.submit(client.query, "SELECT pg_sleep(600)", timeout_s=600)

@@ -63,7 +63,7 @@ async def answer(session: SqlSession, text: str, copied: bytes = b"1\t2\n") -> o
         return error.sqlstate
 
 
-@pytest.mark.soak_except("^[01]$")
+@pytest.mark.nightly_except("^[01]$")
 @pytest.mark.parametrize("seed", range(SEEDS))
 async def test_generated_transactions_come_to_the_same(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int

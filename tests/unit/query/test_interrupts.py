@@ -146,10 +146,10 @@ async def attempt(
 @pytest.mark.filterwarnings("error::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize(
     "is_exhaustive",
-    [False, pytest.param(True, marks=(pytest.mark.soak, pytest.mark.deadline(1800)))],
+    [False, pytest.param(True, marks=(pytest.mark.nightly, pytest.mark.deadline(1800)))],
     ids=["lines", "all"],
 )
-@pytest.mark.soak_except("catalog", "aggregates", "window", "function", "trigger", "many rows", "pushed", "streamed")
+@pytest.mark.nightly_except("catalog", "aggregates", "window", "function", "trigger", "many rows", "pushed", "streamed")
 @pytest.mark.parametrize("name", STATEMENTS)
 async def test_a_statement_survives_a_deadline_at_each_safe_point(
     store: StandaloneStore, points: SafePoints, name: str, is_exhaustive: bool

@@ -132,7 +132,7 @@ async def interleave(nodes: Nodes, clients: list[Client], rng: random.Random, fa
             step += 1
 
 
-@pytest.mark.soak_except("here-rivals[012]", "away-rivals3")
+@pytest.mark.nightly_except("here-rivals[012]", "away-rivals3")
 @pytest.mark.parametrize("rivals", RIVALS)
 async def test_of_two_that_exclude_each_other_never_both_commit(
     tmp_path: Path, rivals: tuple[tuple[str, ...], ...]

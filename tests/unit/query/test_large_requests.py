@@ -36,7 +36,7 @@ LARGE = [
 ]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_who_asks_for_too_much_is_told_so_and_goes_on(tmp_path: Path) -> None:
     session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
 

@@ -147,7 +147,7 @@ def count_pages(script: Script, monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return pages
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("text", "left"),
     [

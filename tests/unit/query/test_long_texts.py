@@ -55,7 +55,7 @@ def test_a_statement_of_too_many_words_is_refused_before_it_is_understood() -> N
     assert refused.value.sqlstate == "54001"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_mebibyte_of_values_is_inserted(tmp_path: Path) -> None:
     session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
     rows = ", ".join(f"({number}, 'name {number:>10}', 1)" for number in range(34_000))

@@ -185,7 +185,7 @@ async def test_a_result_can_be_larger_than_a_message(tmp_path: Path) -> None:
         assert max(each.page for _, each in pair.requests if isinstance(each, ContinueFragment)) >= 3
 
 
-@pytest.mark.soak_except("result", "marks", "version")
+@pytest.mark.nightly_except("result", "marks", "version")
 @pytest.mark.parametrize(
     ("module", "limit", "value"),
     [
@@ -209,7 +209,7 @@ async def test_beyond_a_limit_the_query_runs_on_streamed_rows(
         assert pair.sent(Scan)
 
 
-@pytest.mark.soak_except("cancel")
+@pytest.mark.nightly_except("cancel")
 @pytest.mark.parametrize("cause", ["cancel", "timeout", "silence"])
 async def test_a_holder_stops_a_fragment_that_nobody_waits_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cause: str

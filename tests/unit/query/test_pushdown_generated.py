@@ -64,7 +64,7 @@ async def test_pushed_down_queries_equal_those_on_a_whole_table(tmp_path: Path, 
         await compare_some(pair, random)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_rows_of_an_attached_holder_are_pulled_and_merged_with_those_of_nodes(
     tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:

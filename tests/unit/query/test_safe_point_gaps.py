@@ -130,7 +130,7 @@ async def test_operators_casts_and_aggregates_have_safe_points(tmp_path: Path) -
     assert gaps.lines == {}
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(900)
 async def test_every_function_has_safe_points(tmp_path: Path) -> None:
     session, gaps = await with_large_values(tmp_path), Gaps()

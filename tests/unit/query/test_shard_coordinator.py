@@ -60,7 +60,7 @@ def test_a_drained_peer_does_not_keep_a_single_node_from_trimming() -> None:
     assert world.marks == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_rolling_restart_moves_nothing() -> None:
     world = settled(4)
     version = world.map.version
@@ -94,7 +94,7 @@ def test_a_half_full_buffer_drops_a_silent_holder_early() -> None:
     assert any(kind == "shards.dropped" and "n1" in text for kind, text in world.events)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_last_holders_stay_however_long_they_are_away() -> None:
     world = settled(6)
     away = world.valid(1)
@@ -121,7 +121,7 @@ def test_only_a_full_buffer_passes_an_old_transaction() -> None:
     assert world.marks == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_full_holder_stays_and_every_node_can_warn_of_it() -> None:
     world = settled(3)
     world.holders["n2"].problem = "the disk is full"
@@ -134,7 +134,7 @@ def test_a_full_holder_stays_and_every_node_can_warn_of_it() -> None:
     assert world.marks == 0 and not shard_warnings(world.facts())
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_holder_that_lost_its_file_gets_its_shards_again() -> None:
     world = settled(3)
     world.lose_file("n3")
@@ -142,7 +142,7 @@ def test_a_holder_that_lost_its_file_gets_its_shards_again() -> None:
     assert world.fewest_copies() == 3 and world.counts["copied"] == PARTITIONS + 2
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_draining_node_and_a_detaching_instance_are_emptied() -> None:
     world = settled(4)
     world.add("pg:small", capacity=1000)
@@ -155,7 +155,7 @@ def test_a_draining_node_and_a_detaching_instance_are_emptied() -> None:
     assert {one.id for one in world.map.holders} == {"n2", "n3", "n4"} and left_on(world.facts(), "n1") == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_an_instance_that_stops_answering_is_reported_and_keeps_the_second_copy() -> None:
     world = settled(1)
     world.add("pg:one")

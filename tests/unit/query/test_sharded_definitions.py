@@ -136,7 +136,7 @@ def store(tmp_path: Path) -> Iterator[StandaloneStore]:
 
 @pytest.mark.parametrize("sharded", ["p", "c", "pc"])
 @pytest.mark.parametrize("script", SCRIPTS)
-@pytest.mark.soak_except("unique-pc", "references-pc", "emptying-pc")
+@pytest.mark.nightly_except("unique-pc", "references-pc", "emptying-pc")
 async def test_schema_changes_give_the_results_of_whole_tables(
     store: StandaloneStore, tmp_path: Path, script: str, sharded: str
 ) -> None:

@@ -90,7 +90,7 @@ async def outcome(session, prepared, values):
         return error.sqlstate[:2]
 
 
-@pytest.mark.soak_except("hash", "range")
+@pytest.mark.nightly_except("hash", "range")
 @pytest.mark.parametrize(
     ("holders", "parent", "child"),
     [(1, HASH, HASH), (5, RANGE, HASH), (4, DIRECTORY, DIRECTORY), (1, HASH, ""), (1, "", HASH)],

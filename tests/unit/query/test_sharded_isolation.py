@@ -25,7 +25,7 @@ ACCOUNTS, BALANCE = 12, 100
 TRANSFERS = sized(12, full=500)
 
 
-@pytest.mark.soak_except("0-range-repeatable read")
+@pytest.mark.nightly_except("0-range-repeatable read")
 @pytest.mark.parametrize("level", LEVELS)
 @pytest.mark.parametrize("strategy", STRATEGIES)
 @pytest.mark.parametrize("seed", range(5))
@@ -81,7 +81,7 @@ async def check_total(session: SqlSession, rng: random.Random) -> None:
     assert sum(row[1] for row in rows) == ACCOUNTS * BALANCE
 
 
-@pytest.mark.soak_except("hash")
+@pytest.mark.nightly_except("hash")
 @pytest.mark.parametrize("strategy", STRATEGIES)
 async def test_transfers_across_shards_always_sum_up(tmp_path: Path, strategy: str) -> None:
     rng = random.Random(strategy)

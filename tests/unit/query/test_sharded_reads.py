@@ -115,7 +115,7 @@ SUM = "SELECT sum(v) FROM (SELECT v FROM t OFFSET 0) every_row"
 TOTAL = [(ROWS * (ROWS + 1) // 2,)]
 
 
-@pytest.mark.soak_except("range")
+@pytest.mark.nightly_except("range")
 @pytest.mark.parametrize(
     "options",
     [
@@ -167,7 +167,7 @@ async def test_a_transaction_sees_its_new_columns_truncation_and_savepoints(mesh
     assert await say(mesh.other, "SELECT id FROM t WHERE extra IS NOT NULL") == [(3,)]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_session_follows_what_another_one_defines(mesh: Mesh) -> None:
     await mesh.say("CREATE TABLE t (id int PRIMARY KEY, v int)")
     for text in ("BEGIN", "INSERT INTO t VALUES (1, 1), (2, 2)", SUM, "COMMIT"):
@@ -185,7 +185,7 @@ async def test_a_session_follows_what_another_one_defines(mesh: Mesh) -> None:
     assert await refusal(mesh.session, SUM) == "42P01"
 
 
-@pytest.mark.soak_except("IN", "range")
+@pytest.mark.nightly_except("IN", "range")
 @pytest.mark.parametrize(
     ("options", "condition", "shards"),
     [
@@ -274,7 +274,7 @@ async def test_a_snapshot_and_a_cursor_outlast_changes_and_moves(mesh: Mesh, mon
     assert await mesh.say(SUM) != TOTAL
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_snapshot_that_the_horizon_has_passed_fails_only_on_changed_tables(
     mesh: Mesh, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -311,7 +311,7 @@ async def test_a_join_makes_a_copy_instead_of_asking_for_each_row(mesh: Mesh, mo
     assert not copies._copies, "the copy outlived its statement"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_join_without_an_index_fails_if_its_copy_is_too_large(
     mesh: Mesh, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -323,7 +323,7 @@ async def test_a_join_without_an_index_fails_if_its_copy_is_too_large(
     assert await mesh.say(join.format("id")) == [(0,)]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_limit_reads_only_the_first_pages(mesh: Mesh, monkeypatch: pytest.MonkeyPatch) -> None:
     await mesh.fill()
     monkeypatch.setattr(scanning, "FIRST_PAGE_ROWS", 50)

@@ -117,7 +117,7 @@ async def test_a_deferred_unique_key_is_checked_against_drained_rows(mesh: Mesh)
     assert await say(session, "SELECT name FROM t ORDER BY id") == [("b",), ("a",)]
 
 
-@pytest.mark.soak_except("parent-immediate", "both-deferred")
+@pytest.mark.nightly_except("parent-immediate", "both-deferred")
 @pytest.mark.parametrize("rule", ["", "DEFERRABLE INITIALLY DEFERRED"], ids=["immediate", "deferred"])
 @pytest.mark.parametrize("layout", LAYOUTS)
 async def test_foreign_keys_count_drained_rows(mesh: Mesh, layout: str, rule: str) -> None:
@@ -129,7 +129,7 @@ async def test_foreign_keys_count_drained_rows(mesh: Mesh, layout: str, rule: st
     assert await say(session, "SELECT * FROM c ORDER BY id") == [(1, 3), (2, 2), (9, 2)]
 
 
-@pytest.mark.soak_except("child")
+@pytest.mark.nightly_except("child")
 @pytest.mark.parametrize("layout", LAYOUTS)
 async def test_cascades_reach_drained_rows(mesh: Mesh, layout: str) -> None:
     session = await family(mesh, layout, "ON DELETE CASCADE ON UPDATE CASCADE")
@@ -165,7 +165,7 @@ async def test_upserts_savepoints_and_a_new_shard_key(mesh: Mesh) -> None:
 # --- races --------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.soak_except("23503$", "KEY SHARE.*-$")
+@pytest.mark.nightly_except("23503$", "KEY SHARE.*-$")
 @pytest.mark.parametrize(
     ("first", "second", "sqlstate"),
     [
@@ -246,7 +246,7 @@ async def test_only_what_may_still_read_holds_the_horizon(mesh: Mesh) -> None:
     assert not mesh.is_held()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_cursor_keeps_its_rows_while_others_write_and_drain(mesh: Mesh) -> None:
     one = await mesh.session(
         f"CREATE TABLE t (id int PRIMARY KEY, word text) {SHARDED}",

@@ -228,7 +228,7 @@ async def test_only_a_cursor_that_has_to_keep_its_rows_meets_the_limit(tmp_path:
     assert await refusal(session, "MOVE ALL b") == "53400"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.slow
 async def test_a_node_sorts_more_than_its_memory_and_a_killed_process_leaves_nothing(tmp_path: Path) -> None:
     limits = NodeLimits(sql_memory_mib=160, sql_spill_mib=300)

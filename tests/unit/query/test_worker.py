@@ -132,7 +132,7 @@ async def test_a_savepoint_of_before_the_worker_outlasts_it_and_its_cursor(tmp_p
         await trio.to_thread.run_sync(ask)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("text", ["BEGIN; UPDATE t SET n = n + 1; COMMIT", "UPDATE t SET n = n + 1"])
 @pytest.mark.parametrize("busy", [1, ROWS])
 async def test_a_row_that_is_changed_all_the_time_keeps_no_large_change_from_its_end(

@@ -43,7 +43,7 @@ async def may_have_added(session: SqlSession) -> set[int]:
         return {0, added}
 
 
-@pytest.mark.soak_except("cancel-read committed", "kill-serializable")
+@pytest.mark.nightly_except("cancel-read committed", "kill-serializable")
 @pytest.mark.parametrize("level", ["read committed", "serializable"])
 @pytest.mark.parametrize("fault", ["cancel", "kill"])
 async def test_rows_are_as_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str, level: str) -> None:

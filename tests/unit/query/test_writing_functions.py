@@ -75,7 +75,7 @@ def work(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     return counts
 
 
-@pytest.fixture(params=["whole", pytest.param("sharded", marks=pytest.mark.soak)])
+@pytest.fixture(params=["whole", pytest.param("sharded", marks=pytest.mark.nightly)])
 def tables(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     if request.param == "sharded":
         shard_all(monkeypatch, "hash", chance=1)
@@ -177,7 +177,7 @@ async def test_a_failed_statement_leaves_nothing(
     assert work["calls"] <= 3 * ROWS
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_statement_restarts_if_too_many_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (session,) = await sessions_at(tmp_path, 1)
     await create(session, 7)

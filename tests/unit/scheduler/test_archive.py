@@ -220,7 +220,7 @@ def test_what_the_real_tar_packs_is_unpacked(form: str, tmp_path: Path) -> None:
     assert unpack(packed, tmp_path / "out") == len(files) and tree(tmp_path / "out") == files
 
 
-@pytest.mark.soak_except("^(?!headers without)")
+@pytest.mark.nightly_except("^(?!headers without)")
 @pytest.mark.parametrize("case", BOMBS)
 def test_a_bomb_is_never_in_memory_but_for_a_few_pieces(case: str, tmp_path: Path) -> None:
     bomb = BOMBS[case]()

@@ -64,7 +64,7 @@ async def failure_of(home: Path, keys: str, files: dict[str, str] | None = None)
 
 
 @RUNGS
-@pytest.mark.soak_except("bubblewrap", "landlock")
+@pytest.mark.nightly_except("bubblewrap", "landlock")
 async def test_replicas_get_their_own_copy_of_one_build(open_home: Path, which: SandboxLevel) -> None:
     build = 'od -An -N8 -tx8 /dev/urandom > id; echo "$MODE $TOKEN" | tee seen; ln -s "$PWD/id" link; mkfifo pipe'
     keys = f"build: {json.dumps(build)}\nenv: {{MODE: fast}}\nsecrets: [TOKEN]\n"
@@ -90,7 +90,7 @@ async def test_replicas_get_their_own_copy_of_one_build(open_home: Path, which: 
 
 
 @RUNGS
-@pytest.mark.soak_except("uid")
+@pytest.mark.nightly_except("uid")
 async def test_a_build_cannot_write_to_another_apps_cache(open_home: Path, which: SandboxLevel) -> None:
     ledger = LocalLedger()
     async with Node(open_home, ledger, VendoredSources(), sandbox=await rung(which, open_home)).running() as node:
@@ -158,7 +158,7 @@ async def test_an_invalid_install_file_is_named(tmp_path: Path, files: dict[str,
     assert expected in await failure_of(tmp_path, f"install: {next(iter(files))}\n", files)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_wheel_in_the_source_needs_no_leading_dot(tmp_path: Path) -> None:
     sources = VendoredSources({"requirements.txt": "--no-index\nvendor/greeting-1.0-py3-none-any.whl\n"})
     async with Node(tmp_path, LocalLedger(), sources).running() as node:
@@ -168,7 +168,7 @@ async def test_a_wheel_in_the_source_needs_no_leading_dot(tmp_path: Path) -> Non
     assert "1.0" in log_of(tmp_path)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_build_can_add_packages_with_pip(open_home: Path) -> None:
     sources = VendoredSources({"app.py": "import greeting\n" + SERVER})
     sandbox = await rung(SandboxLevel.BUBBLEWRAP, open_home)
@@ -178,7 +178,7 @@ async def test_a_build_can_add_packages_with_pip(open_home: Path) -> None:
         await node.runner.stop_all(deadline=trio.current_time() + 30)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_project_that_is_a_package_gets_its_scripts(tmp_path: Path) -> None:
     backend = """
 import shutil
@@ -199,7 +199,7 @@ build-system = { requires = [], build-backend = "backend", backend-path = ["."] 
 
 
 @RUNGS
-@pytest.mark.soak_except("bubblewrap")
+@pytest.mark.nightly_except("bubblewrap")
 @pytest.mark.skipif(not has_system_program("npm", SandboxLevel.BUBBLEWRAP), reason="npm is not installed under /usr")
 async def test_node_from_a_version_manager_runs_npm_ci(
     open_home: Path, which: SandboxLevel, monkeypatch: pytest.MonkeyPatch

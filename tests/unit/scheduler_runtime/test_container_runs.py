@@ -40,7 +40,7 @@ from tests.unit.scheduler_runtime.containers import (
 from tests.unit.scheduler_runtime.launching import soon
 from tests.unit.scheduler_runtime.targets import FAR, remote_machine
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 SERVE = f"httpd -p {PORT} -h /www; echo up; exec sleep 600"
 

@@ -22,7 +22,7 @@ from tests.unit.scheduler_runtime.targets import FAR, REMOTE_PORT, targets
 from tests.unit.scheduler_runtime.test_container_runs import greet, unique_seconds
 from tests.unit.scheduler_runtime.test_sandbox import HOSTILE
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 TRIES = (
     HOSTILE.read_text()

@@ -27,7 +27,7 @@ from tests.tools.restic import programs, require_restic
 from tests.unit.scheduler_runtime.containers import open_containers, processes_named
 from tests.unit.volume_tools.rig import StoreDouble, allow
 
-pytestmark = [pytest.mark.soak, pytest.mark.deadline(600)]
+pytestmark = [pytest.mark.nightly, pytest.mark.deadline(600)]
 
 SEED = {"data": Entry(folder=True, mode=0o2750, owner=999), "data/seed": Entry("first\n", 0o600, owner=33)}
 FILL = "cd /data; mkdir -m 1700 db; echo row > db/table; mkfifo db/queue; ln -s db link; chown -hR 70:71 db link"

@@ -71,7 +71,7 @@ async def test_dependencies_are_installed_once_and_used_by_every_replica(
         await node.runner.stop_all(deadline=trio.current_time() + 30)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "which", [SandboxLevel.BUBBLEWRAP, SandboxLevel.UID, SandboxLevel.LANDLOCK], ids=lambda which: which.value
 )
@@ -125,7 +125,7 @@ async def test_a_new_replica_uses_the_environment_of_an_older_version(open_home:
         await node.runner.stop_all(deadline=trio.current_time() + 30)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_an_environment_that_apps_cannot_read_is_rebuilt(tmp_path: Path, sources: Sources) -> None:
     sources.bundles["plain"] = {"app.py": SERVER, "requirements.txt": "# none\n"}
     ledger = LocalLedger()

@@ -17,7 +17,7 @@ from scheduler.manifest.manifest import Resources
 from scheduler.runtimes.runtime import NodeAppLimits
 from tests.unit.scheduler_runtime.containers import open_containers, processes_named
 
-pytestmark = [pytest.mark.soak, pytest.mark.slow, pytest.mark.deadline(300)]
+pytestmark = [pytest.mark.nightly, pytest.mark.slow, pytest.mark.deadline(300)]
 
 DOCKERFILE = """FROM scratch
 COPY sh /bin/

@@ -55,7 +55,7 @@ async def result_of(sandbox: Sandbox, launch: Launch) -> dict[str, Any]:
         return await caller.hear()
 
 
-@pytest.mark.soak_except("bubblewrap", "landlock")
+@pytest.mark.nightly_except("bubblewrap", "landlock")
 @every_level
 async def test_python_has_a_user_a_host_name_and_multiprocessing(which: SandboxLevel, home: Path) -> None:
     sandbox = await with_mounts(which, home)
@@ -145,7 +145,7 @@ if (cluster.isPrimary) {
 SOURCE_NAMES = {"java": "Random.java", "node": "main.js", "git": "file"}
 
 
-@pytest.mark.soak_except("bubblewrap-(java|node)", "landlock-git")
+@pytest.mark.nightly_except("bubblewrap-(java|node)", "landlock-git")
 @pytest.mark.parametrize("program", PROGRAMS)
 @every_level
 async def test_a_program_runs(which: SandboxLevel, program: str, home: Path) -> None:
@@ -176,7 +176,7 @@ def can(action):
 """
 
 
-@pytest.mark.soak_except("bubblewrap", "landlock$")
+@pytest.mark.nightly_except("bubblewrap", "landlock$")
 @pytest.mark.parametrize(
     ("which", "own_mounts"),
     [*((which, True) for which in LADDER), (SandboxLevel.LANDLOCK, False)],
@@ -212,7 +212,7 @@ tell(posix=os.path.exists(name), sysv=ctypes.CDLL(None).shmget(key, 0, 0) >= 0, 
     assert seen == {"posix": False, "sysv": False, "mine": "web-1", "theirs": False, "changes_mine": False}
 
 
-@pytest.mark.soak_except("direct")
+@pytest.mark.nightly_except("direct")
 @pytest.mark.parametrize("linked", [False, True], ids=["direct", "through a link"])
 async def test_the_uid_level_works_below_a_private_directory_and_keeps_it_private(linked: bool, home: Path) -> None:
     await with_mounts(SandboxLevel.UID, home)
@@ -250,7 +250,7 @@ async def test_a_run_reaches_its_local_ports_and_no_others(supervised: bool, hom
         assert await result_of(sandbox, launch) == {"reached": [True, False]}
 
 
-@pytest.mark.soak_except("bubblewrap")
+@pytest.mark.nightly_except("bubblewrap")
 @every_level
 async def test_the_ports_that_an_app_listens_on_are_found(which: SandboxLevel, home: Path) -> None:
     sandbox = await rung(which, home)

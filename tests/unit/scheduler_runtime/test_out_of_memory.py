@@ -34,7 +34,7 @@ def launch_shell(folder: Path, python: object, script: str, **changes: Any) -> L
 
 
 @pytest.mark.parametrize("enforcer", [pytest.param("cgroups", marks=needs_cgroups), "shim"])
-@pytest.mark.parametrize("script", ["hungry; exit $?", pytest.param("hungry || exit 1", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("script", ["hungry; exit $?", pytest.param("hungry || exit 1", marks=pytest.mark.nightly)])
 async def test_the_exit_and_the_log_name_the_limit(enforcer: str, script: str, home: Path) -> None:
     sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
     launch = launch_shell(home / "apps" / "web-1", sandbox.interpreter.path, script)

@@ -75,7 +75,7 @@ def steps(log: list[str]) -> list[str]:
     return [line.removeprefix("==> ") for line in log if line.startswith("==> ")]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("which", [SandboxLevel.BUBBLEWRAP, SandboxLevel.UID], ids=lambda which: which.value)
 async def test_a_wiped_node_restores_a_pip_install_with_valid_bytecode(
     open_home: Path, tmp_path: Path, which: SandboxLevel, monkeypatch: pytest.MonkeyPatch
@@ -97,7 +97,7 @@ async def test_a_wiped_node_restores_a_pip_install_with_valid_bytecode(
     assert "<== install skipped: the dependencies have not changed" in log
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_wiped_node_restores_uv_and_its_environment(
     open_home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -118,7 +118,7 @@ async def test_a_wiped_node_restores_uv_and_its_environment(
     assert steps(log) == [f"Restoring the saved {part}" for part in ("package manager", "Python environment", "build")]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @needs_npm
 async def test_a_wiped_node_restores_node_modules(open_home: Path, tmp_path: Path) -> None:
     package = json.dumps({"dependencies": {"greeting": "file:vendor/greeting.tgz"}})
@@ -129,7 +129,7 @@ async def test_a_wiped_node_restores_node_modules(open_home: Path, tmp_path: Pat
     assert steps(log) == ["Restoring the saved build"]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_saved_packages_need_no_lock_and_no_channel(open_home: Path, tmp_path: Path) -> None:
     home, saved, keys = open_home / "home", Saved(tmp_path), 'packages: [tool]\nversions: {go: "9"}\n'
     sources = VendoredSources({"app.py": "import os; assert not os.system('tool && go')\n" + SERVER})

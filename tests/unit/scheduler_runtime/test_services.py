@@ -103,7 +103,7 @@ async def run_app(sandbox, home, code, uses=USES, **changes):
     return told, [line.text for line in lines if line.text.startswith("cannot connect")]
 
 
-@pytest.mark.soak_except("bubblewrap")
+@pytest.mark.nightly_except("bubblewrap")
 @BOTH_MODES
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
 async def test_an_app_reaches_the_services_that_it_names_and_no_other(which, supervised, home):
@@ -170,7 +170,7 @@ tell(
     assert "its port is 6379" in notes[0]
 
 
-@pytest.mark.soak_except("bubblewrap")
+@pytest.mark.nightly_except("bubblewrap")
 @BOTH_MODES
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
 async def test_an_app_without_uses_reaches_no_service(which, supervised, home):
@@ -184,7 +184,7 @@ tell(asked=asked, named="198.19" in open("/etc/hosts").read())
     assert told == {"asked": ["ECONNREFUSED"] * 2, "named": False}
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @BOTH_MODES
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
 async def test_curl_asyncio_node_and_many_threads_connect(which, supervised, home):
@@ -230,7 +230,7 @@ async def test_a_daemon_that_is_gone_refuses_and_one_that_is_slow_gets_the_conne
     assert requests == [(b"1 find redis 6379", 0), (b"1 carry redis 6379", 1)]
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @BOTH_MODES
 async def test_a_replica_that_has_died_refuses_and_one_that_accepts_nothing_times_out(supervised, home):
     sandbox = await sandbox_for(SandboxLevel.BUBBLEWRAP, supervised, home)

@@ -392,7 +392,7 @@ def test_a_wrong_root_is_named(tmp_path: Path, root: str, message: str) -> None:
         prepare_static_server(tmp_path, tmp_path / "work", Path(sys.executable), root=root, spa=False)
 
 
-@pytest.mark.soak_except("bubblewrap")
+@pytest.mark.nightly_except("bubblewrap")
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
 async def test_the_server_runs_in_the_sandbox_with_the_default_memory(which: SandboxLevel, home: Path) -> None:
     sandbox = await rung(which, home)

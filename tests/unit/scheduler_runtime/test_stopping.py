@@ -84,7 +84,7 @@ def test_the_cut_off_report_of_a_stopped_sandbox_is_a_value_error_without_the_js
     assert done.stderr.splitlines()[-1].startswith(("ValueError", "json.decoder.JSONDecodeError"))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_stop_while_the_sandbox_is_being_built_is_not_lost(home: Path) -> None:
     sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
     for delay_ms in range(0, 150, 3):
@@ -94,7 +94,7 @@ async def test_a_stop_while_the_sandbox_is_being_built_is_not_lost(home: Path) -
         assert (await run.stop(600)).reason == "stopped"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_grace_period_does_not_outlast_the_lease(tmp_path: Path) -> None:
     launch = launch_python(tmp_path, STUBBORN, spoken=True, exclusive=True, renewal_limit_s=3.0)
     async with hear(launch) as caller:

@@ -42,7 +42,7 @@ async def test_a_command_controls_its_terminal_and_gets_ctrl_c(which: SandboxLev
         assert (await run.wait_exit()).code == 5
 
 
-@pytest.mark.soak_except("bubblewrap")
+@pytest.mark.nightly_except("bubblewrap")
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
 async def test_a_replica_can_log_to_dev_stdout(which: SandboxLevel, home: Path) -> None:
     sandbox = await rung(which, home)

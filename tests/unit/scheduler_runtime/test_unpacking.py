@@ -20,7 +20,7 @@ from tests.e2e.mounts import PowerDisk
 from tests.unit.daemon.image_store import Mesh
 from tests.unit.scheduler_runtime.containers import open_containers
 
-pytestmark = [pytest.mark.slow, pytest.mark.soak]
+pytestmark = [pytest.mark.slow, pytest.mark.nightly]
 
 
 class Node:

@@ -57,7 +57,7 @@ def fill(folder):
     os.mkfifo(folder / "pipe")
 
 
-@pytest.mark.soak_except("bubblewrap")
+@pytest.mark.nightly_except("bubblewrap")
 @pytest.mark.parametrize("level", LEVELS, ids=lambda level: level.value)
 async def test_a_volume_moves_to_another_user_with_the_writes_before_the_pause(open_home, level):
     rig = await make_rig(open_home, level)
@@ -88,7 +88,7 @@ async def test_a_volume_moves_to_another_user_with_the_writes_before_the_pause(o
     assert [path.name for path in rig.job.folder.iterdir()] == ["scratch"]
 
 
-@pytest.mark.soak_except("bubblewrap")
+@pytest.mark.nightly_except("bubblewrap")
 @pytest.mark.parametrize("level", LEVELS, ids=lambda level: level.value)
 async def test_an_export_imports_as_the_same_files(open_home, level):
     rig = await make_rig(open_home, level)
@@ -101,7 +101,7 @@ async def test_an_export_imports_as_the_same_files(open_home, level):
         await rig.tools.unpack(rig.job, stream(b"text" * 1_000_000), open_home / "refused", 1 << 20)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_an_empty_volume_has_a_snapshot(open_home):
     rig = await make_rig(open_home)
     rig.volume("data"), rig.volume("media")
@@ -116,7 +116,7 @@ async def test_an_empty_volume_has_a_snapshot(open_home):
     assert contents(await rig.restore((await rig.save("data"))["data"].snapshot)) == contents(open_home / "data")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_unchanged_volumes_keep_their_snapshots_and_need_no_pause(open_home):
     rig = await make_rig(open_home)
     for name in ("data", "index", "media"):
@@ -141,7 +141,7 @@ async def test_unchanged_volumes_keep_their_snapshots_and_need_no_pause(open_hom
     assert contents(await rig.restore(saved["index"].snapshot)) == contents(open_home / "index")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("size", [4096, 300 << 20])
 async def test_a_volume_without_a_pause_keeps_a_write_to_a_dirty_mapped_page(open_home, size):
     rig = await make_rig(open_home)
@@ -159,7 +159,7 @@ async def test_a_volume_without_a_pause_keeps_a_write_to_a_dirty_mapped_page(ope
     assert not (open_home / "media.state/work/mirror").exists()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_restore_from_a_base_finds_changes_that_kept_the_size_and_mtime(open_home):
     rig = await make_rig(open_home)
     fill(data := rig.volume("data"))
@@ -187,7 +187,7 @@ async def test_a_restore_from_a_base_finds_changes_that_kept_the_size_and_mtime(
     assert contents(await rig.restore((await rig.save("data"))["data"].snapshot)) == contents(data)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_restore_replaces_files_of_every_type(open_home):
     rig = await make_rig(open_home)
     fill(data := rig.volume("data"))
@@ -204,7 +204,7 @@ async def test_a_restore_replaces_files_of_every_type(open_home):
     assert contents(outside) == {}
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("live", [(), ("data",)], ids=["mirror", "live"])
 async def test_an_unreadable_file_fails_the_snapshot_with_its_name(open_home, live):
     rig = await make_rig(open_home)
@@ -214,7 +214,7 @@ async def test_an_unreadable_file_fails_the_snapshot_with_its_name(open_home, li
         await rig.save(*(() if live else ["data"]), live=live)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("ending", ["early", "cancelled", "killed"])
 async def test_the_snapshot_after_an_interrupted_one_is_right(open_home, ending):
     rig = await make_rig(open_home)
@@ -242,7 +242,7 @@ async def test_the_snapshot_after_an_interrupted_one_is_right(open_home, ending)
     assert contents(await rig.restore((await rig.save("data"))["data"].snapshot)) == contents(data)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("live", [(), ("data",)], ids=["mirror", "live"])
 async def test_restores_in_place_follow_random_changes(open_home, live):
     rig, rng = await make_rig(open_home), random.Random(len(live))
@@ -254,7 +254,7 @@ async def test_restores_in_place_follow_random_changes(open_home, live):
         assert contents(await rig.restore(saved["data"].snapshot)) == contents(data)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_files_may_vanish_from_a_volume_without_a_pause(open_home):
     rig = await make_rig(open_home)
     (media := rig.volume("media")).joinpath("kept").write_text("kept")
@@ -279,7 +279,7 @@ async def test_files_may_vanish_from_a_volume_without_a_pause(open_home):
     assert (await rig.restore(saved["media"].snapshot)).joinpath("kept").read_text() == "kept"
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_worker_of_an_earlier_daemon_is_killed(open_home):
     earlier, later = await make_rig(open_home), await make_rig(open_home)
     fill(data := earlier.volume("data"))
@@ -319,7 +319,7 @@ while True:
 """
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(900)
 async def test_fifty_snapshots_of_busy_databases_are_consistent(open_home):
     rig = await make_rig(open_home)

@@ -12,7 +12,7 @@ from tests.kept import ROOT
 from tests.sim.kept import KeptReports
 from tests.sim.simulation import Report
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.nightly
 
 ONE = Report(1, steps=9, struck={"crash": 2}, outcomes={"done": 3})
 TWO = Report(2, failure="two leaders in term 3", checker="one-leader")

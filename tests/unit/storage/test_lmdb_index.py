@@ -198,7 +198,7 @@ def test_it_knows_what_a_dictionary_would(batches: list[dict[bytes, ChunkEntry |
         index.close()
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_the_map_grows_before_it_is_full(tmp_path: Path) -> None:
     index = LmdbIndex(tmp_path)
     index.forget_earlier()

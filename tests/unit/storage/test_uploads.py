@@ -46,7 +46,7 @@ async def test_an_upload_counts_until_the_index_has_it_and_a_failed_one_a_while_
     assert uploads.oldest_s() == 0
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_client_whose_uploads_fail_all_day_fills_no_memory() -> None:
     uploads = lone_uploads()
     await trio.sleep(DAY_S)

@@ -224,7 +224,7 @@ def configurations(node) -> list:  # type: ignore[no-untyped-def, type-arg]
     return [configuration for _, configuration in node.raft._core.members._history if configuration.voters]
 
 
-@pytest.mark.soak_except("^[01]$")
+@pytest.mark.nightly_except("^[01]$")
 @pytest.mark.parametrize("block", range(10))
 def test_nothing_promised_is_broken_and_all_agree_when_the_faults_stop(block: int) -> None:
     for seed in range(block * SEEDS // 10, (block + 1) * SEEDS // 10):

@@ -122,7 +122,7 @@ def test_a_process_that_cannot_start_is_retried_with_backoff_and_gets_a_warning(
     trio.run(scenario, clock=trio.testing.MockClock(autojump_threshold=0))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 def test_a_process_that_stops_reading_is_replaced(tmp_path, monkeypatch) -> None:
     async def scenario(collector: OtlpDouble) -> None:
         async with exporting(for_traces(collector), tmp_path, monkeypatch) as (exporter, events):
@@ -139,7 +139,7 @@ def test_a_process_that_stops_reading_is_replaced(tmp_path, monkeypatch) -> None
         trio.run(scenario, collector)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("is_down", [False, True])
 def test_the_queue_is_flushed_at_shutdown(tmp_path, monkeypatch, is_down: bool) -> None:
     async def scenario(collector: OtlpDouble) -> accounts.Account:

@@ -55,7 +55,7 @@ def check_extra(rig: Rig) -> None:
     assert rig.check(LAPTOP, rig.holders.service(LAPTOP).file.state().extra) is None
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_an_extra_copy_follows_changes_and_can_be_adopted(tmp_path: Path) -> None:
     async with placed(tmp_path) as rig:
         report = wake(rig)
@@ -122,7 +122,7 @@ async def test_changes_of_role_keep_the_rows_in_place(tmp_path: Path) -> None:
         assert rig.holders.service(LAPTOP).file.sizes(rig.holders.service(LAPTOP).file.state().tables[0]) == []
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_pinned_and_forgotten_shards_leave_the_extra_copy(tmp_path: Path) -> None:
     async with placed(tmp_path) as rig:
         options = """shard_by = directory, shard_key = land, shard_map = '{"de": "eu"}'"""
@@ -141,7 +141,7 @@ def test_a_copy_without_extras_keeps_the_older_format() -> None:
     assert COPY.encode_oldest(CopyState(changes=1)).startswith(b"\x93\xabshards.copy\x01")
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", range(sized(1, full=12)))
 @pytest.mark.usefixtures("small_steps")
 async def test_extra_copies_are_exact_through_sleeps_and_moves(tmp_path: Path, seed: int) -> None:

@@ -131,7 +131,7 @@ async def test_a_kill_during_a_drain_loses_no_row(tmp_path: Path, engine: Engine
         assert (rig.marks, rig.check(PG)) == (0, None)
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", range(sized(1, full=4)))
 @pytest.mark.usefixtures("small_steps", "failing_writes")
 async def test_every_accepted_read_is_right_amid_moves_stops_and_failed_writes(
@@ -159,7 +159,7 @@ async def test_a_writer_with_an_old_state_is_fenced(tmp_path: Path, engine: Engi
         assert rig.check(PG) is None
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_its_size_is_kept_and_deleted_rows_make_room(tmp_path: Path, engine: Engine, database: str) -> None:
     random_text = "(SELECT string_agg(md5(g || '.' || n), '') FROM generate_series(1, 30) n)"
     rows = "INSERT INTO @ SELECT g, g, " + random_text + " FROM generate_series({}, {}) g"
@@ -178,7 +178,7 @@ async def test_its_size_is_kept_and_deleted_rows_make_room(tmp_path: Path, engin
         assert rig.check(PG) is None and rig.poll(PG).used_bytes <= MIB // 2
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "harm",
     [
@@ -200,7 +200,7 @@ async def test_a_harmed_schema_is_copied_again(tmp_path: Path, engine: Engine, d
         assert rig.check(PG) is None
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 async def test_a_table_may_be_wider_than_a_page(tmp_path: Path, engine: Engine, database: str) -> None:
     async with rig_in(tmp_path, 1) as rig:
         attached(rig, engine, database)

@@ -27,7 +27,7 @@ def test_a_few_seeds_agree_with_the_model(tmp_path: Path) -> None:
     assert all(counts[event] for event in ("committed", "refused: a row has changed", "read from a holder"))
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(3600)
 @pytest.mark.parametrize("first", range(100, 400, 100))
 def test_many_seeds_agree_with_the_model(tmp_path: Path, first: int) -> None:
@@ -54,7 +54,7 @@ RULES: dict[str, tuple[Any, str, str, str]] = {
 """For each rule: the owner of a function, its name, and the change to its source that removes the rule."""
 
 
-@pytest.mark.soak
+@pytest.mark.nightly
 @pytest.mark.deadline(3600)
 @pytest.mark.parametrize("rule", RULES)
 def test_the_model_notices_a_missing_rule(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rule: str) -> None:

@@ -7,7 +7,6 @@ import json
 import shlex
 import shutil
 import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -62,38 +61,6 @@ def test_demo_kills_the_leader_and_the_app_answers_throughout(uplink: None, fold
     assert told["inserted"] > 100
     assert 0 < told["sharded_rows_on_killed"] <= told["sharded_rows"]
     assert f"read all {told['sharded_rows']} rows of characters" in done.err
-
-
-def test_a_token_that_admits_nobody_says_which_kind_it_is(mesh: Cluster, folder: Path) -> None:
-    mesh.start(1)
-    token = mesh.token(uses=1)
-    late = mesh.token(expires="1s")
-    middle = len(token) // 2
-    altered = token[:middle] + ("a" if token[middle] != "a" else "b") + token[middle + 1 :]
-    past = time.monotonic() + 1.5  # the leader's clock decides, and it is this machine's
-    wait_until("the short token is past", lambda: time.monotonic() > past)
-    assert _refusal(folder, late) == (4, "expired")
-    assert _refusal(folder, altered)[0] == 4
-    assert _refusal(folder, token[:-8])[0] == 4
-    other = Cluster(folder / "other")
-    try:
-        (stranger,) = other.start(1)
-        foreign = other.token()
-        mesh.nodes[0].destroy()
-        done = mesh.nodes[0].join(foreign)
-        assert (done.status, done.err.count("\n")) == (4, 1)
-        assert "another mesh" in done.err
-        stranger.destroy()
-        assert _refusal(folder, foreign)[0] == 5  # nobody of that mesh answers
-    finally:
-        other.stop()
-
-
-def _refusal(folder: Path, token: str) -> tuple[int, str]:
-    joiner = Daemon("probe", folder / "probe")
-    done = joiner.join(token)
-    word = next((word for word in ("expired", "used up", "damaged", "truncated", "foreign") if word in done.err), "")
-    return done.status, word
 
 
 @pytest.mark.nightly

@@ -1,6 +1,6 @@
 """Done when, line 2, what is raced: a one-use token admits exactly one, whoever asks at once and whatever is cut off.
 
-Tokens that admit nobody are told apart in test_first_mesh.py; strangers and removed nodes are met in test_who_may.py;
+tests/journeys/test_joining.py has the refused tokens; strangers and removed nodes are met in test_who_may.py;
 how long a join takes is a figure of `bench`.
 """
 

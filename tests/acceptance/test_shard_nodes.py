@@ -74,20 +74,6 @@ def file_bytes(node: Daemon) -> int:
     return sum(path.stat().st_size for path in Home(node.home).shards.iterdir())
 
 
-def test_rows_drain_and_are_read_through_every_node_after_a_holder_is_killed(mesh: Cluster) -> None:
-    nodes = mesh.start(3)
-    fill(nodes[0])
-    mesh.wait_voters()
-    wait_placed(nodes[0], nodes)
-    assert [total(node) for node in nodes] == [TOTAL] * 3
-    victim = mesh.leader()
-    first, second = (node for node in nodes if node is not victim)
-    victim.kill_daemon()
-    insert(first, 0, 0)
-    assert total(first) == total(second) == (ROWS + 1, TOTAL[1])
-    wait_until("a warning", lambda: warns(first, "SQL shards with too few reachable copies"))
-
-
 @pytest.mark.nightly
 @pytest.mark.deadline(SOAK_S)
 def test_no_acknowledged_row_is_lost_whoever_is_killed_during_moves(mesh: Cluster) -> None:

@@ -8,10 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from bench.meshes import scratch
-from tests.acceptance.shared.test_apps import PROGRAM, worked
 from tests.e2e import images, registry
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.container_limits import container_limits, missing
+from tests.e2e.sample_app import PROGRAM, worked
 from tests.tiers import sized
 
 MISSING = missing() or images.missing() or registry.missing()

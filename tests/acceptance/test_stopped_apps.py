@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from bench.meshes import scratch
-from tests.acceptance.shared.test_apps import PROGRAM, worked
 from tests.e2e.cluster import cluster, wait_until
+from tests.e2e.sample_app import PROGRAM, worked
 
 MANIFEST = """
 name: web

@@ -239,10 +239,13 @@ class Cluster:
         self.settle()
         return self.nodes
 
+    def new_node(self, name: str) -> Daemon:
+        """Return a node in this cluster's folder. It is not started, and is not in `nodes`."""
+        return Daemon(name, self.folder / name, environment=dict(self.environment), command=self.command)
+
     def add(self, *flags: str) -> Daemon:
         """One more node: the first makes the mesh, the others join with a token of their own."""
-        name = f"n{len(self.nodes) + 1}"
-        node = Daemon(name, self.folder / name, environment=dict(self.environment), command=self.command)
+        node = self.new_node(f"n{len(self.nodes) + 1}")
         if not self.nodes:
             done = node.up(*flags)
         else:

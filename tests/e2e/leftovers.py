@@ -25,8 +25,9 @@ def node_id(home: Path) -> str | None:
 
 def remove_groups(node: str | None) -> None:
     """What a real power cut would have taken away: the control groups of a node, and what an app hid there."""
-    if node is not None:
-        for group in groups_of(node):
+    # The nodes of stored fixtures have fixed ids, so another user's tests may have groups of the same name.
+    if node is not None and (groups := [group for group in groups_of(node) if os.access(group, os.W_OK)]):
+        for group in groups:
             for pid in numbers_in(f"{group}/cgroup.procs"):
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)

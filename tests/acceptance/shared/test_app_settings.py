@@ -10,9 +10,9 @@ import pytest
 
 from daemon.client import Client
 from mesh.errors import ConflictError, RefusedError
-from tests.acceptance.shared.test_apps import App, app, worked
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.live import Live
+from tests.e2e.sample_app import App, app, worked
 from tests.unit.cli.test_git_commit import git
 
 __all__ = ["app"]

@@ -1,4 +1,4 @@
-"""The life of an app as its users see it: deployed, updated, failing, explained, scaled, moved and removed.
+"""Plans, events, failed rollouts and exclusive apps. tests/journeys/test_apps.py has the everyday commands.
 
 One mesh of three for all of them; each test has an app of its own. Every question goes to another node than the one
 that the change went to.
@@ -7,152 +7,19 @@ that the change went to.
 from __future__ import annotations
 
 import concurrent.futures
-import itertools
 import json
-import subprocess
-import sys
-import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests.e2e.cluster import Cluster, Daemon, Done, wait_until
+from tests.e2e.sample_app import App, worked
+from tests.e2e.sample_app import app as app
 
 SOON = {"deadline": "10s"}
 """For a rollout that is to fail: time enough to start and fail a few times, on however busy a machine. Those that are
 to succeed have the usual minute."""
-
-PROGRAM = """
-import http.server, os, signal, sys, threading
-
-mode = os.environ.get("MODE", "")
-print(os.environ["FREECLOUD_REPLICA"], "starts as", mode, flush=True)
-if mode == "crash":
-    sys.exit("boom: no database")
-
-
-class Handler(http.server.BaseHTTPRequestHandler):
-    def do_GET(self):
-        if self.path == "/quit":
-            os._exit(5)
-        body = os.environ.get(self.path[1:], mode).encode()
-        self.send_response(500 if mode == "sick" else 200)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, *arguments):
-        pass
-
-
-server = http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler)
-signal.signal(signal.SIGTERM, lambda *arguments: threading.Thread(target=server.shutdown).start())
-server.serve_forever(poll_interval=0.1)
-print(os.environ["FREECLOUD_REPLICA"], "ends", flush=True)
-"""
-
-
-class App:
-    """One app of a test, removed afterwards."""
-
-    def __init__(self, mesh: Cluster, folder: Path, name: str) -> None:
-        self.name = name
-        self.one, self.other, self.third = mesh.nodes
-        self._folder = folder
-        (folder / "src").mkdir(parents=True)
-        (folder / "src" / "app.py").write_text(PROGRAM)
-
-    def manifest(self, mode: str, **changes: Any) -> str:
-        told: dict[str, Any] = {
-            "name": self.name,
-            "source": "./src",
-            "command": "python3 app.py",
-            "env": {"MODE": mode},
-            "resources": {"cpu": 0.25, "memory": "64Mi", "disk": "16Mi"},
-            "health": {"path": "/", "interval": "500ms"},
-            "restart": {"backoff": "200ms..1s"},
-        }
-        path = self._folder / "app.yaml"
-        path.write_text(json.dumps(told | changes))
-        return str(path)
-
-    def deploy(self, mode: str, *flags: str, **changes: Any) -> Done:
-        return self.one.run("deploy", "--manifest", self.manifest(mode, **changes), *flags)
-
-    def apps(self, verb: str, *words: str, node: Daemon | None = None) -> Done:
-        return (node or self.other).run("apps", verb, self.name, *words)
-
-    def show(self) -> dict[str, Any]:
-        told: dict[str, Any] = self.other.client.get(f"/v1/apps/{self.name}")
-        return told
-
-    def placed(self) -> list[dict[str, Any]]:
-        found: list[dict[str, Any]] = self.show()["placed"]
-        return found
-
-    def until_settled(self, replicas: int, release: int) -> list[dict[str, Any]]:
-        """Wait for so many healthy replicas of this release, and for no other."""
-
-        def settled() -> bool:
-            told = self.show()
-            good = [each for each in told["placed"] if each["health"] == "healthy" and each["release"] == release]
-            return told["state"] == "stable" and len(good) == len(told["placed"]) == replicas
-
-        wait_until(f"{replicas} replicas of release {release}", settled)
-        return self.placed()
-
-    @contextmanager
-    def following(self) -> Iterator[list[str]]:
-        """The lines that `apps logs -f` prints, as they come."""
-        words = [sys.executable, "-m", "cli.main", "apps", "logs", self.name, "-f", "--home", str(self.other.home)]
-        lines: list[str] = []
-        with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as process:
-            assert process.stdout is not None
-            reader = threading.Thread(target=lines.extend, args=(process.stdout,))
-            reader.start()
-            try:
-                yield lines
-            finally:
-                process.kill()
-                reader.join(30)
-
-    def ask(self, path: str = "/") -> tuple[int, str]:
-        status, _, body = self.third.get(self.name, path)
-        return status, body.decode()
-
-    def until_answered(self, text: str, path: str = "/") -> None:
-        """By a node that was not told of the change, and hears of it a moment later."""
-        wait_until(f"the answer {text!r}", lambda: self.ask(path) == (200, text))
-
-
-NUMBERS = itertools.count(1)
-
-
-@pytest.fixture
-def app(mesh: Cluster, tmp_path: Path) -> Iterator[App]:
-    made = App(mesh, tmp_path, f"app{next(NUMBERS)}")
-    yield made
-    made.one.run("apps", "remove", made.name)
-
-
-def worked(done: Done) -> str:
-    assert done.status == 0, done.err
-    return done.out
-
-
-def test_a_new_release_takes_over_once_it_is_healthy(app: App) -> None:
-    out = worked(app.deploy("first", replicas=2))
-    assert f"http://{app.name}.localhost:" in out
-    app.until_answered("first")
-    before = {each["id"] for each in app.until_settled(2, release=1)}
-    worked(app.deploy("second", replicas=2))
-    after = app.until_settled(2, release=2)
-    assert not before & {each["id"] for each in after}
-    app.until_answered("second")
 
 
 def test_every_node_tells_what_became_of_it(mesh: Cluster, app: App) -> None:
@@ -285,59 +152,6 @@ def test_a_constraint_that_nobody_meets_is_told_by_plan_deploy_and_why(failures:
     assert {each["node"] for each in app.until_settled(2, release=1)} == {"n3"}
 
 
-def test_rollback_returns_to_the_last_stable_release_or_to_a_named_one(app: App) -> None:
-    worked(app.deploy("first"))
-    worked(app.deploy("second"))
-    worked(app.deploy("third"))
-    app.until_settled(1, release=3)
-    assert "is rolling back to release 2" in worked(app.apps("rollback"))
-    app.until_settled(1, release=2)
-    app.until_answered("second")
-    worked(app.apps("rollback", "--to", "1"))
-    app.until_settled(1, release=1)
-    app.until_answered("first")
-    assert app.apps("rollback", "--to", "1").status == 4
-    assert app.apps("rollback", "--to", "9").status == 3
-
-
-def test_scaling_goes_up_and_down_to_none_and_back(app: App) -> None:
-    worked(app.deploy("good"))
-    app.until_settled(1, release=1)
-    worked(app.apps("scale", "--replicas", "3"))
-    assert len({each["node"] for each in app.until_settled(3, release=1)}) == 3
-    worked(app.apps("scale", "--replicas", "0"))
-    wait_until("none left", lambda: not app.placed())
-    wait_until("all to know", lambda: app.ask()[0] == 503)
-    worked(app.apps("scale", "--replicas", "1"))
-    app.until_settled(1, release=1)
-    app.until_answered("good")
-    assert app.apps("scale", "--replicas", "-1").status == 2
-
-
-def test_what_was_removed_is_gone_but_for_its_logs(app: App) -> None:
-    worked(app.deploy("good"))
-    (only,) = app.until_settled(1, release=1)
-    worked(app.apps("remove"))
-    wait_until("all to know", lambda: app.apps("show", node=app.third).status == 3)
-    wait_until("its last words", lambda: f"{only['id']} ends" in worked(app.apps("logs", node=app.third)))
-    for node in (app.one, app.other, app.third):
-        assert f"{only['id']} starts as good" in worked(app.apps("logs", node=node))
-    again = app.apps("remove")
-    assert again.status == 3
-    assert "freecloud apps list" in again.err
-    assert app.third.get(app.name)[0] == 404
-
-
-def test_logs_are_told_by_replica(app: App) -> None:
-    worked(app.deploy("good", replicas=2))
-    ids = {each["id"] for each in app.until_settled(2, release=1)}
-    lines = [json.loads(line) for line in worked(app.apps("logs", "--json")).splitlines()]
-    assert {line["replica"] for line in lines if "starts as good" in line["text"]} == ids
-    one = sorted(ids)[0]
-    told = [json.loads(line) for line in worked(app.apps("logs", "--json", "--replica", one)).splitlines()]
-    assert {line["replica"] for line in told} == {one}
-
-
 def test_logs_are_followed_on_every_node_replicas_that_come_later_too(app: App) -> None:
     worked(app.deploy("good"))
     (first,) = app.until_settled(1, release=1)
@@ -358,25 +172,6 @@ def test_a_command_runs_beside_a_replica_wherever_it_is(app: App) -> None:
     failed = app.apps("exec", "--", "sh", "-c", "exit 7")
     assert (failed.status, failed.err) == (1, "freecloud: the command exited with status 7\n")
     assert "command not found" in app.apps("exec", "--", "nope").err
-
-
-def test_a_secret_is_in_the_environment_and_an_unset_one_stops_the_deploy(app: App) -> None:
-    name = f"KEY_{app.name.upper()}"
-    missing = app.deploy("good", secrets=[name])
-    assert missing.status == 3
-    assert f"freecloud secrets set {name}" in missing.err
-    worked(app.other.run("secrets", "set", name, stdin="a quiet word"))
-    worked(app.deploy("good", secrets=[name]))
-    app.until_answered("a quiet word", f"/{name}")
-
-
-def test_a_replica_that_ends_is_started_again_and_counted(app: App) -> None:
-    worked(app.deploy("good"))
-    app.until_answered("good")
-    assert app.ask("/quit")[0] == 502
-    wait_until("it to be back", lambda: [each["restarts"] for each in app.placed()] == [1])
-    app.until_answered("good")
-    assert "exit status 5" in worked(app.apps("logs"))
 
 
 @pytest.mark.nightly

@@ -33,16 +33,6 @@ def test_psql_needs_the_address_alone(mesh: Cluster, way: tuple[str, ...]) -> No
     assert psql(url.out.strip(), "SELECT 6 * 7") == "42\n"
 
 
-def test_what_one_node_has_written_the_other_reads(mesh: Cluster) -> None:
-    first, second = mesh.nodes[:2]
-    ask(first, "CREATE TABLE guests (id int PRIMARY KEY, name text)")
-    ask(first, "INSERT INTO guests VALUES ($1, $2)", "1", "Ada")
-    assert ask(second, "SELECT id, name FROM guests", "--csv") == "id,name\n1,Ada\n"
-    url = second.run("db", "url").out.strip()
-    psql(url, "INSERT INTO guests VALUES (2, 'Grace')")
-    assert ask(first, "SELECT count(*) FROM guests", "--csv") == "count\n2\n"
-
-
 def test_a_transaction_of_the_shell_lasts_from_one_line_to_the_next(mesh: Cluster) -> None:
     typed = "BEGIN;\nCREATE TABLE tried\n(id int);\nSELECT 6 * 7 AS answer;\nROLLBACK;\nSELECT * FROM tried;\n\\q\n"
     shown = in_terminal("db", "shell", home=mesh.nodes[0].home, prompt="freecloud=> ", typed=typed)
@@ -181,18 +171,6 @@ def test_a_script_of_the_shell_does_no_half_of_a_transaction(mesh: Cluster, line
     done = subprocess.run(command, input=script, env=strict, capture_output=True, timeout=WAIT_S)
     assert done.returncode == status, done.stderr
     assert mesh.nodes[0].client.post("/v1/db/query", {"sql": "SELECT to_regclass('half')"})["rows"] == [[None]]
-
-
-def test_a_backup_of_one_node_is_restored_through_another(mesh: Cluster, tmp_path: Path) -> None:
-    first, second = mesh.nodes[:2]
-    ask(first, "CREATE TABLE kept (id int PRIMARY KEY, name text); INSERT INTO kept VALUES (1, 'Ada'), (2, NULL)")
-    ask(first, "CREATE DATABASE other")
-    file = str(tmp_path / "all.sql")
-    assert first.run("db", "backup", file).status == 0
-    restored = second.run("db", "restore", file, "--database", "other")
-    assert restored.status == 0, restored.err
-    assert ask(second, "SELECT * FROM kept ORDER BY id", "--csv", "--database", "other") == "id,name\n1,Ada\n2,\n"
-    assert "into an empty database" in second.run("db", "restore", file, "--database", "other").err
 
 
 def test_an_app_has_its_tables_back_and_no_others(mesh: Cluster, tmp_path: Path) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import http.client
 import json
 
-from tests.acceptance.shared.test_apps import app, worked  # noqa: F401 - a fixture
 from tests.e2e.cluster import wait_until
+from tests.e2e.sample_app import app, worked  # noqa: F401 - a fixture
 
 PROGRAM = """
 import http.server, os, time

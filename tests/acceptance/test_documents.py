@@ -213,6 +213,20 @@ COMMANDS = (
 )
 """Every command that takes one node, with what it needs."""
 
+RUN_ELSEWHERE = (
+    *("join", "recover"),  # after `COMMANDS`, in the same test
+    "demo",  # test_first_mesh.py
+    "backup restore",  # it needs an empty mesh; test_old_archives.py
+    "service",  # test_systemd.py, in a VM
+    "proxy",  # it runs until it is interrupted; shared/test_ports.py
+    "volumes",  # see OF_VOLUMES
+    *("projects", "deploy --compose"),  # see OF_PROJECTS
+    *("db postgres", "db move"),  # see ASKED_ELSEWHERE
+    "git",  # see OF_GIT
+    "nodes add --ssh",  # test_nodes_add_ssh.py
+)
+"""The first words of the commands whose output another test checks."""
+
 ALIASES = {
     "debts": "warnings",
     "pieces": "chunks",
@@ -340,12 +354,9 @@ class Asker:
         assert told == status, documents
         return self._check(method, template, status, media_type, documents)
 
-    def as_owner(self, path: str, method: str = "GET", body: Any = None) -> Any:
+    def as_owner(self, method: str, path: str, body: Any = None) -> Any:
         """Check the answer over the local socket, for a route that refuses every token."""
         return self._check(method, path, 200, "application/json", [self._node.client.call(method, path, body=body)])
-
-    def put_as_owner(self, path: str, body: dict[str, Any]) -> Any:
-        return self._check("PUT", path, 200, "application/json", [self._node.client.call("PUT", path, body=body)])
 
     def _check(self, method: str, template: str, status: int, media_type: str, documents: list[Any]) -> Any:
         responses = self.paths[template][method.lower()]["responses"]
@@ -355,7 +366,7 @@ class Asker:
             assert not list(self.check.misfits(document, described[media_type]["schema"])), (template, document)
             check_aliases(document)
         if status == 200:
-            self.asked.add((method.lower(), template))
+            self.asked.add((method, template))
         return documents[-1]
 
     def _send(self, method: str, path: str, body: Any, endless: bool = False) -> tuple[int, str, list[Any]]:
@@ -413,7 +424,7 @@ def test_every_answer_is_as_the_document_of_the_api_says(
     _telemetry(ask, hook)
     _refusals(ask)
     _the_end(ask, second)
-    every = {(method, path) for path, methods in ask.paths.items() for method in methods}
+    every = {(method.upper(), path) for path, methods in ask.paths.items() for method in methods}
     assert ask.asked == {(method, path) for method, path in every if not path.startswith(ASKED_ELSEWHERE)}
     of_postgres = {name for name in ask.check.schemas if name.startswith("Postgres")}
     elsewhere = OF_VOLUMES | OF_PROJECTS | OF_GIT | of_postgres
@@ -481,22 +492,22 @@ def _services(ask: Asker) -> None:
 
 
 def _backup_state(ask: Asker, node: Daemon) -> None:
-    assert ask.as_owner("/v1/backup/restore", "PUT", {"archive_id": "a1"})["archive_id"] == "a1"
+    assert ask.as_owner("PUT", "/v1/backup/restore", {"archive_id": "a1"})["archive_id"] == "a1"
     records = list(node.client.lines("GET", "/v1/backup/state?section=settings"))
     token = ask._check("GET", "/v1/backup/state", 200, "application/x-ndjson", records)
-    assert ask.as_owner("/v1/backup/state", "POST", token) == {"warnings": []}
-    ask.as_owner("/v1/backup/restore", "DELETE")
-    assert ask.as_owner("/v1/backup/restore")["archive_id"] is None
+    assert ask.as_owner("POST", "/v1/backup/state", token) == {"warnings": []}
+    ask.as_owner("DELETE", "/v1/backup/restore")
+    assert ask.as_owner("GET", "/v1/backup/restore")["archive_id"] is None
     bundle = node.client.send_file("POST", "/v1/bundles", io.BytesIO(b"source"))["bundle"]
     assert b"".join(node.client.content("GET", f"/v1/backup/bundles/{bundle}")) == b"source"
-    ask.asked.add(("get", "/v1/backup/bundles/{bundle}"))
+    ask.asked.add(("GET", "/v1/backup/bundles/{bundle}"))
 
 
 def _images(ask: Asker, node: Daemon, folder: Path) -> None:
     make_image(folder, busybox=False)
     blob = f"/v1/backup/blobs/{store_image(node, folder)}"
     content = b"".join(node.client.content("GET", blob))
-    ask.asked.add(("get", "/v1/backup/blobs/{digest}"))
+    ask.asked.add(("GET", "/v1/backup/blobs/{digest}"))
     stored = node.client.send_file("PUT", f"{blob}?size_bytes={len(content)}", io.BytesIO(content))
     ask._check("PUT", "/v1/backup/blobs/{digest}", 200, "application/json", [stored])
     assert [each["state"] for each in ask("GET", "/v1/images")["images"]] == ["deploying"]
@@ -520,7 +531,7 @@ def _vault(ask: Asker, node: Daemon, remote: S3Double) -> None:
     open_with_key(client, key).write(Credential("render", TOKEN, time.time_ns() // 1_000_000), 0)
     assert ask("POST", "/v1/vault/unlock", {"key": encoded_key})["unlocked"]
     assert ask("GET", "/v1/vault/key", status=403)["code"] == "vault.local-only"
-    assert ask.as_owner("/v1/vault/key")["key"] == encoded_key
+    assert ask.as_owner("GET", "/v1/vault/key")["key"] == encoded_key
     task = ask("POST", "/v1/provider-tasks", {"action": "check-login", "provider": "render"})
     path = f"/v1/provider-tasks/{task['id']}"
     wait_until("the task has ended", lambda: ask("GET", path)["state"] != "running")
@@ -553,10 +564,11 @@ def _remotes(ask: Asker, vault: Vault, remote: S3Double) -> None:
 
 
 def _backup_schedule(ask: Asker, node: Daemon) -> None:
-    path, key = "/v1/backup/schedule", f"65536:3:{'0' * 32}:{'0' * 64}"
+    path = "/v1/backup/schedule"
+    key = f"65536:3:{'0' * 32}:{'0' * 64}"
     wanted = {"location": str(node.home.parent), "cron": "@yearly", "keep": 1, "key": key}
     assert ask("PUT", path, wanted, status=403)["code"] == "backup.local-only"
-    assert ask.put_as_owner(path, wanted) == ask("GET", path)
+    assert ask.as_owner("PUT", path, wanted) == ask("GET", path)
     was_seen = threading.Event()
 
     def hold_the_archive(request: Request) -> None:
@@ -566,11 +578,11 @@ def _backup_schedule(ask: Asker, node: Daemon) -> None:
     with S3MultipartDouble() as service:
         service.intercept = hold_the_archive
         bucket = {"location": f"s3://{BUCKET}/", "settings": service.settings, "credential": service.credential}
-        ask.put_as_owner(path, bucket | {"node": node.name, "every_s": 86_400, "keep": 1, "key": key})
-        wait_until("the first backup runs", lambda: ask.as_owner(path)["schedule"]["running"])
+        ask.as_owner("PUT", path, bucket | {"node": node.name, "every_s": 86_400, "keep": 1, "key": key})
+        wait_until("the first backup runs", lambda: ask.as_owner("GET", path)["schedule"]["running"])
         assert ask("POST", f"{path}/run", status=409)["code"] == "backup.running"
         was_seen.set()
-        wait_until("the backup succeeds", lambda: ask.as_owner(path)["schedule"]["last_success"])
+        wait_until("the backup succeeds", lambda: ask.as_owner("GET", path)["schedule"]["last_success"])
         assert ask("GET", f"{path}/archives")["archives"][0]["expires_next"]
         assert ask("GET", "/v1/backup/coverage")["last_success_at"]
         assert ask("POST", f"{path}/run")["schedule"]["requested_at"]
@@ -674,7 +686,7 @@ def _files(ask: Asker) -> None:
     ask.headers = {}
     assert ask("GET", "/v1/buckets/photos?metadata=true")["objects"][0]["metadata"] == {"place": "sea"}
     url = ask("POST", "/v1/shares", {"bucket": "photos", "key": "one.json", "life_ms": 60_000})["url"]
-    assert ask("GET", "/v1/" + url.partition("/v1/")[2]) == {"taken": "at the sea"}
+    assert ask("GET", f"/v1/shared/photos/{url.partition('/v1/shared/photos/')[2]}") == {"taken": "at the sea"}
     ask("PATCH", "/v1/buckets/photos", {"quota_bytes": 1_000, "versioning": "on", "expiry": [{"after_s": 60}]})
     ask("POST", "/v1/versions/photos", {"key": "one.json", "version": "null"})
     assert ask("GET", "/v1/backup/files/photos")["versions"][0]["headers"] == {"x-amz-meta-place": "sea"}
@@ -762,6 +774,11 @@ def _the_end(ask: Asker, second: Daemon) -> None:
     ask("POST", "/v1/daemon/stop", {"drain": True})
 
 
+def command_of(line: str) -> str:
+    """Return the key in `PRINTED` for a line of `COMMANDS`."""
+    return max((each for each in PRINTED if set(each.split()) <= set(line.split())), key=len)
+
+
 @pytest.mark.deadline(600)
 def test_every_command_prints_what_its_page_says(
     mesh: Cluster,
@@ -782,14 +799,13 @@ def test_every_command_prints_what_its_page_says(
     (migrations / "001_guests.sql").write_text("CREATE TABLE guests (id int PRIMARY KEY)")
     (migrations / "002_users.sql").write_text(SHARDED)
     s3_client(first, create_key(first, "unfinished")).create_multipart_upload(Bucket="unfinished", Key="long.mp4")
-    run, typed = set(), {"db attach": engine.url(), "telemetry add": hook.url, "storage cdn": cloudflare.TOKEN}
+    typed = {"db attach": engine.url(), "telemetry add": hook.url, "storage cdn": cloudflare.TOKEN}
     typed |= dict.fromkeys(("storage remote add", "storage remote rotate"), remote.credential["secret_access_key"])
     paths = {"manifest": tmp_path / "app.yaml", "migrations": migrations, "backup": tmp_path / "all.sql"}
     paths["sheet"] = tmp_path / "prices.csv"
     paths["sheet"].write_text("item;price\npen;1,5\n")
     for line in COMMANDS:
-        name = max((each for each in PRINTED if set(each.split()) <= set(line.split())), key=len)
-        run.add(name)
+        name = command_of(line)
         words = [
             word.format(**paths, remote=remote, cdn=cdn)
             for word in line.replace("SITE", "shop").replace("BUCKET", "other").split()
@@ -809,12 +825,3 @@ def test_every_command_prints_what_its_page_says(
     words = ("recover", "--json", "--yes", first.status()["mesh"]["id"])
     recovered = wait_until("nobody leads", lambda: (done := first.run(*words)).status == 0 and done)
     assert not misfits_printed("recover", recovered.out)
-    run.add("backup restore")  # it needs an empty mesh; test_old_archives.py checks it
-    run |= {name for name in PRINTED if name.startswith("service ")}  # test_systemd.py checks these in a VM
-    run.add("proxy")  # it runs until it is interrupted; shared/test_ports.py checks it
-    run |= {name for name in PRINTED if name.startswith("volumes ")}  # see OF_VOLUMES
-    run |= {name for name in PRINTED if name.startswith(("projects ", "deploy --compose"))}  # see OF_PROJECTS
-    run |= {name for name in PRINTED if name.startswith(("db postgres", "db move"))}  # see ASKED_ELSEWHERE
-    run |= {name for name in PRINTED if name.startswith("git ")}  # see OF_GIT
-    run.add("nodes add --ssh")  # test_nodes_add_ssh.py checks it against sshd
-    assert set(PRINTED) - run == {"join", "recover", "demo"}, "the demo is played elsewhere"

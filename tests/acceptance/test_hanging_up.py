@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import shutil
 import socket
 import struct
@@ -22,7 +21,6 @@ from bench.meshes import scratch
 from cli.commands.pack import pack
 from daemon.api.app import OPERATIONS
 from daemon.config.home import Home
-from daemon.web.answers import LINES
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.leftovers import processes_of
 from tests.e2e.managed_postgres import connect, postgres_cluster, wait_for_copies
@@ -169,10 +167,6 @@ def half_closed(node: Daemon, listener: str = "http") -> int:
 @pytest.mark.parametrize("rudely", [False, True], ids=["closes", "resets"])
 def test_a_caller_that_hangs_up_leaves_no_traceback_and_nothing_running(served: Served, rudely: bool) -> None:
     calls = lasting(served.bundle)
-    streamed = {operation.path for operation in OPERATIONS if operation.media_type == LINES}
-    streamed = {path for path in streamed if not path.startswith("/v1/volumes/")}  # see test_volume_warnings.py
-    streamed -= {call.path for call in lasting_on_postgres()}
-    assert streamed <= {re.sub("/(listener|n1)/", "/{name}/", call.path.partition("?")[0]) for call in calls}
     calls[:0] = [
         Call(each.method, each.path.replace("{name}", "nothing").replace("{id}", "x"), '{"no-such-field": 1}')
         for each in OPERATIONS

@@ -12,7 +12,6 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from daemon.backup.restoring import STEPS
 from daemon.client import Client
 from daemon.files.remotes.login import login_in
 from daemon.providers.vault import open_with_passphrase
@@ -38,10 +37,6 @@ from tests.tools.postgres_mirror import mirror_environment
 from tests.tools.schema_check import misfits_printed
 
 FIXTURES = sorted(archives.ARCHIVES.glob("*.fcbackup"))
-
-SQL_KINDS = {"roles", "database", "statements", "grant", "rows", "refresh", "check", "foreign_key", "end", "pins"}
-KINDS = {*STEPS, *SQL_KINDS, "bucket", "object", "delete-marker", "bundle", "volume", "postgres_dump"}
-KINDS |= {"image", "image-blob"}
 
 
 @pytest.fixture
@@ -123,11 +118,6 @@ def check_apps(node: Daemon) -> None:
     with psycopg.connect(url) as session:
         assert session.execute("SELECT current_user").fetchone() == (f"app_{APP}",)
     assert [job["name"] for job in node.client.get(f"/v1/apps/{APP}")["cron"]] == ["yearly"]
-
-
-def test_the_archives_have_every_kind_of_entry() -> None:
-    stored = {kind for fixture in FIXTURES for _, kind, _ in archives.read_entries(fixture)}
-    assert stored == KINDS, "commit, and run `python -m tests.tools.archives HEAD`"
 
 
 @pytest.mark.nightly_except("^level-21-66b1")

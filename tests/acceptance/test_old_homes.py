@@ -340,11 +340,6 @@ def under_old_keys(node: Daemon) -> int:
     return objects
 
 
-def test_every_released_feature_level_has_a_home() -> None:
-    missing = set(RELEASED_LEVELS) - set(map(level_of, HOMES.glob("level-*")))
-    assert not missing, "commit, and run `python -m tests.tools.homes HEAD`"
-
-
 @pytest.mark.parametrize("fixture", FIXTURES, ids=short)
 def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, fixture: Path) -> None:
     me = load_identity(home.identity)

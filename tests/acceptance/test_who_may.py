@@ -44,6 +44,12 @@ HOLDS = {
 }
 PROBLEM = "application/problem+json"
 
+OPEN_TO_APP_TOKENS = {
+    *("GET /v1/apps", "GET /v1/session", "POST /v1/bundles", "POST /v1/apps/check"),
+    *("POST /v1/apps", "POST /v1/apps/detect", "POST /v1/apps/plan", "POST /v1/git/deploys"),
+}
+"""The routes without an app in their path that a token for one app may call."""
+
 
 @dataclass(frozen=True, slots=True)
 class Answer:
@@ -126,7 +132,7 @@ def harmless(operation: Operation) -> tuple[str, bytes | None]:
 def test_an_operation_is_for_those_whose_token_has_its_scope(number: int, node: Daemon, tokens: dict[str, str]) -> None:
     operation = OPERATIONS[number]
     path, body = harmless(operation)
-    source = f"127.1.0.{number + 1}"  # wrong tokens make an address wait
+    source = f"127.1.{number // 250}.{number % 250 + 1}"  # wrong tokens make an address wait
     nobody = ask(node, operation.method, path, body=body, source=source)
     if operation.scope == LINK:  # no token opens it, and none is asked for
         assert (nobody.status, nobody.problem["code"]) == (403, "share.altered")
@@ -174,9 +180,7 @@ def test_a_token_for_one_app_reaches_only_that_app(node: Daemon, tmp_path: Path)
             answer = ask(node, operation.method, path, body=b"" if path == "/v1/bundles" else body, token=token)
             if answer.status != 403 or answer.problem["code"] != "scope":
                 admitted.add(f"{operation.method} {path}")
-        without_an_app = {"GET /v1/apps", "GET /v1/session", "POST /v1/bundles", "POST /v1/apps/check"}
-        with_an_app = {"POST /v1/apps", "POST /v1/apps/detect", "POST /v1/apps/plan", "POST /v1/git/deploys"}
-        assert admitted == without_an_app | with_an_app
+        assert admitted == OPEN_TO_APP_TOKENS
         for name, status in (("mine", 200), ("nothing", 403), ("absent", 403)):
             body = json.dumps({"folder": name, "files": ["index.html"]}).encode()
             assert ask(node, "POST", "/v1/apps/detect", body=body, token=token).status == status

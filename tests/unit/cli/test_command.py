@@ -184,4 +184,5 @@ def test_what_every_command_prints_is_described() -> None:
     from cli.parsing import flags_of
 
     every = {" ".join(words) for words, parser in all_parsers() if "--json" in flags_of(parser)}
-    assert {command.partition(" --")[0].removesuffix(" SITE").removesuffix(" BUCKET") for command in PRINTED} == every
+    described = {command.partition(" --")[0].removesuffix(" SITE").removesuffix(" BUCKET") for command in PRINTED}
+    assert described == every, "list each command with the type of its --json output in PRINTED in cli/documents.py"

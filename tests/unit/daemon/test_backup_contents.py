@@ -126,10 +126,12 @@ def test_each_kind_of_hidden_secret_has_a_treatment() -> None:
     texts = sources()
     constant = re.compile(r'^[A-Z][A-Z0-9_]* = "([a-z0-9-]+:[a-z0-9:-]*)"', re.MULTILINE)
     names = {name for text in texts.values() for name in constant.findall(text)} - NOT_SECRETS
-    assert names == set(TREATMENTS)
+    assert names == set(TREATMENTS), "list each kind of secret in TREATMENTS in daemon/backup/secret_kinds.py"
     writers = {path for path, text in texts.items() if "PutSecret(" in text and not path.startswith("consensus/")}
-    assert {path for path in writers if not path.startswith("daemon/backup/schedule/")} == set(WRITERS)
-    assert all(map(treatment_of, WRITERS.values()))
+    writers = {path for path in writers if not path.startswith("daemon/backup/schedule/")}
+    assert writers == set(WRITERS), "list each module that stores a secret in WRITERS in this file"
+    unknown = [name for name in WRITERS.values() if not treatment_of(name)]
+    assert not unknown, "list each kind of secret in TREATMENTS in daemon/backup/secret_kinds.py"
     assert treatment_of("new-kind:x") is None
 
 

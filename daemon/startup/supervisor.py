@@ -30,6 +30,7 @@ from daemon.local.ready import Ready, say
 from daemon.startup.starlette_import import import_starlette
 from mesh.errors import DamagedError, FailedError, FencedError, FreecloudError, UsageError
 from mesh.loop.allocator import use_one_arena
+from mesh.loop.clock import fallback_warning
 from mesh.names import NodeId
 from mesh.rpc.failures import leaves_of
 
@@ -60,6 +61,8 @@ async def run_node(config: Config, hosted: HostedStart | None = None) -> None:
     """
     os.umask(0o077)
     use_one_arena()
+    if warning := fallback_warning():
+        say(warning)  # only here, although the SQL processes fall back too
     home = Home(config.home)
     check_owner(home.root)
     if hosted is not None:

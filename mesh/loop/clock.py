@@ -20,7 +20,7 @@ from typing import Any
 
 import trio
 
-from mesh.loop.poller import DirectPoller, arrivals_of_this_loop
+from mesh.loop.poller import DirectPoller, UnknownTrioError, create_poller
 
 BOOTTIME = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 boottime = partial(time.clock_gettime, BOOTTIME)
@@ -54,6 +54,7 @@ class NodeClock(trio.abc.Clock, trio.abc.Instrument):
         self._failure: BaseException | None = None
         self.arrivals: DirectPoller | None = None
         """The poller that reads busy sockets without trio's scheduler, or None if it is unavailable."""
+        self.why_no_poller = ""
         self._has_looked = False  # whether the poller has run since the last iteration
         self.turns = 0
         """The count of event-loop iterations. While it is unchanged, no new input has been processed."""
@@ -80,7 +81,10 @@ class NodeClock(trio.abc.Clock, trio.abc.Instrument):
     # --- called by trio -----------------------------------------------------------------------------------------
 
     def start_clock(self) -> None:
-        self.arrivals = arrivals_of_this_loop()
+        try:
+            self.arrivals = create_poller()
+        except UnknownTrioError as error:
+            self.why_no_poller = str(error)
 
     def after_run(self) -> None:
         if self.arrivals is not None:
@@ -136,6 +140,17 @@ class NodeClock(trio.abc.Clock, trio.abc.Instrument):
 def reader() -> Callable[[], float]:
     """Return a faster `trio.current_time` for hot paths. Looking up the clock costs twice as much as reading it."""
     return trio.lowlevel.current_clock().current_time
+
+
+def fallback_warning() -> str:
+    """Return a line for the log if this event loop runs without the poller, or else ""."""
+    clock = trio.lowlevel.current_clock()
+    if not isinstance(clock, NodeClock) or not clock.why_no_poller:
+        return ""
+    return (
+        f"direct socket polling is off, because trio {trio.__version__} has other internals ({clock.why_no_poller}); "
+        "the node works, but writes are about a tenth slower"
+    )
 
 
 async def whenever_readable(descriptor: int, take: Callable[[], bool]) -> None:

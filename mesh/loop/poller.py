@@ -4,14 +4,15 @@ trio makes about 45 calls to get from a readable socket to its task, and as many
 woken, that is a tenth of the latency of a small Raft commit. Busy descriptors therefore have their own epoll set, with
 trio's set nested in it. While trio is idle, the node's clock waits on this set and runs the callbacks.
 
-trio exposes its kqueue and its completion port, but its epoll set is private. If that set is not found, as with another
-trio version or system, tasks wait through trio as usual.
+This needs private parts of trio, and no other module may use any. `_checked_runner` tries each of them before the event
+loop starts. If one is missing or has another shape, as with another trio version, tasks wait through trio as usual.
 """
 
 from __future__ import annotations
 
 import select
-from collections.abc import Callable
+from collections.abc import Callable, Sized
+from math import inf
 from typing import Any
 
 import trio
@@ -31,7 +32,6 @@ class DirectPoller:
 
     def __init__(self, runner: Any) -> None:
         self._trio = runner
-        self._runnable = runner.runq
         self._takers: dict[int, Callable[[], None]] = {}
         self._set = select.epoll()
         self._set.register(runner.io_manager._epoll, select.EPOLLIN)
@@ -48,7 +48,7 @@ class DirectPoller:
                 is_trios = True  # or a descriptor that another callback has just unregistered
             else:
                 take()
-        return is_trios or bool(self._runnable)
+        return is_trios or bool(self._trio.runq)
 
     @property
     def trio_waits_for_idleness(self) -> bool:
@@ -104,11 +104,34 @@ class DirectPoller:
         return was_known
 
 
-def arrivals_of_this_loop() -> DirectPoller | None:
-    """Create a poller for the current event loop, or return None if trio's private epoll set is not accessible."""
-    try:
-        from trio._core._run import GLOBAL_RUN_CONTEXT
+class UnknownTrioError(Exception):
+    """The private parts of this version of trio are not those that the poller needs."""
 
-        return DirectPoller(GLOBAL_RUN_CONTEXT.runner)
-    except (ImportError, AttributeError):
-        return None
+
+def create_poller() -> DirectPoller:
+    """Create a poller for an event loop that is starting, and so has no task or timeout yet.
+
+    Raises:
+        UnknownTrioError: The poller cannot work with this version of trio.
+    """
+    try:
+        return DirectPoller(_checked_runner())
+    except (ImportError, AttributeError, LookupError, TypeError, ValueError, RuntimeError) as error:
+        raise UnknownTrioError(f"{type(error).__name__}: {error}") from error
+
+
+def _checked_runner() -> Any:
+    """Return trio's runner, after reading every attribute that `DirectPoller` reads later."""
+    from trio._core._run import GLOBAL_RUN_CONTEXT
+
+    runner: Any = GLOBAL_RUN_CONTEXT.runner
+    deadline = runner.deadlines.next_deadline()
+    checks = {
+        "runq": isinstance(runner.runq, Sized) and not runner.runq,
+        "waiting_for_idle": isinstance(runner.waiting_for_idle, Sized) and not runner.waiting_for_idle,
+        "deadlines.next_deadline": isinstance(deadline, float) and deadline == inf,
+        "io_manager._epoll": isinstance(runner.io_manager._epoll, select.epoll),
+    }
+    if changed := [name for name, is_known in checks.items() if not is_known]:
+        raise TypeError(f"unexpected value of {', '.join(changed)}")
+    return runner

@@ -23,12 +23,10 @@ import math
 import os
 import random
 import re
-import ssl
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from functools import cache
 from typing import Any
 from urllib.parse import quote, urlsplit
 
@@ -46,6 +44,7 @@ from mesh.errors import (
     UnavailableError,
     UsageError,
 )
+from mesh.security.https_trust import system_context
 from scheduler.providers.catalog import PROVIDERS
 
 CONNECT_S = 10.0
@@ -308,16 +307,9 @@ def http_client(base_url: str) -> httpx.Client:
     """Return a client that follows no redirects, and uses the configured proxy unless the URL is on this machine."""
     timeout = httpx.Timeout(SILENT_S, connect=CONNECT_S)
     try:
-        return httpx.Client(verify=_tls(), timeout=timeout, trust_env=not _is_loopback(base_url))
+        return httpx.Client(verify=system_context(), timeout=timeout, trust_env=not _is_loopback(base_url))
     except (ImportError, ValueError, httpx.InvalidURL):  # the message may quote the proxy's password
         raise UsageError("cannot use the configured proxy", hint="set HTTPS_PROXY to an http:// URL") from None
-
-
-@cache
-def _tls() -> ssl.SSLContext:
-    """Trust the system's certificates, as mesh links do, and certifi's on a system that has none."""
-    context = ssl.create_default_context()
-    return context if context.cert_store_stats()["x509_ca"] else httpx.create_ssl_context()
 
 
 def _message_of(data: Any) -> str:

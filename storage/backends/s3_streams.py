@@ -25,6 +25,7 @@ from xml.sax.saxutils import escape
 
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, ExhaustedError, UsageError
+from mesh.security.https_trust import client_context
 from storage.backends.base import PAGE_ENTRIES, TIMEOUT_S, BackendError, Entry, Page, RemoteUnreachable, Throttled
 from storage.backends.s3 import S3Backend, error_fields
 from storage.backends.settings import check_credential, check_settings
@@ -277,7 +278,7 @@ class Upload:
 def trusting(ca_pem: str) -> ssl.SSLContext | None:
     """Make a TLS context for these certificates, or return None for the system's."""
     try:
-        return ssl.create_default_context(cadata=ca_pem) if ca_pem else None
+        return client_context(ca_pem) if ca_pem else None
     except (ssl.SSLError, ValueError, TypeError):
         raise UsageError("invalid CA bundle", why="it must hold certificates in PEM format") from None
 

@@ -12,13 +12,13 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from functools import cache
 from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
 
 import httpx
 
 from mesh.dataclass import dataclass
+from mesh.security.https_trust import system_context
 from storage.backends.base import (
     OBJECT_BYTES_MAX,
     BackendError,
@@ -98,7 +98,7 @@ class Transport:
             with suppress(_Dropped):  # the service may close an idle connection just as it is used
                 return self._exchange(idle, what, method, target, headers, body)
         try:
-            connection = _Connection(self._base_url, self._timeout_s, self._tls or _tls())
+            connection = _Connection(self._base_url, self._timeout_s, self._tls or system_context())
         except (ImportError, ValueError, httpx.InvalidURL):  # the message may quote the proxy's password
             why, hint = "the configured proxy cannot be used", "set HTTPS_PROXY to an http:// URL"
             raise RemoteUnreachable(what, why=why, hint=hint) from None
@@ -284,13 +284,6 @@ def _slices(body: bytes) -> Iterator[bytes]:
     """Hand a large body to httpx in pieces. It would copy a whole one, and keep it until a garbage collection."""
     for start in range(0, len(body), SLICE_BYTES):
         yield body[start : start + SLICE_BYTES]
-
-
-@cache
-def _tls() -> ssl.SSLContext:
-    """Trust the system's certificates, and certifi's on a system that has none."""
-    context = ssl.create_default_context()
-    return context if context.cert_store_stats()["x509_ca"] else httpx.create_ssl_context()
 
 
 def _cause_of(error: Exception) -> str:

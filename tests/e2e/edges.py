@@ -12,6 +12,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from tests.e2e.certificates import with_strict_extensions
 from tests.e2e.cluster import WAIT_S, wait_until
 from tests.e2e.namespaces import Namespace
 
@@ -75,6 +76,7 @@ class Authority:
         builder = x509.CertificateBuilder(
             self._name, name, key.public_key(), x509.random_serial_number(), now - day, now + day
         )
+        builder = with_strict_extensions(builder, key, self._key, is_authority=key is self._key)
         certificate = builder.add_extension(extension, critical=True).sign(self._key, hashes.SHA256())
         return certificate.public_bytes(serialization.Encoding.PEM)
 

@@ -16,6 +16,7 @@ import json
 import os
 import queue
 import re
+import ssl
 import sys
 import threading
 from datetime import datetime, timedelta
@@ -29,12 +30,26 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from josepy.errors import DeserializationError
 from josepy.jwa import ES256
 from josepy.jwk import JWKEC
+from requests.adapters import HTTPAdapter
 
 from daemon.version import VERSION
 from mesh.loop.linux_calls import memory_file
+from mesh.security.https_trust import with_common_rules
 
 REQUEST_S = 20
 DETAIL_CHARACTERS_MAX = 500
+
+
+class _Adapter(HTTPAdapter):
+    """Verifies certificates by the same rules on every version of Python. requests adds the trusted authorities."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._context = with_common_rules(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+
+    def build_connection_pool_key_attributes(self, *arguments: Any, **options: Any) -> Any:
+        host, pool = super().build_connection_pool_key_attributes(*arguments, **options)
+        return host, {**pool, "ssl_context": self._context}
 
 
 class Session:
@@ -45,6 +60,7 @@ class Session:
         self._replies = replies
         self._key = JWKEC.load(request["account_key"].encode())
         self._network = client.ClientNetwork(self._key, alg=ES256, user_agent=f"freecloud/{VERSION}", timeout=REQUEST_S)
+        self._network.session.mount("https://", _Adapter())
         if request["ca_bundle"]:
             bundle = memory_file("ca-bundle")
             os.write(bundle, request["ca_bundle"].encode())

@@ -182,7 +182,7 @@ def test_a_certificate_must_come_from_a_trusted_issuer(tmp_path, monkeypatch):
             backend.probe()
         assert not double.requests
         monkeypatch.setenv("SSL_CERT_FILE", str(authority.root))
-        monkeypatch.setattr(transport, "_tls", transport._tls.__wrapped__)
+        monkeypatch.setattr(transport, "system_context", transport.system_context.__wrapped__)
         with backend_of(double) as backend:
             backend.probe()
 

@@ -9,12 +9,10 @@ import json
 import logging
 import re
 import socket
-import ssl
 import threading
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from functools import cache
 from typing import Any
 from urllib.parse import SplitResult, parse_qsl, quote, unquote, urlsplit
 
@@ -23,6 +21,7 @@ import httpx
 from daemon.monitoring.export.sinks.base import Delivery, Target
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
+from mesh.security.https_trust import system_context
 
 TIMEOUT_S = 10.0
 """For a whole request, from connecting to the end of the response."""
@@ -256,14 +255,7 @@ def _open_client(url: str, timeout_s: float) -> httpx.Client:
         is_local = ipaddress.ip_address(host).is_loopback
     except ValueError:
         is_local = host == "localhost"
-    return httpx.Client(verify=_tls(), timeout=timeout_s, trust_env=not is_local)
-
-
-@cache
-def _tls() -> ssl.SSLContext:
-    """Trust the system's certificates, and certifi's on a system that has none."""
-    context = ssl.create_default_context()
-    return context if context.cert_store_stats()["x509_ca"] else httpx.create_ssl_context()
+    return httpx.Client(verify=system_context(), timeout=timeout_s, trust_env=not is_local)
 
 
 def _cause_of(error: Exception) -> str:

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from daemon.apps.domains.issuer import PROGRAM
-from tests.e2e.pebble import write_certificate
+from tests.e2e.certificates import Authority
 
 pytestmark = pytest.mark.slow
 
@@ -32,10 +32,10 @@ class RateLimited(http.server.BaseHTTPRequestHandler):
 
 @pytest.fixture
 def request_line(tmp_path: Path) -> Iterator[dict[str, Any]]:
-    certificate, key = tmp_path / "certificate", tmp_path / "key"
-    write_certificate(certificate, key)
+    authority = Authority(tmp_path, is_strict=False)
+    issued = authority.issue("acme", "127.0.0.1")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(certificate, key)
+    context.load_cert_chain(issued.certificate, issued.key)
     with http.server.HTTPServer(("127.0.0.1", 0), RateLimited) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
@@ -43,15 +43,15 @@ def request_line(tmp_path: Path) -> Iterator[dict[str, Any]]:
             "name": "shop.example.com",
             "directory": f"https://127.0.0.1:{server.server_port}/directory",
             "email": "",
-            "ca_bundle": certificate.read_text(),
-            "account_key": key.read_text(),
+            "ca_bundle": authority.root.read_text(),
+            "account_key": issued.key.read_text(),
             "seconds": 30,
         }
         server.shutdown()
 
 
 def run(request: dict[str, Any]) -> dict[str, Any]:
-    environment = os.environ | {"no_proxy": "127.0.0.1"}
+    environment = os.environ | {"no_proxy": "127.0.0.1,localhost"}
     with subprocess.Popen(PROGRAM, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment) as child:
         assert child.stdin is not None and child.stdout is not None
         child.stdin.write(json.dumps(request).encode() + b"\n")
@@ -69,6 +69,8 @@ def test_a_rate_limit_comes_with_its_retry_after_and_without_control_characters(
 
 def test_a_directory_that_cannot_be_verified_is_not_used(request_line: dict[str, Any]) -> None:
     assert run(request_line | {"ca_bundle": ""})["problem"] == "untrusted"
+    other_name = request_line["directory"].replace("127.0.0.1", "localhost")
+    assert run(request_line | {"directory": other_name})["problem"] == "untrusted"
 
 
 def test_a_url_that_is_no_acme_directory_is_named(request_line: dict[str, Any]) -> None:

@@ -12,9 +12,10 @@ import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import BinaryIO, NamedTuple, Self
+from typing import Any, BinaryIO, NamedTuple
 
 from cli import output
+from cli.tar_files import PortableTarFile
 from cli.volumes.listing import size_text
 from daemon.client import Client
 from mesh.errors import UsageError
@@ -57,12 +58,11 @@ def open_archive(name: str) -> Iterator[Archive]:
 class _BoundedHeader(tarfile.TarInfo):
     """Refuses a huge extended header, which `tarfile` would read into memory."""
 
-    @classmethod
-    def frombuf(cls, buf: bytes | bytearray, encoding: str, errors: str) -> Self:
-        header = super().frombuf(buf, encoding, errors)
-        if header.size < 0 or (header.size > INDEX_BYTES_MAX and not header.isfile()):
+    def _proc_member(self, archive: tarfile.TarFile) -> Any:
+        """Check each header. This is `tarfile`'s hook for subclasses; recent versions no longer call `frombuf`."""
+        if self.size < 0 or (self.size > INDEX_BYTES_MAX and not self.isfile()):
             raise tarfile.ReadError("an entry has an impossible size")
-        return header
+        return super()._proc_member(archive)  # type: ignore[misc]
 
 
 def first_tag(archive: Archive) -> str:
@@ -77,7 +77,7 @@ def first_tag(archive: Archive) -> str:
     archive.content.seek(0)
     is_oci, name = False, ""
     try:
-        with tarfile.open(fileobj=archive.content, tarinfo=_BoundedHeader) as tar:
+        with PortableTarFile.open(fileobj=archive.content, tarinfo=_BoundedHeader) as tar:
             for member in tar:
                 if member.size < 0:  # `tarfile` would go back, and read the same entries for ever
                     raise tarfile.ReadError("an entry has a negative size")

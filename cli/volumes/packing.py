@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from cli import output
+from cli.tar_files import PortableTarFile
 from mesh.errors import FailedError, UsageError
 
 PIECE_BYTES = 256 << 10
@@ -34,7 +35,7 @@ class PieceReader(io.RawIOBase):
 def is_tar(path: Path) -> bool:
     """Check whether a file begins like a tar archive, which may be compressed."""
     try:
-        with tarfile.open(path) as archive:
+        with PortableTarFile.open(path) as archive:
             return archive.next() is not None
     except (tarfile.TarError, EOFError):
         return False

@@ -81,7 +81,7 @@ def fetch(folder: Path) -> None:
         alone = ("--no-binary", ":all:", "--no-build-isolation")
         _pip("download", *alone, "--dest", str(folder), f"django=={DJANGO}")
         with tarfile.open(folder / f"django-{DJANGO}.tar.gz") as sources:
-            # Debian's Python 3.11.2 has no filter for this.
+            sources.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian's Python 3.11.2 has no filters
             plain = [
                 each
                 for each in sources

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+import zstandard
 
 from cli.commands import deploy
 from cli.project.container_manifest import apply_flags, container_keys, dockerfile_of
@@ -18,6 +19,7 @@ from cli.project.deploy_flags import compose_files, dockerfile_in, take_folder
 from cli.project.image_archive import Archive, first_tag
 from cli.project.local_build import mesh_architectures
 from cli.project.uploads import upload_source
+from cli.volumes.packing import is_tar
 from mesh.errors import UnavailableError, UsageError
 from scheduler.manifest.drafts import draft_deploy
 from scheduler.manifest.manifest_reader import parse
@@ -137,6 +139,22 @@ def test_the_tag_is_read_from_both_archive_formats() -> None:
     for name, text, why in (("manifest.json", "[]", "empty or invalid"), ("bin/sh", "", "docker export")):
         with pytest.raises(UsageError, match=why):
             first_tag(archive(name, text))
+
+
+def test_a_huge_extended_header_is_refused_before_it_is_read() -> None:
+    header = tarfile.TarInfo("pax")
+    header.type, header.size = tarfile.XHDTYPE, 1 << 30
+    with pytest.raises(UsageError, match="not a tar file") as refusal:
+        first_tag(Archive("a.tar", io.BytesIO(header.tobuf(tarfile.USTAR_FORMAT) + bytes(4096))))
+    assert "impossible size" in str(refusal.value.__cause__)
+
+
+def test_an_archive_compressed_with_zstd_is_refused_on_every_python(tmp_path: Path) -> None:
+    content = zstandard.compress(tarfile.TarInfo("manifest.json").tobuf() + bytes(1024))
+    with pytest.raises(UsageError, match="not a tar file"):
+        first_tag(Archive("a.tar", io.BytesIO(content)))
+    (tmp_path / "a.tar").write_bytes(content)
+    assert not is_tar(tmp_path / "a.tar")
 
 
 def test_a_local_build_is_for_the_nodes_that_can_run_it() -> None:

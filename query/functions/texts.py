@@ -8,12 +8,12 @@ Source: PostgreSQL 15, `varlena.c`, `oracle_compat.c` and `formatting.c`, in the
 
 from __future__ import annotations
 
-import unicodedata
 from collections.abc import Callable, Iterator
 
 from query.context import interrupts
 from query.errors import SqlError
 from query.functions.library import Library, Rows, Scalar
+from query.values import unicode14
 from query.values.texts import clipped, limited, single
 
 LIBRARY = Library()
@@ -59,9 +59,13 @@ def _each(change: Callable[[str], str]) -> Callable[[str], str]:
     def call(text: str) -> str:
         if text.isascii():
             return change(text)
-        return "".join(
+        result = "".join(
             changed if len(changed := change(character)) == 1 else character for character in interrupts.checked(text)
         )
+        if unicode14.is_stable(text) and unicode14.is_stable(result):
+            return result
+        pairs = zip(interrupts.checked(text), result, strict=True)
+        return "".join(new if unicode14.is_stable(old + new) else old for old, new in pairs)
 
     return call
 
@@ -85,7 +89,7 @@ def initcap(text: str) -> str:
     inside = False
     for character in interrupts.checked(text):
         found.append(lower(character) if inside else upper(character))
-        inside = character.isalnum()
+        inside = character.isalnum() and unicode14.is_stable(character)
     return "".join(found)
 
 
@@ -240,12 +244,12 @@ def _form(name: str) -> str:
 
 @LIBRARY.scalar("unicode_normalize_func")
 def normalize(text: str, form: str) -> str:
-    return unicodedata.normalize(_form(form), text)  # type: ignore[arg-type]  # it is one of the four
+    return unicode14.normalize(_form(form), text)  # type: ignore[arg-type]  # it is one of the four
 
 
 @LIBRARY.scalar("unicode_is_normalized")
 def is_normalized(text: str, form: str) -> int:
-    return int(unicodedata.is_normalized(_form(form), text))  # type: ignore[arg-type]
+    return int(normalize(text, form) == text)
 
 
 # Casts.

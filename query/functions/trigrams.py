@@ -18,6 +18,7 @@ from query.errors import SqlError, unsupported
 from query.functions.library import Library, Scalar
 from query.values.array_form import listed
 from query.values.letter_case import folded_case
+from query.values.unicode14 import blank_unassigned
 
 LIBRARY = Library()
 
@@ -37,7 +38,7 @@ def _words(text: str) -> list[list[str]]:
     """List the trigrams of each word, in order."""
     if len(text) > LENGTH_MAX:
         raise SqlError("54000", f"a text of {len(text)} characters exceeds the limit of {LENGTH_MAX} for trigrams")
-    padded = (f"  {folded_case(word)} " for word in interrupts.checked(_WORD.findall(text)))
+    padded = (f"  {folded_case(word)} " for word in interrupts.checked(_WORD.findall(blank_unassigned(text))))
     return [[word[at : at + 3] for at in range(len(word) - 2)] for word in padded]
 
 

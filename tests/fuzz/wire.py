@@ -148,6 +148,7 @@ OPENINGS = (
     b"~~n,,n=,r=abc~c=biws,r=NONCE,p=AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=",
     b"~+~p=tls-server-end-point,,n=,r=abc~c=biws,r=NONCE,p=AAAA",
     b"~-~y,,n=,r=abc~",
+    b"~~n,,n=,r=abc~c=biws,r=NONCE,p=AAAA",
 )
 ANSWERS = (
     ROWS,

@@ -62,6 +62,7 @@ def test_json_is_kept_as_it_was_written() -> None:
     [
         ("{", "22P02", "The input string ended unexpectedly."),
         ("[1,]", "22P02", 'Expected JSON value, but found "]".'),
+        ('{"a":1 , }', "22P02", 'Expected string or "}", but found "}".'),
         ("foo", "22P02", 'Token "foo" is invalid.'),
         ("NaN", "22P02", 'Token "NaN" is invalid.'),
         ("1 2", "22P02", 'Expected end of input, but found "2".'),

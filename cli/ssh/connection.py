@@ -205,7 +205,7 @@ class Connection:
 
 
 def _unsuitable(destination: str, system: str, found: str, chosen: str | None) -> FreecloudError:
-    hint = "install Python 3.11 or newer there, or give its path with --remote-python"
+    hint = "install one of Python 3.11 to 3.14 there, or give its path with --remote-python"
     if system != "Linux":
         why, hint = f"it runs {system or 'an unknown system'}, and the daemon runs on Linux only", ""
     elif found:

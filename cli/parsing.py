@@ -30,6 +30,10 @@ ELSEWHERE = {
 class Parser(argparse.ArgumentParser):
     """An argument parser that reports a usage error in one line, suggests a close match, and exits with status 2."""
 
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self.color = False  # the colour codes of Python 3.14 would count as text when the usage is wrapped
+
     def error(self, message: str) -> NoReturn:
         needs = message.removeprefix("the following arguments are required: ")
         if needs != message:

@@ -68,7 +68,7 @@ def test_https_needs_a_trusted_certificate(tmp_path: Path, monkeypatch: pytest.M
     server = HttpDouble()
     server.use_tls(context)
     target = Target(server.url.replace("127.0.0.1", "localhost"))
-    monkeypatch.setattr(http, "_tls", http._tls.__wrapped__)
+    monkeypatch.setattr(http, "system_context", http.system_context.__wrapped__)
     with server:
         assert "certificate verify failed" in post(target)[1]
         monkeypatch.setenv("SSL_CERT_FILE", str(authority.root))

@@ -28,6 +28,7 @@ from consensus.ledger.ledger_entries import Done, Result, decode_result, encode_
 from consensus.ledger.ledger_facts import Context, refused
 from consensus.log.disk import NoSpace, RealDisk
 from consensus.replica.group_effects import Unfinished
+from mesh import file_checks
 from mesh.errors import DamagedError
 
 ANSWER_TABLES = (
@@ -105,7 +106,7 @@ class SqlitePart(Generic[TablesT]):
         self._stint_s = stint_s
         self._folder, self._aside = folder, folder.with_name(f"{folder.name}.damaged")
         self._has_others = has_others
-        if (folder / MARKED).exists() and has_others():
+        if file_checks.exists(folder / MARKED) and has_others():
             self._set_aside()
         try:
             self._state = open_state(folder)

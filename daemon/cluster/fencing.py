@@ -20,6 +20,7 @@ from consensus.ledger.records import BootMark, Member, MemberStatus
 from daemon.base.changes import ChangeSignal
 from daemon.cluster.rejoin import MemberSettings, news
 from daemon.config.home import Home, sync_folder, write_atomically
+from mesh import file_checks
 from mesh.errors import ExhaustedError, FencedError, OutcomeUnknown, RefusedError, UnavailableError
 from mesh.names import NodeId
 
@@ -146,7 +147,7 @@ def removed() -> FencedError:
 
 def check_not_removed(home: Home) -> None:
     """Raise FencedError if an earlier boot recorded that this node was removed. Peers may not report it again."""
-    if home.removed.exists():
+    if file_checks.exists(home.removed):
         raise removed()
 
 
@@ -250,7 +251,7 @@ def move_aside(home: Home, stamp: str) -> str:
     sync_folder(home.lost_and_found)
     for part in RaftStatePath:
         path = home.root / part.value
-        if path.exists():
+        if file_checks.exists(path):
             path.rename(folder / part.value)
     sync_folder(folder)
     sync_folder(home.root)

@@ -19,6 +19,7 @@ from daemon.config.listeners import Listeners
 from daemon.config.reachability import check_within_reach, explained
 from daemon.local.ready import Ready, say
 from daemon.version import FEATURE_LEVEL
+from mesh import file_checks
 from mesh.errors import DamagedError, FreecloudError, InviteRefused, MissingError, RefusedError, UnreachableError
 from mesh.names import NodeId
 from mesh.peers.join import JoinProfile, join
@@ -211,7 +212,7 @@ def identity_of(home: Home, passphrase: bytes) -> Identity:
     try:
         return load_identity(home.identity, passphrase)
     except MissingError:
-        if home.mesh.exists() or any(home.log.iterdir()):
+        if file_checks.exists(home.mesh) or any(home.log.iterdir()):
             # The existing data is encrypted with the missing key, so a new identity could not read it.
             raise DamagedError(f"this node's key is missing from {home.identity}", hint=RESTORE) from None
         return create_identity(home.identity, passphrase)

@@ -18,6 +18,7 @@ from daemon.config.api_settings import API_SETTINGS, ApiSettings, load_api_setti
 from daemon.config.domain_settings import DOMAIN_SETTINGS, DomainSettings, load_domain_settings
 from daemon.config.limits import NodeLimits, limits_of
 from daemon.config.network_settings import NETWORK_SETTINGS, NetworkSettings, load_network_settings
+from mesh import file_checks
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
 from mesh.security.key_file import PASSPHRASE_BYTES_MAX
@@ -247,9 +248,9 @@ def _passphrases(environment: Mapping[str, str]) -> tuple[bytes, bytes]:
     named = environment.get("FREECLOUD_PASSPHRASE_FILE")
     folder = environment.get("CREDENTIALS_DIRECTORY")
     path = Path(named) if named else Path(folder or "/nowhere") / CREDENTIAL
-    if not named and (not folder or not path.exists()):
-        return b"", b""
     try:
+        if not named and (not folder or not file_checks.exists(path)):
+            return b"", b""
         with path.open("rb") as file:
             content = file.read(PASSPHRASE_BYTES_MAX + 1)
     except OSError as error:

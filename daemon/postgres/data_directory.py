@@ -12,6 +12,7 @@ from consensus.ledger.postgres_records import Member
 from daemon.postgres.archive_spool import Spool
 from daemon.postgres.programs import Command, Programs
 from daemon.postgres.sessions import local_session
+from mesh import file_checks
 from query.pgwire.scram import SALT_BYTES, make_verifier
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.postgres.model import wire_name
@@ -46,10 +47,10 @@ class DataDirectory:
         self.data, self.new = self.work / "data", self.work / "new"
 
     def exists(self) -> bool:
-        return (self.data / "PG_VERSION").exists()
+        return file_checks.exists(self.data / "PG_VERSION")
 
     def is_standby(self) -> bool:
-        return (self.data / "standby.signal").exists()
+        return file_checks.exists(self.data / "standby.signal")
 
     async def initialize(self, prefix: Path, password: str) -> None:
         """Create an empty server."""

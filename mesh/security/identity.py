@@ -21,6 +21,7 @@ from nacl.exceptions import BadSignatureError, CryptoError
 from nacl.public import SealedBox
 from nacl.signing import SigningKey, VerifyKey
 
+from mesh import file_checks
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, MissingError, ProtocolError
 from mesh.names import NodeId, node_id_of
@@ -106,7 +107,7 @@ def create_identity(folder: Path, passphrase: bytes = b"", seed: bytes = b"") ->
         FileExistsError: A key already exists. It is never overwritten.
     """
     path = folder / KEY_FILE
-    if path.exists():
+    if file_checks.exists(path):
         raise FileExistsError(f"{path} already contains a key")
     signing_key = SigningKey(seed) if seed else SigningKey.generate()
     node_id = node_id_of(bytes(signing_key.verify_key))

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from mesh import file_checks
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, UsageError
 from scheduler.agent.closed_folders import remove_tree
@@ -47,7 +48,8 @@ class Place:
         return self.folders.content(self.name, self.folder)
 
     def exists(self) -> bool:
-        return self.content.is_dir() or self.content.is_dir()  # a conversion may move it between the two calls
+        # A conversion may move it between the two calls.
+        return file_checks.is_dir(self.content) or file_checks.is_dir(self.content)
 
     @property
     def has_owners(self) -> bool:

@@ -80,7 +80,7 @@ class SiteCases(StaticHostSuite):
         assert sum(pauses) >= 120 and max(pauses) <= api.RETRY_AFTER_S_MAX
 
     def test_a_site_behind_a_login_is_reported_with_its_setting(self, double, adapter, files, monkeypatch):
-        monkeypatch.setattr(api, "_tls", api._tls.__wrapped__)  # each test has its own certificate authority
+        monkeypatch.setattr(api, "system_context", api.system_context.__wrapped__)  # each test has its own authority
         site = self.make(adapter, files)
         server = (double.sites if double.provider == "netlify" else double.projects)[site.id].server
         assert visitor_problem(double.provider, site.url) == ""

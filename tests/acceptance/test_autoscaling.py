@@ -203,8 +203,8 @@ def clients(app: App, count: int, results: Counter[bool]) -> Iterator[None]:
 def test_a_deploy_succeeds_while_the_app_wants_more_replicas_than_fit(tmp_path: Path) -> None:
     with mesh_of(1) as mesh:
         app = App(mesh.nodes[0], tmp_path, "filler")
-        cpus = app.node.client.get("/v1/nodes/n1")["cpus"]
-        keys = {"autoscale": {"max": 10, "requests": 1}, "resources": {"cpu": round(0.3 * cpus, 2)}}
+        mebibytes = app.node.client.get("/v1/nodes/n1")["memory_bytes"] >> 20
+        keys = {"autoscale": {"max": 10, "requests": 1}, "resources": {"memory": f"{int(0.27 * mebibytes)}Mi"}}
         app.deploy(**keys)
         results: Counter[bool] = Counter()
         with clients(app, 10, results):

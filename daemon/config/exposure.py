@@ -1,4 +1,4 @@
-"""What a node's `expose` and `inside` settings mean for its ingress and its published ports. No I/O."""
+"""Apply a node's `expose` and `inside` settings to its ingress and its published ports. No I/O."""
 
 from __future__ import annotations
 

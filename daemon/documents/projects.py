@@ -93,7 +93,7 @@ class ProjectCheckpoint(TypedDict):
 
 
 class RolledBackService(TypedDict):
-    """What a project's rollback does with one app."""
+    """The effect of a project's rollback on one app."""
 
     app: str  # App name
     action: Literal["keep", "roll-back", "remove", "stop"]  # An app that is newer is removed or stopped

@@ -334,7 +334,7 @@ class Replica:
                 await trio.to_thread.run_sync(replica_files.empty, self._folder)
 
     def _completes(self, ended: RunExit | None, *, was_healthy: bool) -> bool:
-        """Return whether an exit ends the replica for good. A server that exits before it ever served has failed."""
+        """Return whether an exit completes the replica. A server that exits before it ever served has failed."""
         container = self.plan.container
         if container is None or not container.may_complete or ended is None:
             return False

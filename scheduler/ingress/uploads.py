@@ -24,7 +24,7 @@ UPLOADS_PERCENT = 64
 """Of a replica's places."""
 
 LEAVING_PERCENT = 16
-"""Those that were told to give way hold their places for a few more turns of the loop."""
+"""Evicted uploads hold their places for a few more turns of the loop."""
 
 CROWD = 8
 CROWD_BYTES_A_SECOND = 64 << 20
@@ -73,7 +73,7 @@ class Uploads:
         return len(self._unfinished(target)) < self._uploads_max
 
     def choices(self, targets: list[Target], exchange: Exchange) -> list[Target]:
-        """Return the replicas that have room for this upload, or else those at which another would give way."""
+        """Return the replicas that have room for this upload, or else those at which another would be evicted."""
         source = _source(exchange)
         return list(filter(self.has_room, targets)) or [each for each in targets if self._would_admit(each, source)]
 
@@ -82,7 +82,7 @@ class Uploads:
         """Hold a place within this block; it counts until the body has ended or the answer has begun.
 
         Raises:
-            HttpRefused: There is none, or it had to give way.
+            HttpRefused: No replica has room, or the upload was evicted.
         """
         self._begun += 1
         self._make_room(target, _source(exchange))
@@ -115,7 +115,7 @@ class Uploads:
         return [each for each in self._at.get(target, ()) if not each.body_complete and not each.started]
 
     def _leaver(self, target: Target, source: str) -> tuple[bool, Exchange | None]:
-        """Return whether an upload must give way to a new one from this source, and which one would."""
+        """Return whether a new upload from this source needs another to be evicted, and which one."""
         unfinished = self._unfinished(target)
         staying = [each for each in unfinished if not self._at[target][each].cancel_called]
         if len(staying) < self._uploads_max:

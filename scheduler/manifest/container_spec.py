@@ -115,7 +115,7 @@ class Container:
     images: tuple[Image, ...] = field(default=(), compare=False)  # one for each architecture; a deploy sets them
     docker_defaults: bool = added(30, False)  # false in older releases, which keep the limits of process apps
     ulimits: tuple[Ulimit, ...] = added(30, ())  # sorted by name
-    may_complete: bool = added(30, False)  # `restart.policy: on-failure`: exit status 0 ends a replica for good
+    may_complete: bool = added(30, False)  # `restart.policy: on-failure`: exit status 0 completes a replica
 
     def image_for(self, architecture: str) -> Image | None:
         return next((image for image in self.images if image.architecture == architecture), None)

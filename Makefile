@@ -1,7 +1,8 @@
-# Development tasks for freecloud. CI runs the same targets. Needs Python 3.11 and make.
-# Prefer the distribution's Python if it can create a venv. Unoptimized builds, such as pyenv's, are 20% slower.
-SYSTEM_PYTHON := /usr/bin/python3.11
-PYTHON ?= $(shell $(SYSTEM_PYTHON) -c 'import ensurepip' 2>/dev/null && echo $(SYSTEM_PYTHON) || command -v python3.11 || command -v python3)
+# Development tasks for freecloud. CI runs the same targets. Needs Python 3.11 or later, and make.
+# The distribution's Python comes first, because unoptimized builds, such as pyenv's, are 20% slower.
+PYTHONS := /usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11
+SUITABLE := import ensurepip, sys; sys.exit(sys.version_info < (3, 11))
+PYTHON ?= $(shell for each in $(PYTHONS); do $$each -c '$(SUITABLE)' 2>/dev/null && echo $$each && break; done)
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.ready
@@ -13,15 +14,17 @@ SEEDS ?= 100
 PYTEST := $(BIN)/python -m pytest
 # A test's deadline cannot end a blocked thread or a fixture. After this long, pytest prints all stacks and fails the run.
 HANG := -o faulthandler_timeout=900 -o faulthandler_exit_on_timeout=true --max-worker-restart 0
-# Each worker has a network namespace of its own, which the sandbox tests need. tests/tiers.py defines the tiers.
-PARALLEL := $(PYTEST) -n 4 --dist loadscope --no-loadscope-reorder --hypothesis-profile suite --durations 15 $(HANG)
+# tests/tiers.py defines the tiers, and tests/schedule.py chooses the number of workers and the order of the files.
+WORKERS ?= auto
+PARALLEL := $(PYTEST) -n $(WORKERS) --dist loadscope --no-loadscope-reorder --hypothesis-profile suite --durations 10 $(HANG) \
+	$(if $(RECORD),--record-durations)
 # Without cached bytecode, every worker and every child process compiles the tests again.
 unexport PYTHONDONTWRITEBYTECODE
 TWO_JOBS := $(MAKE) --no-print-directory --jobs 2 --output-sync
 PACKAGES := cli consensus daemon gossip mesh query scheduler storage
 
 .DEFAULT_GOAL := help
-.PHONY: help setup system restic postgres oidc page page-types page-lint page-test demo quick test unit sim e2e conformance fuzz bench soak lint python-lint docs lock clean
+.PHONY: help setup system restic postgres oidc page page-types page-lint page-test demo quick test integration nightly unit sim e2e conformance fuzz bench soak lint python-lint docs lock clean
 
 help: ## show this list
 	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
@@ -30,14 +33,16 @@ setup: $(STAMP) ## create .venv and install the command as .venv/bin/freecloud
 	@$(BIN)/python -m compileall -q $(PACKAGES)
 
 $(STAMP): requirements-dev.txt pyproject.toml
-	@command -v $(PYTHON) >/dev/null || { echo "freecloud needs Python 3.11: set PYTHON=/path/to/python3.11"; exit 1; }
+	@test -x $(BIN)/python || $(or $(PYTHON),false) -c '$(SUITABLE)' || { \
+		echo "freecloud needs Python 3.11 or later with its venv module (python3-venv on Debian and Ubuntu)."; \
+		echo "Install it, or name it: make PYTHON=/path/to/python3"; exit 1; }
 	test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements-dev.txt
 	PYTHONWARNINGS=ignore $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-build-isolation --no-deps --config-settings editable_mode=compat -e .
 	@touch $@
 
-system: ## install the Debian packages that some tests need (needs root; those tests are skipped otherwise)
-	@sh tests/system-packages.sh
+system: ## as root, install the Debian packages that `integration` needs
+	@sh tests/system-packages.sh integration
 
 restic: setup ## install restic from conda-forge for the tests of volumes, unless this machine has a recent one
 	@$(BIN)/python -m tests.tools.restic
@@ -46,7 +51,7 @@ postgres: setup ## download PostgreSQL from conda-forge for the tests of the man
 	@$(BIN)/python -m tests.tools.postgres_mirror
 
 $(NODE_STAMP): dashboard/package-lock.json
-	@command -v npm >/dev/null || sh tests/system-packages.sh
+	@command -v npm >/dev/null || sh tests/system-packages.sh lint
 	@command -v npm >/dev/null || { echo "the dashboard's tools need Node.js 20.19 or later, with npm"; exit 1; }
 	$(NPM) ci --no-audit --no-fund --no-update-notifier --ignore-scripts
 	@touch $@
@@ -84,16 +89,22 @@ page-test: $(NODE_STAMP) | sdk/typescript/node_modules
 demo: setup ## start five nodes with an app, a database and files, then kill the leader; KEEP=1 leaves it running
 	$(BIN)/freecloud demo $(if $(KEEP),--keep) $(addprefix --data ,$(wildcard ../shared/data/relational/nycflights))
 
-quick: ## run the linters, type checks and the tests that start no daemon
-	@$(TWO_JOBS) lint page-test
-	$(PARALLEL) -n 2 -m "not slow and not nightly and not soak" --ignore tests/acceptance --ignore tests/browser tests
+test: setup ## run the unit tests, a few simulator seeds and the journeys on real daemons; needs only Python
+	$(PARALLEL) --tier test tests
 
-test: system ## run `quick` and the tests with real daemons, as CI does
-	@$(TWO_JOBS) lint page-test oidc restic postgres
-	$(PARALLEL) -m "not nightly and not soak" tests
+quick: test ## the same as `test`
 
-unit: setup oidc restic postgres ## run the unit tests
-	$(PARALLEL) -m "not nightly and not soak" tests/unit
+integration: system ## run each feature's main path with other programs, such as PostgreSQL, containers and a browser
+	@$(TWO_JOBS) page-test oidc restic postgres
+	$(PARALLEL) --tier integration tests
+
+nightly: ## run the corner cases; PART=n runs one part of at most 20 minutes
+	@sh tests/system-packages.sh nightly
+	@$(TWO_JOBS) oidc restic postgres
+	$(PARALLEL) --tier nightly $(addprefix --part ,$(PART)) tests
+
+unit: setup ## run only the unit tests of `test`
+	$(PARALLEL) --tier test tests/unit
 
 sim: setup ## run the simulator; SEEDS=n sets the number of seeds, SEED=n replays one
 ifdef SEED
@@ -102,11 +113,11 @@ else
 	$(BIN)/python -m tests.sim.run --seeds $(SEEDS) --keep .soak/sim.run
 endif
 
-e2e: setup system oidc restic postgres $(NODE_STAMP) ## run the tests with real daemons
-	$(PARALLEL) -m "not nightly and not soak" tests/acceptance tests/browser
+e2e: setup system oidc restic postgres $(NODE_STAMP) ## run only the acceptance and browser tests of `integration`
+	$(PARALLEL) --tier integration tests/acceptance tests/browser
 
 conformance: setup system ## compare with PostgreSQL, and run third-party clients and test cases
-	$(PARALLEL) -m "not nightly and not soak" tests/conformance
+	$(PARALLEL) --tier integration tests/conformance
 
 fuzz: setup ## fuzz the parsers
 	$(PYTEST) tests/fuzz
@@ -115,10 +126,11 @@ bench: setup ## run the benchmarks at small sizes
 	$(BIN)/python -m bench
 
 soak: setup oidc restic postgres $(NODE_STAMP) ## run all tests, simulations and benchmarks at full size; ONLY="tests fuzz" selects, AGAIN=1 repeats passed parts
-	@sh tests/system-packages.sh soak
+	@sh tests/system-packages.sh nightly
 	$(BIN)/python -m bench.soak $(addprefix --only ,$(ONLY)) $(if $(AGAIN),--again)
 
-lint: python-lint page-lint ## run ruff, mypy strict, import-linter; tsc, ESLint and Prettier for the dashboard
+lint: ## run ruff, mypy strict, import-linter; tsc, ESLint and Prettier for the dashboard
+	@$(TWO_JOBS) python-lint page-lint
 
 python-lint: setup
 	$(BIN)/ruff check .

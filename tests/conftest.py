@@ -9,7 +9,8 @@ import inspect
 import os
 import signal
 from collections.abc import Generator, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
+from pathlib import Path
 from typing import Any, NoReturn
 
 import pytest
@@ -17,31 +18,20 @@ import trio
 import trio.testing
 from hypothesis import HealthCheck, settings
 from xdist.remote import Producer
-from xdist.scheduler import LoadScopeScheduling
 
 from mesh.loop import clock
-from tests import virtual_clock
+from tests import schedule, tiers, virtual_clock
+from tests.basic_programs import only_basic_programs
 from tests.e2e.apart import can_be_apart, move_apart
 from tests.e2e.cluster import TASK_FAILURES, TIMING
 from tests.e2e.uplink import uplink as uplink
 from tests.postgres import postgres as postgres
-from tests.tiers import FULL_SIZE, assign_tier
 from tests.tools import restic
 
 TEST_DEADLINE_S = 300
 """A test that hangs fails here, long before the whole run would: tenfold what nearly all of them take."""
 
-MACHINE_WIDE = frozenset({"acceptance", "browser", "e2e", "scheduler_runtime", "test_http_ws.py", "test_programs.py"})
-
-ONE_MESH = (
-    "tests/acceptance/shared/",
-    "tests/acceptance/postgres/",
-    "tests/browser/",
-    "tests/acceptance/typescript_sdk/",
-)
-"""The tests of each of these folders share a mesh, so one worker runs them."""
-
-# `make test` says the same of the same code, on however slow a machine; `make fuzz` explores
+# These profiles give the same result for the same code, however slow the machine is. `make fuzz` uses random examples.
 settings.register_profile(
     "suite", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow], max_examples=40
 )
@@ -49,19 +39,30 @@ settings.register_profile("soak", derandomize=True, deadline=None, suppress_heal
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--tier", choices=tiers.TIERS, help="run only the tests of this tier")
+    parts = range(1, schedule.NIGHTLY_PARTS + 1)
+    parser.addoption("--part", type=int, choices=parts, help="run only this part of the nightly tier")
+    parser.addoption("--record-durations", action="store_true", help="update tests/durations.tsv for this tier")
     parser.addoption("--full-size", action="store_true", help="use the input sizes and seed counts of `make soak`")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("--full-size"):
-        os.environ[FULL_SIZE] = "1"
+        os.environ[tiers.FULL_SIZE] = "1"
+    tier, is_worker = config.getoption("--tier"), hasattr(config, "workerinput")
+    if config.getoption("--part") and tier != "nightly":
+        raise pytest.UsageError("--part needs --tier nightly")
+    if config.getoption("--record-durations") and not is_worker:
+        if not tier:
+            raise pytest.UsageError("--record-durations needs --tier")
+        config.pluginmanager.register(schedule.DurationRecorder(tier))
     # Debian leaves these off an ordinary user's PATH, and they hold servers such as nginx that need no root.
     folders = [*os.environ["PATH"].split(os.pathsep), "/usr/sbin", "/sbin", str(restic.FOLDER)]
     os.environ["PATH"] = os.pathsep.join(dict.fromkeys(folders))
     # A shell has what it runs in the background ignore Ctrl-C, and so would every command that a test starts.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-    if hasattr(config, "workerinput") and can_be_apart():
+    if is_worker and can_be_apart():
         move_apart()
     config.addinivalue_line("markers", "autojump: run under a clock that jumps to the next deadline when all wait")
     config.addinivalue_line("markers", "real_time: a unit test that cannot run on the virtual clock")
@@ -81,20 +82,56 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Import no test file that `make test` cannot run. Those need outside data, and take long to import."""
+    if config.getoption("--tier") != "test" or not collection_path.name.startswith("test_"):
+        return None
+    file = collection_path.relative_to(config.rootpath).as_posix()
+    return file.startswith(tiers.SLOW_FOLDERS) or not file.startswith(tiers.TEST_FOLDERS) or None
+
+
 @pytest.hookimpl(wrapper=True)
-def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
+def pytest_make_collect_report(
+    collector: pytest.Collector,
+) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
     """Let one worker compile a test file, so that the others find it in the bytecode cache."""
     if not isinstance(collector, pytest.Module):
         return (yield)
     with collector.path.open("rb") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
-        return (yield)
+        report = yield
+    tiers.refuse_skip(report)
+    return report
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None, None, None]:
+    """Keep the tests of the chosen tier and part, and order them."""
     for item in items:
-        assign_tier(item)
+        tiers.add_implied_marks(item)
+    yield
+    if tier := config.getoption("--tier"):
+        items[:] = [item for item in items if tiers.tier_of(item) == tier]
+    seconds = schedule.file_seconds(((tiers.tier_of(item), item.nodeid) for item in items), schedule.read_durations())
+    if number := config.getoption("--part"):
+        seconds = schedule.split_into_parts(seconds, schedule.NIGHTLY_PARTS)[number - 1]
+        items[:] = [item for item in items if schedule.file_of(item.nodeid) in seconds]
+    if hasattr(config, "workerinput"):
+        items[:] = schedule.longest_first(items, seconds)
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    tiers.refuse_skip(report)
+    return report
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _programs_of_the_tier(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Hide this machine's other programs from `make test`, so that no test comes to depend on one."""
+    with only_basic_programs() if request.config.getoption("--tier") == "test" else nullcontext():
+        yield
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -118,24 +155,12 @@ def _earlier_objects_set_aside() -> None:
     gc.freeze()
 
 
-class Apart(LoadScopeScheduling):
-    """File by file, or fixtures of a module would be made twice.
-
-    Where processes cannot be kept apart, daemons of two tests would take each other's ports: then all such files are
-    one. A cut mesh has networks of its own.
-    """
-
-    def _split_scope(self, nodeid: str) -> str:
-        file = nodeid.partition("::")[0]
-        machine_wide = MACHINE_WIDE.intersection(file.split("/")) and not file.endswith("/test_cuts.py")
-        if machine_wide and not can_be_apart():
-            return "daemons"
-        return next((folder for folder in ONE_MESH if file.startswith(folder)), file)
+def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> schedule.GroupScheduling:
+    return schedule.GroupScheduling(config, log)
 
 
-def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> Apart:
-    """Of the runs on two cores (`make test`)."""
-    return Apart(config, log)
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
+    return schedule.workers_here(config.getoption("--tier"))
 
 
 @pytest.hookimpl(tryfirst=True)

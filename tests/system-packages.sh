@@ -1,21 +1,43 @@
 #!/bin/sh
-# Installs the Debian packages that some tests need. Without root or apt it says so and leaves; those tests then
-# skip by name. With the argument `soak`, it also installs Rails, and what builds and runs the container image.
+# Installs the Debian 12 or 13 packages that `make lint`, `make integration` or `make nightly` needs; the argument names
+# the target. Without root, or with SKIP_PACKAGES=1, it only lists what is missing, and the tests that need it skip.
 # The tests start their own servers, so a new package's services are neither started nor enabled. No setting of the
 # machine is changed for that: the packages' scripts find without-services.sh first on their PATH.
 set -u
-wanted="bubblewrap iptables nftables strace iproute2 xfsprogs faketime dbus gnome-keyring libsecret-tools openssh-client postgresql-15 libpostgresql-jdbc-java pebble chromium prometheus prometheus-alertmanager influxdb curl nginx tinyproxy-bin coturn varnish"
-# Containers, and a registry and a small image for their tests.
-wanted="$wanted buildah skopeo runc slirp4netns uidmap catatonit netavark docker-registry busybox-static"
-[ "${1-}" != soak ] || wanted="$wanted podman aardvark-dns debootstrap ruby-activerecord ruby-railties ruby-pg openssh-server redis-server"
-# A virtual machine with systemd, for tests/acceptance/test_systemd.py.
-[ "${1-}" != soak ] || wanted="$wanted user-mode-linux systemd libpam-systemd e2fsprogs procps"
+target=${1-integration}
+case $target in
+    lint | integration | nightly) ;;
+    *) echo "usage: $0 lint|integration|nightly" >&2 && exit 2 ;;
+esac
+wanted=""
+command -v npm >/dev/null 2>&1 || wanted="npm"
+if [ "$target" != lint ]; then
+    wanted="$wanted git bubblewrap iptables nftables strace iproute2 xfsprogs faketime dbus gnome-keyring libsecret-tools"
+    wanted="$wanted openssh-client libpostgresql-jdbc-java pebble chromium prometheus prometheus-alertmanager influxdb"
+    wanted="$wanted curl nginx tinyproxy-bin coturn varnish"
+    # Containers, and a registry and a small image for their tests.
+    wanted="$wanted buildah skopeo runc slirp4netns uidmap catatonit netavark docker-registry busybox-static"
+    # The server's package is named after its version, which differs between releases of Debian.
+    ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || wanted="$wanted postgresql"
+fi
+if [ "$target" = nightly ]; then
+    wanted="$wanted podman aardvark-dns debootstrap ruby-activerecord ruby-railties ruby-pg openssh-server redis-server"
+    # A virtual machine with systemd, for tests/acceptance/test_systemd.py.
+    wanted="$wanted user-mode-linux systemd libpam-systemd e2fsprogs procps"
+fi
+fail() {
+    echo "$1" >&2
+    echo "To run the tests without these programs, set SKIP_PACKAGES=1." >&2
+    exit 1
+}
 # These programs are not in Debian. Their tests skip unless micromamba is there to install conda-forge's builds.
 from_conda_forge() {
     prefix="${XDG_CACHE_HOME:-$HOME/.cache}/freecloud-tests/$1"
-    [ -x "$prefix/bin/$1" ] || micromamba create -qy -p "$prefix" --override-channels -c conda-forge "$2" || echo "could not install: $2" >&2
+    [ ! -x "$prefix/bin/$1" ] || return 0
+    echo "installing from conda-forge into $prefix: $2"
+    micromamba create -qy -p "$prefix" --override-channels -c conda-forge "$2" || fail "could not install: $2"
 }
-if [ "${1-}" = soak ] && command -v micromamba >/dev/null 2>&1; then
+if [ "$target" = nightly ] && [ -z "${SKIP_PACKAGES-}" ] && command -v micromamba >/dev/null 2>&1; then
     from_conda_forge cockroach go-cockroach
     from_conda_forge gitea gitea
     from_conda_forge k6 k6
@@ -30,16 +52,17 @@ if [ "${1-}" = soak ] && command -v micromamba >/dev/null 2>&1; then
     from_conda_forge kubectl kubernetes-client
     from_conda_forge kube-apiserver kubernetes-server
 fi
-command -v npm >/dev/null 2>&1 || wanted="$wanted npm"
 missing=""
 for package in $wanted; do
     dpkg -s "$package" 2>/dev/null | grep -q '^Status: .* installed$' || missing="$missing $package"
 done
 [ -z "$missing" ] && exit 0
-if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null 2>&1; then
-    echo "not installed, tests that need them will skip:$missing" >&2
+if [ "$(id -u)" != 0 ] || [ -n "${SKIP_PACKAGES-}" ]; then
+    echo "not installed, so the tests that need them will skip:$missing" >&2
     exit 0
 fi
+command -v apt-get >/dev/null 2>&1 || fail "could not install, because this machine has no apt-get:$missing"
+echo "installing with apt-get, without starting their services:$missing"
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 tools=$(mktemp -d) || exit 1
 trap 'rm -rf "$tools"' EXIT
@@ -51,16 +74,12 @@ for tool in deb-systemd-helper deb-systemd-invoke invoke-rc.d pg_createcluster s
     install -m 755 "$(dirname "$0")/without-services.sh" "$tools/$tool" || exit 1
 done
 command -v systemctl >/dev/null 2>&1 || rm "$tools/systemctl"
-if [ ! -x "$tools/service" ]; then
-    echo "not installed, because programs cannot run from $tools (set TMPDIR):$missing" >&2
-    exit 0
-fi
+[ -x "$tools/service" ] || fail "could not install, because programs cannot run from $tools (set TMPDIR):$missing"
 flags="-qq -y --no-install-recommends --no-remove"
 download() { apt-get install $flags --download-only $missing; }
 # Ctrl-C waits for this step. A package left half installed would start its service during the next run of dpkg.
 unpack() { setsid --wait apt-get install $flags --no-download -o "DPkg::Path=$tools:$path" $missing; }
 if ! { { download || { apt-get update -qq && download; }; } && unpack; } </dev/null >"$tools/log" 2>&1; then
     tail -n 5 "$tools/log" >&2
-    echo "could not install:$missing" >&2
+    fail "could not install:$missing"
 fi
-exit 0

@@ -1,12 +1,11 @@
-"""Test tiers: which tests a run includes, and at what size.
+"""Test tiers: which tests a run includes, and at what size. CONTRIBUTING.md says what belongs in each tier.
 
-    make quick   tests without the `slow` or `soak` mark
-    make test    tests without the `soak` mark
-    make soak    all tests, at full size
+Every test is in exactly one tier, and `pytest --tier NAME` selects it. The marks `integration`, `nightly` and `soak`
+choose a tier, and a test's own mark overrides that of its file. An unmarked test is in the tier `test` if it is in one
+of `TEST_FOLDERS` and is not `slow`. Otherwise it is in `integration`.
 
-A test that starts a node, a database server, a sandbox or a pool of processes is `slow`. Long seed ranges, repeats and
-attack runs are `soak`. On a parametrized test, `soak_except("a", "b")` marks every case as `soak` unless its id matches
-one of these regular expressions. `sized` gives a test a smaller input outside `make soak`.
+On a parametrized test, `nightly_except("a", "b")` marks every case as `nightly` unless its id matches one of these
+regular expressions. `sized` gives a test a smaller input outside `make soak`.
 """
 
 from __future__ import annotations
@@ -19,11 +18,16 @@ import pytest
 
 T = TypeVar("T")
 
+TIERS = ("test", "integration", "nightly", "soak")
+
 FULL_SIZE = "FREECLOUD_TEST_FULL_SIZE"
 """The environment variable that `pytest --full-size` sets, so that child processes see it too."""
 
+TEST_FOLDERS = ("tests/unit/", "tests/sim/", "tests/fuzz/", "tests/journeys/")
 SLOW_FOLDERS = ("tests/acceptance/", "tests/browser/", "tests/conformance/clients/", "tests/unit/scheduler_runtime/")
 SLOW_FIXTURES = frozenset({"postgres"})
+
+MISSING_DATA = "missing data: "
 
 
 def sized(default: T, *, full: T) -> T:
@@ -36,14 +40,21 @@ def simulator_seeds() -> int:
     return int(os.environ.get("SIM_SEEDS") or sized(6, full=100))
 
 
-def assign_tier(item: pytest.Item) -> None:
-    """Add the marks that follow from a test's folder, its fixtures and `soak_except`."""
+def add_implied_marks(item: pytest.Item) -> None:
+    """Add the marks that follow from a test's folder, its fixtures and `nightly_except`."""
     if item.nodeid.startswith(SLOW_FOLDERS) or SLOW_FIXTURES.intersection(getattr(item, "fixturenames", ())):
         item.add_marker(pytest.mark.slow)
     if kept := item.get_closest_marker("nightly_except"):
         case = item.name.partition("[")[2].removesuffix("]")
         if not any(re.search(pattern, case) for pattern in kept.args):
             item.add_marker(pytest.mark.nightly)
+
+
+def tier_of(item: pytest.Item) -> str:
+    for node in item.iter_parents():
+        if marked := [mark.name for mark in node.own_markers if mark.name in TIERS]:
+            return max(marked, key=TIERS.index)
+    return "test" if item.nodeid.startswith(TEST_FOLDERS) and not item.get_closest_marker("slow") else "integration"
 
 
 def requires_data() -> bool:
@@ -55,4 +66,13 @@ def missing_data(reason: str) -> NoReturn:
     __tracebackhide__ = True  # the list of skipped tests names the caller
     if requires_data():
         pytest.fail(f"{reason} (FREECLOUD_REQUIRE_DATA=1)", pytrace=False)
-    pytest.skip(reason, allow_module_level=True)
+    pytest.skip(MISSING_DATA + reason, allow_module_level=True)
+
+
+def refuse_skip(report: pytest.TestReport | pytest.CollectReport) -> None:
+    """Turn a skip into a failure if FREECLOUD_REQUIRE_PROGRAMS=1, unless `missing_data` caused it."""
+    if os.environ.get("FREECLOUD_REQUIRE_PROGRAMS") != "1" or not report.skipped or hasattr(report, "wasxfail"):
+        return
+    reason = report.longrepr[2].removeprefix("Skipped: ")
+    if not reason.startswith(MISSING_DATA):
+        report.outcome, report.longrepr = "failed", f"may not skip with FREECLOUD_REQUIRE_PROGRAMS=1: {reason}"

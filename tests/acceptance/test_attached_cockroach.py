@@ -1,7 +1,7 @@
 """A real CockroachDB, in secure mode, is attached and used through a node.
 
-`tests/system-packages.sh soak` installs conda-forge's `go-cockroach`. It runs only in a test worker's private network,
-with its diagnostics reports and update checks off.
+`tests/system-packages.sh nightly` installs conda-forge's `go-cockroach`. It runs only in a test worker's private
+network, with its diagnostics reports and update checks off.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ QUIET = {"COCKROACH_SKIP_ENABLING_DIAGNOSTIC_REPORTING": "true"}
 @pytest.fixture
 def cockroach_url(tmp_path: Path) -> Iterator[str]:
     if not COCKROACH.exists():
-        pytest.skip(f"no CockroachDB at {COCKROACH} (tests/system-packages.sh soak)")
+        pytest.skip(f"no CockroachDB at {COCKROACH} (tests/system-packages.sh nightly)")
     if not is_apart():
         pytest.skip("CockroachDB runs only in a private network: run pytest as root, with -n")
     environment, port, certificates = os.environ | QUIET, free_port(), tmp_path / "certs"

@@ -76,7 +76,7 @@ def whole_mesh(cli: Callable[..., Done]) -> str:
 
 def test_actionlint_accepts_the_workflows() -> None:
     files = sorted(map(str, (ROOT / ".github/workflows").iterdir()))
-    assert len(files) == 2
+    assert len(files) == 4
     assert ok(run(tool("actionlint"), *files)).out == ""
 
 

@@ -134,6 +134,7 @@ EOF
 """.replace("\n", "\r\n")
 
 
+@pytest.mark.integration
 def test_stages_arguments_and_the_context_are_dockers_and_an_unchanged_build_is_cached(site):
     files = {"web/run.sh": "1", "web/key": "", "web/a.log": "", "web/.dockerignore": "*.log\n.*", ".gitignore": "key"}
     build = {"path": "Dockerfile", "context": "web", "target": "site", "args": {"BASE": "busybox", "GREETING": "a b"}}

@@ -129,7 +129,7 @@ def run_client(node: Daemon, home: Path, name: str, *words: str | Path) -> str:
     """Run rclone or the AWS CLI with a new key, and with nothing of this machine's environment."""
     program = TOOLS / name / "bin" / name
     if not program.exists():
-        pytest.skip(f"needs {name}, which `make soak` installs")
+        pytest.skip(f"needs {name}, which `make nightly` installs")
     remote = {"TYPE": "s3", "PROVIDER": "Other", "ENV_AUTH": "true", "ENDPOINT": endpoint_of(node)}
     environment = {"PATH": os.defpath, "HOME": str(home), "LANG": "C.UTF-8"}
     environment |= s3_environment(node, create_key(node, name))

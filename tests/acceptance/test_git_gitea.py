@@ -18,7 +18,7 @@ from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.git_server import Repository
 
 GITEA = CACHE / "gitea" / "bin" / "gitea"
-pytestmark = [pytest.mark.nightly, pytest.mark.skipif(not GITEA.exists(), reason="tests/system-packages.sh soak")]
+pytestmark = [pytest.mark.nightly, pytest.mark.skipif(not GITEA.exists(), reason="tests/system-packages.sh nightly")]
 
 USER, PASSWORD, NOBODY = "tester", "only-for-this-test", 65534
 SETTINGS = """\

@@ -122,6 +122,7 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
         yield World(folder, node, trusted, stranger, plain, unlisted, front, forward)
 
 
+@pytest.mark.integration
 def test_a_short_name_is_pulled_once_and_resolved_again_only_by_a_deploy(world: World) -> None:
     node, (_, first) = world.node, world.push("library/redis:7", "first")
     assert f"image for {ARCHITECTURE}: {first}" in deploy(node, "cache", "redis:7")

@@ -128,6 +128,7 @@ def bundle_names(node: Daemon, app: str) -> list[str]:
         return archive.getnames()
 
 
+@pytest.mark.integration
 def test_a_project_is_deployed_changed_removed_and_finds_its_data_again(node: Daemon, tmp_path: Path) -> None:
     shop = write(tmp_path / "shop", {"compose.yaml": SHOP, ".env": f"PASSWORD={PASSWORD}\n", "page.html": "first"})
     plan = succeeded(node.run("deploy", str(shop), "--compose", "--plan"))

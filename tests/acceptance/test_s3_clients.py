@@ -92,7 +92,7 @@ def port(request: pytest.FixtureRequest, ports: dict[str, Port]) -> Port:
 def tool(name: str) -> Path:
     path = TOOLS / name / "bin" / name
     if not path.exists():
-        pytest.skip(f"needs {name}, which `make soak` installs")
+        pytest.skip(f"needs {name}, which `make nightly` installs")
     return path
 
 

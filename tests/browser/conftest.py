@@ -11,7 +11,6 @@ import pytest
 from tests.e2e.browser import AXE, chromium, chromium_path, new_page, sign_in
 from tests.e2e.cluster import COMMAND, cluster
 from tests.e2e.wheel import install_wheel
-from tests.tiers import missing_data
 
 
 @contextmanager
@@ -28,7 +27,7 @@ def _folder():
 @pytest.fixture(scope="package")
 def browser():
     if chromium_path() is None or not AXE.exists():
-        missing_data("the browser tests need Chromium and the dashboard's npm packages; run `make system page`")
+        pytest.skip("the browser tests need Chromium and the dashboard's npm packages; run `make system page`")
     with chromium() as started:
         yield started
 

@@ -29,7 +29,7 @@ def tool(name: str) -> str:
     """Return the path of a program from conda-forge, or skip the test."""
     path = CACHE / name / "bin" / name
     if not path.exists():
-        pytest.skip(f"not installed: {name} (tests/system-packages.sh soak)")
+        pytest.skip(f"not installed: {name} (tests/system-packages.sh nightly)")
     return str(path)
 
 
@@ -57,7 +57,7 @@ def podman_with_dns(folder: Path) -> Podman:
     if missing := containers.missing():
         pytest.skip(missing)
     if not all(Path("/usr/lib/podman", name).exists() for name in ("netavark", "aardvark-dns")):
-        pytest.skip("not installed: netavark, aardvark-dns (tests/system-packages.sh soak)")
+        pytest.skip("not installed: netavark, aardvark-dns (tests/system-packages.sh nightly)")
     if not is_apart():
         pytest.skip("container networks are created only in a worker's own namespace; run pytest with -n")
     containers.image()

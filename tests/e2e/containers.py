@@ -62,7 +62,7 @@ def missing() -> str:
     if os.geteuid() != 0:
         return "debootstrap and these containers need root"
     absent = [tool for tool in ("podman", "runc", "debootstrap") if shutil.which(tool) is None]
-    return f"not installed: {', '.join(absent)} (tests/system-packages.sh soak)" if absent else ""
+    return f"not installed: {', '.join(absent)} (tests/system-packages.sh nightly)" if absent else ""
 
 
 def podman(*words: str, stdin: str = "", timeout: float = 120.0, variables: Mapping[str, str] | None = None) -> Done:

@@ -19,7 +19,7 @@ from tests.e2e.storage_double import BUCKET
 BINARY = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "freecloud-tests/garage/bin/garage"
 START_S = 120.0
 
-needs_garage = pytest.mark.skipif(not BINARY.exists(), reason="needs Garage, which `make soak` installs")
+needs_garage = pytest.mark.skipif(not BINARY.exists(), reason="needs Garage, which `make nightly` installs")
 
 CONFIG = """\
 metadata_dir = "{folder}/meta"

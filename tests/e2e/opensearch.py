@@ -25,7 +25,7 @@ PREFIX = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "fre
 HOME = PREFIX / "libexec" / "opensearch"
 START_S = 600.0
 
-needs_opensearch = pytest.mark.skipif(not HOME.exists(), reason="needs OpenSearch, which `make soak` installs")
+needs_opensearch = pytest.mark.skipif(not HOME.exists(), reason="needs OpenSearch, which `make nightly` installs")
 
 JVM_OPTIONS = """\
 -Xms512m

@@ -178,7 +178,7 @@ class Machine:
 def machine(scratch: Path) -> Iterator[Machine]:
     """Boot a machine, or skip the test if this host cannot."""
     if missing := [name for name in PROGRAMS if shutil.which(name) is None]:
-        pytest.skip(f"not installed: {', '.join(missing)} (tests/system-packages.sh soak)")
+        pytest.skip(f"not installed: {', '.join(missing)} (tests/system-packages.sh nightly)")
     if os.getuid() != 0:
         pytest.skip("building the machine's disk needs root")
     made = Machine(scratch)

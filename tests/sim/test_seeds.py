@@ -1,7 +1,6 @@
 """The seeds of the suite: whole nodes under faults, every checker on, and the same story each time.
 
-`SIM_SEEDS` says how many (by default 6, and 100 under `make soak`), `SIM_SEED=n` replays one with its trace on a
-failure.
+`SIM_SEEDS` sets their number: by default 6, and 100 under `make soak`. `make sim SEED=n` replays one with its trace.
 """
 
 from __future__ import annotations
@@ -24,13 +23,10 @@ from tests.sim.steps import Step
 from tests.tiers import simulator_seeds
 
 SEEDS = simulator_seeds()
-ONE = os.environ.get("SIM_SEED")
 STEPS_MIN = 2_000
 EFFECT_SEEDS, EFFECTS = 50, 3
 
 
-@pytest.mark.slow
-@pytest.mark.skipif(ONE is not None, reason="SIM_SEED replays one seed")
 @pytest.mark.deadline(3600)
 def test_every_seed_is_green_and_long_enough() -> None:
     summary = run_seeds(1, SEEDS)
@@ -68,8 +64,6 @@ FINDINGS = {
 }
 
 
-@pytest.mark.slow
-@pytest.mark.skipif(ONE is not None, reason="SIM_SEED replays one seed")
 @pytest.mark.deadline(3600)
 def test_every_seed_of_files_is_green_and_kills_somebody() -> None:
     summary = run_seeds(FILES_FROM, SEEDS // 3)
@@ -78,7 +72,6 @@ def test_every_seed_of_files_is_green_and_kills_somebody() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(ONE is not None, reason="SIM_SEED replays one seed")
 @pytest.mark.deadline(3600)
 def test_every_seed_of_tables_is_green_and_leadership_is_lost_at_every_step() -> None:
     summary = run_seeds(TABLES_FROM, max(12, SEEDS // 4))
@@ -86,8 +79,6 @@ def test_every_seed_of_tables_is_green_and_leadership_is_lost_at_every_step() ->
     assert {*summary.ambushed} == {step.value for step in Step}
 
 
-@pytest.mark.slow
-@pytest.mark.skipif(ONE is not None, reason="SIM_SEED replays one seed")
 @pytest.mark.deadline(3600)
 def test_every_seed_of_sharded_tables_is_green() -> None:
     summary = run_seeds(SHARDS_FROM, SEEDS // 2)
@@ -125,12 +116,6 @@ def test_each_kind_of_fault_changes_an_outcome() -> None:
     with workers() as pool:
         changed = count(range(1, EFFECT_SEEDS + 1), pool, enough=EFFECTS)
     assert {*FAULTS} == {fault for fault in FAULTS if changed[fault] >= EFFECTS}, changed
-
-
-@pytest.mark.skipif(ONE is None, reason="SIM_SEED=n replays a seed")
-def test_the_one_seed_is_green() -> None:
-    report = simulate(draw(int(ONE or "0")), keep_trace=True)
-    assert not report.failure, f"{report.trace}\n{report.failure}"
 
 
 def test_the_same_seed_gives_the_same_trace_under_another_hash_seed() -> None:

@@ -18,6 +18,8 @@ from tests.sim.two_programs import TODAY, Program, before_files
 from tests.sim.upgrading import upgrade
 from tests.tiers import missing_data
 
+pytestmark = pytest.mark.integration
+
 SEEDS = (1, 3)
 
 

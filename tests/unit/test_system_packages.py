@@ -1,4 +1,4 @@
-"""tests/system-packages.sh starts and enables no service.
+"""tests/system-packages.sh names what it installs, fails if it cannot, and starts and enables no service.
 
 apt, dpkg and the tools that start services are doubles. Debian's real tools for enabling them work in a scratch root.
 """
@@ -17,10 +17,13 @@ from tests.e2e.cluster import WAIT_S, wait_until
 SCRIPT = Path(__file__).parents[1] / "system-packages.sh"
 HELPERS = (Path("/usr/bin/deb-systemd-helper"), Path("/usr/sbin/update-rc.d"))
 
-pytestmark = pytest.mark.skipif(
-    not all(path.exists() and "DPKG_ROOT" in path.read_text() for path in HELPERS),
-    reason="needs Debian's init-system-helpers with support for DPKG_ROOT",
-)
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(
+        not all(path.exists() and "DPKG_ROOT" in path.read_text() for path in HELPERS),
+        reason="needs Debian's init-system-helpers with support for DPKG_ROOT",
+    ),
+]
 
 STARTERS = ("deb-systemd-invoke", "invoke-rc.d", "pg_createcluster")
 DOUBLES = {
@@ -81,3 +84,25 @@ def test_only_a_package_that_was_there_before_runs_its_service(interruption: int
     assert not list((tmp_path / "tmp").iterdir())
     subprocess.run(["postinst", "new"], env=environment, check=True, timeout=WAIT_S)  # a later upgrade
     assert enabled(tmp_path) == ["S01old", "old.service"]
+
+
+def run_with_broken_apt(root, user, **variables):
+    environment = prepare(root) | variables
+    (root / "doubles/id").write_text(f"#!/bin/sh\necho {user}\n")
+    (root / "doubles/apt-get").write_text("#!/bin/sh\necho E: Unable to locate package nginx; exit 100\n")
+    return subprocess.run(["sh", SCRIPT], env=environment, capture_output=True, text=True, timeout=WAIT_S)
+
+
+def test_root_sees_the_packages_and_a_failed_installation_fails(tmp_path):
+    done = run_with_broken_apt(tmp_path, 0)
+    assert done.returncode == 1
+    assert done.stdout.startswith("installing with apt-get")
+    assert " nginx " in done.stdout
+    assert "Unable to locate package nginx" in done.stderr
+
+
+@pytest.mark.parametrize(("user", "variables"), [(1000, {}), (0, {"SKIP_PACKAGES": "1"})])
+def test_missing_packages_are_only_listed_without_root_or_on_request(tmp_path, user, variables):
+    done = run_with_broken_apt(tmp_path, user, **variables)
+    assert (done.returncode, done.stdout) == (0, "")
+    assert " nginx " in done.stderr

@@ -9,13 +9,12 @@ from tests.e2e import typescript_sdk
 from tests.e2e.apart import is_apart
 from tests.e2e.cluster import cluster
 from tests.e2e.git_server import git_server
-from tests.tiers import missing_data
 
 
 @pytest.fixture(scope="package")
 def project():
     if why := typescript_sdk.missing():
-        missing_data(why)
+        pytest.skip(why)
     with scratch() as folder:
         yield typescript_sdk.install(folder)
 

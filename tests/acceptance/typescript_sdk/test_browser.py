@@ -11,7 +11,6 @@ import pytest
 from bench.meshes import scratch
 from tests.e2e.browser import chromium, chromium_path, new_page
 from tests.e2e.cluster import cluster
-from tests.tiers import missing_data
 
 pytestmark = pytest.mark.nightly
 
@@ -67,7 +66,7 @@ def site(folder, node):
 
 def test_a_page_works_through_a_proxy_and_is_refused_from_a_foreign_origin(project):
     if chromium_path() is None:
-        missing_data("needs Chromium; run `make system`")
+        pytest.skip("needs Chromium; run `make system`")
     with scratch() as folder, cluster(folder) as mesh, chromium() as browser, new_page(browser) as page:
         (node,) = mesh.start(1)
         token = node.client.post("/v1/tokens", {"name": "page", "scopes": ["data"], "life_ms": 3_600_000})["token"]

@@ -99,7 +99,7 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]
 def require_rails() -> None:
     check = ["ruby", "-e", "gem 'railties', '~> 6.1'; gem 'activerecord', '~> 6.1'; gem 'pg'"]
     if not shutil.which("ruby") or subprocess.run(check, capture_output=True, timeout=RUN_S_MAX).returncode:
-        pytest.skip("no Rails 6.1 on this machine (tests/system-packages.sh soak)")
+        pytest.skip("no Rails 6.1 on this machine (tests/system-packages.sh nightly)")
 
 
 def install_from_npm(tool: str, folder: Path) -> None:

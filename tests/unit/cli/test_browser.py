@@ -28,6 +28,7 @@ def test_only_the_secret_path_leads_to_the_link():
         assert f"Location: {LINK}" in respond(server, server.path)
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a socket to another user")
 def test_another_user_does_not_get_the_link():
     with Redirect(LINK) as server:

@@ -52,6 +52,7 @@ def test_whoever_presses_tab_does_not_wait_for_a_locked_keyring(
     assert time.monotonic() - began < 5 * ANSWER_S
 
 
+@pytest.mark.integration
 def test_the_keyring_is_asked_when_nothing_is_set(tmp_path: Path) -> None:
     if missing := [tool for tool in NEEDED if shutil.which(tool) is None]:
         pytest.skip(f"needs {missing[0]}")

@@ -11,6 +11,8 @@ import pytest
 from cli.git.commit import Checkout, checkout_of
 from cli.git.objects import read_object
 
+pytestmark = pytest.mark.integration
+
 
 def git(folder: Path, *words: str) -> str:
     isolated = {"GIT_CONFIG_GLOBAL": os.devnull, "GIT_CONFIG_NOSYSTEM": "1", "PATH": os.environ["PATH"]}

@@ -17,6 +17,8 @@ from hypothesis import strategies as st
 from cli.commands.pack import pack
 from mesh.errors import UsageError
 
+pytestmark = pytest.mark.integration
+
 GIT = shutil.which("git")
 
 

@@ -14,6 +14,8 @@ from cli.project import source_files
 from mesh.errors import UsageError
 from tests.unit.cli.test_pack import git, own_configuration, packed, repo, write
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["own_configuration", "repo"]
 
 

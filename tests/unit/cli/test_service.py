@@ -47,6 +47,7 @@ def test_the_sample_is_the_generated_unit() -> None:
     assert (ROOT / "deploy/systemd/freecloud.service").read_text() == text
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
 @pytest.mark.parametrize("user", [False, True])
 def test_systemd_has_nothing_to_say_about_the_unit(user: bool, tmp_path: Path) -> None:

@@ -40,12 +40,14 @@ def package(tag: str, *files: tuple[str, Path | bytes]) -> wheels.Package:
     return wheels.Package("tiny", "1.0", (tag,), (*files, *info.items()), "tiny-1.0.dist-info")
 
 
+@pytest.mark.integration
 @needs_ssh
 @pytest.mark.parametrize("destination", ["pi", "pi@10.0.0.2", "me@corp@box", "root@fd00::2", "ssh://pi@box:2222"])
 def test_the_destination_follows_the_end_of_the_options(destination: str) -> None:
     assert ssh_command(destination, port=22, identity=None, config=None)[-5:] == ["-p", "22", "--", destination, "sh"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("flags", "cause"),
     [

@@ -13,6 +13,8 @@ from consensus.log.disk import NoSpace
 from tests.e2e import mounts
 from tests.unit.consensus.test_sqlite_state import opened, put, things
 
+pytestmark = pytest.mark.integration
+
 PAGE_BYTES = 4096
 
 

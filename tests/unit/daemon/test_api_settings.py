@@ -93,6 +93,7 @@ def test_links_use_an_origin_that_other_machines_can_reach(tmp_path, monkeypatch
     assert api_origin(load_config({"home": tmp_path, **flags}, {}), addresses, reached_at) == origin
 
 
+@pytest.mark.integration
 def test_the_machines_address_is_found():
     if not is_apart():
         pytest.skip("needs the network namespace of a pytest worker")

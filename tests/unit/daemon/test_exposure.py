@@ -54,6 +54,7 @@ def test_the_environment_and_the_file_set_them_too(tmp_path):
     assert exposure_of(start(tmp_path, {"FREECLOUD_EXPOSE": "all"})) == "all"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("name", "value"), [("expose", "private"), ("inside", "lan"), ("inside", "none,10.0.0.1")])
 def test_a_bad_value_is_refused_also_before_a_login_over_ssh(tmp_path, capsys, name, value):
     with pytest.raises(UsageError, match=f"invalid .*{name}"):

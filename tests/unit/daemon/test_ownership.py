@@ -12,7 +12,7 @@ from daemon.config.ownership import check_owner
 from mesh.errors import RefusedError
 from tests.e2e.cluster import freecloud
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="chown needs root")
+pytestmark = [pytest.mark.integration, pytest.mark.skipif(os.geteuid() != 0, reason="chown needs root")]
 
 USER = 54321
 

@@ -131,6 +131,7 @@ def test_what_was_waited_for_is_late_when_the_machine_wakes_up() -> None:
     assert trio.run(wait, clock=clock, instruments=[clock])
 
 
+@pytest.mark.integration
 @pytest.mark.root
 def test_a_node_tells_time_by_the_clock_that_goes_on_in_suspend() -> None:
     """In a time namespace that clock alone is far ahead, as after a long sleep."""

@@ -61,6 +61,7 @@ def installed(clone: Path, tmp_path: Path) -> Path:
     return root
 
 
+@pytest.mark.integration
 def test_a_clone_gives_its_tracked_files_as_they_are_now(clone: Path, tmp_path: Path) -> None:
     write(clone, ["cli/.env", "cli/prod.env", "cli/deleted.py", "../outside"], "private")
     for name, target in (("to_stray", "notes.py"), ("to_outside", tmp_path / "outside"), ("to_folder", "../state")):
@@ -73,12 +74,14 @@ def test_a_clone_gives_its_tracked_files_as_they_are_now(clone: Path, tmp_path: 
     assert (files["cli/main.py"], files[f"{COPIES}/Dockerfile.in"]) == ("changed", "Dockerfile")
 
 
+@pytest.mark.integration
 def test_an_installation_gives_the_same_files_as_its_clone(clone: Path, installed: Path) -> None:
     assert unpacked(installed) == unpacked(clone)
     shutil.rmtree(clone)
     assert unpacked(installed).keys() - {*OWN, *BUILD_FILES} == {"cli/notes.py", "daemon/state/network.json"}
 
 
+@pytest.mark.integration
 def test_a_copy_whose_files_are_unknown_or_unusable_is_refused(clone: Path, installed: Path, monkeypatch) -> None:
     def refusal(root: Path) -> str:
         with pytest.raises(UsageError, match="pass --repo or --image") as caught:

@@ -87,6 +87,7 @@ class TestRender(NodeHostSuite):
         double.services[service.id].suspenders.append("billing")
         assert adapter.deployment(service) == Deployment("suspended", "suspended by billing")
 
+    @pytest.mark.integration
     @pytest.mark.parametrize("change", [{"ownerID": "x"}, {"autoDeploy": False}, {"serviceDetails": {"plan": "none"}}])
     def test_the_double_refuses_what_the_schema_forbids(self, double, change):
         require_schemas()

@@ -70,6 +70,7 @@ def git_in(folder: Path) -> Callable[..., str]:
     return git
 
 
+@pytest.mark.integration
 def test_a_checkout_gives_its_origin_and_its_newest_pushed_commit(tmp_path: Path) -> None:
     git = git_in(tmp_path)
     git("init")
@@ -83,6 +84,7 @@ def test_a_checkout_gives_its_origin_and_its_newest_pushed_commit(tmp_path: Path
     assert source_of_checkout(tmp_path / "site-packages") is None
 
 
+@pytest.mark.integration
 def test_a_clone_resolves_short_commits_and_the_tags_of_its_own_remotes(tmp_path: Path) -> None:
     git = git_in(tmp_path)
     git("init")

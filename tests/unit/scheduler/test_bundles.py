@@ -154,6 +154,7 @@ async def test_what_no_release_names_goes_but_not_soon_after_it_came_or_after_a_
     assert not store.has(needless)
 
 
+@pytest.mark.integration
 async def test_a_full_disk_is_told_and_nothing_of_the_source_is_left(tmp_path: Path) -> None:
     if not can_mount(tmp_path / "probe"):
         pytest.skip("needs root: a disk that is full is a file system of its own")

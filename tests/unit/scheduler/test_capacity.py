@@ -96,6 +96,7 @@ def test_a_tiny_quota_still_fits_the_default_app_and_a_new_quota_is_noticed(tmp_
     assert node_capacity(reader.read()).cpus == 0.6
 
 
+@pytest.mark.integration
 def test_the_affinity_mask_limits_the_cpus() -> None:
     script = "from scheduler.runtimes.capacity import *; print(node_capacity(Quota()).cpus)"
     command = ["taskset", "-c", str(min(os.sched_getaffinity(0))), sys.executable, "-c", script]

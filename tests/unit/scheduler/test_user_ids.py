@@ -52,6 +52,7 @@ def test_a_damaged_table_is_replaced(tmp_path: Path, content: str) -> None:
     assert UserTable([range(FIRST, FIRST + 1)], tmp_path, "node").id_of("web-1") == FIRST
 
 
+@pytest.mark.integration
 @pytest.mark.root
 @pytest.mark.skipif(os.geteuid() != 0, reason="chown needs root")
 def test_an_id_is_reused_only_when_nothing_has_it(tmp_path: Path) -> None:

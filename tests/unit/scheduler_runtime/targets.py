@@ -36,7 +36,7 @@ ANSWER = b"HTTP/1.1 200 OK\r\n\r\n"
 def require_own_network() -> None:
     """Skip the test unless it runs in a network namespace that its own process created."""
     if not is_apart():
-        pytest.skip("needs a network namespace of its own: run as root, with `pytest -n 1` or `make test`")
+        pytest.skip("needs a network namespace of its own: run as root, with `pytest -n 1` or `make integration`")
 
 
 @contextmanager

@@ -14,6 +14,8 @@ from storage.chunks.chunk_store import PACKED_BYTES_MAX, ChunkStore
 from storage.chunks.chunks import name_of
 from tests.e2e.mounts import PowerDisk, can_mount, fill, small_disk
 
+pytestmark = pytest.mark.integration
+
 PUTTING = """
 import random, sys, threading
 from pathlib import Path

@@ -13,7 +13,10 @@ from scheduler.volumes.tools.worker import archives, marks, owners, tree
 from scheduler.volumes.tools.worker.mirror import Mirror
 from scheduler.volumes.tools.worker.protocol import WorkerError
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="changing a file's owner needs root")
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(os.geteuid() != 0, reason="changing a file's owner needs root"),
+]
 
 
 def make(path, owner=0, mode=0o644, *, folder=False):

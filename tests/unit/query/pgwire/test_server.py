@@ -242,6 +242,7 @@ async def test_who_does_not_log_in_gives_way_to_who_does(tmp_path: Path) -> None
         assert served.server.take_limits_met() == {"limit.sql-logins": 1}
 
 
+@pytest.mark.integration
 async def test_psql_talks_through_tls_with_its_login_bound_to_the_certificate(tmp_path: Path) -> None:
     tls, root = certificate(tmp_path)
     async with serving(tmp_path, tls=tls) as served:

@@ -69,6 +69,7 @@ async def test_an_encrypted_cancel_request_is_reported_as_sent(tmp_path, pinned)
         assert await ask(served, cancel, sslmode="require") == b"57014"
 
 
+@pytest.mark.integration
 async def test_only_a_client_without_ed25519_gets_another_certificate_than_the_pinned_one(tmp_path, pinned):
     async def signature_type(port, offered):
         command = ["openssl", "s_client", "-starttls", "postgres", "-connect", f"127.0.0.1:{port}", "-sigalgs", offered]

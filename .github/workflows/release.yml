@@ -46,8 +46,11 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
 
+  nightly:
+    uses: ./.github/workflows/nightly.yml
+
   release:
-    needs: [wheel, test]
+    needs: [wheel, test, nightly]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:
@@ -66,7 +69,7 @@ jobs:
           gh release upload "$GITHUB_REF_NAME" ./*.whl ./*.tgz --clobber
 
   image:
-    needs: [wheel, test]
+    needs: [wheel, test, nightly]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     permissions:

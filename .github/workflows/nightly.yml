@@ -1,0 +1,45 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+  workflow_call:
+
+permissions:
+  contents: read
+
+jobs:
+  nightly:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]
+    uses: ./.github/workflows/debian.yml
+    with:
+      command: make nightly PART=${{ matrix.part }}
+      micromamba: true
+
+  # `pipx install .` ignores the lock file, so it may choose any version within the bounds in pyproject.toml.
+  unlocked:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { versions: lowest, python: "3.11" }
+          - { versions: newest, python: "3.14" }
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: ${{ matrix.python }}
+      - run: make setup PYTHON=python
+      - if: matrix.versions == 'lowest'
+        run: .venv/bin/python -m tests.tools.lower_bounds | .venv/bin/python -m pip install -r /dev/stdin
+      - if: matrix.versions == 'newest'
+        run: .venv/bin/python -m pip install --upgrade --upgrade-strategy eager -r requirements.in
+      - run: make test

@@ -84,7 +84,7 @@ def measure(run: Run) -> None:
 
 
 def _report(run: Run, size_mb: float, ours: dict[str, Cost], restic: dict[str, Cost] | None) -> None:
-    absent = Peer("restic", reason="it is not installed; run `tests/system-packages.sh soak`")
+    absent = Peer("restic", reason="it is not installed; run `tests/system-packages.sh nightly`")
     for step, cost in ours.items():
         name = f"{step} {size_mb:g} MB"
         seconds = Peer("restic", restic[step].seconds) if restic else absent

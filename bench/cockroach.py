@@ -35,7 +35,7 @@ FEWEST_REPLICAS = "SELECT min(array_length(replicas, 1)) FROM crdb_internal.rang
 
 def missing_cockroach() -> str:
     """Return why there is no CockroachDB to compare with, or "" if there is one."""
-    return "" if COCKROACH.exists() else "CockroachDB is not installed (tests/system-packages.sh soak)"
+    return "" if COCKROACH.exists() else "CockroachDB is not installed (tests/system-packages.sh nightly)"
 
 
 @dataclass(slots=True)

@@ -23,7 +23,7 @@ NODES = 3
 def garage_cluster(folder: Path, key: str) -> Iterator[Store]:
     """Run the cluster. The `key` is ID:SECRET in Garage's format."""
     if not BINARY.exists():
-        raise NotMeasuredError("Garage is not installed; run `tests/system-packages.sh soak`")
+        raise NotMeasuredError("Garage is not installed; run `tests/system-packages.sh nightly`")
     secret, ports = secrets.token_hex(32), [free_port() for _ in range(NODES)]
     configs = [_configure(folder / str(port), port, secret) for port in ports]
     with ExitStack() as stack:

@@ -75,7 +75,7 @@ def k6(script: str, **variables: object) -> Iterator[Load]:
     """Start a script with these environment variables, and stop it on exit."""
     program = str(INSTALLED) if INSTALLED.exists() else shutil.which("k6")
     if program is None:
-        raise NotMeasuredError("k6 is not installed; run `tests/system-packages.sh soak`")
+        raise NotMeasuredError("k6 is not installed; run `tests/system-packages.sh nightly`")
     with tempfile.TemporaryDirectory(prefix="k6-") as name, Path(name, "log").open("wb") as log:
         flags = ["--no-usage-report", "--quiet", "--address=", "--log-format=raw", "--summary-export=summary.json"]
         command = [program, "run", *flags, str(Path(__file__).with_name(script))]

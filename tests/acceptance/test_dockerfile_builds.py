@@ -330,7 +330,8 @@ def assert_nothing_is_left(site, app):
     wait_until("the step has ended", lambda: not sleepers())
     wait_until("the build is cleaned up", lambda: not (cache / "running").exists())
     wait_until("the context is deleted", lambda: not list((site.containers / "scratch").glob("*/work/source")))
-    assert (processes_of(cache), mounts_of(cache)) == ({}, [])
+    wait_until("the process that deletes the cache has ended", lambda: not processes_of(cache))
+    assert mounts_of(cache) == []
     assert not [*cache.glob("data/storage/overlay-containers/*/userdata"), *cache.glob("data/tmp/buildah[0-9]*")]
 
 

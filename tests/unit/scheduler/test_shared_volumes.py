@@ -241,3 +241,13 @@ def test_only_a_containers_snapshot_needs_the_newer_format(ownership, version):
     assert b"volumes.snapshot" + bytes([version]) in payload
     assert b"volumes.state" + bytes([version]) in state
     assert (VOLUMES.decode(payload), VOLUMES.decode(state).apps) == (entry, (mesh.stored,))
+
+
+@pytest.mark.parametrize("text", ["command: serve\nvolumes: {data: data}", "image: redis"])
+def test_apps_with_volumes_and_containers_do_not_gather_on_the_node_that_received_them(text):
+    mesh = Mesh()
+    mesh.machines[ONE].bundles = ("b" * 16,)
+    for number in range(6):
+        mesh.deploy(parse_manifest(f"name: app{number}\n{text}"))
+        mesh.settle()
+    assert sorted(node for _, node in mesh.places()) == sorted((ONE, TWO, THREE) * 2)

@@ -33,8 +33,10 @@ _ERRORS = (
 )
 _LOGGED_ERROR = re.compile(
     r"\b(?:\w*(?:Error|Exception)(?: \[\w+\])?:|\w+Error \(|ERROR\b|panic\b|Fatal error)|^error: "
+    r'|\blevel=error\b|"level": ?"error"|\[(?:E|error)\] '
 )
 _EARLY_REASON = re.compile(r"(release \d+ failed: )(.*?)(?:\.\.\.)?( \(\S+ on \S+\)(?:; before that: .*)?)")
+_BARE_EXIT = re.compile(r"(?:exit|exited with) status [1-9]\d*(?: \(|;|$)")
 _COLOURS = re.compile(r"\x1b\[[0-9;]*m")
 
 
@@ -148,6 +150,13 @@ def with_full_cause(reason: str, log: Sequence[LogLine]) -> str:
         if match and line.stream == "freecloud" and cause != line.text and cause.startswith(match[2]):
             return f"{match[1]}{readable(cause)}{match[3]}"
     return reason
+
+
+def last_error(reason: str, log: Sequence[LogLine]) -> str:
+    """Return the app's own error for a failure of which the node knows only the exit or HTTP status, or ""."""
+    if _BARE_EXIT.search(reason):
+        return error_line(log)
+    return exception_line(log) if "the front page " in reason else ""
 
 
 def exception_line(log: Sequence[LogLine]) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Sequence
 
 import trio
@@ -10,7 +9,7 @@ import trio
 from consensus.ledger.ledger_runs import RunRecord
 from consensus.ledger.records import App, Assignment, ReleaseState
 from daemon.api.apps.app_logs import LAST_LOG_LINES, log_tail
-from daemon.api.apps.deploy_logs import SEARCHED_LINES, OutputRelay, error_line, failure_log, readable, with_full_cause
+from daemon.api.apps.deploy_logs import SEARCHED_LINES, OutputRelay, failure_log, last_error, readable, with_full_cause
 from daemon.api.apps.secrets import app_secrets_of
 from daemon.api.apps.uses import uses_warnings
 from daemon.api.services import Services
@@ -41,9 +40,6 @@ from scheduler.runtimes.messages import STEP_BEGIN, LogLine
 FOLLOW_MARGIN_S = 60.0
 """A deploy that does not change any more is followed for the rollout's own deadline and this much more: the leader ends
 it, unless there is none."""
-
-_UNEXPLAINED = re.compile(r"(?:exit|exited with) status [1-9]\d*(?: \(|;|$)|the front page ")
-"""A failure of which the node knows only the exit or HTTP status. The app's own error is added to the message."""
 
 
 def deploy_line(
@@ -259,7 +255,7 @@ class _Rollout:
         await self._relay.drain()
         log = await self._failure_log()
         why = with_full_cause(app.reason, log) or f"release {release} did not become healthy"
-        if _UNEXPLAINED.search(why) and (error := error_line(log)) and error[-40:] not in why:
+        if (error := last_error(why, log)) and error[-40:] not in why:
             why += f"; last error: {error}"
         warnings = [*pending_warnings(services, app.name), *uses_warnings(services, self._manifest)]
         warnings += self._database_advice(log)

@@ -17,6 +17,7 @@ from daemon.api.apps.deploy_logs import (
     OUTPUT_CHARACTERS_MAX,
     OutputRelay,
     error_line,
+    last_error,
     with_full_cause,
 )
 from daemon.api.services import Services
@@ -96,6 +97,17 @@ def test_without_the_note_the_times_decide() -> None:
 def test_the_error_line_is_found_among_the_noise(log: list[str], error: int) -> None:
     lines = [*(line(text, "stderr") for text in log), line("ended: exit status 1 (exited)", "freecloud")]
     assert error_line(lines) == log[error]
+
+
+@pytest.mark.parametrize(
+    "error", ["", "KeyError: 'KEY'", "level=error msg=down", '{"level":"error"}', "web.go:9 [E] no", "[error] 7#7: no"]
+)
+def test_a_failed_front_page_quotes_an_error_and_no_other_line_of_the_running_app(error: str) -> None:
+    ready = 'level=info msg="Server is ready"'
+    log = [line(error, "stderr"), line(ready, "stderr")]
+    assert last_error("release 2 failed: the front page returns 500", log) == error
+    assert last_error("release 2 failed: exit status 1", log[1:]) == ready
+    assert last_error("release 2 failed: out of memory", log) == ""
 
 
 def test_a_long_cause_of_a_failed_build_is_shown_whole() -> None:

@@ -60,7 +60,7 @@ def draft_deploy(text: str, base: Release | None, unedited: str | None = None) -
     except ManifestError as error:
         raise _contradiction(manifest.name, flat | typed, kept, error) from error
     notices = [f"app.yaml replaces the stored settings {', '.join(dropped)}"] if dropped else []
-    notices += [f"keeping the stored settings {', '.join(kept)}"] if kept else []
+    notices += [f"keeping the stored values of {', '.join(kept)}"] if kept else []
     return replace(draft, notices=tuple(notices))
 
 

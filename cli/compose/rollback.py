@@ -50,11 +50,13 @@ def _steps(plan: ProjectRollback) -> Iterator[str]:
     for each in plan["services"]:
         if each["action"] == "roll-back":
             yield f"  {each['app']} goes from release {each['release']} to release {each['to']}"
+            yield from (f"    {change}" for change in each["changes"])
         elif each["action"] == "keep":
             yield f"  {each['app']} keeps release {each['release']}"
         elif each["action"] == "stop":
             yield f"  {each['app']} stays stopped, because it is newer"
-    yield from (f"  {text}" for text in (*plan["losses"], *plan["warnings"]))
+    yield from (f"  {text}" for text in plan["losses"])
+    yield from (f"  warning: {text}" for text in plan["warnings"])
     yield "the present state is saved first, as a new checkpoint"
 
 

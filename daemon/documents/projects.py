@@ -99,6 +99,7 @@ class RolledBackService(TypedDict):
     action: Literal["keep", "roll-back", "remove", "stop"]  # An app that is newer is removed or stopped
     release: int  # Its current release
     to: int | None  # Its release in the checkpoint; null if the app is newer
+    changes: list[str]  # The settings that differ in that release, one line each
 
 
 class RestoredVolumes(TypedDict):
@@ -118,7 +119,7 @@ class ProjectRollback(TypedDict):
     services: list[RolledBackService]  # Sorted by app
     volumes: list[RestoredVolumes]  # Empty with `keep_data`
     losses: list[str]  # What is undone or removed, one sentence each
-    warnings: list[str]  # What cannot be brought back, one sentence each
+    warnings: list[str]  # What cannot be brought back, and what is opened to visitors, one sentence each
 
 
 class ProjectSummary(TypedDict):

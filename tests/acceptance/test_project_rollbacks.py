@@ -60,6 +60,7 @@ def test_a_failed_migration_is_undone_with_the_command_that_the_deploy_prints(no
     assert not misfits_printed("projects rollback --dry-run", preview.out)
     assert [each["action"] for each in preview.json["services"]] == ["roll-back", "remove", "keep"]
     assert inside(node, "wiki-db", "cat", "/data/schema") == "2\n"
+    assert any(change.startswith("uses: ") for change in preview.json["services"][0]["changes"])
 
     last = projects(node, "rollback", "wiki", "--yes")
     assert states(last) == {"db": "healthy", "extra": "removed", "web": "healthy"}

@@ -31,7 +31,6 @@ from daemon.apps.projects.members import all_projects
 from daemon.apps.projects.schedule import Schedule, Step, predecessors
 from daemon.documents.apps import DeployLine
 from daemon.documents.projects import ProjectLine, ServiceState
-from daemon.edge.gateway.exposure import access_note, unchosen_exposure
 from daemon.web.answers import Emit, Lines
 from gossip.record import ReplicaRemark
 from mesh.errors import FreecloudError, UsageError
@@ -244,10 +243,6 @@ class _ProjectDeploy:
         if self._checkpoint is not None and not is_healthy:
             line["rollback"] = rollback_command(self._project, self._checkpoint.first)
             line["text"] += f"; `{line['rollback']}` returns all services and their data to the state before"
-        if (exposure := unchosen_exposure(self._services)) and exposure["apps"]:
-            line["warnings"].append(exposure["warning"])
-        if access := [note for app in apps.values() if (note := access_note(self._services, app))]:
-            line["access"] = access
         return line
 
     def _emit_for(self, service: str) -> Emit[DeployLine]:

@@ -9,6 +9,7 @@ from daemon.api.services import Services
 from daemon.api.views import app_summary
 from daemon.documents.apps import DeployLine
 from daemon.documents.projects import ProjectLine, ServiceResult, ServiceState
+from daemon.edge.gateway.exposure import access_note, unchosen_exposure
 from daemon.web.answers import Emit
 
 PEER_WARNING = "it uses "
@@ -49,6 +50,10 @@ class ProjectReport:
         line = self._line(text)
         line["outcome"], line["services"], line["notes"] = "healthy" if is_healthy else "failed", results, self.notes
         line["warnings"] = [f"{name}: {text}" for name, texts in self.warnings.items() for text in dict.fromkeys(texts)]
+        if (exposure := unchosen_exposure(self._services)) and exposure["apps"]:
+            line["warnings"].append(exposure["warning"])
+        if access := [note for each in results if (note := access_note(self._services, each["app"]))]:
+            line["access"] = access
         return line
 
     def result(self, service: str, app: str, skipped: str = "") -> ServiceResult:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from consensus.ledger.volume_records import AppVolumes
 from consensus.ledger.volume_retention import outlasts
 from daemon.api.apps.app_removal import describe_removal
@@ -19,6 +21,8 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.projects import ProjectCheckpoint, ProjectRollback, RestoredVolumes, RolledBackService
 from daemon.secrets.app_secrets import BY_USER
 from mesh.errors import MissingError, UsageError
+from scheduler.manifest.manifest import Manifest, decode_manifest
+from scheduler.manifest.settings import changes_between
 
 SNAPSHOTS_MEANWHILE, MEANWHILE_MS = 2, 3600 * 1000
 """Stopping an app and saving the present each take a snapshot before the restore begins."""
@@ -80,14 +84,35 @@ async def _add_return(services: Services, plan: ProjectRollback, app: str, saved
         await check_rollback(services, release)
     if saved.variables is None:
         plan["warnings"].append(f"the variables of {app} were not saved, so it keeps the present ones")
+    before, after = services.scheduler.manifest_of(app), decode_manifest(release.manifest)
+    plan["warnings"] += reopened(before, after)
     plan["services"].append(
         {
             "app": app,
             "action": "keep" if current == saved.release else "roll-back",
             "release": current,
             "to": saved.release,
+            "changes": [str(each) for each in changes_between(before, replace(after, replicas_set=False), None)],
         }
     )
+
+
+def reopened(before: Manifest, after: Manifest) -> list[str]:
+    """Warn about each way in that an app's earlier release has, and its present one lacks."""
+    app, warnings = after.name, []
+    if after.public and not before.public:
+        cure = f"`freecloud apps set {app} public=false` makes it private"
+        warnings.append(f"{app} becomes public again, so anyone can reach it; {cure}")
+    if domains := [name for name in after.domains if name not in before.domains]:
+        warnings.append(f"{app} is served to anyone at {', '.join(domains)} again")
+    if ports := sorted(_open_ports(after) - _open_ports(before)):
+        warnings.append(f"{app} is published to other machines again, on port {', '.join(map(str, ports))}")
+    return warnings
+
+
+def _open_ports(manifest: Manifest) -> set[int]:
+    local = manifest.container.loopback_ports if manifest.container else ()
+    return {port for port, _ in manifest.network.publish if port not in local}
 
 
 def _add_removal(services: Services, plan: ProjectRollback, app: str) -> None:
@@ -96,7 +121,8 @@ def _add_removal(services: Services, plan: ProjectRollback, app: str) -> None:
     effects = describe_removal(services, app, along_with=state.apps)["effects"]
     has_own_secrets = any(each.origin == BY_USER for each in app_secrets_of(services).read(app).values())
     is_precious = has_own_secrets or any(map(effects.get, ("domains", "database_role", "buckets", "tokens")))
-    step: RolledBackService = {"app": app, "action": "remove", "release": state.apps[app].current, "to": None}
+    release = state.apps[app].current
+    step: RolledBackService = {"app": app, "action": "remove", "release": release, "to": None, "changes": []}
     if is_precious:
         step["action"] = "stop"
     else:

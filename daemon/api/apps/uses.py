@@ -5,6 +5,7 @@ from __future__ import annotations
 from consensus.ledger.ledger_state import LedgerState
 from daemon.api.services import Services
 from daemon.apps.domains.ownership import live_manifests
+from daemon.apps.projects.members import all_projects
 from daemon.documents.apps import UsedService
 from mesh.errors import FreecloudError
 from scheduler.manifest.manifest import AppKind, Manifest, decode_manifest
@@ -23,9 +24,19 @@ def used_services(services: Services, manifest: Manifest) -> list[UsedService]:
 
 
 def uses_warnings(services: Services, manifest: Manifest) -> list[str]:
-    """Warn about each used app that refuses connections."""
+    """Warn about each used app that refuses connections.
+
+    Services of the app's own compose project are left out. Each uses all the others, whether or not it ever connects,
+    and one that has completed refuses connections for good.
+    """
+    project = manifest.container.project if manifest.container else ""
     problems = {used["app"]: used["problem"] for used in used_services(services, manifest) if used["problem"]}
-    return [f"it uses {app}, which {problem}, so those connections are refused" for app, problem in problems.items()]
+    own = all_projects(services.ledger.state).get(project, {}) if project and problems else {}
+    return [
+        f"it uses {app}, which {problem}, so those connections are refused"
+        for app, problem in problems.items()
+        if app not in own
+    ]
 
 
 def users_of(state: LedgerState, name: str) -> list[str]:

@@ -1,0 +1,51 @@
+"""The warnings about a compose project's services, and about its rollback. The node is a double."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from daemon.api.apps.uses import uses_warnings
+from daemon.api.projects.rollback_plans import reopened
+from mesh.errors import UnavailableError
+from scheduler.manifest.manifest import encode_manifest
+from scheduler.service import parse_manifest
+
+
+def service(name, lines="", project="git"):
+    return parse_manifest(f"name: {name}\nimage: box\nproject: {project}\nport: 3000\n{lines}")
+
+
+def node_where_nothing_listens(*manifests):
+    def refuse(app, port):
+        raise UnavailableError(f"{app} has no healthy replica")
+
+    state = SimpleNamespace(
+        apps={each.name: SimpleNamespace(current=1) for each in manifests},
+        releases={(each.name, 1): SimpleNamespace(manifest=encode_manifest(each)) for each in manifests},
+        runs=SimpleNamespace(is_stopped=lambda app: False),
+    )
+    return SimpleNamespace(ledger=SimpleNamespace(state=state), connector=SimpleNamespace(check=refuse))
+
+
+def test_a_service_is_warned_only_about_apps_that_are_not_in_its_project():
+    web = service("git-web", "uses: [git-web, git-seed, git-gone, mail]")
+    node = node_where_nothing_listens(web, service("git-seed"), service("mail", project="other"))
+    assert sorted(text.partition(", so")[0] for text in uses_warnings(node, web)) == [
+        "it uses git-gone, which does not exist",
+        "it uses mail, which has no healthy replica",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("present", "earlier", "warning"),
+    [
+        ("", "public: true", "web becomes public again, so anyone can reach it"),
+        ("domains: [a.test]", "domains: [a.test, b.test]", "web is served to anyone at b.test again"),
+        ("", "publish: {2222: 22}", "web is published to other machines again, on port 2222"),
+        ('publish: {"127.0.0.1:2222": 22}', "publish: {2222: 22}", "again, on port 2222"),
+    ],
+)
+def test_a_rollback_warns_when_it_lets_visitors_in_again(present, earlier, warning):
+    closed, opened = service("web", present), service("web", earlier)
+    assert [warning in text for text in reopened(closed, opened)] == [True]
+    assert reopened(opened, closed) == reopened(opened, opened) == []

@@ -6,8 +6,8 @@ import argparse
 import subprocess
 import sys
 
-from bench.claims import CLAIMS
 from bench.machine import ROOT
+from bench.registry import CLAIMS
 
 
 def main() -> int:

@@ -4,7 +4,7 @@ Two hundred addresses attack one port of a node with default limits (`tests.e2e.
 target app share one CPU; the daemon, a legitimate client and a second app share the other. That client has an ordinary
 address and uses the attacked port: the ingress, the API with a token, or a link between nodes. For the baseline, the
 same attack hits a node of another mesh on the attackers' CPU. A sample is a thousand requests, starting once the attack
-is under way. `bench.expiries` covers longer attacks.
+is under way. `bench.attack_timeouts` covers longer attacks.
 """
 
 from __future__ import annotations

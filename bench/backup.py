@@ -32,8 +32,8 @@ from bench.samples import NotMeasuredError
 from cli.backup.passphrase import VARIABLE
 from cli.storage.parallel import in_parallel
 from cli.storage.paths import path_of
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import COMMAND, Cluster, Daemon
-from tests.e2e.teller import connect
 
 MB = 1_000_000
 NODES = 3

@@ -28,7 +28,7 @@ from bench.http import load
 from bench.meshes import app, mesh, moment, scratch
 from bench.processes import processes, pss_mib
 from bench.samples import NotMeasuredError, is_scattered, median
-from tests.e2e import apart, images
+from tests.e2e import images, isolation
 from tests.e2e.cluster import Daemon
 from tests.e2e.containers import SETTINGS, own_limits
 
@@ -51,7 +51,7 @@ def measure(run: Run) -> None:
     absent = [tool for tool in ("podman", "nginx", "wrk") if shutil.which(tool) is None]
     if why := images.missing() or (absent and f"not installed: {', '.join(absent)}"):
         raise NotMeasuredError(why)
-    apart.move_apart()
+    isolation.move_apart()
     if "replica" in run.parts:
         _measure_replica(run)
     if "spread" in run.parts:

@@ -20,9 +20,9 @@ from bench.samples import NotMeasuredError
 from consensus.layout.change import Holder
 from mesh.names import NodeId
 from tests.e2e.cluster import Cluster, Daemon
-from tests.e2e.customer import Customer, content_at
 from tests.e2e.groups import bucket_in
 from tests.e2e.mounts import can_mount, small_disk
+from tests.e2e.retrying_file_client import Customer, content_at
 
 STEPS = (1, 2, 3, 5)
 LEFT = 4

@@ -26,7 +26,7 @@ import trio
 
 from bench.etcd import free_port
 from bench.harness import Claim, Figure, Peer, Run, alternate, main
-from bench.hosted import BODY
+from bench.http_servers import BODY
 from bench.installed import missing_program, python_servers
 from bench.machine import ROOT
 from bench.meshes import deploy, manifest_with, mesh, scratch
@@ -90,13 +90,13 @@ def measure_asgi(run: Run, core: int) -> None:
 
     def command(name: str, port: int) -> list[str]:
         if name == "ours":
-            return [sys.executable, "-m", "bench.hosted", "asgi", str(port)]
+            return [sys.executable, "-m", "bench.http_servers", "asgi", str(port)]
         options = {
             "uvicorn": ("--loop", "uvloop", "--http", "httptools", "--no-access-log"),
             "granian": ("--interface", "asgi", "--loop", "uvloop", "--http", "1", "--no-ws"),
         }[name]
         quiet = ("--log-level", "critical")
-        return [sys.executable, "-m", name, "bench.hosted:application", "--port", str(port), *options, *quiet]
+        return [sys.executable, "-m", name, "bench.http_servers:application", "--port", str(port), *options, *quiet]
 
     def once(name: str) -> Callable[[], float]:
         def take() -> float:
@@ -118,7 +118,7 @@ def measure_relay(run: Run, core: int, folder: Path) -> None:
 
         def ours() -> float:
             port = free_port()
-            command = [sys.executable, "-m", "bench.hosted", "relay", str(port), str(upstream)]
+            command = [sys.executable, "-m", "bench.http_servers", "relay", str(port), str(upstream)]
             with serving(command, core, port):
                 return load(port)
 

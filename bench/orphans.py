@@ -1,8 +1,8 @@
 """Claim: once a daemon has been gone for 60 s, its apps leave no process, shim or cgroup behind.
 
-This uses the real timeout, which `tests/acceptance/test_outlive.py` shortens. The apps must keep running until then, so
-that they survive a daemon restart. The target is 60 s, plus the app's 10 s grace period and the time to check. No other
-system is compared.
+This uses the real timeout, which `tests/acceptance/test_orphaned_apps.py` shortens. The apps must keep running until
+then, so that they survive a daemon restart. The target is 60 s, plus the app's 10 s grace period and the time to check.
+No other system is compared.
 """
 
 from __future__ import annotations

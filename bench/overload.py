@@ -1,10 +1,10 @@
 """Claim: within 10 s of a tenfold overload or a crash of all daemons, write throughput is back to 90%.
 
-Three daemons and three etcd members get the same open-loop clients (`bench.crowd`): HTTP through all three nodes, a 1 s
-timeout, three retries and no retry budget. The clients start 300 writes a second, rising to 3,000 for 30 s. Then all
-nodes are killed with kill -9 and restarted. Recovery ends after the first of three consecutive good seconds, and the
-worst round counts. Retries must also stay rare. The limit of 1.2 attempts per write applies to the daemons' own
-attempts, because those of such clients grow with the overload.
+Three daemons and three etcd members get the same open-loop clients (`bench.open_loop_clients`): HTTP through all three
+nodes, a 1 s timeout, three retries and no retry budget. The clients start 300 writes a second, rising to 3,000 for 30
+s. Then all nodes are killed with kill -9 and restarted. Recovery ends after the first of three consecutive good
+seconds, and the worst round counts. Retries must also stay rare. The limit of 1.2 attempts per write applies to the
+daemons' own attempts, because those of such clients grow with the overload.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import partial
 
-from bench.crowd import Crowd
 from bench.etcd import EtcdCluster, missing_etcd
 from bench.harness import Claim, Figure, Peer, Run, alternate, main
 from bench.ledger import voters_of
 from bench.machine import ROOT
 from bench.meshes import mesh, moment, scratch
+from bench.open_loop_clients import Crowd
 from bench.samples import NotMeasuredError
 from bench.writers import VALUE_BYTES
 from mesh.loop.descriptors import raise_limit

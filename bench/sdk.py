@@ -16,7 +16,7 @@ from pathlib import Path
 from bench.harness import Claim, Figure, Run, main
 from bench.meshes import scratch, unmeasured
 from bench.samples import NotMeasuredError
-from tests.e2e import apart
+from tests.e2e import isolation
 from tests.e2e.cluster import cluster, command_environment
 from tests.e2e.python_sdk import WITH_TLS, install_sdk, new_token, packages_of, url_of
 
@@ -50,9 +50,9 @@ def size_mb(folder: Path) -> float:
 
 
 def measure(run: Run) -> None:
-    if not apart.can_be_apart():
+    if not isolation.can_be_apart():
         raise NotMeasuredError("a node with TLS listens beyond loopback, which needs a network namespace and so root")
-    apart.move_apart()
+    isolation.move_apart()
     with scratch() as folder, unmeasured(), cluster(folder / "mesh") as mesh:
         python = install_sdk(folder)
         packages = packages_of(python)

@@ -28,10 +28,10 @@ from bench.processes import processes, pss_mib, tree
 from bench.samples import NotMeasuredError, median, tail
 from bench.sharding_keys import COLUMNS, PEER, insert_rows, measure_keys
 from bench.sql_distance import distant_mesh, writer
-from bench.sql_places import PLACES
+from bench.sql_nodes import PLACES
+from tests.e2e.bank_clients import Connection, connect
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.shards import SETTLE_S, stored, wait_placed
-from tests.e2e.teller import Connection, connect
 
 NODES = 5
 ROWS = 100_000

@@ -20,10 +20,10 @@ from bench.harness import Figure, Peer, Run, alternate
 from bench.meshes import leader_of, mesh, scratch
 from bench.samples import MEDIAN_SAMPLES_MIN, median
 from bench.sql import Load, pgbench
-from bench.sql_places import PLACES, report_peaks, urls_of
+from bench.sql_nodes import PLACES, report_peaks, urls_of
+from tests.e2e.bank_clients import Connection, connect
 from tests.e2e.cluster import Cluster
 from tests.e2e.shards import wait_placed
-from tests.e2e.teller import Connection, connect
 
 PEER = "a whole table"
 TABLES = {"sharded": "WITH (shard_key = id)", "whole": ""}

@@ -18,9 +18,9 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.claims import CLAIMS
 from bench.machine import PACKAGES, ROOT, this_machine
-from tests.kept import KeptLines
+from bench.registry import CLAIMS
+from tests.saved_progress import KeptLines
 
 RESULTS = ROOT / "bench" / "results"
 STAMPS = ROOT / ".soak" / "stamps"

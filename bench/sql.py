@@ -42,7 +42,7 @@ from bench.sql_bulk import SIZES, measure_size
 from bench.sql_clients import ACCOUNTS, ACTS, BRANCHES
 from bench.sql_distance import measure_distant
 from bench.sql_functions import FUNCTION_ROWS, measure_functions
-from bench.sql_places import PLACES, report_peaks, urls_of
+from bench.sql_nodes import PLACES, report_peaks, urls_of
 from bench.sql_triggers import TRIGGER_SIZES, measure_triggers
 from tests.e2e.cluster import Cluster
 

@@ -18,7 +18,7 @@ from bench.harness import Figure, Peer, Run, alternate
 from bench.meshes import mesh, scratch
 from bench.postgres import PostgresPair
 from bench.samples import NotMeasuredError, median
-from bench.sql_places import PLACES, report_peaks, urls_of
+from bench.sql_nodes import PLACES, report_peaks, urls_of
 from tests.e2e.bulk import CUSTOMERS, ORDERS, order_lines
 
 PEER = "PostgreSQL"

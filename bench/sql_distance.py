@@ -18,10 +18,10 @@ from random import Random
 from bench.harness import Figure, Run
 from bench.meshes import leader_of, scratch, unmeasured
 from bench.samples import NotMeasuredError, median, tail
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster, Daemon
 from tests.e2e.internet import internet
 from tests.e2e.namespaces import missing
-from tests.e2e.teller import connect
 
 ROUND_TRIP_MS = 20
 MESH_PORT = 6750

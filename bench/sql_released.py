@@ -17,7 +17,7 @@ from bench.meshes import leader_of, scratch, unmeasured
 from bench.postgres import PostgresPair, missing_postgres
 from bench.samples import NotMeasuredError, median
 from tests.e2e.cluster import cluster
-from tests.earlier import RELEASED, NoHistory, unpack
+from tests.old_versions import RELEASED, NoHistory, unpack
 
 TABLE = "CREATE TABLE written (id bigserial PRIMARY KEY, client int, value text)"
 EARLIER = f"commit {RELEASED[:8]}"

@@ -15,7 +15,7 @@ import psycopg
 from bench.harness import Run, alternate
 from bench.meshes import mesh, scratch
 from bench.samples import NotMeasuredError, median
-from bench.sql_places import PLACES, report_peaks, urls_of
+from bench.sql_nodes import PLACES, report_peaks, urls_of
 
 PEER = "without the trigger"
 TIMES_SLOWER_MAX = 3

@@ -13,7 +13,7 @@ import sys
 from bench.harness import Claim, Figure, Run, main
 from bench.meshes import scratch, unmeasured
 from bench.samples import NotMeasuredError
-from tests.e2e import apart, typescript_sdk
+from tests.e2e import isolation, typescript_sdk
 from tests.e2e.cluster import cluster
 
 MB = 1_000_000
@@ -37,9 +37,9 @@ PROGRAMS = {
 
 
 def measure(run: Run) -> None:
-    if why := typescript_sdk.missing() or (None if apart.can_be_apart() else "needs a network namespace"):
+    if why := typescript_sdk.missing() or (None if isolation.can_be_apart() else "needs a network namespace"):
         raise NotMeasuredError(why)
-    apart.move_apart()
+    isolation.move_apart()
     size_mb, rows = run.count * 10 * ("file" in run.parts), run.count * 10_000 * ("rows" in run.parts)
     basis = f"{size_mb} MB, {rows:,} rows"
     with scratch() as folder, unmeasured(), cluster(folder / "mesh") as mesh:

@@ -22,8 +22,8 @@ from xdist.remote import Producer
 from mesh.loop import clock
 from tests import schedule, tiers, virtual_clock
 from tests.basic_programs import only_basic_programs
-from tests.e2e.apart import can_be_apart, move_apart
 from tests.e2e.cluster import TASK_FAILURES, TIMING
+from tests.e2e.isolation import can_be_apart, move_apart
 from tests.e2e.uplink import uplink as uplink
 from tests.postgres import postgres as postgres
 from tests.tools import restic

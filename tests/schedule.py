@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from xdist.scheduler import LoadScopeScheduling
 
-from tests.e2e.apart import can_be_apart
+from tests.e2e.isolation import can_be_apart
 from tests.tiers import TIERS
 
 DURATIONS = Path(__file__).with_name("durations.tsv")
@@ -111,7 +111,7 @@ class GroupScheduling(LoadScopeScheduling):
 
     def _split_scope(self, nodeid: str) -> str:
         file = file_of(nodeid)
-        machine_wide = MACHINE_WIDE.intersection(file.split("/")) and not file.endswith("/test_cuts.py")
+        machine_wide = MACHINE_WIDE.intersection(file.split("/")) and not file.endswith("/test_partitions.py")
         return "daemons" if machine_wide and not can_be_apart() else group_of(nodeid)
 
 

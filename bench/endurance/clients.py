@@ -14,7 +14,7 @@ from typing import Any
 from bench.endurance.history import Change, Entry, History
 from bench.endurance.stores import ERRORS, Store, had_no_effect
 from mesh.errors import FreecloudError, MissingError
-from tests.e2e.at_work import AtWork
+from tests.e2e.background_worker import AtWork
 from tests.e2e.internet import Node
 
 INTERVAL_S = 0.25

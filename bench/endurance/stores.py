@@ -24,9 +24,9 @@ from bench.endurance.machines import Mesh
 from daemon.config.home import Home
 from daemon.sql.sql_access import socket_url
 from mesh.errors import FreecloudError, NoQuorumError
+from tests.e2e.bank_clients import NOTHING_HAPPENED
 from tests.e2e.internet import Node
 from tests.e2e.s3 import Key, s3_client
-from tests.e2e.teller import NOTHING_HAPPENED
 
 TIMEOUT_S = 10
 IDLE_CONNECTIONS_MAX = 3

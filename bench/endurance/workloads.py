@@ -17,11 +17,11 @@ from bench.endurance.clients import HealthCheck
 from bench.endurance.machines import Mesh, command
 from bench.endurance.stores import BUCKET, Bucket, Pages, Secrets, Store, Table
 from mesh.errors import UnavailableError
-from tests.e2e.at_work import AtWork
+from tests.e2e.background_worker import AtWork
+from tests.e2e.bank_clients import connect
 from tests.e2e.images import Entry, make_image, save_archive
 from tests.e2e.internet import Node
 from tests.e2e.s3 import create_key
-from tests.e2e.teller import connect
 
 SITE = Path(__file__).with_name("site")
 DEPLOY_EVERY_S = 150

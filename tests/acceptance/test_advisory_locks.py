@@ -11,10 +11,10 @@ import psycopg
 import pytest
 
 from bench.meshes import scratch
+from tests.acceptance.test_sql_guarantees import DONE, told, value
 from tests.acceptance.test_sql_locks import leader_first
-from tests.acceptance.test_sql_promises import DONE, told, value
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, cluster, wait_until
-from tests.e2e.teller import connect
 
 WAITERS = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objid = {} AND NOT granted"
 

@@ -15,10 +15,10 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.acceptance.test_mixed_versions import older
-from tests.e2e.apart import ADDRESS, is_apart
 from tests.e2e.certificates import Authority
 from tests.e2e.cluster import Daemon, cluster, freecloud, wait_until
-from tests.earlier import RELEASED
+from tests.e2e.isolation import ADDRESS, is_apart
+from tests.old_versions import RELEASED
 
 NAME = "cloud.test"
 WILDCARD = ("--http", "0.0.0.0:0")

@@ -15,10 +15,10 @@ import psycopg
 import pytest
 
 from tests.acceptance.test_attached import attach, connect
-from tests.e2e.apart import is_apart
 from tests.e2e.cluster import WAIT_S, cluster, wait_until
 from tests.e2e.containers import CACHE
 from tests.e2e.engine import free_port
+from tests.e2e.isolation import is_apart
 
 pytestmark = pytest.mark.nightly
 

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from daemon.config.home import Home
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.engine import Engine, engine_in
 from tests.e2e.shards import SETTLE_S, holder_id, stored
-from tests.e2e.teller import connect
 
 ROWS = 3000
 BODY = "it's ä 😀 \\"

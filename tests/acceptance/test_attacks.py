@@ -10,10 +10,10 @@ import pytest
 
 from bench.meshes import scratch
 from bench.processes import pss_mib
+from tests.e2e.attack_kinds import CLOSED
 from tests.e2e.attacked_node import MEMORY_MIB_MAX, OTHER_APP, AttackedNode, attacked_node
 from tests.e2e.attackers import ADDRESSES, APP, ATTACKS, BOTH, Attack, attacked
 from tests.e2e.cluster import wait_until
-from tests.e2e.harm import CLOSED
 
 pytestmark = pytest.mark.nightly
 

@@ -25,9 +25,9 @@ from cli.backup.sections import Context
 from cli.storage.paths import listed, path_of
 from mesh.errors import FreecloudError
 from tests.e2e import bank_app
-from tests.e2e.at_work import AtWork
+from tests.e2e.background_worker import AtWork
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, wait_until
-from tests.e2e.teller import connect
 from tests.tiers import sized
 
 pytestmark = pytest.mark.deadline(600)

@@ -9,10 +9,10 @@ import pytest
 
 from cli.backup.passphrase import VARIABLE
 from tests.acceptance import test_attached_holder as holders
+from tests.e2e.bank_clients import EACH, connect
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.engine import Engine
 from tests.e2e.shards import ACCOUNTS, SETTLE_S, Bank, stored
-from tests.e2e.teller import EACH, connect
 
 pytestmark = pytest.mark.nightly
 

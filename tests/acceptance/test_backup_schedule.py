@@ -24,12 +24,12 @@ from daemon.version import FEATURE_LEVEL
 from storage.backends import s3
 from tests.acceptance.test_released_mesh import upgrade, use_released_version
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, freecloud, wait_until
-from tests.e2e.cuts import WHEREAMI
 from tests.e2e.garage import garage, needs_garage
+from tests.e2e.partitions import WHEREAMI
 from tests.e2e.s3 import create_key, endpoint_of
 from tests.e2e.s3_multipart_double import S3MultipartDouble
 from tests.e2e.storage_double import BUCKET, Request, Response
-from tests.earlier import SECOND_RELEASE
+from tests.old_versions import SECOND_RELEASE
 from tests.providers.double import NO_PROVIDERS
 from tests.tools import archives, homes
 

@@ -21,11 +21,11 @@ import yaml
 from playwright.sync_api import expect
 
 from tests.e2e import container_app, containers
-from tests.e2e.apart import ADDRESS, is_apart
 from tests.e2e.browser import chromium, chromium_path, new_page
 from tests.e2e.cluster import Done, freecloud, wait_until
 from tests.e2e.compose import FILE, SERVICES, Compose, Podman, compose, ok, podman_with_dns, tool
 from tests.e2e.containers import ROOT
+from tests.e2e.isolation import ADDRESS, is_apart
 
 pytestmark = [pytest.mark.nightly, pytest.mark.root, pytest.mark.deadline(1800)]
 

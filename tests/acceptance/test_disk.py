@@ -1,8 +1,7 @@
-"""Done when, line 9: what a disk can do to a node, with real daemons.
+"""Disk faults on real daemons.
 
-Nothing that was acknowledged is lost; a start is clean, mends itself from the others, or is refused with words that say
-what to do, and doing that helps.
-The full size of the crash points is `python -m bench.crash_points`.
+No acknowledged write is lost. A node starts cleanly, repairs itself from the others, or refuses to start with advice
+that works. `python -m bench.crash_points` runs the crash points at full size.
 """
 
 from __future__ import annotations

@@ -20,9 +20,9 @@ from bench.meshes import scratch
 from daemon.config.home import Home
 from tests.e2e import images
 from tests.e2e import registry as registries
-from tests.e2e.apart import is_apart
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.containers import CACHE
+from tests.e2e.isolation import is_apart
 from tests.e2e.leftovers import mounts_of, processes_of
 from tests.e2e.offline_packages import conda_mirror
 from tests.e2e.secret_search import files_in, found_in

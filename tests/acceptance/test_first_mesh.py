@@ -1,4 +1,4 @@
-"""Done when, at a size that fits: the demo, joining, apps that outlive the daemon, and failover."""
+"""The demo, apps that outlive their daemon, and failover."""
 
 from __future__ import annotations
 

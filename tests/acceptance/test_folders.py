@@ -17,7 +17,7 @@ import pytest
 from tests.acceptance.test_mixed_versions import older
 from tests.e2e.cluster import Daemon, cluster
 from tests.e2e.s3 import create_key, endpoint_of, s3_client, s3_environment
-from tests.earlier import RELEASED
+from tests.old_versions import RELEASED
 
 MIB = 1024 * 1024
 TOOLS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "freecloud-tests"

@@ -17,7 +17,7 @@ from tests.acceptance.test_gateways import deploy
 from tests.acceptance.test_mixed_versions import older, upgrade
 from tests.e2e.cluster import Cluster, cluster, wait_until
 from tests.e2e.pebble import needs_pebble, pebble, wait_for_certificate
-from tests.earlier import RELEASED
+from tests.old_versions import RELEASED
 
 pytestmark = pytest.mark.nightly
 

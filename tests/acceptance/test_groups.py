@@ -16,7 +16,7 @@ from consensus.groups import SLOTS
 from consensus.ledger.voters import voter_count
 from mesh.errors import FreecloudError
 from tests.e2e.cluster import Cluster, Daemon, cluster, forget, wait_until
-from tests.e2e.filer import Filer
+from tests.e2e.file_clients import Filer
 from tests.e2e.groups import BUCKETS, are_at_rest, found_all, get, groups_of, led_by, open_indexes, put
 
 

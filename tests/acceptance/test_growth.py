@@ -12,7 +12,7 @@ import pytest
 
 from consensus.layout.table import COPIES, PARTITIONS
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
-from tests.e2e.customer import Customer, content_at
+from tests.e2e.retrying_file_client import Customer, content_at
 
 pytestmark = pytest.mark.nightly
 

@@ -1,4 +1,4 @@
-"""Done when, line 7: a hostile app gets nowhere, and its neighbour goes on, by the public interface alone.
+"""A hostile app cannot leave its sandbox, and its neighbour keeps working. Only the public interface is used.
 
 `tests/e2e/hostile_app` is deployed to a real daemon and reports its results through the ingress. `bench/neighbours.py`
 measures what its floods cost a neighbour.

@@ -38,7 +38,7 @@ from mesh.security.identity import Identity, _self_signed, _to_pem
 from mesh.security.invite import decode_token
 from scheduler.ingress.upstreams import ROUND_KIND, TUNNEL_KIND
 from scheduler.runtimes.messages import RUNTIME, TunnelRound, TunnelTo
-from tests.acceptance.test_who_may import talk
+from tests.acceptance.test_authorization import talk
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.insider import Insider, honest, insider, refused, remove, send_datagram, wait_refused
 from tests.sim.lies import SEEN

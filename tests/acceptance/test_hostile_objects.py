@@ -8,9 +8,9 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.acceptance.test_who_may import ask
-from tests.acceptance.test_who_may import node as node
-from tests.acceptance.test_who_may import tokens as tokens
+from tests.acceptance.test_authorization import ask
+from tests.acceptance.test_authorization import node as node
+from tests.acceptance.test_authorization import tokens as tokens
 from tests.e2e.cluster import Daemon
 
 BUCKET = "/v1/buckets/things"

@@ -1,7 +1,7 @@
-"""Done when, line 2, what is raced: a one-use token admits exactly one, whoever asks at once and whatever is cut off.
+"""A one-use token admits exactly one node, however many use it at once and whichever nodes are unreachable.
 
-tests/journeys/test_joining.py has the refused tokens; strangers and removed nodes are met in test_who_may.py;
-how long a join takes is a figure of `bench`.
+tests/journeys/test_joining.py has the refused tokens, and test_authorization.py has non-members and removed nodes.
+`bench.join` measures how long a join takes.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ import pytest
 
 from tests.e2e.cluster import cluster, freecloud, wait_until
 from tests.e2e.namespaces import missing, network_cluster
-from tests.earlier import RELEASED, NoHistory, unpack
+from tests.old_versions import RELEASED, NoHistory, unpack
 from tests.tiers import missing_data
 
 pytestmark = pytest.mark.nightly

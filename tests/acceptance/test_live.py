@@ -12,7 +12,7 @@ from daemon.dashboard.live_subscriptions import SUBSCRIPTIONS_MAX, TOPIC_SUBSCRI
 from mesh.errors import UnreachableError
 from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.live import Live, deploy_talker, new_token, say
-from tests.earlier import RELEASED, NoHistory, unpack
+from tests.old_versions import RELEASED, NoHistory, unpack
 from tests.tiers import missing_data
 
 

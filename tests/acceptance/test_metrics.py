@@ -26,7 +26,7 @@ from daemon.monitoring.metrics.query import NAMES
 from mesh.errors import MissingError, UsageError
 from tests.e2e.cluster import Cluster, Daemon, cluster, freecloud, wait_until
 from tests.e2e.terminal import in_terminal
-from tests.earlier import RELEASED, NoHistory, unpack
+from tests.old_versions import RELEASED, NoHistory, unpack
 from tests.tiers import missing_data
 from tests.tools.schema_check import misfits_printed
 

@@ -11,9 +11,9 @@ import pytest
 
 from storage.index.indexes import slot_of
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
-from tests.e2e.cuts import WHEREAMI
 from tests.e2e.groups import get, put
-from tests.earlier import BEFORE_FILES, BEFORE_GROUPS, BEFORE_VERSIONS, NoHistory, unpack
+from tests.e2e.partitions import WHEREAMI
+from tests.old_versions import BEFORE_FILES, BEFORE_GROUPS, BEFORE_VERSIONS, NoHistory, unpack
 from tests.tiers import missing_data
 
 

@@ -1,8 +1,8 @@
-"""Done when, line 6: no failed request, while replicas are replaced, taken away and killed with their node.
+"""No request fails while replicas are replaced, removed and killed with their node.
 
-One load and one round of trouble; most tests ask a question of what came of it. The load is mixed: besides
-plain GETs, answers that are struck half-way and requests that must not be done twice. The full size, ≥ 5,000 GETs at
-100 a second among five nodes, is `python -m bench.no_failed_request`.
+There is one load and one round of faults, and most tests check one aspect of its outcome. Besides plain GETs, the load
+has responses that are interrupted and requests that must not run twice. `python -m bench.no_failed_request` runs the
+full size: at least 5,000 GETs at 100 a second on five nodes.
 """
 
 from __future__ import annotations

@@ -14,12 +14,12 @@ import pytest
 from daemon.version import FEATURE_LEVEL
 from tests.e2e import namespaces
 from tests.e2e.cluster import Cluster, Daemon, Done, wait_until
-from tests.e2e.cuts import WHEREAMI
 from tests.e2e.namespaces import NetworkCluster, network
+from tests.e2e.partitions import WHEREAMI
 from tests.e2e.sql import ask
 from tests.e2e.sshd import PASSWORD, PORT, SSHD, USER, Machine, machine
 from tests.e2e.wheel import install_wheel
-from tests.earlier import RELEASED, NoHistory, unpack
+from tests.old_versions import RELEASED, NoHistory, unpack
 from tests.tiers import missing_data
 from tests.tools.schema_check import misfits_printed
 

@@ -16,8 +16,8 @@ from daemon.client import Client
 from daemon.files.remotes.login import login_in
 from daemon.providers.vault import open_with_passphrase
 from tests.acceptance.test_old_homes import REMOTE_ENTRY, check_app_with_bucket, check_s3_objects, check_website
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Daemon, cluster
-from tests.e2e.teller import connect
 from tests.providers.double import NO_PROVIDERS
 from tests.tools import (
     archives,

@@ -66,6 +66,7 @@ from storage.index.index_rules import PART as INDEX
 from storage.index.index_rules import part_of
 from storage.index.index_tables import open_index
 from storage.index.indexes import slot_of
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.engine import PASSWORD
 from tests.e2e.opened_home import OpenedHome
@@ -73,7 +74,6 @@ from tests.e2e.s3 import s3_client
 from tests.e2e.s3_double import S3Double
 from tests.e2e.shards import wait_placed
 from tests.e2e.sql import ask
-from tests.e2e.teller import connect
 from tests.providers.double import NO_PROVIDERS
 from tests.tools import (
     backup_homes,

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Daemon, cluster
 from tests.e2e.groups import get
 from tests.e2e.standalone import REMOTE, bucket_of, run
-from tests.e2e.teller import connect
 from tests.providers.double import NO_PROVIDERS
 from tests.tools import homes
 from tests.tools.laptop_homes import ALLOWANCE_BYTES, LAPTOPS, NAME

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
+from tests.e2e.cpu_throttle import starved
 from tests.e2e.crash_points import Kept
 from tests.e2e.mounts import PowerDisk
-from tests.e2e.starved import starved
 from tests.e2e.steady_client import SteadyClient, Wish
 
 pytestmark = [pytest.mark.nightly, pytest.mark.default_timing]

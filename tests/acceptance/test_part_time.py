@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, wait_until
 from tests.e2e.groups import BUCKETS, get, put
-from tests.e2e.teller import connect
 
 BUCKET = next(iter(BUCKETS.values()))
 

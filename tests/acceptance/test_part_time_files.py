@@ -18,7 +18,7 @@ from cli.storage.paths import path_of
 from consensus.layout.table import PARTITIONS
 from tests.e2e import mounts
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
-from tests.e2e.rivals import HASTY
+from tests.e2e.contending_clients import HASTY
 from tests.e2e.s3 import create_key, s3_client
 
 MIB = 1 << 20

@@ -17,11 +17,11 @@ import pytest
 
 from daemon.config.home import Home
 from query.shards.snapshot import BUFFER_BYTES_MAX
-from tests.e2e.at_work import AtWork
+from tests.e2e.background_worker import AtWork
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.secret_search import descendants
 from tests.e2e.shards import SETTLE_S, holder_id, stored, wait_placed
-from tests.e2e.teller import connect
 from tests.tiers import sized
 
 ROWS = 500

@@ -18,11 +18,11 @@ import pytest
 
 from cli.storage.paths import path_of
 from mesh.errors import FreecloudError
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.edges import Edge
 from tests.e2e.hosted import Service
 from tests.e2e.internet import Internet, Node, internet, missing
-from tests.e2e.teller import connect
 from tests.tiers import sized
 
 MISSING = missing()

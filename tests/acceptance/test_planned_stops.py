@@ -16,10 +16,10 @@ import psycopg
 import pytest
 
 from daemon.config.home import Home
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, wait_until
 from tests.e2e.groups import BUCKETS, get, groups_of, put
 from tests.e2e.shards import wait_placed
-from tests.e2e.teller import connect
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "whereami" / "app.yaml"
 TABLES = {"whole": "", "sharded": "WITH (shard_key = id)"}

@@ -9,7 +9,7 @@ from tests.acceptance.test_path_failover import succeed
 from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.internet import INGRESS_PORT, internet, missing
 from tests.e2e.ports import deploy_echo, exchange, is_open
-from tests.earlier import RELEASED, NoHistory, unpack
+from tests.old_versions import RELEASED, NoHistory, unpack
 from tests.tiers import missing_data
 
 MISSING = missing()

@@ -26,7 +26,7 @@ from mesh.errors import RefusedError
 from mesh.peers.join import join
 from mesh.security.identity import create_identity
 from mesh.security.invite import decode_token
-from tests.acceptance.test_who_may import ask, talk, websocket
+from tests.acceptance.test_authorization import ask, talk, websocket
 from tests.e2e.cluster import Cluster, Daemon
 from tests.e2e.insider import honest, refused, send_datagram, wait_refused
 from tests.unit.mesh.nodes import soon

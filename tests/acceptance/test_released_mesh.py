@@ -15,12 +15,12 @@ from daemon.config.home import Home
 from daemon.config.limits import NodeLimits
 from tests.e2e.canaries import found_on_disk
 from tests.e2e.cluster import Cluster, Daemon, cluster, freecloud, wait_until
-from tests.e2e.cuts import WHEREAMI
 from tests.e2e.groups import get, put
+from tests.e2e.partitions import WHEREAMI
 from tests.e2e.receivers import webhook_double
 from tests.e2e.shards import wait_placed
 from tests.e2e.sql import ask
-from tests.earlier import RELEASED, NoHistory, unpack
+from tests.old_versions import RELEASED, NoHistory, unpack
 from tests.tiers import missing_data
 from tests.tools import homes, mesh_homes
 

@@ -15,13 +15,13 @@ from daemon.config.home import Home
 from daemon.version import FEATURE_LEVEL, VERSION
 from tests.acceptance.test_mixed_versions import older
 from tests.acceptance.test_released_mesh import upgrade, use_released_version
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster, Daemon, cluster, freecloud, wait_until
-from tests.e2e.filer import BUCKETS, Filer
+from tests.e2e.file_clients import BUCKETS, Filer
 from tests.e2e.inserter import Inserter
 from tests.e2e.steady import MIXED, copy_with
 from tests.e2e.steady_client import Shot, SteadyClient
-from tests.e2e.teller import connect
-from tests.earlier import RELEASED, SECOND_RELEASE
+from tests.old_versions import RELEASED, SECOND_RELEASE
 from tests.tools.deploy_homes import APP, check_pending_secrets, deploy_word
 
 pytestmark = [pytest.mark.nightly, pytest.mark.deadline(900)]

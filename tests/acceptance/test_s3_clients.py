@@ -21,8 +21,8 @@ import httpx
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.e2e.apart import is_apart
 from tests.e2e.cluster import Daemon, cluster, wait_until
+from tests.e2e.isolation import is_apart
 from tests.e2e.s3 import Key, ca_bundle_of, create_key, endpoint_of, s3_client, s3_environment
 
 MIB = 1024 * 1024

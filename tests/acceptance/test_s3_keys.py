@@ -25,7 +25,7 @@ from tests.e2e import namespaces
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, freecloud, wait_until
 from tests.e2e.otlp import OtlpDouble
 from tests.e2e.s3 import create_key, s3_client
-from tests.earlier import BEFORE_AUTOSCALING
+from tests.old_versions import BEFORE_AUTOSCALING
 
 ROOT = Path(__file__).resolve().parents[2]
 LIBRARIES = ("boto3", "botocore", "s3transfer", "jmespath", "dateutil", "urllib3", "six.py")

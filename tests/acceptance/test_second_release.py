@@ -19,12 +19,12 @@ from tests.acceptance import test_old_homes as old_homes
 from tests.acceptance.test_released_mesh import mesh as mesh
 from tests.acceptance.test_released_mesh import upgrade, use_released_version
 from tests.e2e import task_faults
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.groups import get, put
 from tests.e2e.s3_double import S3Double
 from tests.e2e.shards import wait_placed
-from tests.e2e.teller import connect
-from tests.earlier import SECOND_RELEASE
+from tests.old_versions import SECOND_RELEASE
 from tests.providers.double import NO_PROVIDERS
 from tests.tools import backup_homes, homes, mesh_homes, s3_homes, sql_homes
 from tests.tools.mesh_homes import NAMES, WORKER

@@ -14,8 +14,8 @@ import pytest
 
 from daemon.config.home import Home
 from mesh.transports.tcp import split_address
+from tests.acceptance.test_authorization import ask
 from tests.acceptance.test_refusals import APP, token_for
-from tests.acceptance.test_who_may import ask
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.insider import refused
 from tests.unit.scheduler.test_archive import entry, tar

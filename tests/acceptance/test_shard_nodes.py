@@ -17,9 +17,9 @@ from consensus.layout.table import partition_of
 from daemon.config.home import Home
 from query.shards.keys import key_bytes, named_shard
 from query.shards.snapshot import BUFFER_BYTES_MAX
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.shards import SETTLE_S, Bank, configure, holder_id, kill_amid_moves, stored, wait_placed
-from tests.e2e.teller import connect
 from tests.tiers import sized
 
 ROWS = 2000

@@ -9,10 +9,10 @@ from contextlib import closing
 import pytest
 
 from bench.meshes import scratch
-from tests.acceptance.test_sql_promises import DONE, needs_programs, told, value
+from tests.acceptance.test_sql_guarantees import DONE, needs_programs, told, value
+from tests.e2e.bank_clients import Connection, connect
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, cluster, wait_until
 from tests.e2e.pgbench import open_branches, pgbench, unbalanced
-from tests.e2e.teller import Connection, connect
 
 ADD = "UPDATE counts SET n = n + 1"
 ROWS = 5000

@@ -15,12 +15,12 @@ from bench.meshes import scratch
 from consensus.fsm.deferred_commits import DEFERRED_S
 from query.execution.commit.proposal import COMMIT_S
 from query.locking.insert_locks import STREAM
+from tests.acceptance.test_sql_guarantees import DONE, told
 from tests.acceptance.test_sql_locks import leader_first
-from tests.acceptance.test_sql_promises import DONE, told
+from tests.e2e.bank_clients import UNKNOWN, connect
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, cluster, wait_until
 from tests.e2e.inserter import Inserter
 from tests.e2e.sql_kills import kill_sessions
-from tests.e2e.teller import UNKNOWN, connect
 
 
 @pytest.fixture(scope="module")

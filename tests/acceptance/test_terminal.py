@@ -1,4 +1,4 @@
-"""Done when, line 11, what a person sees: a narrow terminal, a pipe, a poor locale, help, completion."""
+"""The command's output in a narrow terminal, a pipe and an ASCII locale, and its help and completion."""
 
 from __future__ import annotations
 

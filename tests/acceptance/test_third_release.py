@@ -23,7 +23,7 @@ from tests.acceptance.test_second_release import levels
 from tests.e2e import images
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.managed_postgres import COPIES_S, connect, wait_for_copies
-from tests.earlier import THIRD_RELEASE
+from tests.old_versions import THIRD_RELEASE
 from tests.tools import mesh_homes, postgres_mirror, restic, server_homes
 from tests.tools.backup_homes import run
 from tests.tools.server_homes import DATABASE, NOTE, WITH_VOLUMES

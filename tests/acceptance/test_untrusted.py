@@ -137,7 +137,7 @@ def test_one_that_keeps_nothing_and_says_it_does_is_found_and_given_nothing_more
     first = start_eager(mesh)
     guest = add_guest(mesh)
     guest.kill_daemon()
-    strace.start((), guest.home, f"--home={guest.home}", module="tests.e2e.liar")
+    strace.start((), guest.home, f"--home={guest.home}", module="tests.e2e.dishonest_node")
     (tmp_path / "photo").write_bytes(os.urandom(100_000))
     assert first.run("storage", "upload", str(tmp_path / "photo")).status == 0
     wait_until("it is found", lambda: seen_by(first, "guest")["state"] == "draining")

@@ -20,7 +20,7 @@ from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.internet import internet, missing
 from tests.e2e.live import Live, new_token
 from tests.e2e.terminal import in_terminal
-from tests.earlier import BEFORE_AUTOSCALING, NoHistory, unpack
+from tests.old_versions import BEFORE_AUTOSCALING, NoHistory, unpack
 from tests.tiers import missing_data
 
 APP = """

@@ -8,7 +8,7 @@ import pytest
 
 from bench.meshes import scratch
 from daemon.config.home import Home
-from tests.acceptance.test_hanging_up import Call, hang_up, new_token
+from tests.acceptance.test_client_disconnects import Call, hang_up, new_token
 from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.notes_app import ask, deploy
 from tests.e2e.volume_commands import run_volumes

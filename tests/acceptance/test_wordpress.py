@@ -15,8 +15,8 @@ from bench.meshes import scratch
 from cli.backup.passphrase import VARIABLE
 from tests.e2e import containers, debian_images, images
 from tests.e2e import registry as registries
-from tests.e2e.apart import is_apart
 from tests.e2e.cluster import cluster, wait_until
+from tests.e2e.isolation import is_apart
 from tests.tools.restic import require_restic
 
 pytestmark = [pytest.mark.nightly, pytest.mark.deadline(3600)]

@@ -1,6 +1,6 @@
-"""Done when, line 11: whatever is typed wrongly, or stands in the way, is one line that says what to do.
+"""Every usage error or obstacle is reported in one line that says what to do.
 
-Commands and flags are enumerated from the command's own parsers: a new one is held to all of this from its first day.
+Commands and flags are taken from the argument parsers, so a new one is covered automatically.
 """
 
 from __future__ import annotations

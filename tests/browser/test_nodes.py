@@ -9,11 +9,11 @@ from contextlib import contextmanager
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.apart import ADDRESS
 from tests.e2e.browser import check_screen, sign_in, visit
 from tests.e2e.cluster import Daemon, wait_until
-from tests.e2e.cuts import WHEREAMI
 from tests.e2e.groups import put
+from tests.e2e.isolation import ADDRESS
+from tests.e2e.partitions import WHEREAMI
 
 HTML = "<img src=x onerror=alert(1)>"
 

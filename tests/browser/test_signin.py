@@ -10,9 +10,9 @@ import pytest
 from playwright.sync_api import expect
 
 from cli.browser import Redirect
-from tests.e2e.apart import ADDRESS, is_apart
 from tests.e2e.browser import check_screen, new_page, sign_in, sign_in_link
 from tests.e2e.cluster import WAIT_S, wait_until
+from tests.e2e.isolation import ADDRESS, is_apart
 from tests.e2e.signing_client import new_code, origin_of
 
 STORED_KEY = """() => new Promise((resolve) => {

@@ -10,10 +10,10 @@ import pytest
 from playwright.sync_api import Error, expect
 
 from tests.acceptance.test_api_tls import WILDCARD, port_of, share_link
-from tests.e2e.apart import ADDRESS, is_apart
 from tests.e2e.browser import new_page, sign_in, sign_in_link
 from tests.e2e.certificates import Authority
 from tests.e2e.cluster import wait_until
+from tests.e2e.isolation import ADDRESS, is_apart
 
 LIVE = "[data-connection=live]"
 

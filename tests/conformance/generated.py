@@ -16,10 +16,10 @@ from random import Random
 
 from query import types
 from query.retrace.emulation import OF_A_VALUE
-from tests.conformance import shares
+from tests.conformance import query_batches
 from tests.conformance.generated_expressions import LITERALS, NAMES, Expressions, Forms
 from tests.conformance.mirrored import Answer, Asked, Mirror
-from tests.conformance.shares import Share
+from tests.conformance.query_batches import Share
 
 TABLES = ("g1", "g2")
 COLUMNS = {
@@ -370,7 +370,7 @@ def _with_seed(seed: int, count: int, mirror: Mirror) -> Iterator[Asked]:
 
 
 def main() -> int:
-    parser = shares.arguments(__doc__)
+    parser = query_batches.arguments(__doc__)
     parser.add_argument("--seed", type=int, default=1, help="the first; each is asked 5000 queries")
     parser.add_argument("--count", type=int, default=5000)
     told = parser.parse_args()
@@ -380,8 +380,8 @@ def main() -> int:
     def share(seed: int, count: int) -> Share:
         return Share(f"seed {seed}, {count}", "generated", partial(_with_seed, seed, count))
 
-    found = shares.run(starmap(share, enumerate(counts, told.seed)), told, ("tests/conformance/generated.py",))
-    shares.show(found)
+    found = query_batches.run(starmap(share, enumerate(counts, told.seed)), told, ("tests/conformance/generated.py",))
+    query_batches.show(found)
     causes = found["generated"].causes
     refused = sum(count for cause, count in causes.items() if cause.startswith("0A000") and not is_wrong(cause))
     wrong = sum(count for cause, count in causes.items() if is_wrong(cause))

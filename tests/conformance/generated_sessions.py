@@ -33,7 +33,7 @@ from tests.conformance.generated_statements import COUNTED, ELSEWHERE, LOOK, Rel
 from tests.conformance.served_sessions import USER, serving_twins
 from tests.postgres import asked_database
 from tests.unit.query.draining import STRATEGIES, shard_all
-from tests.unit.query.worker_within import hand_over_all
+from tests.unit.query.in_process_worker import hand_over_all
 
 STATEMENTS = 70
 FAILURES_KEPT = {"23": 0.4, "21": 1.0, "22": 0.2, "2B": 0.3}

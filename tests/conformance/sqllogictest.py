@@ -18,9 +18,9 @@ from pathlib import Path
 from query.parse import tree
 from query.parse.statement import parse
 from tests.conformance import counts as counting
-from tests.conformance import shares
+from tests.conformance import query_batches
 from tests.conformance.mirrored import Answer, Asked, Mirror, sorted_by
-from tests.conformance.shares import Share
+from tests.conformance.query_batches import Share
 
 DATA = Path(__file__).parents[3] / "shared/data/sqllogictest"
 
@@ -116,15 +116,15 @@ def files(*names: str) -> list[Path]:
 
 
 def main() -> int:
-    parser = shares.arguments(__doc__)
+    parser = query_batches.arguments(__doc__)
     parser.add_argument("names", nargs="*")
     parser.add_argument("--queries", type=int, help="of each file; without: all")
     parser.add_argument("--write", action="store_true", help="keep the counts (tests/conformance/query_counts.tsv)")
     told = parser.parse_intermixed_args()
     # The first share of every file, then the second: whenever the run is interrupted, no kind of query was left out.
     ordered = sorted((each for path in files(*told.names) for each in shares_of(path, told.queries)), key=itemgetter(0))
-    found = shares.run((share for _, share in ordered), told, ("tests/conformance/sqllogictest.py",))
-    shares.show(found)
+    found = query_batches.run((share for _, share in ordered), told, ("tests/conformance/sqllogictest.py",))
+    query_batches.show(found)
     if told.write:
         counting.write({group: (tally.right, tally.asked) for group, tally in found.items()})
     return int(any(tally.causes for tally in found.values()))

@@ -15,7 +15,7 @@ from query.execution.uncommitted.overlay_tables import OverlayTables
 from query.execution.writing.row_evaluator import RowEvaluator
 from tests.conformance.side_by_side import Client, on_ours, on_theirs
 from tests.postgres import Postgres
-from tests.unit.query.worker_within import hand_over_all
+from tests.unit.query.in_process_worker import hand_over_all
 
 ROWS = 400
 

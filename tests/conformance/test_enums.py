@@ -19,7 +19,7 @@ from tests.conformance import test_session_scripts as scripts
 from tests.conformance.served_sessions import serving_sessions, serving_twins
 from tests.conformance.test_pg_dump import Server, dump_of, execute, run, theirs
 from tests.postgres import Postgres
-from tests.unit.query.worker_within import hand_over_all
+from tests.unit.query.in_process_worker import hand_over_all
 
 __all__ = ["theirs"]
 

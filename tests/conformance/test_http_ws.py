@@ -1,5 +1,5 @@
-"""The HTTP/1.1 and WebSocket cases of shared/data/http-ws at each of the `doors`: whole, byte by byte, and whole on a
-connection that has had an answer before.
+"""The HTTP/1.1 and WebSocket cases of shared/data/http-ws at each of the `http_targets`: whole, byte by byte, and whole
+on a connection that has had an answer before.
 
 Format: SOURCES.md beside the data. A case of level MUST (or of our own policy) that fails is a bug; what is SHOULD or
 MAY is held to as well, for the data allows every answer that the RFC allows.
@@ -25,9 +25,9 @@ from daemon.config.home import Home
 from mesh.http.http1 import ResponseReader
 from mesh.http.limits import HttpLimits
 from mesh.http.messages import PeerGone, ResponseHead, Signal
-from tests.acceptance.test_who_may import ask
-from tests.conformance.doors import BUCKET, Door, transmit
+from tests.acceptance.test_authorization import ask
 from tests.conformance.forwarded import whole_requests
+from tests.conformance.http_targets import BUCKET, Door, transmit
 from tests.e2e.cluster import cluster
 from tests.tiers import missing_data
 

@@ -21,7 +21,7 @@ from query.session.procedural import routine_host
 from tests.conformance.served_sessions import serving_sessions, serving_twins
 from tests.conformance.test_pg_dump import Server, contents, dump_of, run, theirs
 from tests.conformance.test_session_scripts import asked
-from tests.unit.query.worker_within import hand_over_all
+from tests.unit.query.in_process_worker import hand_over_all
 
 __all__ = ["theirs"]
 

@@ -12,7 +12,7 @@ import trio
 import trio.testing
 
 from scheduler.ingress.fast_path import FastPathRequest
-from tests.conformance.doors import warm_up
+from tests.conformance.http_targets import warm_up
 from tests.conformance.smuggling import CASES
 from tests.unit.ingress.replicas import Field, field_of, table_of, target_of
 

@@ -16,8 +16,8 @@ from dataclasses import dataclass
 import trio
 
 from mesh.loop.descriptors import raise_limit
-from tests.e2e import harm
-from tests.e2e.harm import ARRIVED, CLOSED, DROPPED, HELD_BACK, Act, Attacker
+from tests.e2e import attack_kinds
+from tests.e2e.attack_kinds import ARRIVED, CLOSED, DROPPED, HELD_BACK, Act, Attacker
 
 ADDRESSES = tuple(f"127.{1 + number // 100}.{1 + number % 100}.1" for number in range(200))
 APP = "victim"
@@ -64,45 +64,57 @@ def refused(kind: str, door: str, act: Act, code: str, *besides: str) -> Attack:
 
 BOTH = ("http", "ingress")
 ATTACKS = (
-    *(Attack("idle", door, 10_000, harm.idle, ARRIVED, CLOSED) for door in BOTH),
-    Attack("half-open", "mesh", 1000, harm.half_open, CLOSED, CLOSED),
-    *(Attack("slow-loris", door, 400, harm.slow_loris, ARRIVED, "limit.head-time") for door in BOTH),
-    *(Attack("giant-heads", door, 200, harm.giant_head, "limit.head", "limit.head") for door in BOTH),
-    Attack("endless-bodies", "http", 200, harm.endless_body, "limit.body", "limit.body", ("limit.bodies",)),
-    Attack("endless-bodies", "ingress", 200, harm.endless_body, ARRIVED, "limit.body", ("limit.uploads",)),
-    Attack("absent-bodies", "http", 200, harm.absent_body, ARRIVED, "limit.bodies", ("limit.body-time",)),
-    Attack("absent-bodies", "ingress", 200, harm.absent_body, "limit.uploads", "limit.uploads", ("limit.body-time",)),
-    Attack("mute-websockets", "http", 200, harm.mute_listener, "101", DROPPED, ("refused",)),
-    Attack("mute-websockets", "ingress", 200, harm.mute_websocket, "101", DROPPED, ("ingress.busy",)),
-    Attack("guesses", "http", 200, harm.guess, ARRIVED, "limit.auth-failures", ("token",)),
-    *(Attack("deaf", door, 200, harm.deaf, ARRIVED, ARRIVED) for door in BOTH),
-    *(refused("long-lines", door, harm.long_line, "limit.request-line") for door in BOTH),
-    *(refused("many-fields", door, harm.many_fields, "limit.fields") for door in BOTH),
-    *(refused("long-extensions", door, harm.long_extension, "limit.chunk-extension") for door in BOTH),
-    *(refused("long-trailers", door, harm.long_trailer, "limit.trailer") for door in BOTH),
-    refused("huge-sources", "http", harm.huge_source, "limit.bundle"),
-    Attack("trickles", "http", 200, harm.trickle, ARRIVED, "limit.body-time"),
-    *(Attack("crumbs", door, 200, harm.crumbs, HELD_BACK, ARRIVED) for door in BOTH),
-    Attack("pongs", "http", 200, harm.pongs, HELD_BACK, "101", ("refused",)),
-    Attack("giant-messages", "http", 200, harm.giant_message, DROPPED, DROPPED, ("101", "refused"), 200),
+    *(Attack("idle", door, 10_000, attack_kinds.idle, ARRIVED, CLOSED) for door in BOTH),
+    Attack("half-open", "mesh", 1000, attack_kinds.half_open, CLOSED, CLOSED),
+    *(Attack("slow-loris", door, 400, attack_kinds.slow_loris, ARRIVED, "limit.head-time") for door in BOTH),
+    *(Attack("giant-heads", door, 200, attack_kinds.giant_head, "limit.head", "limit.head") for door in BOTH),
+    Attack("endless-bodies", "http", 200, attack_kinds.endless_body, "limit.body", "limit.body", ("limit.bodies",)),
+    Attack("endless-bodies", "ingress", 200, attack_kinds.endless_body, ARRIVED, "limit.body", ("limit.uploads",)),
+    Attack("absent-bodies", "http", 200, attack_kinds.absent_body, ARRIVED, "limit.bodies", ("limit.body-time",)),
+    Attack(
+        "absent-bodies",
+        "ingress",
+        200,
+        attack_kinds.absent_body,
+        "limit.uploads",
+        "limit.uploads",
+        ("limit.body-time",),
+    ),
+    Attack("mute-websockets", "http", 200, attack_kinds.mute_listener, "101", DROPPED, ("refused",)),
+    Attack("mute-websockets", "ingress", 200, attack_kinds.mute_websocket, "101", DROPPED, ("ingress.busy",)),
+    Attack("guesses", "http", 200, attack_kinds.guess, ARRIVED, "limit.auth-failures", ("token",)),
+    *(Attack("deaf", door, 200, attack_kinds.deaf, ARRIVED, ARRIVED) for door in BOTH),
+    *(refused("long-lines", door, attack_kinds.long_line, "limit.request-line") for door in BOTH),
+    *(refused("many-fields", door, attack_kinds.many_fields, "limit.fields") for door in BOTH),
+    *(refused("long-extensions", door, attack_kinds.long_extension, "limit.chunk-extension") for door in BOTH),
+    *(refused("long-trailers", door, attack_kinds.long_trailer, "limit.trailer") for door in BOTH),
+    refused("huge-sources", "http", attack_kinds.huge_source, "limit.bundle"),
+    Attack("trickles", "http", 200, attack_kinds.trickle, ARRIVED, "limit.body-time"),
+    *(Attack("crumbs", door, 200, attack_kinds.crumbs, HELD_BACK, ARRIVED) for door in BOTH),
+    Attack("pongs", "http", 200, attack_kinds.pongs, HELD_BACK, "101", ("refused",)),
+    Attack("giant-messages", "http", 200, attack_kinds.giant_message, DROPPED, DROPPED, ("101", "refused"), 200),
 )
 """What meets the limits of any node; `bench.attacks` measures what it costs others."""
 
 EXCESSES = (
-    *(Attack("crowds", door, 600, harm.idle, CLOSED, CLOSED) for door in BOTH),
-    Attack("silence", "mesh", 400, harm.idle, CLOSED, CLOSED),
-    *(Attack("stayers", door, 200, harm.stays, ARRIVED, CLOSED) for door in BOTH),
-    refused("followers", "http", harm.follower, "limit.streams"),
-    Attack("hangers", "ingress", 200, harm.never_answered, ARRIVED, "ingress.timeout", ("ingress.busy",)),
-    Attack("quiet-websockets", "ingress", 200, harm.quiet_websocket, "101", DROPPED, ("ingress.busy",)),
-    refused("many-files", "http", harm.deploys(11, 1), "limit.archive-entries", "limit.streams"),
-    refused("large-files", "http", harm.deploys(1, 3 << 20, is_noise=True), "limit.archive-bytes", "limit.streams"),
-    refused("bombs", "http", harm.deploys(1, 3 << 19), "limit.archive-ratio", "limit.streams"),
-    refused("endless-invites", "http", harm.endless_invite, "limit.invite"),
-    refused("large-secrets", "http", harm.large_secret, "limit.secret", "limit.proposals"),
-    refused("writes", "http", harm.writes, "limit.proposals", "200"),
-    Attack("many-secrets", "http", 200, harm.another_secret, ARRIVED, "limit.secrets", ("200", "limit.proposals")),
-    Attack("many-tokens", "http", 200, harm.another_token, ARRIVED, "limit.tokens", ("200", "limit.proposals")),
+    *(Attack("crowds", door, 600, attack_kinds.idle, CLOSED, CLOSED) for door in BOTH),
+    Attack("silence", "mesh", 400, attack_kinds.idle, CLOSED, CLOSED),
+    *(Attack("stayers", door, 200, attack_kinds.stays, ARRIVED, CLOSED) for door in BOTH),
+    refused("followers", "http", attack_kinds.follower, "limit.streams"),
+    Attack("hangers", "ingress", 200, attack_kinds.never_answered, ARRIVED, "ingress.timeout", ("ingress.busy",)),
+    Attack("quiet-websockets", "ingress", 200, attack_kinds.quiet_websocket, "101", DROPPED, ("ingress.busy",)),
+    refused("many-files", "http", attack_kinds.deploys(11, 1), "limit.archive-entries", "limit.streams"),
+    refused(
+        "large-files", "http", attack_kinds.deploys(1, 3 << 20, is_noise=True), "limit.archive-bytes", "limit.streams"
+    ),
+    refused("bombs", "http", attack_kinds.deploys(1, 3 << 19), "limit.archive-ratio", "limit.streams"),
+    refused("endless-invites", "http", attack_kinds.endless_invite, "limit.invite"),
+    refused("large-secrets", "http", attack_kinds.large_secret, "limit.secret", "limit.proposals"),
+    refused("writes", "http", attack_kinds.writes, "limit.proposals", "200"),
+    Attack(
+        "many-secrets", "http", 200, attack_kinds.another_secret, ARRIVED, "limit.secrets", ("200", "limit.proposals")
+    ),
+    Attack("many-tokens", "http", 200, attack_kinds.another_token, ARRIVED, "limit.tokens", ("200", "limit.proposals")),
 )
 """What two hundred addresses reach only where limits are set low, or with a token that may do worse anyway."""
 

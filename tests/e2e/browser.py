@@ -8,8 +8,8 @@ from pathlib import Path
 
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
-from tests.e2e.apart import ADDRESS
 from tests.e2e.cluster import WAIT_S, Daemon
+from tests.e2e.isolation import ADDRESS
 from tests.tools.docs import ROOT
 
 AXE = ROOT / "dashboard" / "node_modules" / "axe-core" / "axe.min.js"

@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e import containers
-from tests.e2e.apart import is_apart
 from tests.e2e.cluster import Done, wait_until
 from tests.e2e.containers import CACHE, DOCKER_CAPABILITIES, PODMAN, ROOT
+from tests.e2e.isolation import is_apart
 
 FILE = ROOT / "deploy/compose.yaml"
 SERVICES = ("node1", "node2", "node3")

@@ -23,7 +23,7 @@ from tests.e2e.cluster import Cluster, Daemon, Done, wait_until
 from tests.e2e.strace import Point, Traced
 
 HEALTHY_S = 40.0
-IMPATIENT = "tests.e2e.impatient"
+IMPATIENT = "tests.e2e.frequent_snapshots"
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""A client that does nothing but prepared inserts, each a transaction of its own, and keeps books as `teller` does.
+"""A client that only runs prepared inserts, each in its own transaction, and records them like `bank_clients`.
 
 While nobody reads, such a stream has its node ask for a permit, and all nodes defer their commits.
 """
@@ -9,9 +9,9 @@ from collections import Counter
 
 import psycopg
 
-from tests.e2e.at_work import AtWork
+from tests.e2e.background_worker import AtWork
+from tests.e2e.bank_clients import NOTHING_HAPPENED, UNKNOWN, Connection, connect
 from tests.e2e.cluster import Daemon
-from tests.e2e.teller import NOTHING_HAPPENED, UNKNOWN, Connection, connect
 
 PAUSE_S = 0.005
 

@@ -1,7 +1,7 @@
 """PostgreSQL's own pgbench at a node that may be killed: what its log says of a transaction has to be so.
 
 The script is its TPC-B, but that a row of the history says which transaction of which run has written it. pgbench
-prints no SQLSTATE, so the transaction that a run was cut off in may be there once, or not; `teller` is stricter.
+prints no SQLSTATE, so the transaction that a run was cut off in may be there once, or not; `bank_clients` is stricter.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from typing import LiteralString
 
 from daemon.config.home import Home
 from daemon.sql.sql_access import socket_url
-from tests.e2e.at_work import AtWork
+from tests.e2e.background_worker import AtWork
+from tests.e2e.bank_clients import Connection, connect
 from tests.e2e.cluster import Daemon
-from tests.e2e.teller import Connection, connect
 from tests.postgres import programs
 
 RATE, RUN_S, PAUSE_S = 10, 2, 0.1

@@ -22,11 +22,11 @@ from mesh.security.identity import load_identity
 from query.shards import snapshot
 from query.shards.shard_map import ShardMap
 from query.store.entries import PART
-from tests.e2e.at_work import AtWork
+from tests.e2e.background_worker import AtWork
+from tests.e2e.bank_clients import EACH, NOTHING_HAPPENED, Teller, connect, open_accounts, wrong
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.leftovers import node_id
 from tests.e2e.sql_kills import kill_sessions
-from tests.e2e.teller import EACH, NOTHING_HAPPENED, Teller, connect, open_accounts, wrong
 
 ACCOUNTS = 5000
 """So many that most of the accounts that a transfer reads have left the buffer."""

@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Daemon
-from tests.e2e.teller import connect
 
 
 def psql(url: str, *statements: str) -> str:

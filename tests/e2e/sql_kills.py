@@ -16,10 +16,10 @@ import psycopg
 
 from daemon.cluster.quarantine import kept_damaged
 from daemon.config.home import Home
+from tests.e2e.bank_clients import Teller, connect, open_accounts, wrong
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.opened_home import OpenedHome
 from tests.e2e.pgbench import Pgbench, open_branches, unbalanced
-from tests.e2e.teller import Teller, connect, open_accounts, wrong
 
 TELLERS = 3
 SEED = 67

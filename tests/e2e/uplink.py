@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.apart import can_be_apart
+from tests.e2e.isolation import can_be_apart
 from tests.e2e.namespaces import enter_network
 
 FETCH_S_MAX = 180

@@ -17,8 +17,8 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.fuzz.changes import swollen
 from tests.fuzz.corpus import branches, grow, keep, kept
+from tests.fuzz.mutations import swollen
 from tests.fuzz.targets import TARGETS, Target
 
 SLOW_S = 0.1

@@ -58,10 +58,10 @@ from tests.fuzz import (
     destination_input,
     destinations,
     discovery,
+    dishonest_member,
     env_files,
     hosted,
     instance_urls,
-    liar,
     links,
     messages,
     plpgsql,
@@ -83,7 +83,7 @@ from tests.fuzz import (
     websocket_client,
     wire,
 )
-from tests.fuzz.changes import SWOLLEN_BYTES, changed
+from tests.fuzz.mutations import SWOLLEN_BYTES, changed
 from tests.unit.consensus.memory_disk import MemoryDisk
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -402,16 +402,16 @@ TARGETS = (
     ),
     Target(
         "lies",
-        liar.lies,
-        liar.EXAMPLES,
-        (liar.BETWEEN, *messages.WORDS),
+        dishonest_member.lies,
+        dishonest_member.EXAMPLES,
+        (dishonest_member.BETWEEN, *messages.WORDS),
         {
             "gossip/anti_entropy.py": "",
             "gossip/record.py": "fitted _shortened publish issue",
             "gossip/suspicion_handler.py": "hear may_judge postpone forget",
         },
         0.05,
-        liar.with_other_values,
+        dishonest_member.with_other_values,
         swollen_bytes=8 * 1024,
     ),
     Target(

@@ -5,10 +5,10 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster, wait_until
 from tests.e2e.groups import get, put
 from tests.e2e.sample_app import App, worked
-from tests.e2e.teller import connect
 
 
 def test_a_backup_brings_apps_secrets_rows_and_files_to_a_fresh_node(

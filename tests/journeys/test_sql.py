@@ -7,11 +7,11 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster
 from tests.e2e.sample_app import App, worked
 from tests.e2e.shards import wait_placed
 from tests.e2e.sql import ask
-from tests.e2e.teller import connect
 
 
 def test_rows_written_through_one_node_are_read_through_another(mesh: Cluster) -> None:

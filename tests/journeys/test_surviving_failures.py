@@ -9,12 +9,12 @@ from contextlib import suppress
 import psycopg
 
 from mesh.errors import FreecloudError
-from tests.e2e.at_work import AtWork
+from tests.e2e.background_worker import AtWork
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.groups import get, put
 from tests.e2e.sample_app import App, worked
 from tests.e2e.shards import wait_placed
-from tests.e2e.teller import connect
 
 
 def content(number: int) -> bytes:

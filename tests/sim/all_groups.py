@@ -12,12 +12,12 @@ from collections.abc import Callable
 from consensus.groups.directory import GroupRecord
 from consensus.groups.placement import wished_voters
 from consensus.ledger.ledger_state import LedgerState
-from tests.sim.agreeing import SEGMENTS_MAX
 from tests.sim.checkers.liveness import CoreView, check_alive, unfinished
 from tests.sim.core_choice import bears, is_quorum
 from tests.sim.hosted import Hosted
 from tests.sim.identities import node_id
 from tests.sim.node import Node
+from tests.sim.node_consensus import SEGMENTS_MAX
 from tests.sim.oracle import Oracle
 from tests.sim.recovering import Openings
 from tests.sim.world import World

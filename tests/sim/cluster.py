@@ -30,21 +30,21 @@ from mesh.names import NodeId
 from query.store.entries import PART as SQL_PART
 from storage.index import index_rules
 from storage.index.index_entries import FILES, DeleteObject, PutObject
-from tests.sim.agreeing import FOUNDER
 from tests.sim.all_groups import AllGroups
 from tests.sim.checkers.liveness import CoreView
 from tests.sim.checkers.violation import Violation
 from tests.sim.checkers.witness import ABSENT
 from tests.sim.client import Answer, Clients
 from tests.sim.core_choice import is_quorum
+from tests.sim.group_host import MESH
 from tests.sim.history import Outcome
 from tests.sim.host import Host
 from tests.sim.identities import member, node_id
 from tests.sim.network import CALM
 from tests.sim.node import Node
+from tests.sim.node_consensus import FOUNDER
 from tests.sim.options import Options
 from tests.sim.oracle import Branch, Oracle
-from tests.sim.seated import MESH
 from tests.sim.workloads.apps import APPS
 from tests.sim.workloads.registers import ADDRESS
 from tests.sim.workloads.tokens import PRESENT

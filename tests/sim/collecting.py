@@ -43,7 +43,7 @@ from storage.objects.objects import Objects
 from storage.objects.uploads import LATE_S, UPLOAD_S_MAX
 from storage.objects.versions import Versions
 from storage.replication.rendezvous import ranked
-from tests.kept import KeptLines, code_digest
+from tests.saved_progress import KeptLines, code_digest
 from tests.sim.file_nodes import CHUNK_BYTES, FileNode, GuestNode, Life, Shape, World, made_up
 from tests.unit.storage.fake_files import FakeKeys, FakeLedger
 

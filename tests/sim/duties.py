@@ -15,12 +15,12 @@ from consensus.raft.outputs import Refusal
 from daemon.base.changes import ChangeSignal
 from daemon.cluster.views import group_facts
 from mesh.names import NodeId
-from tests.sim.agreeing import Agreeing
 from tests.sim.client import Answer
 from tests.sim.gossiping import Gossiping
 from tests.sim.history import Outcome
 from tests.sim.host import Host
 from tests.sim.identities import node_id
+from tests.sim.node_consensus import Agreeing
 from tests.sim.waking import Waking
 from tests.sim.world import World
 

@@ -43,7 +43,7 @@ from storage.replication.rendezvous import Holder
 from storage.replication.replicator import ChunkReplicator
 from storage.replication.throttle import Throttle
 from storage.replication.untrusted_store import UntrustedStore
-from tests.e2e.liar import Liar
+from tests.e2e.dishonest_node import Liar
 from tests.unit.storage.fake_files import FakeKeys, FakeLedger
 from tests.unit.storage.memory_folders import MemoryFolders, MemoryIndex
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 
 from gossip.encryption import GossipKey, KeyRing
 from tests.sim.checkers.gossip import check_gossip, disagreements
-from tests.sim.checkers.gossip_said import Said
+from tests.sim.checkers.gossip_signatures import Said
 from tests.sim.checkers.violation import Violation
 from tests.sim.gossiping import Gossiping
 from tests.sim.host import Host

@@ -22,7 +22,7 @@ from gossip.suspicion import suspicion_bounds
 from gossip.swim import Swim
 from mesh.names import NodeId
 from tests.sim.checkers.gossip_order import ALIVE, DEAD, SUSPECT, GossipOrder, SuspicionRule
-from tests.sim.checkers.gossip_said import Said
+from tests.sim.checkers.gossip_signatures import Said
 from tests.sim.checkers.violation import Violation
 from tests.sim.host import Host
 from tests.sim.world import World

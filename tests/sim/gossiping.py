@@ -24,7 +24,7 @@ from gossip.record import NodeRecord
 from gossip.swim import Swim
 from mesh.errors import ExhaustedError, FailedError, ProtocolError, UpgradeNeeded
 from mesh.names import NodeId
-from tests.sim.checkers.gossip_said import Said
+from tests.sim.checkers.gossip_signatures import Said
 from tests.sim.checkers.openings import Openings
 from tests.sim.gossip_witness import GossipWitness
 from tests.sim.host import Host

@@ -20,13 +20,13 @@ from consensus.replica.group_effects import Fenced
 from mesh.machine import ASLEEP
 from mesh.names import NodeId
 from storage.index.index_entries import FILES, MakeBucket
-from tests.sim.agreeing import Agreeing
 from tests.sim.client import Answer, Propose
 from tests.sim.group_config import group_config
 from tests.sim.history import Outcome
 from tests.sim.host import Host
 from tests.sim.hosted import Hosted
 from tests.sim.identities import node_id
+from tests.sim.node_consensus import Agreeing
 from tests.sim.oracle import Oracle
 from tests.sim.rpc import Rpc
 from tests.sim.world import World

@@ -16,18 +16,18 @@ from consensus.ledger.ledger_entries import Entry
 from consensus.replica.group_effects import Mode
 from consensus.replica.pull import STALE_S, PullAnswer
 from mesh.names import NodeId
-from tests.sim.agreeing import Agreeing
 from tests.sim.client import Answer
 from tests.sim.group_config import group_config
+from tests.sim.group_host import MESH, Seated
 from tests.sim.history import Outcome
 from tests.sim.host import Host
 from tests.sim.identities import node_id
+from tests.sim.node_consensus import Agreeing
 from tests.sim.observed import ObservedGroupState
 from tests.sim.oracle import Oracle
 from tests.sim.proposing import Proposing
 from tests.sim.reading import NO_QUORUM, Reading
 from tests.sim.rpc import Rpc
-from tests.sim.seated import MESH, Seated
 from tests.sim.stored_parts import StoredIndex
 from tests.sim.world import World
 

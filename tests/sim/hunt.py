@@ -1,8 +1,8 @@
 """Hunt planted bugs: `python -m tests.sim.hunt [NAME …]` looks for the first seed that catches each.
 
 The budget is 200 seeds a bug, and the median should be 20 at most. A seed counts only if the very same run is green
-without the bug. With `--keep` what was found is written to `mutants/kept.py`, at the smallest size that still catches
-the bug; the suite replays it.
+without the bug. With `--keep` what was found is written to `mutants/catching_seeds.py`, at the smallest size that still
+catches the bug; the suite replays it.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from pathlib import Path
 
 from tests.sim.gossip_run import GossipReport
 from tests.sim.mutants import consensus, gossip, scheduler, storage
+from tests.sim.mutants.catching_seeds import KEPT
 from tests.sim.mutants.gossip import GossipMutant
-from tests.sim.mutants.kept import KEPT
 from tests.sim.mutants.mutant import SIZES, Kept, Mutant
 from tests.sim.simulation import Report
 
@@ -26,7 +26,7 @@ BUDGET = 200
 CAUGHT_MIN = 20
 """So many of section 4 of the faults page have code to break by now, and each must be caught."""
 
-KEPT_FILE = Path(__file__).parent / "mutants" / "kept.py"
+KEPT_FILE = Path(__file__).parent / "mutants" / "catching_seeds.py"
 HEAD = '''"""The seed that caught each planted bug; written by `python -m tests.sim.hunt --keep`."""
 
 from __future__ import annotations
@@ -83,7 +83,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.sim.hunt", description=__doc__)
     parser.add_argument("names", nargs="*", help="of mutants, or parts of their names; all without")
     parser.add_argument("--budget", type=int, default=BUDGET)
-    parser.add_argument("--keep", action="store_true", help="write the seeds that were found to mutants/kept.py")
+    parser.add_argument(
+        "--keep", action="store_true", help="write the seeds that were found to mutants/catching_seeds.py"
+    )
     arguments = parser.parse_args()
     kept, needed = dict(KEPT), list[int]()
     workers = os.cpu_count() or 1

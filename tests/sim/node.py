@@ -18,23 +18,23 @@ from daemon.base.changes import ChangeSignal
 from gossip.record import ReplicaReport
 from mesh.errors import FencedError
 from mesh.names import NodeId
-from tests.sim.agreeing import Agreeing
+from tests.sim.chunk_holding import Keeping
 from tests.sim.client import Answer
+from tests.sim.clones import judge
 from tests.sim.duties import LeaderDuties
 from tests.sim.gossiping import Gossiping, address_of
 from tests.sim.grouping import Grouping, InSlot
 from tests.sim.history import Outcome
 from tests.sim.host import Host
 from tests.sim.identities import node_id
-from tests.sim.in_step import InStep
-from tests.sim.keeping import Keeping
+from tests.sim.ledger_sync import InStep
+from tests.sim.node_consensus import Agreeing
 from tests.sim.oracle import Oracle
 from tests.sim.own_record import OwnRecord
 from tests.sim.proposing import Proposing
 from tests.sim.reading import Reading
 from tests.sim.rpc import Call, Reply, Rpc
 from tests.sim.scheduling import Scheduling
-from tests.sim.twins import judge
 from tests.sim.world import World
 
 REGISTER_S = 5.0

@@ -11,11 +11,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from math import inf
 
+from tests.sim.checkers.chunk_copies import Pieces
 from tests.sim.checkers.committed import CommittedLog
-from tests.sim.checkers.gossip_said import Said
+from tests.sim.checkers.gossip_signatures import Said
 from tests.sim.checkers.instances import Instances
 from tests.sim.checkers.one_leader import OneLeader
-from tests.sim.checkers.pieces import Pieces
 from tests.sim.checkers.recovered import HeldLog, check_recovered, common_prefix
 from tests.sim.checkers.replica_state import ReplicaState
 from tests.sim.checkers.violation import Violation

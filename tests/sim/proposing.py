@@ -29,11 +29,11 @@ from consensus.replica.group_effects import Mode
 from mesh.errors import ExhaustedError
 from mesh.names import NodeId
 from tests.sim import client
+from tests.sim.group_host import Seated
 from tests.sim.history import Outcome
 from tests.sim.host import Host
 from tests.sim.identities import node_id
 from tests.sim.rpc import Rpc
-from tests.sim.seated import Seated
 from tests.sim.steps import Step
 from tests.sim.world import World
 

@@ -8,10 +8,10 @@ from consensus.replica.epochs import LEDGER_GROUP
 from consensus.replica.group_effects import Mode
 from mesh.names import NodeId
 from tests.sim.client import Answer
+from tests.sim.group_host import Seated
 from tests.sim.history import Outcome
 from tests.sim.host import Host
 from tests.sim.rpc import Rpc
-from tests.sim.seated import Seated
 from tests.sim.world import World
 
 READ_S = 1.0

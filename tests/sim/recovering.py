@@ -12,9 +12,9 @@ from typing import Any
 
 from consensus.groups.recovery import GroupRecovery, Remains, is_lost
 from consensus.replica.epochs import epoch_number
+from tests.sim.group_host import Seated
 from tests.sim.hosted import Hosted
 from tests.sim.node import Node
-from tests.sim.seated import Seated
 from tests.sim.world import World
 
 

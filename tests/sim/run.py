@@ -16,8 +16,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.sim.kept import KeptReports
 from tests.sim.options import FAULTS, draw
+from tests.sim.seed_progress import KeptReports
 from tests.sim.simulation import Report, simulate
 from tests.sim.steps import Step
 

@@ -26,7 +26,6 @@ from scheduler.planning.cluster_view import look
 from scheduler.planning.dry_run import Forecast, forecast_deploy
 from scheduler.planning.planner import TermPlanner
 from scheduler.runtimes.messages import ReplicaPlan
-from tests.sim.agreeing import Agreeing
 from tests.sim.checkers.instances import Instances
 from tests.sim.checkers.patience import check_patience
 from tests.sim.client import Answer
@@ -34,6 +33,7 @@ from tests.sim.gossiping import Gossiping
 from tests.sim.history import Outcome
 from tests.sim.host import Host
 from tests.sim.identities import node_id
+from tests.sim.node_consensus import Agreeing
 from tests.sim.one_offs import OneOffs
 from tests.sim.replica import Replica
 from tests.sim.shims import Run

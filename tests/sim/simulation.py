@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from importlib import import_module
 
 from consensus.ledger.ledger_state import LedgerState
-from tests.sim.ambush import Ambush
 from tests.sim.calm_apps import CalmApps
 from tests.sim.checkers.gossip import disagreements
 from tests.sim.checkers.liveness import check_alive, unfinished
@@ -20,6 +19,7 @@ from tests.sim.faults.director import Director
 from tests.sim.history import Operation, Outcome
 from tests.sim.network import CALM
 from tests.sim.options import Options
+from tests.sim.timed_leader_loss import Ambush
 from tests.sim.workloads.workload import Workload
 
 BOOTSTRAP_S_MAX = 60.0

@@ -7,8 +7,8 @@ import warnings
 import pytest
 
 from tests.sim.hunt import CAUGHT_MIN, all_mutants
+from tests.sim.mutants.catching_seeds import KEPT
 from tests.sim.mutants.gossip import GossipMutant
-from tests.sim.mutants.kept import KEPT
 from tests.sim.mutants.mutant import Mutant
 from tests.sim.options import draw
 from tests.sim.simulation import simulate

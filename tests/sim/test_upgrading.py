@@ -13,8 +13,8 @@ from consensus.ledger import apply_credentials
 from consensus.log import segments
 from consensus.raft.messages import RAFT, Envelope
 from storage.objects import service as files
-from tests.earlier import NoHistory
-from tests.sim.two_programs import TODAY, Program, before_files
+from tests.old_versions import NoHistory
+from tests.sim.mixed_versions import TODAY, Program, before_files
 from tests.sim.upgrading import upgrade
 from tests.tiers import missing_data
 

@@ -1,6 +1,6 @@
 """A rolling upgrade under faults: `python -m tests.sim.upgrading --seeds N`; `--seed N` replays one with its trace.
 
-The program from before files founds a mesh (`two_programs`). While clients work and faults strike, one host after the
+The program from before files founds a mesh (`mixed_versions`). While clients work and faults strike, one host after the
 other gets today's, on the disk that the old one left. Every checker of an ordinary seed is on, and sees both programs:
 equal entries, results and digests at each index, linearizable registers, nothing acknowledged lost. Beyond that: in a
 lull old and new have to get on together; files are refused for as long as an old node is a member, and taken
@@ -34,11 +34,11 @@ from tests.sim.checkers.violation import Violation
 from tests.sim.client import Answer
 from tests.sim.faults.director import Director
 from tests.sim.history import Outcome
+from tests.sim.mixed_versions import TODAY, MixedCluster, before_files
 from tests.sim.network import CALM
 from tests.sim.node import Node
 from tests.sim.options import Options, draw
 from tests.sim.simulation import BOOTSTRAP_S_MAX, LIVENESS_S_MAX, Report, Simulation
-from tests.sim.two_programs import TODAY, MixedCluster, before_files
 from tests.sim.workloads.objects import Objects, bucket_of, for_files
 
 FORGETTING = ("clone", "lost_disk", "lying_fsync", "majority_lost", "old_state", "rot")

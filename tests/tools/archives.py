@@ -17,7 +17,7 @@ from cli.backup.archive import Reader
 from tests.e2e.cluster import Daemon
 from tests.e2e.pebble import wait_for_certificate
 from tests.e2e.sql import ask
-from tests.earlier import ROOT, unpack
+from tests.old_versions import ROOT, unpack
 from tests.tools import backup_homes, homes
 from tests.tools.backup_homes import PASSPHRASE, run
 from tests.tools.deploy_homes import PENDING_LEVEL, use_pending_secrets

@@ -33,15 +33,15 @@ from daemon.monitoring.export.sinks.base import Target
 from daemon.monitoring.metrics.history import read_rows
 from mesh.names import node_id_of
 from mesh.security import identity
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Daemon, Done, wait_until
-from tests.e2e.cuts import WHEREAMI
 from tests.e2e.engine import engine_in
+from tests.e2e.partitions import WHEREAMI
 from tests.e2e.pebble import pebble, wait_for_certificate
 from tests.e2e.shards import wait_placed
 from tests.e2e.signing_client import SigningClient, new_code
 from tests.e2e.sql import ask
-from tests.e2e.teller import connect
-from tests.earlier import ROOT, unpack
+from tests.old_versions import ROOT, unpack
 from tests.providers.double import cloud
 from tests.providers.render import RenderDouble
 from tests.providers.vercel import VercelDouble

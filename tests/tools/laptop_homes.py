@@ -22,7 +22,7 @@ from tests.e2e.hosted import variables_in
 from tests.e2e.s3_double import S3Double
 from tests.e2e.shards import wait_placed
 from tests.e2e.sql import ask
-from tests.earlier import ROOT, unpack
+from tests.old_versions import ROOT, unpack
 from tests.tools import homes
 from tests.tools.mesh_homes import CLOSE_TABLES
 

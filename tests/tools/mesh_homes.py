@@ -18,7 +18,7 @@ from pathlib import Path
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.groups import get
 from tests.e2e.sql import ask
-from tests.earlier import RELEASED, ROOT, SECOND_RELEASE, unpack
+from tests.old_versions import RELEASED, ROOT, SECOND_RELEASE, unpack
 from tests.tools import homes
 from tests.tools.backup_homes import run
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.images import Entry, make_image, save_archive
 from tests.e2e.managed_postgres import connect, wait_for_copies
-from tests.earlier import ROOT, unpack
+from tests.old_versions import ROOT, unpack
 from tests.tools import archives, homes, mesh_homes, postgres_mirror, restic
 from tests.tools.backup_homes import PASSPHRASE, run
 from tests.tools.volume_homes import without_scratch

@@ -5,8 +5,8 @@ from __future__ import annotations
 import psycopg
 import pytest
 
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Daemon
-from tests.e2e.teller import connect
 
 SQL_OBJECTS_LEVEL = 20
 DEFAULT_PRIVILEGES_LEVEL = 28

@@ -17,9 +17,9 @@ from daemon.api.access.app_tokens import CHECKED_BY_HANDLER
 from daemon.api.app import OPERATIONS
 from daemon.backup.restoring import STEPS
 from daemon.web.answers import LINES
+from tests.acceptance import test_authorization as authorization
+from tests.acceptance import test_client_disconnects as disconnects
 from tests.acceptance import test_documents as documents
-from tests.acceptance import test_hanging_up as disconnects
-from tests.acceptance import test_who_may as authorization
 from tests.acceptance.test_old_homes import RELEASED_LEVELS
 from tests.tools import archives
 from tests.tools.homes import HOMES, level_of

@@ -27,7 +27,7 @@ from daemon.client_websocket import WebSocket, open_websocket
 from mesh.errors import FreecloudError
 from scheduler.runtimes.procfs import processes_with_arguments
 from tests.e2e.cluster import COMMAND, WAIT_S, Cluster, Daemon, cluster, wait_until
-from tests.earlier import RELEASED, NoHistory, unpack
+from tests.old_versions import RELEASED, NoHistory, unpack
 from tests.tiers import missing_data
 
 MANIFEST = "name: web\ncommand: python3 -m http.server $PORT --bind 127.0.0.1\nresources: {memory: 64Mi}\n"

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import psycopg
 import pytest
 
-from tests.e2e.teller import connect
+from tests.e2e.bank_clients import connect
 
 ROWS = 6000
 """The worker process copies and counts so many."""

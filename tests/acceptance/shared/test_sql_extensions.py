@@ -7,10 +7,10 @@ from contextlib import closing
 
 import pytest
 
-from tests.acceptance.test_sql_promises import value
+from tests.acceptance.test_sql_guarantees import value
 from tests.conformance.test_extensions import SCHEMA
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster, Daemon
-from tests.e2e.teller import connect
 
 pytestmark = pytest.mark.nightly
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.acceptance.test_sql_promises import told, value
-from tests.e2e.teller import connect
+from tests.acceptance.test_sql_guarantees import told, value
+from tests.e2e.bank_clients import connect
 
 ROWS = 2000
 

@@ -22,9 +22,9 @@ from daemon.sql.sql_access import OWNER
 from query.errors import SqlError
 from query.prepared import Row
 from query.types import Value
+from tests.e2e.bank_clients import Connection, connect
 from tests.e2e.cluster import Cluster, Daemon
 from tests.e2e.sql import clear_databases
-from tests.e2e.teller import Connection, connect
 from tests.tools.append_histories import Appender, Outcome, anomalies
 from tests.unit.query.appending import CLIENTS, LEVELS, PREPARED, TABLES, Ask, Client
 from tests.unit.query.conversing import Conversation, Server, held

@@ -6,9 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.acceptance.test_sql_promises import DONE, told, value
+from tests.acceptance.test_sql_guarantees import DONE, told, value
+from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster
-from tests.e2e.teller import connect
 
 SCHEMA = """
 CREATE TABLE totals (id int PRIMARY KEY, inserts int, updates int) {sharded};

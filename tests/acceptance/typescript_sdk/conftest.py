@@ -6,9 +6,9 @@ import pytest
 
 from bench.meshes import scratch
 from tests.e2e import typescript_sdk
-from tests.e2e.apart import is_apart
 from tests.e2e.cluster import cluster
 from tests.e2e.git_server import git_server
+from tests.e2e.isolation import is_apart
 
 
 @pytest.fixture(scope="package")

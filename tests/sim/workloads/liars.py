@@ -1,7 +1,7 @@
 """A member that says what is not so: a broken build, or a machine that somebody else has taken over.
 
 It speaks with its own key in datagrams, asks, and answers. Nobody may believe of a third what the third never signed
-(`checkers/gossip_said.py`), no answer may be longer than a control message, and no call may go on for ever.
+(`checkers/gossip_signatures.py`), no answer may be longer than a control message, and no call may go on for ever.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Pieces of files that are stored while nodes drain, are away and have another disk, and the table follows them.
 
-`checkers/pieces.py` looks at each copy that is thrown away; in the end everything that was called kept is still there.
+`checkers/chunk_copies.py` checks each deleted copy. At the end, every acknowledged chunk must still exist.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ from daemon.config.home import Home
 from daemon.config.limits import NodeLimits
 from gossip.members import MemberState
 from tests.unit.consensus.test_ledger_state import member
-from tests.unit.mesh.test_lines import until
+from tests.unit.mesh.test_bulk_connections import until
 from tests.unit.scheduler.test_service import LocalLedger
 
 

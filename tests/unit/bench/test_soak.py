@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from bench.claims import CLAIMS
+from bench.registry import CLAIMS
 from bench.soak import Part, checkout_digest, parts, resume, run_all
 
 

@@ -9,7 +9,7 @@ from daemon.config.api_settings import NAMES_MAX, ApiSettings, remember_api_sett
 from daemon.config.api_urls import api_origin, machine_addresses
 from daemon.config.config import load_config
 from mesh.errors import UsageError
-from tests.e2e.apart import ADDRESS, is_apart
+from tests.e2e.isolation import ADDRESS, is_apart
 
 
 def start(home: Path, **flags: str) -> ApiSettings:

@@ -23,7 +23,7 @@ from mesh.http.client_hello import ClientHello
 from mesh.security.identity import create_identity
 from mesh.security.self_signed import create_certificate
 from tests.e2e.certificates import PEM, Authority
-from tests.unit.daemon.test_loaded import AT_START, loaded_by
+from tests.unit.daemon.test_loaded_modules import AT_START, loaded_by
 
 NAME = "cloud.example.com"
 BROWSER = ClientHello(has_alpn=True)

@@ -44,7 +44,7 @@ from tests.unit.consensus.test_ledger import mesh_of, soon
 pytestmark = pytest.mark.slow
 
 KEY = bytes(range(32))
-FEW_WORDS = (sys.executable, "-m", "tests.unit.query.few_words")
+FEW_WORDS = (sys.executable, "-m", "tests.unit.query.stub_sql_process")
 
 
 @dataclass

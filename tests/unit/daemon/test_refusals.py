@@ -16,7 +16,7 @@ from mesh.link.frame_rate import AT_ONCE_MAX
 from mesh.link.framing import HEADER_BYTES, FrameKind, encode_frame
 from mesh.link.priorities import Priority
 from mesh.transports.tcp import dial_tcp
-from tests.unit.mesh.test_lines import linked, until
+from tests.unit.mesh.test_bulk_connections import linked, until
 
 
 @pytest.mark.autojump

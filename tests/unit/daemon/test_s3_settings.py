@@ -20,7 +20,7 @@ from daemon.files.s3.keys import KEY_ID, new_key
 from daemon.files.s3.variables import bucket_variables
 from mesh.errors import FailedError, UsageError
 from scheduler.manifest.manifest import BUCKET_VARIABLES
-from tests.unit.daemon.test_loaded import AT_START, loaded_by
+from tests.unit.daemon.test_loaded_modules import AT_START, loaded_by
 
 
 def start(folder: Path, **flags: str) -> Listeners:

@@ -24,7 +24,7 @@ from gossip.service import EXCHANGES_MAX, Gossip, GossipConfig
 from gossip.watchers import Watchers
 from tests.unit.gossip.network import a_record
 from tests.unit.mesh.nodes import Node, make_nodes, running
-from tests.unit.mesh.test_lines import until as poll
+from tests.unit.mesh.test_bulk_connections import until as poll
 
 QUICK = replace(
     LAN,

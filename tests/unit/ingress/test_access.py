@@ -21,9 +21,9 @@ from scheduler.ingress.routes import AppMatch, AppRoute, RouteTable, Scaling
 from tests.e2e.pebble import write_certificate
 from tests.unit.http.client import ClientConnection
 from tests.unit.ingress.replicas import Ports, target_of
+from tests.unit.ingress.test_fast_path import taken  # noqa: F401 - a fixture
 from tests.unit.ingress.test_gateway import ADMIN, SHOP, ask, describe, routes, start, visit
 from tests.unit.ingress.test_holding import HANDSHAKE
-from tests.unit.ingress.test_shortcut import taken  # noqa: F401 - a fixture
 
 WIKI = target_of("wiki-1", app="wiki")
 OUTSIDE, INSIDE = "203.0.113.5", "192.168.1.2"

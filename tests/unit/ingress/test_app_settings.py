@@ -19,11 +19,11 @@ from scheduler.ingress.sticky import token_of
 from scheduler.manifest.manifest import Http
 from tests.unit.http.client import ClientConnection
 from tests.unit.ingress.replicas import field_of, read_request, table_of, target_of
+from tests.unit.ingress.test_fast_path import taken  # noqa: F401 - a fixture
 from tests.unit.ingress.test_gateway import OWN, SHOP, ask, hosted_of, routes, visit
 from tests.unit.ingress.test_hedging import Held, settled
 from tests.unit.ingress.test_holding import HANDSHAKE
 from tests.unit.ingress.test_ingress import naming, tell
-from tests.unit.ingress.test_shortcut import taken  # noqa: F401 - a fixture
 
 ONE, TWO = target_of("web-1"), target_of("web-2")
 STICKY = Http(sticky=True)

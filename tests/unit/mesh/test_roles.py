@@ -51,7 +51,7 @@ ENOUGH = {
 
 
 METHODS = methods()
-"""That these are what real nodes answer is seen in `acceptance/test_who_may_call.py`."""
+"""That these are what real nodes answer is seen in `acceptance/test_rpc_authorization.py`."""
 
 
 def test_every_method_has_a_role_and_none_is_for_anyone() -> None:

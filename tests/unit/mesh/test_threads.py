@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from mesh.loop.threads import Threads
-from tests.unit.mesh.test_arrivals import Turns
+from tests.unit.mesh.test_poller import Turns
 
 
 async def test_a_thread_costs_the_loop_one_turn() -> None:

@@ -18,7 +18,7 @@ from mesh.webrtc.flow import ACK, DATA, END, PAYLOAD_BYTES_MAX, Flow
 from mesh.webrtc.probe import Prober, mapped_port
 from mesh.webrtc.sdp import CANDIDATES_MAX, sanitize
 from mesh.webrtc.service import CODEC, CONNECT, SDP_BYTES_MAX, WEBRTC_LEVEL, Description, Network, Stun, WebRtc
-from tests.unit.daemon.test_loaded import AT_START, loaded_by
+from tests.unit.daemon.test_loaded_modules import AT_START, loaded_by
 from tests.unit.mesh.nodes import Node, make_nodes, running, soon, wait_linked
 
 HEAD = "v=0\r\nm=application 9 UDP/DTLS/SCTP webrtc-datachannel\r\n"

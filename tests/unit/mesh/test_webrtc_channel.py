@@ -19,7 +19,7 @@ from mesh.webrtc import process
 from mesh.webrtc.flow import WINDOW_BYTES_MAX
 from mesh.webrtc.process import Channel, ChildProcess
 from mesh.webrtc.sdp import sanitize
-from tests.e2e.apart import is_apart
+from tests.e2e.isolation import is_apart
 from tests.unit.mesh.stream_suite import check_stream
 
 pytestmark = pytest.mark.slow

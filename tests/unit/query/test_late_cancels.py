@@ -12,7 +12,7 @@ from query.session.session import SqlSession
 from query.store.entries import SQL, Commit
 from query.store.standalone import StandaloneStore
 from tests.unit.query.clients import refusal, say, sessions_at
-from tests.unit.query.worker_within import hand_over_all
+from tests.unit.query.in_process_worker import hand_over_all
 
 
 @pytest.fixture(autouse=True)

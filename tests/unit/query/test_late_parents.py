@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.unit.query.clients import refusal, say
+from tests.unit.query.in_process_worker import hand_over_all
 from tests.unit.query.test_locks_of_rules import ANYWHERE, DEFERRED, DELETE, INSERT, clients
 from tests.unit.query.test_mesh_locks import ADD, READ, do, waiting
-from tests.unit.query.worker_within import hand_over_all
 
 SWAP = "UPDATE t SET id = 9 WHERE id = 1", "UPDATE t SET id = 1 WHERE id = 2"
 

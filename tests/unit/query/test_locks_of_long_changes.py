@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.unit.query.clients import refusal, say
-from tests.unit.query.test_handing_over import answer
+from tests.unit.query.in_process_worker import hand_over_all
 from tests.unit.query.test_locks_of_rules import ANYWHERE, DEFERRED, DELETE, clients
 from tests.unit.query.test_mesh_locks import ADD, READ, do, three, waiting
-from tests.unit.query.worker_within import hand_over_all
+from tests.unit.query.test_offloaded_transactions import answer
 
 MORE = "INSERT INTO t SELECT generate_series(4, 1200)"
 

@@ -17,7 +17,7 @@ from query.types import TIMESTAMP
 from query.values.codecs import codec_of
 from query.worker.client import Statement
 from tests.unit.query import clients
-from tests.unit.query.worker_within import hand_over_all
+from tests.unit.query.in_process_worker import hand_over_all
 
 Texts = list[tuple[str | None, ...]]
 

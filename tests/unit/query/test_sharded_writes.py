@@ -20,7 +20,7 @@ from query.shards.writing import full_buffer
 from query.store.standalone import StandaloneStore
 from tests.tiers import sized
 from tests.unit.query.clients import ask, refusal, say
-from tests.unit.query.worker_within import hand_over_all
+from tests.unit.query.in_process_worker import hand_over_all
 
 SHARDED = "WITH (shard_key = id)"
 LAYOUTS = {"both": (SHARDED, SHARDED), "parent": (SHARDED, ""), "child": ("", SHARDED)}

@@ -15,8 +15,8 @@ from query.session.sessions import Sessions
 from query.spill.files import MIB, SpillLimits
 from query.store.standalone import StandaloneStore
 from tests.unit.query.clients import refusal, say
+from tests.unit.query.in_process_worker import hand_over_all
 from tests.unit.query.test_spill import unnamed
-from tests.unit.query.worker_within import hand_over_all
 
 ROWS = 3000
 TABLE = "CREATE TABLE t (id int PRIMARY KEY, note text)"

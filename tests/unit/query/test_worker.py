@@ -28,7 +28,7 @@ from tests.unit.query.test_conversations import SCRIPTS
 pytestmark = pytest.mark.slow
 
 AS_IT_IS = (sys.executable, "-m", "query.process")
-ALWAYS_AWAY = (sys.executable, "-m", "tests.unit.query.always_away")
+ALWAYS_AWAY = (sys.executable, "-m", "tests.unit.query.offloading_process")
 
 CHANGE = b"UPDATE t SET n = n + 1"
 

@@ -13,9 +13,9 @@ from query.session.session import SqlSession
 from query.worker.messages import Message, WorkerChannel
 from query.worker.server import WorkerServer
 from tests.unit.query.clients import say, sessions_at
-from tests.unit.query.test_handing_over import answer
+from tests.unit.query.in_process_worker import hand_over_all
 from tests.unit.query.test_mesh_locks import do
-from tests.unit.query.worker_within import hand_over_all
+from tests.unit.query.test_offloaded_transactions import answer
 
 SUM = "SELECT sum(n) FROM t"
 ADDED = {

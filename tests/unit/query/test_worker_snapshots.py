@@ -9,9 +9,9 @@ import pytest
 
 from query.session.session import SqlSession
 from tests.unit.query.clients import refusal, say, sessions_at
-from tests.unit.query.test_handing_over import answer
+from tests.unit.query.in_process_worker import hand_over_all
 from tests.unit.query.test_mesh_locks import do
-from tests.unit.query.worker_within import hand_over_all
+from tests.unit.query.test_offloaded_transactions import answer
 
 TABLES = (
     "CREATE TABLE p (id int PRIMARY KEY, n int)",

@@ -22,7 +22,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.apart import ADDRESS, is_apart
+from tests.e2e.isolation import ADDRESS, is_apart
 from tests.e2e.namespaces import Namespace
 
 DEVICE = "to-remote"

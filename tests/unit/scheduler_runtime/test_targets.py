@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import apart
+from tests.e2e import isolation
 from tests.e2e.hostile_app.src import tries
 from tests.unit.scheduler_runtime.targets import remote_machine, targets
 
@@ -42,7 +42,7 @@ def test_no_attempt_names_an_address_or_a_path_of_the_machine() -> None:
 def test_outside_its_own_namespace_a_test_skips_before_it_runs_any_command(
     create: Callable[[], AbstractContextManager[object]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(apart, "_created", set())
+    monkeypatch.setattr(isolation, "_created", set())
     monkeypatch.setattr(subprocess, "Popen", lambda command, **_: pytest.fail(f"ran {command}"))
     with pytest.raises(pytest.skip.Exception, match="needs a network namespace of its own"), create():
         pytest.fail("the targets were created")

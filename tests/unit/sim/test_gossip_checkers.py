@@ -11,7 +11,7 @@ from gossip.encryption import DatagramCipher, GossipKey, KeyRing
 from gossip.messages import CLAIM_DOMAIN, Claim, ClaimBody, Standing, signed_bytes
 from mesh.errors import ProtocolError
 from tests.sim.checkers.gossip_order import ALIVE, DEAD, SUSPECT, GossipOrder
-from tests.sim.checkers.gossip_said import Said
+from tests.sim.checkers.gossip_signatures import Said
 from tests.sim.checkers.openings import Forged, Openings
 from tests.sim.checkers.violation import Violation
 from tests.sim.identities import node_id

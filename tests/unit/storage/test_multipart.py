@@ -29,7 +29,7 @@ from storage.objects.objects import Objects
 from storage.objects.versions import Versions
 from tests.unit.storage.fake_files import fake_files
 from tests.unit.storage.s3_server import MemoryCopies
-from tests.unit.storage.test_census import kept_by
+from tests.unit.storage.test_audit import kept_by
 
 WHOLE, OTHER = (random.Random(seed).randbytes(CHUNK_BYTES) for seed in (1, 2))
 

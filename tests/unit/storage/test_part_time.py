@@ -48,7 +48,7 @@ from tests.unit.storage.fake_files import FakeLedger, fake_files
 from tests.unit.storage.keepers import Keeper, Mesh, keepers
 from tests.unit.storage.test_index_model import put
 from tests.unit.storage.test_indexes import allow_groups, filers
-from tests.unit.storage.test_places import NAME, table
+from tests.unit.storage.test_placement import NAME, table
 
 # --- the layout ---------------------------------------------------------------------------------------------------
 

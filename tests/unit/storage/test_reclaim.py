@@ -10,7 +10,7 @@ from mesh.job import Jobs
 from storage.chunks.compaction import Compaction
 from storage.chunks.lazy_store import LazyChunkStore
 from storage.maintenance.reclaim import SHORT_BYTES, Reclaim
-from tests.unit.storage.test_upkeep import NAME, SEALED, Needed, upkeep_of
+from tests.unit.storage.test_garbage_collection import NAME, SEALED, Needed, upkeep_of
 
 pytestmark = pytest.mark.autojump
 

@@ -33,7 +33,7 @@ from tests.unit.storage.fake_files import fake_files
 from tests.unit.storage.keepers import keepers
 from tests.unit.storage.test_index_model import put
 from tests.unit.storage.test_indexes import SLOT, Filer, allow_groups, filers
-from tests.unit.storage.test_places import NAME, table
+from tests.unit.storage.test_placement import NAME, table
 
 CIPHER = ChunkCipher(b"k" * 32)
 

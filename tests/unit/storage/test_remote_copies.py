@@ -19,7 +19,7 @@ from storage.maintenance.remote_copies import OnPage, RemoteCopies
 from storage.maintenance.remote_plan import BAD_READS_MAX, CHECKS, UNLISTED_READS
 from storage.replication.outside import OUTSIDE_AFTER_S, nodes_then_outside
 from tests.unit.mesh.nodes import soon
-from tests.unit.storage.test_census import kept_by
+from tests.unit.storage.test_audit import kept_by
 
 HOUR, DAY = 3600, 24 * 3600
 CHUNKS = {name_of(content): content for content in (random.Random(number).randbytes(100) for number in range(10))}

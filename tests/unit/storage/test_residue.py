@@ -20,7 +20,7 @@ from storage.objects.objects import Objects
 from storage.objects.versions import Versions
 from tests.unit.storage.fake_files import fake_files
 from tests.unit.storage.test_files import PLAIN, contents, stream
-from tests.unit.storage.test_upkeep import upkeep_of
+from tests.unit.storage.test_garbage_collection import upkeep_of
 
 
 class OnlyHolder:

@@ -14,7 +14,7 @@ from daemon.config.home import Home
 from daemon.config.listeners import open_listeners
 from mesh.errors import UsageError
 from tests.e2e.pebble import write_certificate
-from tests.unit.daemon.test_loaded import AT_START, loaded_by
+from tests.unit.daemon.test_loaded_modules import AT_START, loaded_by
 
 DIRECTORY = "https://ca.test/directory"
 

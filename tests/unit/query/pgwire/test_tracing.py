@@ -33,7 +33,7 @@ from query.session.session import SqlSession
 from tests.fuzz import traces
 from tests.unit.query.clients import sessions_at
 from tests.unit.query.pgwire.served import PORT, serving
-from tests.unit.query.pgwire.test_shortcut import Answering
+from tests.unit.query.pgwire.test_fast_path import Answering
 from tests.unit.test_trace_context import CONTEXT, SAMPLED, UNSAMPLED
 
 COMMENT = f"/*traceparent='{SAMPLED}'*/"

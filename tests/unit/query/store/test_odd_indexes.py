@@ -9,8 +9,8 @@ import pytest
 from query.session.sessions import Sessions
 from tests.unit.query.clients import say
 from tests.unit.query.store.script import Script
+from tests.unit.query.store.test_maintenance import check_whole
 from tests.unit.query.store.test_short_steps import keep, stored
-from tests.unit.query.store.test_upkeep import check_whole
 
 
 @pytest.mark.parametrize(

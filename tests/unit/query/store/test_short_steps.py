@@ -24,7 +24,7 @@ from query.store.standalone import StandaloneStore
 from query.store.tables import StoreTables
 from query.types import INT4, NUMERIC, TEXT
 from tests.unit.query.store.script import Script, table_of
-from tests.unit.query.store.test_upkeep import check_whole, fill, tables
+from tests.unit.query.store.test_maintenance import check_whole, fill, tables
 
 PEOPLE = table_of(20000, "people", ("id", INT4), ("name", TEXT), ("sum", NUMERIC))
 KEYED = replace(PEOPLE, keys=(Key(20001, "k", (2,), primary=False),))

@@ -1,0 +1,56 @@
+"""Encrypted SQLite files open whichever version wrote them, and fail to open if they were altered."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+import apsw
+import pytest
+
+from consensus.fsm.encrypted_sqlite import CIPHER, OLD_CIPHER, connect, connect_to_read, copy_into
+
+KEY, OTHER_KEY = bytes(range(32)), bytes(32)
+SECRET = "what nobody may read"
+
+
+def made(path: Path) -> Path:
+    """A file with a secret in it."""
+    path.touch()
+    with closing(connect(str(path), KEY)) as connection:
+        connection.execute("CREATE TABLE things (value TEXT)")
+        connection.execute("INSERT INTO things VALUES (?)", (SECRET,))
+    return path
+
+
+def secret_of(path: Path, key: bytes) -> object:
+    with closing(connect_to_read(str(path), key)) as connection:
+        return connection.execute("SELECT value FROM things").get
+
+
+@pytest.mark.parametrize("cipher", [CIPHER, OLD_CIPHER])
+def test_a_file_opens_with_the_cipher_that_it_was_made_with(tmp_path: Path, cipher: str) -> None:
+    copied = tmp_path / "copied"
+    with closing(connect(str(made(tmp_path / "made")), KEY)) as connection:
+        copy_into(connection, str(copied), OTHER_KEY, cipher=cipher)
+    assert secret_of(copied, OTHER_KEY) == SECRET
+    assert SECRET.encode() not in copied.read_bytes()
+    with pytest.raises(apsw.NotADBError):
+        secret_of(copied, KEY)
+    with closing(apsw.Connection(str(copied))) as older:  # a program that knows no other than this
+        older.pragma("cipher", OLD_CIPHER)
+        older.execute(f"PRAGMA key = \"x'{OTHER_KEY.hex()}'\"")
+        if cipher == OLD_CIPHER:
+            assert older.execute("SELECT value FROM things").get == SECRET
+        else:
+            with pytest.raises(apsw.NotADBError):
+                older.execute("SELECT value FROM things")
+
+
+def test_an_altered_page_is_read_as_nothing_else(tmp_path: Path) -> None:
+    path = made(tmp_path / "made")
+    altered = bytearray(path.read_bytes())
+    altered[-1000] ^= 1
+    path.write_bytes(altered)
+    with pytest.raises(apsw.CorruptError):
+        secret_of(path, KEY)

@@ -33,7 +33,7 @@ def test_a_repeated_layer_counts_once_and_the_manifest_comes_last():
     ("content", "why"),
     [
         (b"\xff", "decode"),
-        (b"[" * 100_000, "recursion"),
+        (b"[" * 100_000, "while decoding a JSON array"),
         (b"[]", "not a JSON object"),
         (b" " * (MANIFEST_BYTES_MAX + 1), "larger than 1 MiB"),
         (encoded(MANIFEST, manifests=[]), "index of several images"),

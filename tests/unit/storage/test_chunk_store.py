@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.log.disk import NoSpace
+from consensus.log.disk import AT_ONCE, NoSpace
 from mesh.errors import DamagedError, DiskError, MissingError
 from storage.chunks.chunk_folders import FOLDERS, RealFolders
 from storage.chunks.chunk_index import ChunkEntry
@@ -122,6 +122,11 @@ def test_putting_again_writes_nothing(is_packed: bool) -> None:
     assert folders.operations == operations
 
 
+def without_waiting(content: bytes) -> bytes | None:
+    """Return what a read that must not wait gives for cached content. Portable builds of Python lack such reads."""
+    return None if AT_ONCE is None else content
+
+
 def test_a_small_chunk_is_had_at_once_if_nothing_has_to_be_waited_for(tmp_path: Path) -> None:
     store = ChunkStore.open(tmp_path, reserve_bytes=0)
     large = bytes(PACKED_BYTES_MAX + 1)
@@ -130,7 +135,7 @@ def test_a_small_chunk_is_had_at_once_if_nothing_has_to_be_waited_for(tmp_path: 
     assert store.get_at_once(name_of(large)) is None
     assert store.get_at_once(NAMES[1]) is None
     (segment,) = (tmp_path / PACKED).iterdir()
-    assert store.get_at_once(NAME) == CONTENT
+    assert store.get_at_once(NAME) == without_waiting(CONTENT)
     with nothing_in_memory():
         assert store.get_at_once(NAME) is None, "it is on the disk alone"
     assert store.get(NAME) == CONTENT
@@ -151,7 +156,7 @@ def test_a_large_chunk_is_opened_at_once_if_nothing_has_to_be_waited_for(tmp_pat
     assert share_in_memory(path) < 0.5, "what was put takes no memory"
     assert store.get(name) == large
     assert share_in_memory(path) == 1
-    assert store.get_opened_at_once(name, bytes) == large
+    assert store.get_opened_at_once(name, bytes) == without_waiting(large)
     with nothing_in_memory():
         assert store.get_opened_at_once(name, bytes) is None, "it is on the disk alone"
 

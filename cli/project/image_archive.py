@@ -12,13 +12,13 @@ import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, BinaryIO, NamedTuple
+from typing import BinaryIO, NamedTuple
 
 from cli import output
-from cli.tar_files import PortableTarFile
 from cli.volumes.listing import size_text
 from daemon.client import Client
 from mesh.errors import UsageError
+from mesh.tar_files import BoundedHeader, PortableTarFile
 
 INDEX_BYTES_MAX = 1 << 20
 UPLOAD_S = 3600.0
@@ -55,16 +55,6 @@ def open_archive(name: str) -> Iterator[Archive]:
             yield Archive("stdin" if name == "-" else name, copy)
 
 
-class _BoundedHeader(tarfile.TarInfo):
-    """Refuses a huge extended header, which `tarfile` would read into memory."""
-
-    def _proc_member(self, archive: tarfile.TarFile) -> Any:
-        """Check each header. This is `tarfile`'s hook for subclasses; recent versions no longer call `frombuf`."""
-        if self.size < 0 or (self.size > INDEX_BYTES_MAX and not self.isfile()):
-            raise tarfile.ReadError("an entry has an impossible size")
-        return super()._proc_member(archive)  # type: ignore[misc]
-
-
 def first_tag(archive: Archive) -> str:
     """Return the first name under which the image was saved, or "" if it has none.
 
@@ -77,7 +67,7 @@ def first_tag(archive: Archive) -> str:
     archive.content.seek(0)
     is_oci, name = False, ""
     try:
-        with PortableTarFile.open(fileobj=archive.content, tarinfo=_BoundedHeader) as tar:
+        with PortableTarFile.open(fileobj=archive.content, tarinfo=BoundedHeader) as tar:
             for member in tar:
                 if member.size < 0:  # `tarfile` would go back, and read the same entries for ever
                     raise tarfile.ReadError("an entry has a negative size")

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from cli import output
-from cli.tar_files import PortableTarFile
 from mesh.errors import FailedError, UsageError
+from mesh.tar_files import PortableTarFile
 
 PIECE_BYTES = 256 << 10
 JOURNALS = ("-wal", "-journal")

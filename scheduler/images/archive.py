@@ -10,6 +10,7 @@ from typing import IO, Any, cast
 
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, UsageError
+from mesh.tar_files import BoundedHeader
 from scheduler.images.manifest import MANIFEST_BYTES_MAX
 
 IMAGES_MAX = 16
@@ -65,7 +66,7 @@ def invalid(why: str) -> UsageError:
 
 
 class _SmallReads:
-    """Refuses large reads, because `tarfile` reads an extended header of any size into memory."""
+    """Refuses large reads and impossible offsets, which both come from the sizes in an archive's headers."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
@@ -85,7 +86,7 @@ class _SmallReads:
 
 def _read_tables(file: IO[bytes]) -> dict[str, Any]:
     tables: dict[str, Any] = {}
-    with tarfile.open(fileobj=cast(IO[bytes], _SmallReads(file)), mode="r:") as archive:
+    with tarfile.open(fileobj=cast(IO[bytes], _SmallReads(file)), mode="r:", tarinfo=BoundedHeader) as archive:
         for _ in range(ENTRIES_MAX):
             if (member := archive.next()) is None:
                 return tables

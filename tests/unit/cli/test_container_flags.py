@@ -146,7 +146,7 @@ def test_a_huge_extended_header_is_refused_before_it_is_read() -> None:
     header.type, header.size = tarfile.XHDTYPE, 1 << 30
     with pytest.raises(UsageError, match="not a tar file") as refusal:
         first_tag(Archive("a.tar", io.BytesIO(header.tobuf(tarfile.USTAR_FORMAT) + bytes(4096))))
-    assert "impossible size" in str(refusal.value.__cause__)
+    assert "header is too large" in str(refusal.value.__cause__)
 
 
 def test_an_archive_compressed_with_zstd_is_refused_on_every_python(tmp_path: Path) -> None:

@@ -143,7 +143,7 @@ class ProjectService(AppSummary):
     """One app of a compose project."""
 
     image: str | None  # Image reference; null if it is built from a Dockerfile
-    completes: bool  # Whether it runs to completion at a deploy, and has no replica
+    completes: bool  # Whether it runs to completion at a deploy, or its replicas have completed
     published: list[PublishedPort]  # Its published ports, by port and node
 
 

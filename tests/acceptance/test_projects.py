@@ -427,6 +427,9 @@ def test_a_service_that_may_exit_runs_once_also_across_a_restart_of_its_node(
     """
     folder = write(tmp_path / "seeded", {"compose.yaml": text})
     assert deploy(node, folder) == {"seed": "completed", "web": "healthy"}
+    shown = {each["name"]: each for each in projects(node, "show", "seeded")["services"]}
+    assert (shown["seeded-seed"]["completes"], shown["seeded-web"]["completes"]) == (True, False)
+    assert [text for each in shown.values() for text in each["warnings"] if "it uses" in text] == []
     for each in mesh.nodes:
         each.kill_daemon()
         succeeded(each.up())

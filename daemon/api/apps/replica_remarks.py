@@ -5,6 +5,7 @@ from __future__ import annotations
 from daemon.api.services import Services
 from gossip.record import ReplicaRemark
 from scheduler.manifest.container_spec import Container
+from scheduler.manifest.manifest import Manifest
 
 
 def remarks_of(services: Services, app: str) -> set[ReplicaRemark]:
@@ -19,6 +20,12 @@ def remarks_of(services: Services, app: str) -> set[ReplicaRemark]:
         for each in record.replicas
         if each.assignment_index in placed and each.app == app
     }
+
+
+def has_completed(services: Services, manifest: Manifest) -> bool:
+    """Return whether an app is done: it only has a release command, or all its replicas have exited with 0."""
+    is_job = manifest.replicas == 0 and bool(manifest.release_command)
+    return is_job or remarks_of(services, manifest.name) == {ReplicaRemark.COMPLETED}
 
 
 def health_warnings(services: Services, app: str, container: Container) -> list[str]:

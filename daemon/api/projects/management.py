@@ -9,6 +9,7 @@ import trio
 from daemon.api.apps.app_logs import line_count, stream_logs
 from daemon.api.apps.app_removal import describe_removal, remove_app
 from daemon.api.apps.published import port_documents
+from daemon.api.apps.replica_remarks import has_completed
 from daemon.api.apps.volumes_views import volume_documents
 from daemon.api.operations import Call
 from daemon.api.services import Services
@@ -78,7 +79,7 @@ def _service(services: Services, manifest: Manifest) -> ProjectService:
     return {
         **app_summary(services, manifest.name),
         "image": manifest.container.image or None,
-        "completes": manifest.replicas == 0 and bool(manifest.release_command),
+        "completes": has_completed(services, manifest),
         "published": published_ports(services, manifest.name),
     }
 

@@ -15,6 +15,7 @@ import trio
 from consensus.ledger.volume_records import for_volumes
 from daemon.api.apps.app_removal import remove_app
 from daemon.api.apps.app_resources import reopen_database
+from daemon.api.apps.replica_remarks import has_completed
 from daemon.api.apps.secrets import app_secrets_of
 from daemon.api.apps.serving import why_unhealthy
 from daemon.api.apps.stopping import stop
@@ -199,7 +200,7 @@ class _Rollback:
             if problem := await why_unhealthy(services, app, limit_s=limit_s):
                 states[app] = "failed", f"{problem}; see `freecloud apps logs {app}`"
             else:
-                states[app] = "completed" if manifest.replicas == 0 and manifest.release_command else "healthy", ""
+                states[app] = "completed" if has_completed(services, manifest) else "healthy", ""
 
         await _each_after({app: each.after for app, each in apps.items() if each.is_running}, start)
         failed = {app: () for app in apps if states[app][0] == "failed"}

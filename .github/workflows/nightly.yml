@@ -43,3 +43,5 @@ jobs:
       - if: matrix.versions == 'newest'
         run: .venv/bin/python -m pip install --upgrade --upgrade-strategy eager -r requirements.in
       - run: make test
+        env:
+          PYTEST_ADDOPTS: -k "not those_of_the_lock_file"

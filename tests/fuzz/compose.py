@@ -27,6 +27,10 @@ EXAMPLES = (
     service(
         "command: a `b` $$(c) \\d 2>e\nvolumes: [./web:/a, ./empty:/b]\nx-freecloud: {job: true, uses: a}"
     ).encode(),
+    *(service(f"build: .\npull_policy: {policy}").encode() for policy in ("never", "daily", "often")),
+    service("build: {dockerfile_inline: FROM a}\nrestart: 'no'\nmem_reservation: 64m").encode(),
+    service("build: ./empty\nrestart: never\nulimits: {nofile: {soft: 8, hard: -1}, nproc: 9, core: null}").encode(),
+    service("ulimits: {nofile: many}").encode(),
     *(service(keys).encode() for keys, _ in REFUSED),
     (service("volumes: ['a:/a', 'b:/b', ./site.conf:/c]") + EXTERNAL).encode(),
 )

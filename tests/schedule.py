@@ -6,7 +6,7 @@ start first. `pytest --record-durations` updates the lines of the files that it 
 
 from __future__ import annotations
 
-import os
+import math
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 from xdist.scheduler import LoadScopeScheduling
 
+from scheduler.runtimes.capacity import node_capacity
 from tests.e2e.isolation import can_be_apart
 from tests.tiers import TIERS
 
@@ -21,7 +22,8 @@ DURATIONS = Path(__file__).with_name("durations.tsv")
 HEADER = "# Seconds that each file takes in each tier, on two cores. `pytest --record-durations` writes this file.\n"
 
 UNMEASURED_S = {"test": 0.05, "integration": 5.0, "nightly": 30.0, "soak": 30.0}
-"""The estimate for each test of a file that has no recorded duration."""
+UNMEASURED_FILE_S_MAX = 600.0
+"""The estimate for each test of a file that has no recorded duration, and its limit for files with many cases."""
 
 NIGHTLY_PARTS = 12
 """The matrix in .github/workflows/nightly.yml has the same number."""
@@ -68,7 +70,7 @@ def file_seconds(tests: Iterable[tuple[str, str]], durations: Durations) -> Coun
     """Return the expected duration of each file, given the tier and the id of every test."""
     seconds: Counter[str] = Counter()
     for (tier, file), count in Counter((tier, file_of(nodeid)) for tier, nodeid in tests).items():
-        seconds[file] += durations.get((tier, file), count * UNMEASURED_S[tier])
+        seconds[file] += durations.get((tier, file), min(count * UNMEASURED_S[tier], UNMEASURED_FILE_S_MAX))
     return seconds
 
 
@@ -98,8 +100,8 @@ def worker_count(tier: str, cores: int, memory_bytes: int) -> int:
 
 
 def workers_here(tier: str) -> int:
-    memory_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    return worker_count(tier, len(os.sched_getaffinity(0)), memory_bytes)
+    capacity = node_capacity()  # which respects a container's limits
+    return worker_count(tier, math.ceil(capacity.cpus), capacity.memory_bytes)
 
 
 class GroupScheduling(LoadScopeScheduling):
@@ -116,7 +118,7 @@ class GroupScheduling(LoadScopeScheduling):
 
 
 class DurationRecorder:
-    """The plug-in behind `--record-durations`. A file with a failed or skipped test keeps its old line."""
+    """The plug-in behind `--record-durations`. A file with a failed or skipped test keeps its line, if it has one."""
 
     def __init__(self, tier: str) -> None:
         self.tier = tier
@@ -129,6 +131,7 @@ class DurationRecorder:
             self.incomplete.add(file_of(report.nodeid))
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        measured = {(self.tier, file): taken for file, taken in self.seconds.items() if file not in self.incomplete}
-        durations = read_durations() | measured
+        measured = {(self.tier, file): taken for file, taken in self.seconds.items()}
+        complete = {key: taken for key, taken in measured.items() if key[1] not in self.incomplete}
+        durations = measured | read_durations() | complete
         write_durations({key: taken for key, taken in durations.items() if (session.config.rootpath / key[1]).exists()})

@@ -98,7 +98,7 @@ integration: system ## run each feature's main path with other programs, such as
 	@$(TWO_JOBS) page-test oidc restic postgres
 	$(PARALLEL) --tier integration tests
 
-nightly: ## run the corner cases; PART=n runs one part of at most 20 minutes
+nightly: ## run the corner cases; PART=n runs one of 12 parts
 	@sh tests/system-packages.sh nightly
 	@$(TWO_JOBS) oidc restic postgres
 	$(PARALLEL) --tier nightly $(addprefix --part ,$(PART)) tests

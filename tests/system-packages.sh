@@ -10,13 +10,17 @@ case $target in
     *) echo "usage: $0 lint|integration|nightly" >&2 && exit 2 ;;
 esac
 wanted=""
-command -v npm >/dev/null 2>&1 || wanted="npm"
-if [ "$target" != lint ]; then
+if [ "$target" = lint ]; then
+    command -v npm >/dev/null 2>&1 || wanted="npm"
+else
     wanted="$wanted git bubblewrap iptables nftables strace iproute2 xfsprogs faketime dbus gnome-keyring libsecret-tools"
     wanted="$wanted openssh-client libpostgresql-jdbc-java pebble chromium prometheus prometheus-alertmanager influxdb"
     wanted="$wanted curl nginx tinyproxy-bin coturn varnish"
     # Containers, and a registry and a small image for their tests.
     wanted="$wanted buildah skopeo runc slirp4netns uidmap catatonit netavark docker-registry busybox-static"
+    # A sandboxed app sees only the programs under /usr.
+    [ -x /usr/bin/npm ] || wanted="$wanted npm"
+    [ -x /usr/bin/javac ] || wanted="$wanted default-jdk-headless"
     # The server's package is named after its version, which differs between releases of Debian.
     ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || wanted="$wanted postgresql"
 fi

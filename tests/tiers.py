@@ -28,6 +28,7 @@ SLOW_FOLDERS = ("tests/acceptance/", "tests/browser/", "tests/conformance/client
 SLOW_FIXTURES = frozenset({"postgres"})
 
 MISSING_DATA = "missing data: "
+MISSING_IN_KERNEL = "not available in this kernel or file system: "
 
 
 def sized(default: T, *, full: T) -> T:
@@ -69,10 +70,16 @@ def missing_data(reason: str) -> NoReturn:
     pytest.skip(MISSING_DATA + reason, allow_module_level=True)
 
 
+def missing_in_kernel(reason: str) -> NoReturn:
+    """Skip a test that needs something which no package can provide, such as a newer Landlock or control groups."""
+    __tracebackhide__ = True
+    pytest.skip(MISSING_IN_KERNEL + reason)
+
+
 def refuse_skip(report: pytest.TestReport | pytest.CollectReport) -> None:
-    """Turn a skip into a failure if FREECLOUD_REQUIRE_PROGRAMS=1, unless `missing_data` caused it."""
+    """Turn a skip into a failure if FREECLOUD_REQUIRE_PROGRAMS=1, unless data or a feature of the kernel is missing."""
     if os.environ.get("FREECLOUD_REQUIRE_PROGRAMS") != "1" or not report.skipped or hasattr(report, "wasxfail"):
         return
     reason = report.longrepr[2].removeprefix("Skipped: ")
-    if not reason.startswith(MISSING_DATA):
+    if not reason.startswith((MISSING_DATA, MISSING_IN_KERNEL)):
         report.outcome, report.longrepr = "failed", f"may not skip with FREECLOUD_REQUIRE_PROGRAMS=1: {reason}"

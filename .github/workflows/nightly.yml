@@ -17,7 +17,7 @@ jobs:
         part: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]
     uses: ./.github/workflows/debian.yml
     with:
-      command: make nightly PART=${{ matrix.part }}
+      command: FREECLOUD_REQUIRE_PROGRAMS=1 make nightly PART=${{ matrix.part }}
       micromamba: true
 
   # `pipx install .` ignores the lock file, so it may choose any version within the bounds in pyproject.toml.
@@ -39,6 +39,7 @@ jobs:
           python-version: ${{ matrix.python }}
       - run: make setup PYTHON=python
       - if: matrix.versions == 'lowest'
+        shell: bash # with pipefail
         run: .venv/bin/python -m tests.tools.lower_bounds | .venv/bin/python -m pip install -r /dev/stdin
       - if: matrix.versions == 'newest'
         run: .venv/bin/python -m pip install --upgrade --upgrade-strategy eager -r requirements.in

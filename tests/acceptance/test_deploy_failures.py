@@ -19,6 +19,7 @@ from typing import Any
 import pytest
 
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, wait_until
+from tests.tiers import MISSING_IN_KERNEL
 from tests.unit.scheduler_runtime.rungs import GROUPS
 
 OUT_OF_MEMORY = "killed: out of memory (limit 128Mi); raise resources.memory in app.yaml"
@@ -213,7 +214,7 @@ def test_running_out_of_memory_is_in_the_log_and_in_every_nodes_events(
     wait_until("every node has the event", lambda: all(map(has_event, site.mesh.nodes)))
 
 
-@pytest.mark.skipif(not GROUPS.controls("memory"), reason="without control groups the whole run is killed")
+@pytest.mark.skipif(not GROUPS.controls("memory"), reason=MISSING_IN_KERNEL + "the memory controller")
 def test_a_killed_child_process_is_reported_although_the_app_is_healthy(
     site: Site, slow: dict[str, Future[Done]]
 ) -> None:

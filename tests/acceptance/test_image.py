@@ -17,6 +17,7 @@ from tests.e2e import container_app, containers, internet
 from tests.e2e.cluster import Done, wait_until
 from tests.e2e.containers import REMAPPED, ROOT, Container, Engine
 from tests.e2e.internet import Internet, Machine, Node
+from tests.tiers import missing_in_kernel
 
 pytestmark = [pytest.mark.nightly, pytest.mark.root, pytest.mark.deadline(900)]
 
@@ -98,7 +99,7 @@ def test_a_container_serves_an_app_leaves_no_zombies_and_stops(
     container = world.engine.run(None, options=(*options, *world.apps), variables={"NODE_SECRET": "x"})
     status = container.wait_ready()
     if status["node"]["sandbox"] == "none" and "Landlock" in container.logs() and sandbox == "landlock":
-        pytest.skip("this kernel has no Landlock")
+        missing_in_kernel("this kernel has no Landlock")
     assert status["node"]["sandbox"].startswith(sandbox)
     ok(container.freecloud("deploy", "--manifest", "/apps/web/app.yaml"))
     assert inspect_app(container.fetch, "http://127.0.0.1:6781/apps/web")["uid"] in uids

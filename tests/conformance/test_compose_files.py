@@ -31,6 +31,7 @@ from mesh.sizes import parse_size
 from scheduler.manifest.flat_yaml import flatten, unflatten
 from scheduler.manifest.manifest_reader import parse
 from tests.e2e.compose import tool
+from tests.tiers import MISSING_DATA
 from tests.unit.compose.samples import PROJECTS
 
 pytestmark = pytest.mark.nightly
@@ -222,7 +223,7 @@ def test_each_third_party_file_is_translated_or_refused_by_name_and_read_as_dock
     roots = [Path(each).resolve() for each in os.environ.get("FREECLOUD_TEST_COMPOSE_FILES", str(CHECKOUT)).split(":")]
     paths = sorted(path for root in roots for path in root.rglob("*compose*.y*ml") if ".override." not in path.name)
     if not paths:
-        pytest.skip("there is no checkout of docker/awesome-compose; see FREECLOUD_TEST_COMPOSE_FILES")
+        pytest.skip(MISSING_DATA + "no checkout of docker/awesome-compose; see FREECLOUD_TEST_COMPOSE_FILES")
     counts, wrong = Counter[str](), []
     for path in paths:
         files = [] if path.name in default_files(FolderSource(path.parent)) else [path.name]

@@ -32,9 +32,10 @@ def test_main_path(): pass
 """,
     "conformance/test_skips.py": """
 import pytest
-from tests.tiers import missing_data
+from tests.tiers import missing_data, missing_in_kernel
 def test_without_a_program(): pytest.skip("needs nginx")
 def test_without_data(): missing_data("needs history")
+def test_on_an_old_kernel(): missing_in_kernel("Landlock")
 """,
     "journeys/test_path.py": """
 import shutil
@@ -67,15 +68,15 @@ def test_each_test_is_in_one_tier(run):
     assert run("--tier", "test") == {"unmarked": "PASSED", "other_programs_are_hidden": "PASSED"}
     assert run("--tier", "integration") == {
         **dict.fromkeys(["slow", "cases[1]", "main_path"], "PASSED"),
-        **dict.fromkeys(["without_a_program", "without_data"], "SKIPPED"),
+        **dict.fromkeys(["without_a_program", "without_data", "on_an_old_kernel"], "SKIPPED"),
     }
     assert run("--tier", "nightly").keys() == {"cases[2]", "corner"}
     assert run("--tier", "nightly", "--part", "1").keys() == {"corner"}
 
 
-def test_only_missing_data_may_skip_when_programs_are_required(run):
+def test_a_missing_program_fails_when_programs_are_required(run):
     outcomes = run("tests/conformance", FREECLOUD_REQUIRE_PROGRAMS="1")
-    assert outcomes == {"without_a_program": "FAILED", "without_data": "SKIPPED"}
+    assert outcomes == {"without_a_program": "FAILED", "without_data": "SKIPPED", "on_an_old_kernel": "SKIPPED"}
 
 
 def test_the_parts_share_all_files_evenly():

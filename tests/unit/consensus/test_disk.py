@@ -11,6 +11,7 @@ import pytest
 
 from consensus.log.disk import Disk, NoSpace, RealDisk, is_disk_failure, read_file, replace_file
 from mesh.errors import DiskError, MissingError
+from tests.tiers import missing_in_kernel
 from tests.unit.consensus.memory_disk import MemoryDisk
 from tests.unit.consensus.page_cache import share_in_memory
 
@@ -40,7 +41,7 @@ def test_a_file_is_replaced_as_a_whole(disk: Disk) -> None:
 
 def test_what_was_replaced_takes_no_memory_of_the_system(tmp_path: Path) -> None:
     if "tmpfs" in subprocess.run(["stat", "-f", "-c", "%T", tmp_path], capture_output=True, text=True).stdout:
-        pytest.skip("this folder is nowhere but in memory")
+        missing_in_kernel("the temporary directory is a tmpfs")
     disk = RealDisk(tmp_path)
     replace_file(disk, "one", bytes(1024 * 1024))
     assert share_in_memory(tmp_path / "one") < 0.5

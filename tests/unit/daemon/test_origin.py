@@ -13,6 +13,7 @@ from consensus.log.disk import RealDisk
 from daemon.cluster import origin
 from daemon.cluster.origin import original_place, record_origin, renew_origin
 from daemon.config.home import Home, place_of
+from tests.tiers import missing_in_kernel
 
 STORE = b"s" * 16
 
@@ -56,7 +57,7 @@ def home(old_home: Home, request: pytest.FixtureRequest, monkeypatch: pytest.Mon
     shell(old_home, "cp -a home before-upgrade")
     assert not starts_as_a_copy(old_home)
     if origin._identity(old_home.place) is None:
-        pytest.skip("this file system has neither birth times nor file handles")
+        missing_in_kernel("this file system has neither birth times nor file handles")
     return old_home
 
 

@@ -18,6 +18,7 @@ from mesh.security.tls import STRANGER, TlsContexts, TlsStream, join_context
 from mesh.security.trust import TrustStore
 from mesh.transports.stream import Stream
 from mesh.transports.tcp import TCP_INFO, TCP_RTO_MAX_MS, TcpStream, dial_tcp, split_address
+from tests.tiers import missing_in_kernel
 from tests.unit.mesh.nodes import Node
 from tests.unit.mesh.stream_suite import check_stream
 
@@ -40,7 +41,7 @@ async def test_what_was_sent_into_a_cut_is_tried_again_every_second() -> None:
         try:
             sock.getsockopt(socket.IPPROTO_TCP, TCP_RTO_MAX_MS)
         except OSError:
-            pytest.skip("a kernel before 6.15 cannot be told")
+            missing_in_kernel("TCP_RTO_MAX_MS needs Linux 6.15")
         TcpStream(sock)
         assert sock.getsockopt(socket.IPPROTO_TCP, TCP_RTO_MAX_MS) == 1000
 
@@ -59,7 +60,7 @@ async def test_what_the_kernel_sends_again_for_a_delayed_acknowledgement_is_no_l
                     await trio.sleep(0.015)  # the kernel probes before that, and acknowledges after
                     await silent.send_all(await silent.receive_some())
             if in_vain.cancelled_caught:
-                pytest.skip("this kernel sends no probes of its own")
+                missing_in_kernel("this kernel sends no probes of its own")
             await silent.send_all(b"!")
             with trio.fail_after(10):
                 while stream.losses().lost:

@@ -18,6 +18,7 @@ from scheduler.builds.store import KEPT_PER_APP, MARK, discard_unused
 from scheduler.runtimes.logs import log_path, read_tail
 from scheduler.runtimes.sandbox import SandboxLevel
 from scheduler.runtimes.sandbox_probe import probe_rung
+from tests.tiers import missing_in_kernel
 from tests.unit.scheduler_runtime.node import MANIFEST, SERVER, LocalLedger, Node, Sources, get
 from tests.unit.scheduler_runtime.rungs import GROUPS
 
@@ -105,7 +106,7 @@ async def test_a_new_replica_uses_the_environment_of_an_older_version(open_home:
     (open_home / "apps").mkdir()
     sandbox, why = await probe_rung(SandboxLevel.LANDLOCK, open_home / "apps", seed="test", groups=GROUPS)
     if sandbox is None:
-        pytest.skip(f"no landlock on this machine: {why}")
+        missing_in_kernel(f"no landlock on this machine: {why}")
     text, python = "--no-index\ngreeting\n", sandbox.interpreter.path
     venv = open_home / "venvs" / hashlib.blake2b(f"{text}\0{python}\0".encode(), digest_size=16).hexdigest()
     await trio.run_process([python, "-m", "venv", "--without-pip", venv])

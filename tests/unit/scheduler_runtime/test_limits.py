@@ -22,6 +22,7 @@ from scheduler.runtimes.sandbox_probe import LADDER
 from scheduler.runtimes.shim_limits import LimitWatch
 from scheduler.runtimes.shim_log import RotatedLog
 from scheduler.runtimes.shim_memory import LOOK_EVERY_S
+from tests.tiers import missing_in_kernel
 from tests.unit.scheduler_runtime.launching import bare_sandbox, hear, launch_python, soon
 from tests.unit.scheduler_runtime.rungs import GROUPS, give, rung
 
@@ -136,7 +137,7 @@ time.sleep(600)
 async def test_what_a_killed_shim_leaves_is_swept_though_it_hides_whose_it_is(home: Path) -> None:
     """On the rungs without a process namespace a child that left the session and its environment outlives the shim."""
     if not GROUPS.controls("pids"):
-        pytest.skip("this user may make no control groups")
+        missing_in_kernel("this user may make no control groups")
     sandbox = await rung(SandboxLevel.UID, home)
     code = """
 if os.fork() == 0:
@@ -168,7 +169,7 @@ time.sleep(600)
 async def test_an_app_over_its_share_of_the_processor_gives_way_until_it_has_made_up_for_it(home: Path) -> None:
     sandbox = bare_sandbox()
     if not GROUPS.controls("cpu"):
-        pytest.skip("this user may make no control groups")
+        missing_in_kernel("this user may make no control groups")
     code = "import os, time\nwhile not os.path.exists('enough'): pass\ntime.sleep(600)"
     launch = launch_python(home / "apps" / "web-1", code)
     launch = replace(launch, limits=replace(launch.limits, cpu=0.4))
@@ -176,7 +177,7 @@ async def test_an_app_over_its_share_of_the_processor_gives_way_until_it_has_mad
     group = next((Path(group) for group in run.facts.cgroups if (Path(group) / "cpu.idle").exists()), None)
     if group is None:
         await run.stop(0)
-        pytest.skip("this kernel has no idle control groups")
+        missing_in_kernel("this kernel has no idle control groups")
     weight = next(name for name in ("cpu.shares", "cpu.weight") if (group / name).exists())
     # Else a busy machine would never give it more than its share. It is not what the shim counts by.
     (group / weight).write_text("10000")
@@ -197,7 +198,7 @@ def test_a_control_group_that_a_killed_shim_left_idle_serves_the_next_run() -> N
     group = next((folder for folder in folders if (folder / "cpu.idle").exists()), None)
     if group is None:
         groups.release()
-        pytest.skip("this user may make no control groups, or this kernel has no idle ones")
+        missing_in_kernel("this user may make no control groups, or this kernel has no idle ones")
     (group / "cpu.idle").write_text("1")
     try:
         groups.prepare("web-1", limits)
@@ -214,7 +215,7 @@ async def _until(reached: Callable[[], bool]) -> None:
 
 async def test_an_app_that_eats_memory_is_ended_alone_and_the_reason_is_told(home: Path) -> None:
     if not GROUPS.controls("memory"):
-        pytest.skip("this user may make no control groups: memory is not bounded here")
+        missing_in_kernel("this user may make no control groups: memory is not bounded here")
     sandbox = bare_sandbox()
     code = "eaten = []\nwhile True:\n    eaten.append(bytes(1 << 20).replace(b'\\0', b'x'))"
     launch = launch_python(home / "apps" / "web-1", code)
@@ -229,7 +230,7 @@ async def test_an_app_that_eats_memory_is_ended_alone_and_the_reason_is_told(hom
 def test_empty_control_groups_are_given_back_and_full_ones_stay() -> None:
     groups = find_control_groups(f"test-{os.getpid()}")
     if not groups.controls("pids"):
-        pytest.skip("this user may make no control groups")
+        missing_in_kernel("this user may make no control groups")
     limits = ResourceLimits(cpu=1.0, memory_bytes=256 << 20, disk_bytes=1 << 20)
     folders = groups.prepare("web-1", limits)
     groups.prepare("web-2", limits)

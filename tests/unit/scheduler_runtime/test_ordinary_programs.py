@@ -23,6 +23,7 @@ from scheduler.runtimes.runtime import Launch
 from scheduler.runtimes.sandbox import PRIVATE_TMP_BYTES, Sandbox, SandboxLevel
 from scheduler.runtimes.sandbox_probe import LADDER
 from scheduler.runtimes.socket_rules import WRONG_PORT
+from tests.tiers import missing_in_kernel
 from tests.unit.scheduler_runtime.launching import hear, launch_python, soon
 from tests.unit.scheduler_runtime.rungs import GROUPS, give, rung
 
@@ -279,7 +280,7 @@ time.sleep(600)
 async def test_a_refused_port_is_named_in_the_log(home: Path) -> None:
     sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
     if not sandbox.scoped:
-        pytest.skip("this kernel's Landlock cannot limit ports")
+        missing_in_kernel("this kernel's Landlock cannot limit ports")
     sandbox = replace(sandbox, supervised=True, own_network=False)
     code = """
 socket.create_server(("127.0.0.1", int(os.environ["PORT"])))
@@ -298,7 +299,7 @@ for _ in range(2):
 async def test_a_supervised_app_connects_to_its_own_unix_sockets_and_no_others(home: Path) -> None:
     sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
     if not sandbox.scoped:
-        pytest.skip("this kernel's Landlock has no scopes")
+        missing_in_kernel("this kernel's Landlock has no scopes")
     sandbox = replace(sandbox, supervised=True, own_network=False)
     outside, abstract = str(home / "outside.sock"), f"\0test-{secrets.token_hex(8)}"
     code = f"""

@@ -17,13 +17,14 @@ from scheduler.runtimes.process import ProcessRuntime, read_record
 from scheduler.runtimes.runtime import Launch, format_memory
 from scheduler.runtimes.sandbox import SandboxLevel
 from scheduler.runtimes.shim_memory import OomKills
+from tests.tiers import MISSING_IN_KERNEL
 from tests.unit.scheduler_runtime.launching import bare_sandbox, launch_python, soon
 from tests.unit.scheduler_runtime.rungs import GROUPS, give, rung
 
 MESSAGE = "killed: out of memory (limit 64Mi); raise resources.memory in app.yaml"
 HUNGRY = "import time; held = b'x' * (200 << 20); time.sleep(600)"
 
-needs_cgroups = pytest.mark.skipif(not GROUPS.controls("memory"), reason="this user may make no control groups")
+needs_cgroups = pytest.mark.skipif(not GROUPS.controls("memory"), reason=MISSING_IN_KERNEL + "the memory controller")
 
 
 def launch_shell(folder: Path, python: object, script: str, **changes: Any) -> Launch:

@@ -23,6 +23,7 @@ from scheduler.runtimes.logs import read_tail
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.sandbox import Sandbox, SandboxLevel
 from scheduler.runtimes.sandbox_probe import LADDER, probe_ladder
+from tests.tiers import missing_in_kernel
 from tests.unit.scheduler_runtime.launching import bare_sandbox, hear, launch_python, soon
 from tests.unit.scheduler_runtime.rungs import GROUPS, give, rung
 from tests.unit.scheduler_runtime.targets import FAR, remote_machine, require_own_network, targets
@@ -82,7 +83,7 @@ async def test_bubblewrap_without_a_network_namespace_holds_as_well(scoped: bool
     """Many containers give none; older kernels' Landlock knows no scopes."""
     sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
     if scoped and not sandbox.scoped:
-        pytest.skip("no Landlock scopes in this kernel")
+        missing_in_kernel("no Landlock scopes in this kernel")
     told = await run_tries(replace(sandbox, own_network=False, scoped=scoped), home)
     assert {name: got for name, got in told.items() if got == "got it"} == {}
 
@@ -94,7 +95,7 @@ async def test_where_tcp_sockets_can_have_no_filter_the_shim_connects_and_the_ru
     """So it is for ordinary users from Linux 6.18 on; under root, the shim is told to leave the filter off."""
     sandbox = await rung(which, home)
     if not sandbox.scoped:
-        pytest.skip("no Landlock in this kernel that bounds ports and scopes")
+        missing_in_kernel("no Landlock in this kernel that bounds ports and scopes")
     told = await run_tries(replace(sandbox, supervised=True, own_network=False), home)
     assert {name: got for name, got in told.items() if got == "got it"} == {}
 

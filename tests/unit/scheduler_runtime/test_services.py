@@ -24,6 +24,7 @@ from scheduler.runtimes.sandbox_probe import LADDER
 from scheduler.services.connector import ServiceConnector
 from scheduler.services.shim_server import ShimServer
 from scheduler.services.tunnels import ServiceTunnels
+from tests.tiers import missing_in_kernel
 from tests.unit.scheduler_runtime.launching import hear, launch_python, soon
 from tests.unit.scheduler_runtime.rungs import GROUPS, give, rung
 from tests.unit.scheduler_runtime.targets import require_own_network
@@ -84,7 +85,7 @@ async def sandbox_for(which, supervised, home):
     require_own_network()
     sandbox = await rung(which, home)
     if sandbox.why_no_services or (supervised and not sandbox.scoped):
-        pytest.skip(sandbox.why_no_services or "no Landlock in this kernel that bounds ports and scopes")
+        missing_in_kernel(sandbox.why_no_services or "no Landlock in this kernel that bounds ports and scopes")
     return replace(sandbox, supervised=True, own_network=False) if supervised else sandbox
 
 

@@ -19,7 +19,7 @@ from scheduler.volumes.tools.model import Source
 from scheduler.volumes.tools.worker import copying, mirror, settling, tree
 from scheduler.volumes.tools.worker.mirror import Mirror
 from scheduler.volumes.tools.worker.protocol import WorkerError
-from tests.tiers import sized
+from tests.tiers import missing_in_kernel, sized
 from tests.unit.scheduler_runtime.users import closed_to_its_user
 from tests.unit.volume_tools.rig import change_at_random, contents, overwrite
 
@@ -54,9 +54,9 @@ class Volume:
 def volume(monkeypatch):
     """A volume whose files settle after `age`, and not after two seconds."""
     monkeypatch.setattr(settling, "RECENT_NS", 11_000_000)
-    with tempfile.TemporaryDirectory() as root:
+    with tempfile.TemporaryDirectory(dir=None if settling._tracks_mmap(tempfile.gettempdir()) else "/var/tmp") as root:
         if not settling._tracks_mmap(root):
-            pytest.skip("the temporary directory is on a file system whose files never settle")
+            missing_in_kernel("the temporary directory is on a file system whose files never settle")
         yield Volume(Path(root))
 
 

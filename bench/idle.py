@@ -1,4 +1,4 @@
-"""Claim: an idle trusted node uses under 60 MB and 1% of a core, and an idle hosted node under 50 MB.
+"""Claim: an idle trusted node uses under 80 MB and 1% of a core, and an idle hosted node under 50 MB.
 
 A new five-node mesh has every port used once (mesh, API over Unix socket and TCP, ingress) and then idles for 60 s.
 Memory is the PSS of each node's process tree from smaps_rollup, and CPU time comes from /proc/PID/stat. The worst node
@@ -11,7 +11,8 @@ about as long, and the pause after it five times as long.
 
 The part `hosted` is a new three-node mesh in network namespaces: a trusted gateway and a hosted node, each behind nginx
 with TLS, and a laptop behind NAT that is linked to both by WebSocket. The hosted node is judged by its resident memory,
-because it shares no pages when it is alone in its container. The part `alone` reports that of a single trusted node.
+because it shares no pages when it is alone in its container. The part `alone` judges a single trusted node in the
+same way. PSS has no target, because it depends on the number of nodes on the machine.
 """
 
 from __future__ import annotations
@@ -38,8 +39,8 @@ from tests.e2e.steady import GETS
 from tests.e2e.steady import run as command
 
 NODES = 5
-TARGET_MB = 60.0
-"""The PSS of a trusted node."""
+TARGET_MB = 80.0
+"""The resident memory of a trusted node."""
 HOSTED_TARGET_MB = 50.0
 """The resident memory of a hosted node."""
 TARGET_PERCENT = 1.0
@@ -77,20 +78,21 @@ def _alone(run: Run) -> None:
     with scratch() as folder, mesh(folder, 1) as ours:
         [node] = ours.nodes
 
-        def report(when: str) -> None:
+        def report(when: str, target: float | None) -> None:
             time.sleep(SETTLE_S + run.count)
             parts = parts_of(node)
             basis = f"sum over its processes: {len(parts)}"
-            run.figure(Figure(f"resident memory, single node, {when}", sum(map(resident_mb, parts)), "MB", basis, None))
+            memory_mb = sum(map(resident_mb, parts))
+            run.figure(Figure(f"resident memory, single node, {when}", memory_mb, "MB", basis, target))
 
         use_every_port(node)
-        report("idle")
+        report("idle", TARGET_MB)
         with psycopg.connect(node.run("db", "url").out.strip(), autocommit=True) as client:
             client.execute("CREATE TABLE notes (id serial PRIMARY KEY, body text NOT NULL)")
             for number in range(1, 101):
                 client.execute("INSERT INTO notes (body) VALUES (%s)", [f"note {number}"])
                 client.execute("SELECT body FROM notes WHERE id = %s", [number])
-            report("with an SQL session")
+            report("with an SQL session", None)
 
 
 def _across_networks(run: Run) -> None:
@@ -113,7 +115,7 @@ def _across_networks(run: Run) -> None:
             alone_mb = resident_mb(hosted.pid or 0)
     basis = f"in a mesh of {len(nodes)}, {run.count} s"
     for role, node in zip(("gateway", "node linked by WebSocket", "hosted node"), nodes, strict=True):
-        run.figure(Figure(f"memory, fresh {role}", node.memory_mb, "MB", basis, TARGET_MB))
+        run.figure(Figure(f"memory, fresh {role}", node.memory_mb, "MB", basis, None))
         run.figure(Figure(f"processor, fresh {role}", node.cpu_percent, "%", basis, TARGET_PERCENT))
     run.figure(
         Figure("resident memory, fresh hosted node", alone_mb, "MB", "as if alone in a container", HOSTED_TARGET_MB)
@@ -227,7 +229,7 @@ def tell(run: Run, when: str, nodes: list[Usage], peers: list[Usage], missing: s
     memory = Peer("etcd", max(peer.memory_mb for peer in peers)) if peers else Peer("etcd", reason=missing)
     cpu = Peer("etcd", max(peer.cpu_percent for peer in peers)) if peers else Peer("etcd", reason=missing)
     basis = f"worst of {len(nodes)} nodes, {run.count} s"
-    run.figure(Figure(f"memory, {when}", max(node.memory_mb for node in nodes), "MB", basis, TARGET_MB, memory))
+    run.figure(Figure(f"memory, {when}", max(node.memory_mb for node in nodes), "MB", basis, None, memory))
     run.figure(Figure(f"processor, {when}", max(node.cpu_percent for node in nodes), "%", basis, TARGET_PERCENT, cpu))
 
 

@@ -19,7 +19,6 @@ from pathlib import Path
 from typing import NewType, Protocol
 
 from mesh.errors import DiskError, ExhaustedError, MissingError
-from mesh.loop.allocator import unfilled
 
 AFTER_A_FAILURE = "the node stopped without losing acknowledged writes; check the disk, then start it again"
 """The hint shown with a `DiskError`. A restart is needed, because only recovery can establish what is on disk."""
@@ -168,7 +167,7 @@ class RealDisk:
     def read_at_once(self, file: File, offset: int, size_bytes: int) -> bytes | bytearray | None:
         if AT_ONCE is None:
             return None
-        found = unfilled(size_bytes)
+        found = bytearray(size_bytes)
         try:
             is_whole = os.preadv(file, (found,), offset, AT_ONCE) == size_bytes
         except OSError:  # would block, or unsupported; a real error is reported by the caller's blocking read

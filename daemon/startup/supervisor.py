@@ -27,7 +27,6 @@ from daemon.config.listeners import UntrustedListeners, as_advertised, open_gues
 from daemon.config.ownership import check_owner
 from daemon.edge.hosted import IDENTITY, LIST_FILE, MEMBERS
 from daemon.local.ready import Ready, say
-from daemon.startup.starlette_import import import_starlette
 from mesh.errors import DamagedError, FailedError, FencedError, FreecloudError, UsageError
 from mesh.loop.allocator import use_one_arena
 from mesh.loop.clock import fallback_warning
@@ -162,7 +161,6 @@ async def _live(config: Config, home: Home, ready: Ready, learned: dict[NodeId, 
             forget_beginnings(home)
             await UntrustedNode(config, home, listeners, ready, known).run()
         else:
-            import_starlette()
             from daemon.startup.node import Node
 
             await Node(config, home, listeners, ready, story).run(learned)

@@ -29,7 +29,6 @@ from mesh.errors import ProtocolError, UnreachableError
 from mesh.link.bulk_work import bulk_turn, shared_rooms
 from mesh.link.mux_events import MESSAGE_BYTES_MAX
 from mesh.link.unary import REMAINING_MS_MAX
-from mesh.loop.allocator import unfilled
 from mesh.security import aes
 from mesh.security.tls import ALPN_BULK, TlsStream
 from mesh.transports.stream import BulkStream
@@ -130,7 +129,7 @@ class BulkConnection:
 
     def _opened(self, sealed: memoryview, length: int) -> memoryview:
         self._received += 1
-        message = unfilled(length)
+        message = bytearray(length)
         try:
             self._opening.decrypt_into(_nonce(self._received), sealed, _LENGTH.pack(length), message)
         except aes.invalid_tag() as error:

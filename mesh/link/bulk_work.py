@@ -6,7 +6,6 @@ import weakref
 
 import trio
 
-from mesh.loop.allocator import unfilled
 from mesh.loop.clock import NodeClock
 
 ROOMS_MAX = 2
@@ -53,11 +52,11 @@ class BufferPool:
         self._free: list[memoryview] = []
 
     def take(self, size_bytes: int) -> memoryview:
-        """Return an uninitialized buffer of this size."""
+        """Return a buffer of this size. It may hold an earlier message."""
         while self._free:
             if len(room := self._free.pop()) >= size_bytes:
                 return room[:size_bytes]
-        return memoryview(unfilled(size_bytes + -size_bytes % ROOM_STEP_BYTES))[:size_bytes]
+        return memoryview(bytearray(size_bytes + -size_bytes % ROOM_STEP_BYTES))[:size_bytes]
 
     def give_back(self, room: memoryview) -> None:
         """Release a buffer from `take` that is no longer in use. Error paths may skip this."""

@@ -32,20 +32,6 @@ BUSY_S = 60.0
 """How often the heap is trimmed if the process is never idle. It takes 2 ms; an hour's fragmentation is megabytes."""
 
 
-_new_bytearray = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_char_p, ctypes.c_ssize_t)(
-    ("PyByteArray_FromStringAndSize", ctypes.pythonapi)
-)
-
-
-def unfilled(size_bytes: int) -> bytearray:
-    """Return an uninitialised bytearray. It may hold old secrets, so overwrite all of it before exposing it.
-
-    Zeroing an uncached MiB takes a third as long as decrypting it, and holds the GIL.
-    """
-    made: bytearray = _new_bytearray(None, size_bytes)
-    return made
-
-
 def use_one_arena() -> None:
     """Set malloc's thresholds and limit it to one arena, which suffices under the GIL. Call before starting threads."""
     if (adjust := _function("mallopt")) is not None:

@@ -25,7 +25,6 @@ from blake3 import blake3
 
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, UpgradeNeeded
-from mesh.loop.allocator import unfilled
 from mesh.security import aes
 from storage.chunks.buffers import ChunkBuffer, SmallCompressor
 
@@ -148,7 +147,7 @@ class ChunkCipher:
         if len(ciphertext) != ref.stored_bytes or len(ciphertext) < OVERHEAD_BYTES or ref.size_bytes > CHUNK_BYTES:
             raise damaged(ref.name, f"it has {len(ciphertext)} bytes")
         sealed = memoryview(ciphertext)
-        room = unfilled(len(sealed) - _NONCE_BYTES - _GCM_TAG_BYTES)
+        room = bytearray(len(sealed) - _NONCE_BYTES - _GCM_TAG_BYTES)
         try:
             self._cipher(ref.tag).decrypt_into(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None, room)
         except aes.invalid_tag() as error:

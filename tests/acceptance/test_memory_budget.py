@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.idle import MB_A_MIB, TARGET_MB, parts_of, use_every_port
-from bench.processes import pss_mib
+from bench.idle import TARGET_MB, parts_of, use_every_port
+from bench.processes import resident_mb
 from tests.e2e.cluster import Cluster, cluster
 
 
@@ -26,6 +26,6 @@ def mesh() -> Iterator[Cluster]:
 def test_a_fresh_node_stays_within_its_memory_budget(mesh: Cluster) -> None:
     for node in mesh.start(3):
         use_every_port(node)
-        memory_mb = {pid: MB_A_MIB * pss_mib(pid) for pid in parts_of(node)}
+        memory_mb = {pid: resident_mb(pid) for pid in parts_of(node)}
         assert node.pid in memory_mb
         assert sum(memory_mb.values()) < TARGET_MB, memory_mb

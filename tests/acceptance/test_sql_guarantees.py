@@ -25,9 +25,9 @@ from contextlib import ExitStack, closing
 import psycopg
 import pytest
 
-from bench.idle import MB_A_MIB, TABLES, TARGET_MB, make_tables, parts_of
+from bench.idle import TABLES, TARGET_MB, make_tables, parts_of
 from bench.meshes import scratch
-from bench.processes import pss_mib
+from bench.processes import resident_mb
 from bench.sql_hostile import STATEMENTS
 from daemon.config.config import split_address
 from daemon.sql.sql_access import here
@@ -108,10 +108,10 @@ def value(client: Connection, text: str) -> int | str:
 
 
 @pytest.mark.nightly
-def test_an_idle_node_with_a_thousand_tables_weighs_less_than_60_mb(mesh: Cluster) -> None:
+def test_an_idle_node_with_a_thousand_tables_stays_within_its_memory_budget(mesh: Cluster) -> None:
     make_tables(mesh.nodes[0])
     wait_until("the daemons are alone", lambda: all(len(parts_of(node)) == 1 for node in mesh.nodes))
-    assert max(MB_A_MIB * pss_mib(pid) for node in mesh.nodes for pid in parts_of(node)) < TARGET_MB
+    assert max(resident_mb(pid) for node in mesh.nodes for pid in parts_of(node)) < TARGET_MB
     with connect(mesh.nodes[2]) as client:
         assert value(client, f"INSERT INTO t{TABLES - 1} (name) VALUES ('last') RETURNING id") == 1
         client.execute("DROP TABLE t1")  # SQLite has one of this name, which hostile statements ask for

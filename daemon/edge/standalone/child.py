@@ -30,9 +30,6 @@ FOUND, MISSING, FAILED = range(3)
 AT_ONCE = 4
 REQUEST_S = 30.0
 
-UNUSED = ("httpx._main", "trio", "anyio")
-"""Optional imports of httpx, which take seconds on a tenth of a CPU."""
-
 
 def download(reader: Reader, location: Location, names: list[str]) -> Iterator[bytes | None]:
     """Yield the objects in order, while the next few are being downloaded."""
@@ -59,7 +56,6 @@ def main() -> None:
 
     die_with(int(sys.argv[1]))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    sys.modules.update(dict.fromkeys(UNUSED))  # type: ignore[arg-type]
     try:
         location = decode_location(json.loads(sys.stdin.readline())["location"])
         reader = location.open(REQUEST_S)

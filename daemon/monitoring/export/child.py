@@ -23,7 +23,7 @@ from daemon.monitoring.export.destinations import Destination, from_json
 from daemon.monitoring.export.lanes import Lane, deliver, describe_bug, sink_module
 from daemon.monitoring.export.sinks.base import Delivery, Sink
 from daemon.monitoring.export.wire import FLUSH_S, Message, to_item, to_line
-from daemon.providers.keeper.child import PR_SET_DUMPABLE, UNUSED
+from daemon.providers.keeper.child import PR_SET_DUMPABLE
 from mesh.errors import UsageError
 from query.channel.lifeline import die_with
 
@@ -127,7 +127,6 @@ def prepare_process() -> None:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     if ctypes.CDLL(None).prctl(PR_SET_DUMPABLE, 0, 0, 0, 0) != 0:  # the limit does not apply to piped core dumps
         sys.exit("cannot disable core dumps")
-    sys.modules.update(dict.fromkeys(UNUSED))  # type: ignore[arg-type]
 
 
 def main() -> None:

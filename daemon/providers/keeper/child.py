@@ -29,9 +29,6 @@ NAME = "the process that calls the provider"
 PR_SET_DUMPABLE = 4
 TEXT_CHARS_MAX = 2000
 
-UNUSED = ("httpx._main", "trio", "anyio")
-"""Optional imports of httpx, which would add a quarter to the memory of a child that runs for days."""
-
 
 def send(**message: Any) -> None:
     sys.stdout.write(json.dumps(message) + "\n")
@@ -44,8 +41,6 @@ def progress(text: str) -> None:
 
 def run(job: dict[str, Any]) -> dict[str, Any]:
     """Do a job, and return the last message."""
-    if job["job"] in ("watch", "remote"):
-        sys.modules.update(dict.fromkeys(UNUSED))  # type: ignore[arg-type]
     if job["job"] == "remote":
         from daemon.files.remotes.child import serve
 

@@ -27,12 +27,6 @@ def test_a_fresh_node_has_nothing_to_read_apps_with() -> None:
     assert not loaded_by(AT_START) & {"yaml", "tarfile"}
 
 
-def test_a_trusted_node_loads_starlette_without_asyncio() -> None:
-    first = "daemon.startup.starlette_import as first; first.import_starlette()"
-    loaded = loaded_by(f"{first}; import {AT_START}")
-    assert "starlette.routing" in loaded and "asyncio" not in loaded
-
-
 def test_a_node_with_an_app_has_loaded_what_it_needs_and_no_more() -> None:
     loaded = loaded_by(f"{AT_START}, {FOR_APPS}")
     assert not loaded & OF_NO_USE

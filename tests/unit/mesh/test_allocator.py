@@ -5,9 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 
-import pytest
-
-from mesh.loop.allocator import GROWN_BYTES, HeapTrimmer, unfilled
+from mesh.loop.allocator import GROWN_BYTES, HeapTrimmer
 
 MIB = 1 << 20
 LOOK_S = 10.0
@@ -73,11 +71,3 @@ print(before - memory_in_use())
 """
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
     assert int(done.stdout) > 20 * MIB
-
-
-@pytest.mark.parametrize("size_bytes", [0, 1, 1 << 20])
-def test_unfilled_memory_is_a_bytearray_like_any_other_and_nobody_elses(size_bytes: int) -> None:
-    room, ordinary = unfilled(size_bytes), bytearray(b"x" * size_bytes)
-    memoryview(room)[:] = ordinary
-    assert type(room) is bytearray and room == ordinary
-    assert sys.getrefcount(room) == sys.getrefcount(ordinary)

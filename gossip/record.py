@@ -54,6 +54,15 @@ class ReplicaRemark(Enum):
     UNCHECKED = "unchecked"  # its health command cannot be executed, and is not used
 
 
+class ReplicaStage(Enum):
+    """What the scheduler must know of a replica that is not healthy yet."""
+
+    NONE = ""
+    PREPARING = "p"  # its node is fetching or building the release, and has seen no fault of the release
+    WAITING_FOR_VOLUMES = "v"  # it is built, and starts as soon as it may write to its volumes
+    CANNOT_START = "x"  # its node has concluded that the release cannot start
+
+
 @dataclass(frozen=True, slots=True)
 class ReplicaReport:
     """The status of one app replica that this node runs."""
@@ -69,6 +78,7 @@ class ReplicaReport:
     memory_mib: int = added(30, 0)  # its memory use, rounded up; 0 if unknown, or if it reserves a stated size
     awaits_room: bool = added(30, False)  # it is built, and starts once the replica that it replaces has ended
     remark: ReplicaRemark = added(30, ReplicaRemark.NONE)
+    stage: ReplicaStage = added(30, ReplicaStage.NONE)  # read it with `scheduler.planning.model.stage_of`
 
 
 @dataclass(frozen=True, slots=True)
@@ -306,7 +316,7 @@ def _shortened(record: NodeRecord, room: int) -> NodeRecord:
     """Fit a node's metadata record into `room` bytes by dropping optional fields.
 
     The order is: app replicas' status text, the ids of stored app bundles (peers can query for those), the list of
-    installed interpreters, then the problems reported for alerts.
+    installed interpreters, the problems reported for alerts, then the replicas' stages.
     """
     for detail_length in (120, 0):
         record = replace(
@@ -322,6 +332,9 @@ def _shortened(record: NodeRecord, room: int) -> NodeRecord:
         return _shortened(replace(record, programs=()), room)
     if record.conditions:
         return _shortened(replace(record, conditions=record.conditions[:-1]), room)
+    if any(report.stage is not ReplicaStage.NONE for report in record.replicas):
+        replicas = tuple(replace(report, stage=ReplicaStage.NONE) for report in record.replicas)
+        return _shortened(replace(record, replicas=replicas), room)
     raise ExhaustedError(
         f"this node's gossip record exceeds {RECORD_BYTES_MAX} bytes",
         why=f"it runs {len(record.replicas)} replicas",

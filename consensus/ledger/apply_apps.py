@@ -113,6 +113,8 @@ def assign(facts: Facts, entry: Assign, context: Context) -> Result:
         created_ms=context.time_ms,
         reason=entry.reason,
         replaces=entry.replaces,
+        has_lease=entry.has_lease,
+        moved_from=entry.moved_from,
     )
     return done(replica_id)
 

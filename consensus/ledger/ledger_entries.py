@@ -248,7 +248,9 @@ class Assign:
     node: NodeId
     reason: str
     number: int
-    replaces: str = added(30, "")  # see `Assignment`
+    replaces: str = added(30, "")  # for this and the next fields, see `Assignment`
+    has_lease: bool = added(30, False)
+    moved_from: str = added(30, "")
 
 
 @LEDGER.message("ledger.unassign")

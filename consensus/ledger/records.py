@@ -183,6 +183,8 @@ class Assignment:
     created_ms: int
     reason: str
     replaces: str = added(30, "")  # the replica on the same node whose room this one takes
+    has_lease: bool = added(30, False)  # it mounts volumes that fail over, so it stops when its node loses the leader
+    moved_from: str = added(30, "")  # the replica on another node that is removed once this one is healthy
 
 
 @dataclass(frozen=True, slots=True)

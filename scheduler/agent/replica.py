@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import trio
 
-from gossip.record import ReplicaHealth, ReplicaRemark, ReplicaReport
+from gossip.record import ReplicaHealth, ReplicaRemark, ReplicaReport, ReplicaStage
 from mesh.errors import FreecloudError, UnavailableError
 from mesh.faults import Isolation
 from mesh.loop.sleep import beat
@@ -112,6 +112,7 @@ class Replica:
         self._health = ReplicaHealth.STARTING
         self._detail = "preparing"
         self._remark = ReplicaRemark.NONE
+        self._stage = ReplicaStage.NONE
         self._port = 0
         self._run: Run | None = None
         self._starts = StartRecord(fails_fast=plan.fails_fast)
@@ -144,6 +145,7 @@ class Replica:
             detail=self._detail[:DETAIL_CHARACTERS_MAX],
             awaits_room=self._awaits_room,
             remark=self._remark,
+            stage=self._stage,
         )
 
     @property
@@ -431,7 +433,7 @@ class Replica:
             self._awaits_room = False
 
     def _wait(self) -> None:
-        if self._detail != WAITING_FOR_VOLUMES:
+        if self._stage is not ReplicaStage.WAITING_FOR_VOLUMES:
             self._tell(ReplicaHealth.STARTING, WAITING_FOR_VOLUMES)
 
     async def _launch(
@@ -635,9 +637,9 @@ class Replica:
         if health_now is ReplicaHealth.HEALTHY:
             self._starts.healthy()
             self._is_proven = True
-        if health_now is ReplicaHealth.STARTING and detail != WAITING_FOR_VOLUMES:  # which the leader matches
+        if health_now is ReplicaHealth.STARTING and detail != WAITING_FOR_VOLUMES:
             detail = self._starts.starting(detail)
-        self._health, self._detail = health_now, detail
+        self._health, self._detail, self._stage = health_now, detail, self._starts.stage(health_now, detail)
         self._on_change()
 
 

@@ -1,14 +1,14 @@
 """Tracks an app replica's failed starts, decides whether its release is at fault, and writes its status text. No I/O.
 
-The leader sees only the report's health and 120 characters of detail. A replica that has concluded that its release
-cannot start therefore begins every detail with `CANNOT_START` until it is healthy, so the leader cannot miss it.
+A replica that has concluded that its release cannot start reports that stage until it is healthy, so that the leader
+cannot miss it.
 """
 
 from __future__ import annotations
 
-from gossip.record import ReplicaHealth, ReplicaReport
+from gossip.record import ReplicaHealth, ReplicaReport, ReplicaStage
 from scheduler.agent.diagnosis import Cause
-from scheduler.planning.model import FETCHING, FETCHING_IMAGE, PREPARING_STEPS
+from scheduler.planning.model import FETCHING, FETCHING_IMAGE, PREPARING_STEPS, WAITING_FOR_VOLUMES
 from scheduler.planning.rollout import CANNOT_START
 
 DETAIL_CHARACTERS_MAX = 120
@@ -72,10 +72,18 @@ class StartRecord:
     def starting(self, stage: str) -> str:
         """Return the detail of a replica that is starting. A cure is never cut off to make room for the stage."""
         is_first_build = self._only_node_faults and stage in PREPARING_STEPS and stage not in (FETCHING, FETCHING_IMAGE)
-        if self._verdict or not self._previous or is_first_build:  # the bare stage holds the rollout's deadline
+        if self._verdict or not self._previous or is_first_build:  # a bare step holds the rollout's deadline
             return self._verdict or stage
         texts = (f"{stage}; previous run: {self._previous}", f"starting; previous run: {self._previous}")
         return next((text for text in texts if len(text) <= DETAIL_CHARACTERS_MAX), self._previous)
+
+    def stage(self, health: ReplicaHealth, detail: str) -> ReplicaStage:
+        """Return the stage of a replica that reports this health and detail."""
+        if detail == WAITING_FOR_VOLUMES:
+            return ReplicaStage.WAITING_FOR_VOLUMES
+        if self._verdict and health in (ReplicaHealth.STARTING, ReplicaHealth.BACKING_OFF, ReplicaHealth.FAILED):
+            return ReplicaStage.CANNOT_START
+        return ReplicaStage.PREPARING if detail in PREPARING_STEPS else ReplicaStage.NONE
 
     def waiting(self, wait_s: float) -> str:
         """Return the detail of a replica that waits for its next start."""

@@ -115,7 +115,7 @@ def _after(view: ClusterView, entry: Entry) -> ClusterView:
         case Assign(app=name, release=release, node=node, reason=reason, number=number):
             taken = [one.index for one in view.assignments.values()] + [one.index for one in view.memories.values()]
             index = 1 + max([*taken, view.runs_of(name).restart_index])
-            made = Assignment(f"{name}-{number}", name, release, node, index, 0, reason)
+            made = Assignment(f"{name}-{number}", name, release, node, index, 0, reason, has_lease=entry.has_lease)
             return replace(
                 view,
                 assignments={**view.assignments, made.replica_id: made},

@@ -17,11 +17,12 @@ from consensus.ledger.ledger_runs import NO_RUNS, AppRuns, LastStop, RunRecord
 from consensus.ledger.ledger_sleep import Phase, SleepRecord
 from consensus.ledger.records import App, Assignment, Member, MemberStatus, Memory, Out, Release, ReleaseState
 from gossip.members import MemberState
-from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
+from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport, ReplicaStage
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from scheduler.manifest.manifest import UNTRUSTED_APPS_LEVEL, Manifest, decode_manifest
+from scheduler.planning import legacy_text
 
 if TYPE_CHECKING:  # an untrusted node imports this module, and has no use for these
     from consensus.ledger.volume_records import AppVolumes, Outcome
@@ -232,29 +233,29 @@ class ClusterView:
 FETCHING, INSTALLING = "fetching its source", "installing dependencies"
 FETCHING_IMAGE = "fetching its image"
 WAITING_FOR_VOLUMES = "waiting for its volumes"
-"""The detail of a replica that is built, and starts as soon as it may write to its volumes."""
-
 WAITING_FOR_ROOM = "waiting for the old replica to stop"
 
 PREPARING_STEPS = (FETCHING, FETCHING_IMAGE, INSTALLING, WAITING_FOR_VOLUMES, WAITING_FOR_ROOM)
 PREPARING_RETRIES_MAX = 4
 
-SHARED_LEASE = "; it has a lease, because the volumes that it mounts fail over"
-"""Ends the reason of such an assignment. Its node and every leader read from it whether the replica has a lease."""
-
 
 def shares_lease(assignment: Assignment) -> bool:
-    return assignment.reason.endswith(SHARED_LEASE)
+    """Return whether a replica has a lease because it mounts another app's volumes."""
+    return assignment.has_lease or legacy_text.has_lease(assignment.reason)
+
+
+def stage_of(report: ReplicaReport) -> ReplicaStage:
+    """Return a replica's stage. Below feature level 30, only the detail shows it."""
+    return legacy_text.stage(report.detail) if report.stage is ReplicaStage.NONE else report.stage
 
 
 def is_preparing(report: ReplicaReport) -> bool:
-    """Whether its node has not come to start it yet, for the first time: that takes what the network takes, and says
-    nothing of the release. Each step has a limit of its own, after which it counts as a failed start.
+    """Return whether a replica's node is still fetching or building it, or waiting before its first start.
 
-    After a failure the detail is more than the step, unless the failure was the node's, such as an unreachable source.
+    That time says nothing about the release. Each step has its own limit, after which it counts as a failed start.
     """
     is_early = report.health is ReplicaHealth.STARTING and report.restarts <= PREPARING_RETRIES_MAX
-    return is_early and report.detail in PREPARING_STEPS
+    return is_early and stage_of(report) in (ReplicaStage.PREPARING, ReplicaStage.WAITING_FOR_VOLUMES)
 
 
 def is_first_start(report: ReplicaReport) -> bool:

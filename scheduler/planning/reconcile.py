@@ -23,9 +23,9 @@ from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.planning import in_place, sharing, volumes
 from scheduler.planning.eviction import RETRY_S, Evictor
 from scheduler.planning.filters import STAYING, PlacementRequest, refusal
+from scheduler.planning.legacy_text import assign_at_level
 from scheduler.planning.model import (
     EXCLUSIVE_WAIT_S,
-    SHARED_LEASE,
     ClusterView,
     Condition,
     Plan,
@@ -379,9 +379,11 @@ class _AppPlan:
 
     def _assign(self, answer: Placed, replaces: str = "") -> None:
         app, where = self._app, self._view.name_of(answer.node)
-        why = answer.why + SHARED_LEASE * sharing.needs_lease(self._view, self._manifest)
+        has_lease = sharing.needs_lease(self._view, self._manifest)
+        why = answer.why + ("; it has a lease, because the volumes that it mounts fail over" if has_lease else "")
         number = app.next_replica + self._placed
-        self._draft.entries.append(Assign(app.name, app.current, answer.node, why, number, replaces))
+        entry = Assign(app.name, app.current, answer.node, why, number, replaces, has_lease)
+        self._draft.entries.append(assign_at_level(entry, self._view.mesh_level))
         self._draft.note(app.name, f"start release {app.current} on {where}: {answer.why}")
         self._landscape.put(answer.node, self._wish)
         self._placed += 1

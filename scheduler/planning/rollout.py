@@ -22,7 +22,7 @@ from dataclasses import replace
 
 from consensus.ledger.ledger_entries import SetApp
 from consensus.ledger.records import App, Assignment, MemberStatus, Release, ReleaseState
-from gossip.record import ReplicaHealth
+from gossip.record import ReplicaHealth, ReplicaReport, ReplicaStage
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, Rollout
@@ -36,7 +36,7 @@ from scheduler.planning.filters import (
     refusal,
     trusted,
 )
-from scheduler.planning.model import ClusterView, Condition, Progress, Replica, condition_of
+from scheduler.planning.model import ClusterView, Condition, Progress, Replica, condition_of, stage_of
 from scheduler.planning.placement import Unplaced
 
 MOVES_AT_ONCE = 1
@@ -268,14 +268,19 @@ def early_failure(view: ClusterView, wish: PlacementRequest, replicas: Sequence[
     return "; before that: ".join(f"{cause} ({each.replica_id} on {view.name_of(each.node)})" for each, cause in named)
 
 
+def cannot_start(report: ReplicaReport | None) -> bool:
+    return report is not None and stage_of(report) is ReplicaStage.CANNOT_START
+
+
 def start_failure(view: ClusterView, assignment: Assignment) -> str:
     """Return why a replica's node has concluded that it cannot start, or ""."""
     report = view.report(assignment)
-    if report is None or report.health is ReplicaHealth.STOPPING or not report.detail.startswith(CANNOT_START):
+    if report is None or report.health is ReplicaHealth.STOPPING or not cannot_start(report):
         return ""
     if condition_of(view, assignment) in (Condition.GONE, Condition.UNSEEN):
         return ""
-    return report.detail.removeprefix(CANNOT_START).partition("; restarting in ")[0]
+    cause = report.detail.removeprefix(CANNOT_START).partition("; restarting in ")[0]
+    return cause or "it cannot start"  # a full gossip record has no details
 
 
 def _fails_with(view: ClusterView, assignment: Assignment, cause: str) -> bool:

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from consensus.ledger.records import App, Assignment, ReleaseState
 from scheduler.manifest.manifest import Manifest, Spread, decode_manifest
+from scheduler.planning import legacy_text
 from scheduler.planning.filters import PlacementRequest
 from scheduler.planning.model import ClusterView
 from scheduler.planning.placement import ClusterAllocation, Placed, place
@@ -24,7 +25,7 @@ class Move(NamedTuple):
 
 
 def move_reason(old: Assignment, node_name: str, over: str) -> str:
-    """Return the reason of the assignment that replaces `old`. Other nodes recognise the move by its beginning."""
+    """Return the reason of the assignment that replaces `old`."""
     return f"replaces {old.replica_id} on {node_name} to spread the replicas over {over}"
 
 
@@ -38,7 +39,8 @@ def move_in_progress(app: App, manifest: Manifest, placed: Sequence[Assignment])
     if app.state is not ReleaseState.STABLE or len(placed) != wanted(app, manifest) + 1:
         return None
     new = max(placed, key=lambda one: one.index)
-    old = next((one for one in placed if new.reason.startswith(f"replaces {one.replica_id} on ")), None)
+    moved_from = new.moved_from or legacy_text.moved_from(new.reason)
+    old = next((one for one in placed if one.replica_id == moved_from), None)
     return Move(old, new) if old is not None and old.release == new.release == app.current else None
 
 

@@ -23,12 +23,13 @@ from consensus.ledger.volume_records import (
     for_volumes,
 )
 from consensus.ledger.voters import is_stopping
+from gossip.record import ReplicaStage
 from mesh.names import NodeId
 from scheduler.manifest.container_spec import Container
 from scheduler.manifest.manifest import Manifest, Resources, show_duration, show_size
 from scheduler.planning import sharing
 from scheduler.planning.filters import PlacementRequest, containers, refusal
-from scheduler.planning.model import WAITING_FOR_VOLUMES, ClusterView, Condition, Plan, Reason, Replica, shares_lease
+from scheduler.planning.model import ClusterView, Condition, Plan, Reason, Replica, shares_lease, stage_of
 from scheduler.planning.placement import ClusterAllocation, Placed, Unplaced, place
 from scheduler.planning.rollout import wanted
 
@@ -79,7 +80,8 @@ def removal_reason(view: ClusterView, record: AppVolumes, replica: Replica, repl
     if record.operation is not None and successor.condition is not Condition.HEALTHY:
         return ""  # the successor may have to wait for the operation, as it does to add a volume
     report = view.report(successor.assignment)
-    is_ready = successor.condition is Condition.HEALTHY or (report is not None and report.detail == WAITING_FOR_VOLUMES)
+    is_built = report is not None and stage_of(report) is ReplicaStage.WAITING_FOR_VOLUMES
+    is_ready = successor.condition is Condition.HEALTHY or is_built
     return reason if is_ready or replica.condition in (Condition.BAD, Condition.FAILED) else ""
 
 

@@ -17,6 +17,7 @@ from typing import TypeVar
 
 import trio
 
+from consensus.log.disk import NoSpace
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, DeadlineError, DiskError, FreecloudError, UnavailableError
 from mesh.loop.threads import Threads
@@ -54,7 +55,7 @@ from storage.replication.outside import Outside, nodes_then_outside
 from storage.replication.placement import JOIN_POLL_S, JOIN_S, ChunkPlacement
 from storage.replication.read_order import read_order
 from storage.replication.rendezvous import ranked
-from storage.replication.write_quorum import WriteQuorum
+from storage.replication.write_quorum import StoreFullError, WriteQuorum
 
 ResultT = TypeVar("ResultT")
 
@@ -181,9 +182,8 @@ class ChunkReplicator:
             if tally.kept >= tally.enough:
                 what = "too few of the nodes responsible for a chunk stored a copy"
             why = "; ".join(dict.fromkeys(tally.reasons)) or "no node responded in time"
-            raise UnavailableError(
-                what, why=why, hint="start or add a node, or remove lost nodes with `freecloud nodes remove`"
-            )
+            kind = StoreFullError if tally.is_any_disk_full else UnavailableError
+            raise kind(what, why=why, hint="start or add a node, or remove lost nodes with `freecloud nodes remove`")
         if self._me in tally.places.part_time:
             await self._mend(name, sealed)  # its extra copy, which it would otherwise download again
 
@@ -280,6 +280,7 @@ class ChunkReplicator:
                     tally.give_up()
                     return
                 tally.reasons.append(str(error))
+                tally.is_any_disk_full |= error.stable_code == NoSpace.code
             else:
                 self._pace.end(node_id, begun, trio.current_time())
                 tally.end(seat, is_kept=True)

@@ -6,8 +6,13 @@ from dataclasses import dataclass, field
 
 import trio
 
+from mesh.errors import UnavailableError
 from mesh.names import NodeId
 from storage.replication.placement import ChunkPlacement
+
+
+class StoreFullError(UnavailableError):
+    """Too few nodes stored a chunk, and at least one of the others had no disk space for it."""
 
 
 @dataclass(slots=True)
@@ -23,6 +28,7 @@ class WriteQuorum:
     late_bytes: int = 0  # what it counts for, from when it is decided until the last copy has arrived
     seated: set[NodeId | None] = field(default_factory=set)
     reasons: list[str] = field(default_factory=list)
+    is_any_disk_full: bool = False
     is_outdated: bool = False  # somebody knows a newer layout
     decided: trio.Event = field(default_factory=trio.Event)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)  # of all that carry it

@@ -13,7 +13,7 @@ from daemon.web.answers import Emit
 from mesh.errors import ConflictError, MissingError
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.planning.model import EXCLUSIVE_WAIT_S, is_preparing
-from scheduler.planning.rollout import CANNOT_START, wanted
+from scheduler.planning.rollout import CANNOT_START, cannot_start, wanted
 
 
 class _Progress:
@@ -45,7 +45,7 @@ class _Progress:
             for replica in replicas
             if replica["health"] != "healthy"
         ]
-        hopeless = [replica["detail"].startswith(CANNOT_START) for replica in replicas]
+        hopeless = [cannot_start(report_of(services, services.runner, each)[0]) for each in new]
         self.cannot_start = manifest.fails_fast and bool(hopeless) and all(hopeless)
 
 

@@ -33,7 +33,7 @@ from scheduler.agent.start_record import problem_of
 from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.planning import in_place
 from scheduler.planning.model import is_preparing
-from scheduler.planning.rollout import CANNOT_START
+from scheduler.planning.rollout import cannot_start
 from scheduler.runtimes.logs import first_note
 from scheduler.runtimes.messages import STEP_BEGIN, LogLine
 
@@ -176,7 +176,7 @@ class _Rollout:
         """Check whether a replica of the release cannot start, or was taken from its node."""
         report, _ = report_of(self._services, self._services.runner, assignment)
         is_placed = assignment.replica_id in self._services.ledger.state.assignments
-        return not is_placed or (report is not None and report.detail.startswith(CANNOT_START))
+        return not is_placed or cannot_start(report)
 
     def _release_run(self) -> RunRecord | None:
         return self._services.ledger.state.runs.of(self._name).release_run(self._release)

@@ -16,6 +16,7 @@ from mesh.link.methods import ANSWER, FAILURE, failure_of, rebuilt
 from mesh.rpc.failures import sole_error
 from scheduler.images.failures import DISK_FULL, disk_full, is_disk_full
 from scheduler.manifest.manifest import decode_manifest
+from storage.replication.write_quorum import StoreFullError
 
 if TYPE_CHECKING:
     from daemon.apps.images.preparer import ImagePreparer
@@ -117,7 +118,7 @@ def _explained(error: BaseException, what: str) -> FreecloudError:
     known = sole_error(error)
     if known.stable_code == "build.failed":
         return known
-    if "no disk space" in known.why:  # the reason of a node that was to keep a copy
+    if isinstance(known, StoreFullError):
         return ExhaustedError(what, why=f"the mesh's store is full: {known.why}", code=DISK_FULL)
     return disk_full(what, "the node's disk is full") if is_disk_full(known.why) else known
 

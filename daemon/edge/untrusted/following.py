@@ -10,6 +10,7 @@ import trio
 from daemon.base.changes import ChangeSignal
 from daemon.edge.untrusted.order_sender import OrderSender
 from daemon.edge.untrusted.reports import AWAIT_REPORT, HOLD_S, AwaitReport, Liveness, Report, TokenBucket, check_report
+from mesh.added_fields import at_level
 from mesh.backoff import Backoff
 from mesh.errors import FreecloudError, ProtocolError, UnavailableError
 from mesh.faults import Isolation
@@ -41,6 +42,7 @@ class Follower:
         sender: OrderSender,
         *,
         forwarders: Callable[[], Sequence[NodeId]],
+        level: Callable[[], int],
         on_change: Callable[[], None],
         warn: Callable[[str], None],
     ) -> None:
@@ -53,6 +55,7 @@ class Follower:
         self._peers = peers
         self._sender = sender
         self._forwarders = forwarders
+        self._level = level
         self._on_change = on_change
         self._warn = warn
         self._warned: set[str] = set()
@@ -120,10 +123,9 @@ class Follower:
         while True:
             await trio.sleep_until(self._pace.take(trio.current_time()) if source == self.node_id else -inf)
             deadline = trio.current_time() + ANSWER_S + (HOLD_S if after else 0.0)
+            request = at_level(AwaitReport(self.node_id, after, level := self._level()), level)
             try:
-                report = await self._peers.call(
-                    source, AWAIT_REPORT, AwaitReport(self.node_id, after), deadline=deadline
-                )
+                report = await self._peers.call(source, AWAIT_REPORT, request, deadline=deadline)
                 check_report(report)
             except ProtocolError:
                 self._warn_once("it sent an invalid report, so it counts as down")

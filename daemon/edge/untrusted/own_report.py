@@ -17,6 +17,7 @@ from daemon.edge.untrusted.reports import HOLD_S, REPLICAS_MAX, AwaitReport, Pre
 from daemon.local.node_usage import CpuUse
 from daemon.version import VERSION
 from gossip.record import ReplicaReport
+from mesh.added_fields import at_level
 from mesh.rpc.server import Caller
 from scheduler.builds.programs import path_fingerprint, visible_programs
 from scheduler.runtimes.capacity import node_capacity, node_quota
@@ -67,7 +68,7 @@ class OwnReport:
             await self._find_programs()
             report = self._current()
             if report.serial != request.after or trio.current_time() >= until:
-                return report
+                return at_level(report, request.level)
             if report.presence is not Presence.RUNNING:
                 self._farewell_read.set()
             await wait(until)

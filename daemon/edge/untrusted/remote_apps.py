@@ -131,10 +131,17 @@ class RemoteApps:
                 self._peers,
                 self._senders[node_id],
                 forwarders=self._forwarders,
+                level=partial(self._shared_level, node_id),
                 on_change=partial(self._publish, node_id),
                 warn=partial(self._warn, node_id),
             )
             nursery.start_soon(self._followers[node_id].run)
+
+    def _shared_level(self, node_id: NodeId) -> int:
+        """Return the highest feature level that an untrusted node and every trusted node support."""
+        state = self._ledger.state
+        member = state.members.get(node_id)
+        return 0 if state.mesh is None or member is None else min(state.mesh.feature_level, member.feature_level)
 
     async def _watch_links(self) -> None:
         with self._peers.watch_links() as events:

@@ -16,6 +16,7 @@ from consensus.ledger.records import Assignment, Member
 from daemon.edge.untrusted.orders import OrdersVersion
 from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaReport
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError
 from mesh.link.priorities import Priority
@@ -77,8 +78,9 @@ class Report:
 @REPORTS.message("untrusted.await-report")
 @dataclass(frozen=True, slots=True)
 class AwaitReport:
-    node_id: NodeId  # whose
+    node_id: NodeId  # the untrusted node
     after: bytes  # the serial of the last report; b"" for none
+    level: int = added(30, 0)  # the mesh's feature level, which the untrusted node does not know
 
 
 AWAIT_REPORT = Method(

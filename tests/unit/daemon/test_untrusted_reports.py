@@ -17,9 +17,21 @@ from daemon.cluster.views import HOSTED_GRACE_S, MemberViews
 from daemon.edge.untrusted.following import REPORT_EVERY_S, REPORTS_BURST, Follower
 from daemon.edge.untrusted.order_sender import OrderSender
 from daemon.edge.untrusted.orders import OFFER_ORDERS, OrdersVersion
-from daemon.edge.untrusted.reports import AWAY_S, HOLD_S, SUSPECT_S, Liveness, Presence, check_report, record_of
+from daemon.edge.untrusted.own_report import OwnReport
+from daemon.edge.untrusted.reports import (
+    AWAY_S,
+    HOLD_S,
+    SUSPECT_S,
+    AwaitReport,
+    Liveness,
+    Presence,
+    check_report,
+    record_of,
+)
 from gossip.members import MemberState
+from gossip.record import ReplicaStage
 from gossip.view import MemberView
+from mesh.added_fields import level_of
 from mesh.errors import ProtocolError, RefusedError, UnavailableError, UnreachableError
 from scheduler.manifest.manifest import Manifest
 from tests.unit.daemon.untrusted_mesh import HOSTED, PLAIN, REPORT, TRUSTED, assign, claim, decrypt, three_members
@@ -60,6 +72,16 @@ def test_a_report_counts_only_for_the_replicas_assigned_to_its_node():
     (kept,) = record.replicas
     assert replace(kept, detail="") == claim(own)
     assert (kept.detail.isprintable(), len(kept.detail), record.bundles) == (True, 120, ())
+
+
+@pytest.mark.parametrize(("level", "stage"), [(0, ReplicaStage.NONE), (30, ReplicaStage.PREPARING)])
+async def test_a_report_has_only_the_fields_that_the_mesh_can_read(tmp_path, level, stage):
+    replica = claim(assign(three_members(), OPEN, PLAIN), stage=ReplicaStage.PREPARING)
+    own = OwnReport(
+        tmp_path, "none", takes_apps=True, changes=ChangeSignal(), orders=OrdersVersion, replicas=lambda: (replica,)
+    )
+    report = await own.answer(None, AwaitReport(PLAIN, b"", level))
+    assert [each.stage for each in report.replicas] == [stage]
 
 
 def test_a_lost_node_is_suspect_and_then_down():
@@ -120,6 +142,7 @@ class Links:
             self.offers.append(request)
             self.change(report=replace(self.report, serial=b"%d" % self.calls, orders=request))
             return request
+        assert level_of(request) == 0, "a node at level 29 could not read this request"
         with trio.move_on_after(HOLD_S):
             while node_id in self.up and request.after == self.report.serial and not self.chatters:
                 await self._changes.wait_after(self._changes.count)
@@ -132,7 +155,13 @@ class Links:
 async def following(links: Links) -> AsyncIterator[Follower]:
     sender = OrderSender(PLAIN, SimpleNamespace(state=links.state), links, decrypt)
     follower = Follower(
-        PLAIN, links, sender, forwarders=lambda: [TRUSTED], on_change=lambda: None, warn=links.warnings.append
+        PLAIN,
+        links,
+        sender,
+        forwarders=lambda: [TRUSTED],
+        level=lambda: 29,
+        on_change=lambda: None,
+        warn=links.warnings.append,
     )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(follower.run)

@@ -16,6 +16,7 @@ from gossip.record import (
     ReplicaHealth,
     ReplicaPressure,
     ReplicaReport,
+    ReplicaStage,
     SignedRecord,
     fitted,
 )
@@ -100,6 +101,15 @@ def test_a_forgotten_life_is_outnumbered() -> None:
     assert not book.accept(1.0, signed("a", 9, 3), public_key("a"))
     issued = book.issue(1.0)
     assert issued is not None and (issued.boot_counter, issued.version) == (9, 4)
+
+
+def test_stages_never_keep_a_list_of_replicas_from_fitting() -> None:
+    def starting(count: int) -> NodeRecord:
+        replicas = (replace(a_replica(number), stage=ReplicaStage.PREPARING) for number in range(count))
+        return fitted(a_record("a", replicas=tuple(replicas)))
+
+    assert {report.stage for report in starting(60).replicas} == {ReplicaStage.PREPARING}
+    assert {report.stage for report in starting(80).replicas} == {ReplicaStage.NONE}
 
 
 def test_details_and_then_bundles_make_room() -> None:

@@ -42,7 +42,7 @@ from daemon.api.files import audit, buckets, cdn, remotes, renames, s3_keys, sha
 from daemon.api.git import routes as git
 from daemon.api.large_bodies import LargeBodies
 from daemon.api.monitoring import alerts, events, metrics, telemetry
-from daemon.api.operations import AGE, FAILURE, OPERATION, REACHED_AT, Call, Operation, openapi
+from daemon.api.operations import AGE, FAILURE, OPERATION, Call, Operation, openapi
 from daemon.api.projects import routes as projects
 from daemon.api.providers import node_services, provider_tasks, providers, sites, vault
 from daemon.api.services import Services
@@ -61,6 +61,7 @@ from daemon.api.sql import (
 from daemon.api.streams import Streams
 from daemon.dashboard import sign_in_api
 from daemon.dashboard.page import Page
+from daemon.deploys.views.apps import REACHED_AT
 from daemon.version import VERSION
 from daemon.web import health
 from daemon.web.answers import LINES, Content, Lines, document

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable
-from contextvars import ContextVar
 from dataclasses import field
 from typing import Any, Generic
 
@@ -33,8 +32,6 @@ ARCHIVE: dict[str, Any] = {"contentMediaType": "application/octet-stream"}
 AGE = "freecloud.age"
 """Where in the scope of a request `Call.note_age` leaves it."""
 
-REACHED_AT: ContextVar[str] = ContextVar("reached_at", default="")
-"""The Host header of the request that a task works for, for the apps' URLs. Empty unless the request came by TCP."""
 
 OPERATION, FAILURE = "freecloud.operation", "freecloud.failure"
 """The scope's keys for the `Operation` of an authenticated request, and for the error that ended a request."""

@@ -6,42 +6,26 @@ from collections.abc import Callable
 
 from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
-from daemon.apps.domains.service import Domains
-from daemon.apps.git.service import GitService
-from daemon.apps.images.service import ImageService
-from daemon.apps.packages.locks import Locks
-from daemon.apps.ports.service import PublishedPorts
-from daemon.apps.volumes.service import VolumeService
 from daemon.backup.schedule.service import BackupScheduler
-from daemon.cluster.core import NodeCore
 from daemon.cluster.discovery.address_book import AddressBook
 from daemon.cluster.handover import VoterHandover
 from daemon.cluster.own_record import OwnRecord
-from daemon.edge.sleep.service import SleepService
+from daemon.deploys.components import AppComponents
 from daemon.edge.untrusted.peers import UntrustedPeers
 from daemon.files.cdn.service import Cdn
 from daemon.files.remotes.service import RemoteService
 from daemon.monitoring.alerts.service import AlertService
 from daemon.monitoring.export.service import Exports
 from daemon.monitoring.metrics.families import ReadSample
-from daemon.postgres.service import PostgresService
 from daemon.providers.keeper.service import Keeper
-from daemon.sql.app_databases import AppDatabases
 from daemon.sql.database import Database
-from daemon.sql.instances import Instances
 from daemon.sql.shards.service import Shards
 from gossip.service import Gossip
 from mesh.dataclass import dataclass
 from mesh.job import Jobs
-from scheduler.agent.runner import Runner
 from scheduler.app_exec import AppExec
-from scheduler.app_logs import AppLogs
-from scheduler.bundles.bundles import BundleStore
 from scheduler.bundles.transfer import BundleExchange
-from scheduler.ingress.ingress import Ingress
 from scheduler.runtimes.sandbox_report import SandboxReport
-from scheduler.service import Scheduler
-from scheduler.services.connector import ServiceConnector
 from storage.chunks.lazy_store import LazyChunkStore
 from storage.maintenance.audit import ReplicaAudit
 from storage.maintenance.backlog import RepairBacklog
@@ -49,12 +33,11 @@ from storage.maintenance.expiry import Expirer
 from storage.maintenance.reclaim import Reclaim
 from storage.maintenance.rekey import Rekey
 from storage.maintenance.untrusted_copies import UntrustedCopies
-from storage.objects.service import Files
 from storage.objects.versions import Versions
 
 
 @dataclass(frozen=True, slots=True)
-class Services(NodeCore):
+class Services(AppComponents):
     """All components of a running node that API handlers can use, such as gossip, the scheduler, files and SQL."""
 
     gossip: Gossip
@@ -64,27 +47,11 @@ class Services(NodeCore):
     group_recovery: GroupRecovery
     succession: VoterHandover
     keeper: Keeper
-    bundles: BundleStore
     bundle_exchange: BundleExchange
-    scheduler: Scheduler
-    package_locks: Locks
-    runner: Runner
-    logs: AppLogs
-    app_databases: AppDatabases
     exec: AppExec
-    ingress: Ingress
-    connector: ServiceConnector
-    ports: PublishedPorts
-    volumes: VolumeService
-    images: ImageService
-    git: GitService
-    postgres: PostgresService
-    domains: Domains
-    files: Files
     versions: Versions
     database: Database
     shards: Shards
-    instances: Instances
     expirer: Expirer
     chunks: LazyChunkStore
     debts: RepairBacklog
@@ -92,7 +59,6 @@ class Services(NodeCore):
     rekey: Rekey
     reclaim: Reclaim
     sponsoring: UntrustedPeers
-    sleep: SleepService
     guest_copies: UntrustedCopies
     remotes: RemoteService
     jobs: Jobs

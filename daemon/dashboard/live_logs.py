@@ -7,12 +7,13 @@ from math import inf
 
 import trio
 
-from daemon.api.apps.app_logs import LOG_LINES_MAX, log_nodes, optional_log_nodes
+from daemon.api.apps.app_logs import optional_log_nodes
 from daemon.api.services import Services
-from daemon.api.views import by_name
 from daemon.base.clock import wall_ms, when
+from daemon.cluster.remote_errors import by_name
 from daemon.dashboard.live_log_buffer import Line, LogBuffer
 from daemon.dashboard.live_outbox import Feed
+from daemon.deploys.views.logs import LOG_LINES_MAX, log_nodes
 from daemon.documents.apps import LogLine
 from mesh.errors import FreecloudError, MissingError
 from mesh.names import NodeId

@@ -9,9 +9,10 @@ from consensus.ledger.records import Assignment
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.api.views import app_document, by_name
 from daemon.base.clock import deadline_in
 from daemon.cluster.member_status import observed
+from daemon.cluster.remote_errors import by_name
+from daemon.deploys.views.apps import app_document
 from daemon.documents.apps import ExecLine
 from daemon.monitoring.replicas import report_of
 from daemon.web.answers import LINES, Emit, Lines

@@ -9,19 +9,19 @@ import trio
 
 from daemon.api.access.app_tokens import require_own_manifest
 from daemon.api.apps.app_logs import last_words
-from daemon.api.apps.app_resources import reopen_database
 from daemon.api.apps.deploys import check_draft, volume_notices
-from daemon.api.apps.domains import check_domains
 from daemon.api.apps.restarts import follow_restart
-from daemon.api.apps.rollouts import survival_if_relevant
-from daemon.api.apps.run_views import run_documents
-from daemon.api.apps.secrets import app_secrets_of
 from daemon.api.body import json_of
 from daemon.api.operations import ARCHIVE, Call, Operation
-from daemon.api.providers.sites import site_documents
-from daemon.api.views import app_document, app_summary
 from daemon.apps.git.service import FOLLOW
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.steps.domains import check_domains
+from daemon.deploys.steps.resources import reopen_database
+from daemon.deploys.steps.rollouts import survival_if_relevant
+from daemon.deploys.steps.secrets import app_secrets_of
+from daemon.deploys.views.apps import app_document, app_summary
+from daemon.deploys.views.runs import run_documents
+from daemon.deploys.views.sites import site_documents
 from daemon.documents.apps import App as AppDocument
 from daemon.documents.apps import (
     AppReasons,
@@ -59,7 +59,7 @@ async def list_apps(call: Call) -> Apps:
 
 
 async def show_app(call: Call) -> AppDocument:
-    from daemon.api.apps.app_settings import removed_settings, setting_documents
+    from daemon.deploys.views.settings import removed_settings, setting_documents
 
     app = app_document(call.services, call.path("name"))
     app["settings"] = setting_documents(call.services.ledger.state, app["name"], call.principal)
@@ -84,7 +84,7 @@ async def show_app(call: Call) -> AppDocument:
 
 
 async def list_releases(call: Call) -> Releases:
-    from daemon.api.apps.app_settings import release_documents
+    from daemon.deploys.views.settings import release_documents
 
     name = app_summary(call.services, call.path("name"))["name"]
     return {"releases": release_documents(call.services.ledger.state, name, call.principal)}
@@ -127,7 +127,7 @@ async def check_manifest(call: Call) -> CheckedManifest:
 
 
 async def plan_app(call: Call) -> Plan:
-    from daemon.api.apps.app_settings import change_documents
+    from daemon.deploys.views.settings import change_documents
 
     wanted, services = await json_of(call, PLAN), call.services
     require_own_manifest(call.principal, wanted["manifest"])
@@ -142,7 +142,7 @@ async def plan_app(call: Call) -> Plan:
 
         steps = await plan_bucket(services, services.files, draft.manifest)
     if draft.manifest.uses_postgres:
-        from daemon.api.apps.app_postgres import plan_postgres
+        from daemon.deploys.steps.postgres import plan_postgres
 
         steps += plan_postgres(services.ledger.state, draft.manifest)
     plan = await services.scheduler.plan_manifest(draft.manifest)
@@ -155,8 +155,8 @@ async def plan_app(call: Call) -> Plan:
         "changes": changes,
     }
     if (container := draft.manifest.container) is not None:
-        from daemon.api.apps.container_inputs import container_inputs
-        from daemon.api.apps.container_limits import describe_limits
+        from daemon.deploys.views.container_inputs import container_inputs
+        from daemon.deploys.views.container_limits import describe_limits
 
         preview["limits"] = describe_limits(services, draft.manifest)
         preview["container"] = await trio.to_thread.run_sync(container_inputs, container, wanted.get("dockerfile_text"))
@@ -183,7 +183,7 @@ async def scale_app(call: Call) -> Scaled:
 
 
 async def rollback_app(call: Call) -> RolledBack:
-    from daemon.api.apps.app_settings import rollback_changes
+    from daemon.deploys.views.settings import rollback_changes
 
     wanted, name, state = await json_of(call, ROLLBACK), call.path("name"), call.services.ledger.state
     snapshot, warnings = 0, list[str]()
@@ -194,11 +194,11 @@ async def rollback_app(call: Call) -> RolledBack:
 
         await check_return_to(call, target)
     if target and decode_manifest(target.manifest).container is not None:
-        from daemon.api.apps.image_store_handlers import check_rollback
+        from daemon.deploys.steps.images import check_rollback
 
         await check_rollback(call.services, target)
     if state.volumes.apps:
-        from daemon.api.apps.volumes_hooks import prepare_rollback
+        from daemon.deploys.steps.snapshots import prepare_rollback
 
         snapshot, warnings = await prepare_rollback(call.services, name, wanted.get("to"))
     deadline = change_deadline(call.services)
@@ -225,13 +225,13 @@ async def rollback_app(call: Call) -> RolledBack:
 
 
 async def stop_app(call: Call) -> AppStopped:
-    from daemon.api.apps.stopping import stop
+    from daemon.deploys.stopping import stop
 
     return await stop(call.services, call.path("name"))
 
 
 async def start_app(call: Call) -> Lines[DeployLine]:
-    from daemon.api.apps.stopping import follow_start
+    from daemon.api.apps.starting import follow_start
 
     name = call.path("name")
     is_changed = await call.services.scheduler.switch(name, stop=False, deadline=change_deadline(call.services))
@@ -245,16 +245,16 @@ async def restart_app(call: Call) -> Lines[RestartLine]:
 
 
 async def preview_removal(call: Call) -> AppRemoved:
-    from daemon.api.apps.app_removal import describe_removal
+    from daemon.deploys.removal import describe_removal
 
     await call.services.ledger.read_barrier(deadline=change_deadline(call.services))
     return describe_removal(call.services, call.path("name"))
 
 
 async def remove_app(call: Call) -> AppRemoved:
-    from daemon.api.apps import app_removal
+    from daemon.deploys import removal
 
-    return await app_removal.remove_app(call.services, call.path("name"))
+    return await removal.remove_app(call.services, call.path("name"))
 
 
 OPERATIONS = (

@@ -8,16 +8,16 @@ from dataclasses import field, replace
 from typing import TYPE_CHECKING
 
 from daemon.api.access.app_tokens import require_own_manifest
-from daemon.api.apps.app_resources import lock_packages, open_resources, revoke_unused_databases
 from daemon.api.apps.detection import check_rules_know_containers
-from daemon.api.apps.domains import check_domains
-from daemon.api.apps.rollouts import deploy_line, follow
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.apps.domains.claims import claim_domains
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.steps.domains import check_domains
+from daemon.deploys.steps.resources import lock_packages, open_resources, revoke_unused_databases
+from daemon.deploys.steps.rollouts import deploy_line, follow
 from daemon.documents.apps import DeployLine, SettingsPlan
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
@@ -144,7 +144,7 @@ async def draft_deployment(call: Call, deployment: Deployment) -> Draft:
 async def deploy(call: Call, deployment: Deployment, draft: Draft, emit: Emit[DeployLine]) -> None:
     """Create the release that `draft_deployment` has drafted, and follow it. The last line has the outcome."""
     if (bundle := deployment.bundle) is None:
-        from daemon.api.apps.app_images import empty_bundle
+        from daemon.deploys.steps.images import empty_bundle
 
         bundle = await empty_bundle(call.services)
     with call.services.bundles.holding(bundle):
@@ -195,7 +195,7 @@ async def check_draft(call: Call, draft: Draft) -> None:
 
         await check_deploy(call.services, call.services.instances, draft.manifest)
     if draft.manifest.uses_postgres:
-        from daemon.api.apps.app_postgres import check_postgres
+        from daemon.deploys.steps.postgres import check_postgres
 
         await check_postgres(call.services, draft.manifest)
     if draft.manifest.bucket:
@@ -230,14 +230,14 @@ async def create_release(
     Args:
         front_page: The URL that must work for the rollout to succeed, or "". By default, the running release is asked.
     """
-    from daemon.api.apps.app_settings import change_documents
+    from daemon.deploys.views.settings import change_documents
 
     services, name = call.services, draft.manifest.name
     notices, images = volume_notices(services, draft), None
     for attempt in range(ATTEMPTS):
         draft = await make_draft() if attempt else draft
         if draft.manifest.container is not None:
-            from daemon.api.apps.app_images import ReleaseImages
+            from daemon.deploys.steps.images import ReleaseImages
 
             images = images or ReleaseImages(services, bundle, stored, emit)
             draft = await images.complete(draft)
@@ -248,7 +248,7 @@ async def create_release(
         if not attempt and not has_snapshot:
             await _save_volumes(services, name, draft.manifest.volume_app or name, emit)
         if draft.manifest.uses_postgres:
-            from daemon.api.apps.app_postgres import open_postgres
+            from daemon.deploys.steps.postgres import open_postgres
 
             await open_postgres(services, draft.manifest, emit)
         await _claim_domains(call, draft)
@@ -274,7 +274,7 @@ async def create_release(
 
 async def _with_front_page(services: Services, draft: Draft, url: str | None) -> Draft:
     if url is None and draft.base is not None:
-        from daemon.api.apps.front_page import page_to_keep
+        from daemon.deploys.steps.front_page import page_to_keep
 
         url = await page_to_keep(services, draft.manifest)
     origin = replace(draft.manifest.origin, front_page=url or "")
@@ -305,7 +305,7 @@ def volume_notices(services: Services, draft: Draft) -> list[str]:
 async def _save_volumes(services: Services, name: str, owner: str, emit: Emit[DeployLine]) -> None:
     if owner not in services.ledger.state.volumes.apps:
         return
-    from daemon.api.apps.volumes_hooks import needs_snapshot, snapshot_before_release
+    from daemon.deploys.steps.snapshots import needs_snapshot, snapshot_before_release
 
     if not needs_snapshot(services, owner):
         return

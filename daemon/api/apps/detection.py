@@ -11,8 +11,8 @@ from daemon.api.access.app_tokens import require_own_app
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.api.views import app_document, detection_rules
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.views.apps import app_document, detection_rules
 from daemon.documents.detection import Detection, PostgresEligibility
 from daemon.web.validation import schema, strings_of
 from mesh.errors import ConflictError, ExhaustedError, UsageError

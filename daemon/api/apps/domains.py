@@ -1,66 +1,27 @@
-"""Routes that list, add and remove apps' domain names, and the check that a manifest claims no other app's domain."""
+"""Routes that list, add and remove apps' domain names."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
-from consensus.ledger.ledger_domains import DOMAINS_MAX, DropDomain, RetryOrder, for_domains
+from consensus.ledger.ledger_domains import DropDomain, RetryOrder, for_domains
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.apps.domains.claims import claim_domains
-from daemon.apps.domains.ownership import custom_domains, how_to_free, public_names, serves_http, source_of
+from daemon.apps.domains.ownership import how_to_free, public_names, serves_http, source_of
 from daemon.apps.domains.renewal import CERTIFICATES_MAX, Issued, cure
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.domains import Certificate, Domain, DomainRemoved, Domains
 from daemon.edge.gateway.exposure import access_note, unchosen_exposure
 from daemon.web.validation import schema
-from mesh.errors import ManifestError, MissingError, RefusedError, UpgradeNeeded, UsageError
+from mesh.errors import MissingError, RefusedError, UpgradeNeeded, UsageError
 from scheduler.manifest.domain_names import normalize_domain
-from scheduler.manifest.manifest import APPS_LEVEL, Manifest
+from scheduler.manifest.manifest import APPS_LEVEL
 
 ADD = schema(("name", "app"), name="string", app="string")
 LIST = schema((), app="string")
-
-
-def domain_urls(services: Services, app: str) -> list[str]:
-    """Return an app's URLs under its public names."""
-    return [services.domains.url(name) for name in services.domains.names_of(app)]
-
-
-async def check_domains(services: Services, manifest: Manifest, text: str) -> None:
-    """Refuse a manifest that lists a domain of another app.
-
-    Raises:
-        ManifestError: With the line of that domain in the text.
-        NoQuorumError: The current owners are unknown.
-    """
-    if not manifest.domains:
-        return
-    await services.ledger.read_barrier(deadline=change_deadline(services))
-    state = services.ledger.state
-    owners, taken = public_names(state), set(custom_domains(state))
-    for position, name in enumerate(manifest.domains):
-        taken.add(name)
-        if (owner := owners.get(name, manifest.name)) != manifest.name:
-            what, hint = f"domain {name} belongs to app {owner}", how_to_free(state, name, owner)
-        elif len(taken) > DOMAINS_MAX:
-            what, hint = f"cannot add domain {name}: the limit is {DOMAINS_MAX} domains", "remove one that is not used"
-        else:
-            continue
-        line, column = _place_of_domain(text, position)
-        raise ManifestError(what, line=line, column=column, hint=hint)
-
-
-def _place_of_domain(text: str, position: int) -> tuple[int, int]:
-    from scheduler.manifest import yaml_nodes
-
-    top = yaml_nodes.read_tree(text)
-    assert isinstance(top, yaml_nodes.Mapping), "the manifest has been parsed"
-    node = next(value for key, value in top.entries if key.text == "domains")
-    item = node.items[position] if isinstance(node, yaml_nodes.Sequence) else node
-    return item.line, item.column
 
 
 async def list_domains(call: Call) -> Domains:

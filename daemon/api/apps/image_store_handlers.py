@@ -1,4 +1,4 @@
-"""Lists and prunes the mesh's images, transfers their blobs for backups, and checks them before a rollback."""
+"""Lists and prunes the mesh's images, and transfers their blobs for backups."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from daemon.api.backup.backup import require_local
 from daemon.api.operations import Call
 from daemon.api.services import Services
 from daemon.apps.images.blobs import verified
-from daemon.apps.images.retention import RELEASES_KEPT, images_of, kept_images
+from daemon.apps.images.retention import images_of
 from daemon.apps.images.store import not_stored, whole
 from daemon.apps.images.sweeper import Survey, Sweeper
 from daemon.documents.image_store import ImageBlob, ImageRelease, ImagesPruned, ImageState, StoredImage, StoredImages
 from daemon.web.answers import CONTENT, Content, Give
-from mesh.errors import MissingError, UnavailableError, UsageError
-from scheduler.images.manifest import LAYER_BYTES_MAX, MANIFEST_BYTES_MAX, Blob, check_digest, short
+from mesh.errors import MissingError, UsageError
+from scheduler.images.manifest import LAYER_BYTES_MAX, MANIFEST_BYTES_MAX, Blob, check_digest
 from scheduler.manifest.manifest import decode_manifest, show_size
 
 
@@ -86,22 +86,6 @@ async def restore_blob(call: Call) -> ImageBlob:
     else:
         await store.add_blob(blob, call.request.stream())
     return {"digest": blob.digest, "size_bytes": blob.size_bytes}
-
-
-async def check_rollback(services: Services, target: Release) -> None:
-    """Refuse a rollback to a release whose image was deleted, and otherwise claim the image."""
-    for image in images_of(target):
-        try:
-            found = await services.images.store.find(image.digest)
-        except UnavailableError:
-            if image.digest in kept_images(services.ledger.state):  # the nodes may have it unpacked
-                continue
-            raise
-        if found is None:
-            why = f"its image {short(image.digest)} is no longer stored"
-            hint = f"deploy that version again; images are kept for an app's last {RELEASES_KEPT} releases"
-            what = f"cannot roll back {target.app} to release {target.number}"
-            raise MissingError(what, why=why, hint=hint, code="image.missing")
 
 
 def _sweeper(services: Services) -> Sweeper:

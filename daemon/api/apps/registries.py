@@ -22,7 +22,7 @@ async def list_logins(call: Call) -> RegistryLogins:
 
 
 async def log_in(call: Call) -> RegistryLoggedIn:
-    from daemon.api.apps.app_images import require_containers
+    from daemon.deploys.steps.images import require_containers
 
     host, wanted = _host(call), await json_of(call, LOGIN)
     login = registry_logins.Login(wanted["username"], wanted["password"])
@@ -44,9 +44,9 @@ async def log_out(call: Call) -> RegistryLoggedOut:
 
 
 async def take_archive(call: Call) -> UploadedImages:
-    from daemon.api.apps.app_images import tool_nodes
     from daemon.apps.images.archives import check_size
     from daemon.apps.images.preparing import send_archive
+    from daemon.deploys.steps.images import tool_nodes
 
     check_size(int(call.request.headers.get("content-length", 0)))
     node = tool_nodes(call.services)[0]
@@ -61,8 +61,8 @@ async def take_archive(call: Call) -> UploadedImages:
 
 async def _check(call: Call, host: str, login: registry_logins.Login) -> str:
     """Ask the registry from the node that would pull. Return a warning if that is not possible."""
-    from daemon.api.apps.app_images import tool_nodes
     from daemon.apps.images.messages import CHECK_LOGIN, CheckLogin
+    from daemon.deploys.steps.images import tool_nodes
 
     try:
         node = tool_nodes(call.services)[0]

@@ -10,17 +10,21 @@ from consensus.ledger.records import SecretRecord
 from daemon.api.access.app_tokens import require_own_manifest
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
-from daemon.api.services import Services
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.steps.secrets import (
+    app_secrets_of,
+    check_supported,
+    mesh_level,
+    secret_conflicts,
+    why_unusable,
+)
 from daemon.documents.credentials import AppSecretsChanged, SecretChanged, Secrets, SecretsDiscarded
-from daemon.secrets.app_secrets import AppSecrets, Variables
 from daemon.secrets.keys import DATA, seal_secret
-from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.web.validation import schema, strings_of
-from mesh.errors import MissingError, UpgradeNeeded, UsageError
+from mesh.errors import MissingError, UsageError
 from scheduler.manifest.app_secrets import PENDING_LEVEL
-from scheduler.manifest.manifest import APPS_LEVEL, BUCKET_VARIABLES, Manifest, decode_manifest
+from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.service import parse_manifest
 
 SET = schema(("value",), value="string")
@@ -28,10 +32,6 @@ SET_FOR_APP = schema(("values",), values="object", manifest="string", pending="b
 NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}")
 VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
 APP = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
-RESERVED = re.compile(r"PORT|SECRETS_DIR|FREECLOUD_.*|PATH|HOME|TMPDIR|VIRTUAL_ENV")
-"""Set by the node. A developer's own PATH or HOME would keep the replica from starting."""
-
-LOCAL_URL = re.compile(r"[\w+]+://(?:[^/]*@)?(?:localhost|127\.0\.0\.1|\[::1\])(?:[:/]|$)")
 
 
 async def list_secrets(call: Call) -> Secrets:
@@ -103,14 +103,14 @@ async def set_app_secrets(call: Call) -> AppSecretsChanged:
     elif app in state.apps:
         manifest = decode_manifest(state.releases[app, state.apps[app].current].manifest)
     if values:
-        check_supported(call, app, manifest, pending=bool(request.get("pending")))
+        check_supported(call.services, app, manifest, pending=bool(request.get("pending")))
     unusable = {name: why for name, value in values.items() if (why := why_unusable(name, value, manifest))}
     if unusable and not is_deploy:
         name = min(unusable)
         raise UsageError(f"cannot set {name} for {app}", why=unusable[name])
     values = {name: value for name, value in values.items() if name not in unusable}
     store, deadline = app_secrets_of(call.services), change_deadline(call.services)
-    is_pending = (is_deploy or request.get("pending")) and _level(call) >= PENDING_LEVEL
+    is_pending = (is_deploy or request.get("pending")) and mesh_level(call.services) >= PENDING_LEVEL
     if request.get("dry_run"):
         if values:
             await call.services.ledger.read_barrier(deadline=deadline)
@@ -143,52 +143,6 @@ async def _manifest_of_deploy(call: Call, text: str) -> Manifest:
     return manifest
 
 
-def secret_conflicts(app: str, variables: Variables, manifest: Manifest | None) -> list[str]:
-    """Describe the variables that both the app's own secrets and its manifest set."""
-    if manifest is None:
-        return [f"app {app} is not deployed yet"]
-    found = [f"the secret {name} overrides `env` in the manifest" for name, _ in manifest.env if name in variables]
-    for name, variable in sorted(variables.items()):
-        if why := why_unusable(name, variable.value, manifest):
-            found.append(f"the app's own secret {name} is not used, because {why}")
-    return found
-
-
-def _level(call: Call) -> int:
-    mesh = call.services.ledger.state.mesh
-    return 0 if mesh is None else mesh.feature_level
-
-
-def check_supported(call: Call, app: str, manifest: Manifest | None, *, pending: bool) -> None:
-    """Raise an error unless the mesh's version and the app's manifest allow secrets of the app's own."""
-    feature, needed = ("pending secrets", PENDING_LEVEL) if pending else ("secrets of a single app", APPS_LEVEL)
-    if _level(call) < needed:
-        raise UpgradeNeeded(
-            f"{feature} need a newer version on every trusted node",
-            why=f"the mesh is at feature level {_level(call)}, and this needs {needed}",
-            hint="upgrade the remaining nodes",
-        )
-    if manifest is not None and manifest.name != app:
-        raise UsageError(f"the manifest describes app {manifest.name}, not {app}")
-    if manifest is not None and manifest.untrusted:
-        raise UsageError("an app that can run on untrusted nodes cannot use secrets", hint="remove `untrusted: true`")
-
-
-def why_unusable(name: str, value: str, manifest: Manifest | None) -> str:
-    """Return why an app would not get this secret of its own, or an empty string."""
-    if RESERVED.fullmatch(name):
-        return "freecloud sets it"
-    if manifest is not None and name in manifest.secrets:
-        return "the manifest lists the mesh-wide secret of that name"
-    if name == "DATABASE_URL" and manifest is not None and manifest.database_app:
-        return "the app's `database` setting sets it"
-    if name in BUCKET_VARIABLES and manifest is not None and manifest.bucket:
-        return "`bucket` in the manifest sets it"
-    if name == "DATABASE_URL" and LOCAL_URL.match(value):
-        return "it points to localhost, which an app cannot reach"
-    return ""
-
-
 async def remove_app_secret(call: Call) -> SecretChanged:
     name = call.path("secret")
     await app_secrets_of(call.services).remove(_app_of(call), name, deadline=change_deadline(call.services))
@@ -206,10 +160,6 @@ def _app_of(call: Call) -> str:
     if not APP.fullmatch(app):
         raise UsageError(f"invalid app name {app!r}", hint="see `freecloud apps list`")
     return app
-
-
-def app_secrets_of(services: Services) -> AppSecrets:
-    return AppSecrets(services.ledger, SealedSecrets(services.ledger, services.keys))
 
 
 OPERATIONS = (

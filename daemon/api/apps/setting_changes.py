@@ -7,7 +7,6 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Literal
 
-from daemon.api.apps.app_settings import change_documents
 from daemon.api.apps.deploys import (
     CHANGE,
     DEPLOY_ENTRY_TIMEOUT_S,
@@ -17,11 +16,13 @@ from daemon.api.apps.deploys import (
     require_mounts,
     volume_notices,
 )
-from daemon.api.apps.rollouts import pending_warnings
-from daemon.api.apps.secrets import app_secrets_of, check_names, check_supported, secret_conflicts, why_unusable
+from daemon.api.apps.secrets import check_names
 from daemon.api.body import json_of
 from daemon.api.operations import Call
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.steps.rollouts import pending_warnings
+from daemon.deploys.steps.secrets import app_secrets_of, check_supported, secret_conflicts, why_unusable
+from daemon.deploys.views.settings import change_documents
 from daemon.documents.apps import DeployLine, SettingChange, SettingsPlan
 from daemon.web.answers import Emit, Lines
 from daemon.web.validation import strings_of
@@ -134,7 +135,7 @@ async def _first_draft(call: Call, request: _Request) -> Draft:
     require_mounts(services, draft)
     name, mesh = draft.manifest.name, services.ledger.state.mesh
     if request.secrets:
-        check_supported(call, name, draft.manifest, pending=True)
+        check_supported(call.services, name, draft.manifest, pending=True)
     if request.remove_secrets and mesh is not None and mesh.feature_level < CONTAINERS_LEVEL:
         why = f"the mesh is at feature level {mesh.feature_level}, and this needs {CONTAINERS_LEVEL}"
         hint = f"upgrade the remaining nodes, or run `freecloud secrets rm NAME --app {name}`"

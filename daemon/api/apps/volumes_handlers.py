@@ -19,7 +19,6 @@ from consensus.ledger.volume_records import (
     for_volumes,
 )
 from daemon.api.apps.volumes import MOVE, RECOVER, RESTORE, SNAPSHOT
-from daemon.api.apps.volumes_progress import Progress
 from daemon.api.apps.volumes_views import (
     operation_document,
     set_aside_document,
@@ -30,11 +29,12 @@ from daemon.api.apps.volumes_views import (
 from daemon.api.body import json_of
 from daemon.api.operations import Call
 from daemon.api.services import Services
-from daemon.api.views import by_name
 from daemon.apps.volumes import requests
 from daemon.apps.volumes.warnings import current_view, is_up, loss_of
 from daemon.cluster.leader_wait import CHANGE_S, change_deadline
 from daemon.cluster.member_status import find_member
+from daemon.cluster.remote_errors import by_name
+from daemon.deploys.steps.volume_progress import Progress
 from daemon.documents.volumes import VolumeOperation, VolumeProgress, Volumes, VolumeSnapshots, VolumesRemoved
 from daemon.files.capacity import check_room
 from daemon.web.answers import Content, Give, Lines

@@ -1,4 +1,4 @@
-"""The part that volumes play in other requests: deploys, rollbacks, drains, changes of a node, and `down`."""
+"""The part that volumes play in other requests: drains, changes of a node, and `down`."""
 
 from __future__ import annotations
 
@@ -9,37 +9,24 @@ import trio
 from consensus.ledger.records import Member
 from consensus.ledger.volume_records import AppVolumes, Reason
 from daemon.api.services import Services
-from daemon.api.views import by_name
-from daemon.apps.volumes.mounts import borrowers_in, borrowers_of, check_sharing, running_users
+from daemon.apps.volumes.mounts import borrowers_in, borrowers_of, running_users
 from daemon.apps.volumes.warnings import (
     absence,
     current_view,
     drain_obstacle,
     is_up,
-    release_notices,
     specs_of,
     worst_loss,
 )
-from daemon.base.clock import deadline_in
-from mesh.errors import DeadlineError, FreecloudError, RefusedError, UnavailableError
+from daemon.deploys.steps.snapshots import (
+    take_snapshot,
+)
+from mesh.errors import FreecloudError, RefusedError
 from mesh.names import NodeId
 from scheduler.planning import part_time
 
-RELEASE_SNAPSHOT_S = 120.0
 EXIT_S, STOP_SNAPSHOT_S = 60.0, 90.0
 """The timeouts of `down` for the apps' exit and for the snapshots. Its client waits 120 s for each line."""
-
-
-async def _snapshot(services: Services, record: AppVolumes, reason: Reason, limit_s: float) -> int:
-    view = current_view(services)
-    if not is_up(view, record.node):
-        raise UnavailableError(f"{view.name_of(record.node)} {absence(view, record.node) or 'is not reachable'}")
-    with trio.move_on_after(limit_s):
-        try:
-            return await services.volumes.snapshot(record.app, reason, deadline=deadline_in(limit_s + 1))
-        except FreecloudError as error:
-            raise by_name(services, error) from error
-    raise DeadlineError(f"it took longer than {limit_s:g} s")
 
 
 def _is_scheduled(services: Services, record: AppVolumes) -> bool:
@@ -47,36 +34,6 @@ def _is_scheduled(services: Services, record: AppVolumes) -> bool:
     view = current_view(services)
     specs, mounted = specs_of(view, record.app), set[str]().union(*borrowers_of(view, record.app).values())
     return any(specs[each.name].snapshot_s if each.name in specs else each.name in mounted for each in record.volumes)
-
-
-def needs_snapshot(services: Services, app: str) -> bool:
-    """Check whether a new release should be preceded by a snapshot. It may use volumes that are unused now."""
-    record, specs = services.ledger.state.volumes.apps.get(app), specs_of(current_view(services), app)
-    return record is not None and any(each.name not in specs or specs[each.name].snapshot_s for each in record.volumes)
-
-
-async def snapshot_before_release(services: Services, app: str) -> tuple[int, str]:
-    """Return the number of a new snapshot, or 0 and a warning. A failure must not keep a user from deploying a fix."""
-    if (record := services.ledger.state.volumes.apps.get(app)) is None:
-        return 0, ""
-    try:
-        return await _snapshot(services, record, Reason.DEPLOY, RELEASE_SNAPSHOT_S), ""
-    except FreecloudError as error:
-        cause = error.what + f": {error.why}" * bool(error.why)
-        return 0, f"continuing without a new snapshot of the volumes: {cause}"
-
-
-async def prepare_rollback(services: Services, app: str, to: int | None) -> tuple[int, list[str]]:
-    """Take a snapshot before a rollback, unless that will be refused. Return its number or 0, and warnings."""
-    view = current_view(services)
-    known = view.apps.get(app)
-    target = 0 if known is None or to == known.current else known.previous_stable if to is None else to
-    if (manifest := view.manifest_of(app, target)) is None:
-        return 0, []
-    check_sharing(view, manifest)
-    owner = manifest.volume_app or app
-    number, warning = await snapshot_before_release(services, owner) if needs_snapshot(services, owner) else (0, "")
-    return number, [*filter(None, [warning]), *release_notices(view, manifest)]
 
 
 def apps_with_volumes(services: Services) -> set[str]:
@@ -170,7 +127,7 @@ async def snapshot_before_stop(services: Services, show: Callable[[str], Awaitab
 
     async def save(record: AppVolumes) -> None:
         try:
-            await _snapshot(services, record, Reason.BACKUP, STOP_SNAPSHOT_S)
+            await take_snapshot(services, record, Reason.BACKUP, STOP_SNAPSHOT_S)
         except FreecloudError as error:
             warnings.append(f"no snapshot of the volumes of {record.app} was taken: {error}")
 

@@ -10,7 +10,7 @@ from typing import Any
 import trio
 
 from daemon.api.services import Services
-from daemon.api.views import by_name
+from daemon.cluster.remote_errors import by_name
 from daemon.web.answers import Allow
 from daemon.web.problems import problem
 from daemon.web.validation import parse

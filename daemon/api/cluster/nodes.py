@@ -9,12 +9,13 @@ from daemon.api.cluster import links, roles
 from daemon.api.cluster.upgrade import upgrade_document
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.api.views import by_name, node_document
+from daemon.api.views import node_document
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.discovery.address_book import address_as_typed
 from daemon.cluster.invites import check_invite, make_invite
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import find_member, state_of
+from daemon.cluster.remote_errors import by_name
 from daemon.config.reachability import invite_notices
 from daemon.documents.nodes import (
     Invite,

@@ -17,7 +17,6 @@ from daemon.api.cluster.availability import add_availability
 from daemon.api.cluster.upgrade import reported_level, upgrade_document
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.api.views import app_summary
 from daemon.base.advice import advice_for_down_node
 from daemon.base.clock import wall_ms
 from daemon.base.tasks import warnings_of
@@ -25,6 +24,7 @@ from daemon.cluster.discovery.address_book import has_moved
 from daemon.cluster.member_status import living_in, observed, state_of
 from daemon.cluster.membership import LIED
 from daemon.cluster.roles import size_warning
+from daemon.deploys.views.apps import app_summary
 from daemon.documents.apps import AppSummary
 from daemon.documents.nodes import NodeState
 from daemon.documents.status import AppCounts, DatabaseUse, NodeCounts, Quorum, SandboxProblem, SeenNode, Status

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 from daemon.api.access.app_tokens import for_app, require_own_app
 from daemon.api.apps.app_limits import has_left_repository
 from daemon.api.apps.deploys import Deployment, deploy, described_commit, first_draft, follow_release, front_page_in
-from daemon.api.apps.rollouts import deploy_line
 from daemon.api.body import json_of
 from daemon.api.git.follows import check_poll, require_git
 from daemon.api.git.routes import DEPLOY
@@ -22,6 +21,7 @@ from daemon.apps.git.following import SHORT, Attempt, Follow
 from daemon.apps.git.preparing import Prepared, prepare
 from daemon.apps.git.source import GitSource, check_source, parse_remote
 from daemon.base.clock import wall_ms
+from daemon.deploys.steps.rollouts import deploy_line
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit, Lines
 from daemon.web.validation import strings_of

@@ -8,9 +8,6 @@ from dataclasses import replace
 import trio
 
 from consensus.ledger.records import ReleaseState
-from daemon.api.apps.secrets import app_secrets_of
-from daemon.api.apps.serving import why_unhealthy
-from daemon.api.apps.volumes_hooks import needs_snapshot, snapshot_before_release
 from daemon.api.services import Services
 from daemon.apps.projects import CHECKPOINTS_PREFIX
 from daemon.apps.projects.checkpoints import LEVEL, Checkpoint, SavedApp, SavedVolumes, appended, decode, encode
@@ -18,6 +15,9 @@ from daemon.apps.projects.members import all_projects
 from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.level_check import require_level
+from daemon.deploys.steps.secrets import app_secrets_of
+from daemon.deploys.steps.serving import why_unhealthy
+from daemon.deploys.steps.snapshots import needs_snapshot, snapshot_before_release
 from daemon.secrets.records import change_secret, read_secret
 from mesh.errors import DamagedError
 from scheduler.planning.model import serving_release

@@ -8,10 +8,6 @@ from functools import partial
 
 import trio
 
-from daemon.api.apps.app_removal import remove_app
-from daemon.api.apps.front_page import page_to_keep
-from daemon.api.apps.replica_remarks import remarks_of
-from daemon.api.apps.serving import why_down
 from daemon.api.operations import Call
 from daemon.api.projects.checkpoints import (
     describe_project,
@@ -29,6 +25,10 @@ from daemon.api.projects.requests import ProjectRequest, read_request
 from daemon.apps.projects.checkpoints import Checkpoint
 from daemon.apps.projects.members import all_projects
 from daemon.apps.projects.schedule import Schedule, Step, predecessors
+from daemon.deploys.removal import remove_app
+from daemon.deploys.steps.front_page import page_to_keep
+from daemon.deploys.steps.serving import why_down
+from daemon.deploys.views.replica_remarks import remarks_of
 from daemon.documents.apps import DeployLine
 from daemon.documents.projects import ProjectLine, ServiceState
 from daemon.web.answers import Emit, Lines

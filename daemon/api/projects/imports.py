@@ -8,13 +8,13 @@ from pathlib import PurePosixPath
 from typing import TYPE_CHECKING
 
 from consensus.ledger.volume_records import for_volumes
-from daemon.api.apps.volumes_progress import Progress
 from daemon.api.operations import Call
 from daemon.api.services import Services
 from daemon.apps.projects.archives import is_within, part_of
 from daemon.apps.volumes.requests import plan_import
 from daemon.apps.volumes.warnings import current_view
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.steps.volume_progress import Progress
 from daemon.documents.projects import FolderUpload
 from daemon.documents.volumes import VolumeProgress
 from daemon.files.capacity import check_room

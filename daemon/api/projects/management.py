@@ -7,17 +7,17 @@ from collections.abc import Collection
 import trio
 
 from daemon.api.apps.app_logs import line_count, stream_logs
-from daemon.api.apps.app_removal import describe_removal, remove_app
-from daemon.api.apps.published import port_documents
-from daemon.api.apps.replica_remarks import has_completed
 from daemon.api.apps.volumes_views import volume_documents
 from daemon.api.operations import Call
 from daemon.api.services import Services
-from daemon.api.views import app_summary
 from daemon.apps.projects.lock import ProjectLock
 from daemon.apps.projects.members import all_projects, members_of, removal_order
 from daemon.apps.volumes.warnings import current_view
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.removal import describe_removal, remove_app
+from daemon.deploys.views.apps import app_summary
+from daemon.deploys.views.published import port_documents
+from daemon.deploys.views.replica_remarks import has_completed
 from daemon.documents.apps import AppSummary, LogLine, PublishedPort
 from daemon.documents.projects import (
     Project,

@@ -8,9 +8,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from daemon.api.apps.container_limits import describe_limits
 from daemon.api.apps.deploys import check_draft, volume_notices
-from daemon.api.apps.secrets import app_secrets_of
 from daemon.api.operations import Call
 from daemon.api.projects.requests import ProjectRequest, read_request
 from daemon.apps.compose.plan import Facts, FolderUse, PlannedApp, Translation
@@ -22,6 +20,8 @@ from daemon.apps.projects.origin import check_same_folder
 from daemon.apps.projects.placement import try_placement
 from daemon.apps.projects.schedule import in_order
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.steps.secrets import app_secrets_of
+from daemon.deploys.views.container_limits import describe_limits
 from daemon.documents.projects import PlannedService, ProjectFolder, ProjectPlan
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, RefusedError, UsageError, rebuild

@@ -6,9 +6,7 @@ from collections.abc import Callable, Hashable
 from contextlib import ExitStack
 from dataclasses import field, replace
 
-from daemon.api.apps.app_images import image_configs, prepare_images
 from daemon.api.apps.deploys import Deployment, deploy, draft_deployment
-from daemon.api.apps.secrets import app_secrets_of
 from daemon.api.operations import Call
 from daemon.api.projects.plans import CheckedProject, about, check_project, left_out
 from daemon.api.projects.requests import ProjectRequest
@@ -20,6 +18,8 @@ from daemon.apps.projects.decisions import image_key, is_same_release
 from daemon.apps.projects.members import current_text
 from daemon.apps.projects.origin import with_origin
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.steps.images import image_configs, prepare_images
+from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
 from mesh.dataclass import dataclass

@@ -6,7 +6,7 @@ import trio
 
 from daemon.api.projects.management import published_ports
 from daemon.api.services import Services
-from daemon.api.views import app_summary
+from daemon.deploys.views.apps import app_summary
 from daemon.documents.apps import DeployLine
 from daemon.documents.projects import ProjectLine, ServiceResult, ServiceState
 from daemon.edge.gateway.exposure import access_note, unchosen_exposure

@@ -6,9 +6,6 @@ from dataclasses import replace
 
 from consensus.ledger.volume_records import AppVolumes
 from consensus.ledger.volume_retention import outlasts
-from daemon.api.apps.app_removal import describe_removal
-from daemon.api.apps.image_store_handlers import check_rollback
-from daemon.api.apps.secrets import app_secrets_of
 from daemon.api.operations import Call
 from daemon.api.projects.checkpoints import read_checkpoints
 from daemon.api.services import Services
@@ -18,6 +15,9 @@ from daemon.apps.volumes.requests import plan_restore
 from daemon.apps.volumes.warnings import current_view, show_age
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.removal import describe_removal
+from daemon.deploys.steps.images import check_rollback
+from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.documents.projects import ProjectCheckpoint, ProjectRollback, RestoredVolumes, RolledBackService
 from daemon.secrets.app_secrets import BY_USER
 from mesh.errors import MissingError, UsageError

@@ -13,13 +13,6 @@ from dataclasses import replace
 import trio
 
 from consensus.ledger.volume_records import for_volumes
-from daemon.api.apps.app_removal import remove_app
-from daemon.api.apps.app_resources import reopen_database
-from daemon.api.apps.replica_remarks import has_completed
-from daemon.api.apps.secrets import app_secrets_of
-from daemon.api.apps.serving import why_unhealthy
-from daemon.api.apps.stopping import stop
-from daemon.api.apps.volumes_progress import Progress
 from daemon.api.body import json_of
 from daemon.api.operations import Call
 from daemon.api.projects.checkpoints import describe_project, rollback_command, snapshot_project, store_checkpoint
@@ -32,6 +25,13 @@ from daemon.apps.projects.checkpoints import Checkpoint, SavedApp
 from daemon.apps.volumes.requests import plan_restore
 from daemon.apps.volumes.warnings import current_view
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.removal import remove_app
+from daemon.deploys.steps.resources import reopen_database
+from daemon.deploys.steps.secrets import app_secrets_of
+from daemon.deploys.steps.serving import why_unhealthy
+from daemon.deploys.steps.volume_progress import Progress
+from daemon.deploys.stopping import stop
+from daemon.deploys.views.replica_remarks import has_completed
 from daemon.documents.projects import ProjectLine, ProjectRollback, RestoredVolumes
 from daemon.documents.volumes import VolumeProgress
 from daemon.web.answers import Emit, Lines

@@ -6,9 +6,9 @@ from consensus.ledger.ledger_sites import SITES_LEVEL, PutSite, RemoveSite, Site
 from consensus.ledger.ledger_state import LedgerState
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
-from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
-from daemon.documents.apps import Site, SiteRecorded, Sites
+from daemon.deploys.views.sites import site_documents
+from daemon.documents.apps import SiteRecorded, Sites
 from daemon.web.validation import schema
 from mesh.errors import MissingError, UpgradeNeeded, UsageError
 
@@ -22,25 +22,6 @@ PUT = schema(
     project="string",
 )
 REMOVE = schema((), name="string")
-
-
-def site_documents(state: LedgerState, app: str | None = None) -> list[Site]:
-    """Describe the sites of one app, or all sites."""
-    return [
-        {
-            "app": site.app,
-            "provider": site.provider,
-            "state": "live" if site.url else "incomplete",
-            "url": site.url or None,
-            "published_at": when(site.published_ms) if site.url else None,
-            "name": site.name,
-            "site_id": site.site_id or None,
-            "workspace": site.workspace,
-            "project": site.project or None,
-        }
-        for _, site in sorted(state.sites.records.items())
-        if app in (None, site.app)
-    ]
 
 
 async def list_sites(call: Call) -> Sites:

@@ -13,8 +13,8 @@ import yaml
 
 from bench.meshes import scratch
 from cli.commands.pack_context import pack_for_containers
-from daemon.api.apps.container_inputs import container_inputs
 from daemon.apps.images.building_context import ATTRIBUTES
+from daemon.deploys.views.container_inputs import container_inputs
 from mesh.errors import UsageError
 from scheduler.service import parse_manifest
 from tests.e2e.git_server import ENVIRONMENT

@@ -7,9 +7,9 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from daemon.api.apps import app_images
 from daemon.apps.images.messages import ImageProgress, LoadedImage
 from daemon.apps.images.preparing import LINES_WAITING_MAX, Reports
+from daemon.deploys.steps import images as app_images
 from mesh.added_fields import level_of
 from mesh.errors import FailedError, RefusedError, UnavailableError, UnreachableError, UpgradeNeeded, UsageError
 from scheduler.images.config import ImageConfig

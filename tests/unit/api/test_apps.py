@@ -11,8 +11,8 @@ import pytest
 
 from consensus.ledger.records import Assignment
 from daemon.api.apps.app_exec import _chosen, _execute
-from daemon.api.apps.rollouts import _is_preparing
 from daemon.api.services import Services
+from daemon.deploys.steps.rollouts import _is_preparing
 from gossip.members import MemberState
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.errors import MissingError, UnreachableError

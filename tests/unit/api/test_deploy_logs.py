@@ -11,8 +11,8 @@ import pytest
 import trio
 
 from consensus.ledger.records import Assignment
-from daemon.api.apps.app_logs import own_lines
-from daemon.api.apps.deploy_logs import (
+from daemon.api.services import Services
+from daemon.deploys.steps.output import (
     LINE_CHARACTERS_MAX,
     OUTPUT_CHARACTERS_MAX,
     OutputRelay,
@@ -20,7 +20,7 @@ from daemon.api.apps.deploy_logs import (
     last_error,
     with_full_cause,
 )
-from daemon.api.services import Services
+from daemon.deploys.views.logs import own_lines
 from mesh.errors import FailedError
 from mesh.names import NodeId
 from scheduler.agent.diagnosis import explain_error

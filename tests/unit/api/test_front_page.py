@@ -8,8 +8,8 @@ from functools import partial
 import pytest
 import trio
 
-from daemon.api.apps.deploy_logs import exception_line
-from daemon.api.apps.front_page import check_page, is_working
+from daemon.deploys.steps.front_page import check_page, is_working
+from daemon.deploys.steps.output import exception_line
 from scheduler.ingress.probe import BODY_BYTES_MAX, request_page
 from scheduler.ingress.public_names import PublicNames
 from scheduler.ingress.routes import AppMatch, RouteTable, Scaling

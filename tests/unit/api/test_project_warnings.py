@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from daemon.api.apps.uses import uses_warnings
 from daemon.api.projects.rollback_plans import reopened
+from daemon.deploys.views.uses import uses_warnings
 from mesh.errors import UnavailableError
 from scheduler.manifest.manifest import encode_manifest
 from scheduler.service import parse_manifest

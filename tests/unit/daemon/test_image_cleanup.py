@@ -9,11 +9,12 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from daemon.api.apps.image_store_handlers import check_rollback, list_images, prune_images
+from daemon.api.apps.image_store_handlers import list_images, prune_images
 from daemon.apps.images.cleanup import RETRY_S, Cleanup
 from daemon.apps.images.retention import CLAIM_MS, UNUSED_MS, Claim, Marker, Use, kept_releases, plan_sweep
 from daemon.apps.images.service import BUCKET_CHECK_S, ImageService
 from daemon.base.changes import ChangeSignal
+from daemon.deploys.steps.images import check_rollback
 from mesh.errors import MissingError, NoQuorumError
 from tests.unit.daemon.image_store import Mesh
 

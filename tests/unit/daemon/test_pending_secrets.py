@@ -14,8 +14,8 @@ import trio
 
 from consensus.ledger.ledger_entries import Entry, PutRelease, PutSecret, RemoveApp, SetApp
 from consensus.ledger.records import Assignment, Release, ReleaseState
-from daemon.api.apps.app_removal import secret_names
 from daemon.backup.releases import check_secret_level
+from daemon.deploys.removal import secret_names
 from daemon.edge.untrusted.order_contents import orders_for
 from daemon.secrets.app_secrets import AppSecrets, expand_app_secrets, remove_app_secrets
 from daemon.secrets.keys import DATA, KeyHolder, new_generation

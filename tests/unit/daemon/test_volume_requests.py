@@ -21,10 +21,10 @@ from consensus.ledger.volume_records import (
     ReportVolumes,
     SnapshotPart,
 )
-from daemon.api.apps import volumes_hooks
 from daemon.api.apps.volumes_views import volume_documents
 from daemon.apps.volumes import requests
 from daemon.apps.volumes.warnings import release_notices, volume_warnings
+from daemon.deploys.steps import snapshots
 from daemon.monitoring.alerts.findings import Observation
 from daemon.monitoring.alerts.volume_rules import check_volumes
 from daemon.monitoring.events.volume_events import volume_event
@@ -296,8 +296,8 @@ async def test_a_deploy_continues_with_a_warning_when_its_snapshot_fails(mesh, m
 
     if cause == "n1 is down":
         mesh.down(ONE)
-    monkeypatch.setattr(volumes_hooks, "current_view", lambda services: mesh.view())
+    monkeypatch.setattr(snapshots, "current_view", lambda services: mesh.view())
     ledger = SimpleNamespace(state=SimpleNamespace(volumes=mesh.volumes, members=mesh.facts.members))
     services = SimpleNamespace(ledger=ledger, volumes=SimpleNamespace(snapshot=snapshot_double))
     warning = f"continuing without a new snapshot of the volumes: {cause}"
-    assert await volumes_hooks.snapshot_before_release(services, "notes") == (0, warning)
+    assert await snapshots.snapshot_before_release(services, "notes") == (0, warning)

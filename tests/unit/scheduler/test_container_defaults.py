@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from consensus.ledger.records import Release
-from daemon.api.apps.container_limits import limits_on_node
 from daemon.config.limits import NodeLimits
+from daemon.deploys.views.container_limits import limits_on_node
 from mesh.added_fields import level_of
 from mesh.errors import FailedError, ManifestError, UpgradeNeeded, UsageError
 from scheduler.agent.container_launch import environment_of, limits_of

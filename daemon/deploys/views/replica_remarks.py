@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from daemon.api.services import Services
+from daemon.deploys.components import AppComponents
 from gossip.record import ReplicaRemark
 from scheduler.manifest.container_spec import Container
 from scheduler.manifest.manifest import Manifest
 
 
-def remarks_of(services: Services, app: str) -> set[ReplicaRemark]:
+def remarks_of(services: AppComponents, app: str) -> set[ReplicaRemark]:
     """Return the remarks of the replicas of the app's current release."""
     state = services.ledger.state
     release = state.apps[app].current if app in state.apps else 0
@@ -22,13 +22,13 @@ def remarks_of(services: Services, app: str) -> set[ReplicaRemark]:
     }
 
 
-def has_completed(services: Services, manifest: Manifest) -> bool:
+def has_completed(services: AppComponents, manifest: Manifest) -> bool:
     """Return whether an app is done: it only has a release command, or all its replicas have exited with 0."""
     is_job = manifest.replicas == 0 and bool(manifest.release_command)
     return is_job or remarks_of(services, manifest.name) == {ReplicaRemark.COMPLETED}
 
 
-def health_warnings(services: Services, app: str, container: Container) -> list[str]:
+def health_warnings(services: AppComponents, app: str, container: Container) -> list[str]:
     if not container.health_command or ReplicaRemark.UNCHECKED not in remarks_of(services, app):
         return []
     return [

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import trio
 
-from daemon.api.services import Services
 from daemon.apps.domains.ownership import custom_domains, is_public, public_names
 from daemon.base.resolving import resolve
+from daemon.deploys.components import AppComponents
 from daemon.documents.apps import Survival
 from daemon.edge.gateway.urls import host_of
 from daemon.edge.hosted.survival import Facts, Host, survival_of
@@ -17,7 +17,7 @@ from scheduler.manifest.manifest import DIRECT, Manifest, decode_manifest
 from scheduler.planning.model import serving_release
 
 
-async def survival_document(services: Services, name: str) -> Survival | None:
+async def survival_document(services: AppComponents, name: str) -> Survival | None:
     """Return the verdict on an app's serving release, or None if the app was removed meanwhile."""
     addresses = await _addresses(services, name)
     servers = await _servers(services, name)
@@ -46,11 +46,11 @@ async def survival_document(services: Services, name: str) -> Survival | None:
     return survival_of(facts)
 
 
-def _domains(services: Services, name: str) -> tuple[str, ...]:
+def _domains(services: AppComponents, name: str) -> tuple[str, ...]:
     return tuple(sorted(domain for domain, app in custom_domains(services.ledger.state).items() if app == name))
 
 
-def _host(services: Services, node_id: NodeId, app: str, addresses: dict[str, set[str]]) -> Host:
+def _host(services: AppComponents, node_id: NodeId, app: str, addresses: dict[str, set[str]]) -> Host:
     state = services.ledger.state
     member, hosted = state.members[node_id], state.hosted[node_id]
     own = host_of(hosted.url)
@@ -69,7 +69,7 @@ def _host(services: Services, node_id: NodeId, app: str, addresses: dict[str, se
     )
 
 
-async def _addresses(services: Services, app: str) -> dict[str, set[str]]:
+async def _addresses(services: AppComponents, app: str) -> dict[str, set[str]]:
     """Resolve an app's domains and the hosts of its hosted nodes, unless it has no domain besides those hosts."""
     state = services.ledger.state
     nodes = {each.node for each in state.assignments.values() if each.app == app} & state.hosted.keys()
@@ -85,7 +85,7 @@ async def _addresses(services: Services, app: str) -> dict[str, set[str]]:
     return found
 
 
-async def _servers(services: Services, app: str) -> dict[str, str]:
+async def _servers(services: AppComponents, app: str) -> dict[str, str]:
     """Return the host of each attached server, if a release of the app names one."""
     releases = (each for each in services.ledger.state.releases.values() if each.app == app)
     if not any(decode_manifest(each.manifest).engine for each in releases):

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from daemon.api.services import Services
 from daemon.config.limits import NodeLimits
+from daemon.deploys.components import AppComponents
 from scheduler.agent.container_launch import limits_of
 from scheduler.agent.disk_watch import ENTRIES_MAX
 from scheduler.containers.wrapping import resource_limits
@@ -14,7 +14,7 @@ from scheduler.runtimes.runtime import ResourceLimits
 WHEN_FULL = ", enforced only while the node's disk is nearly full"
 
 
-def describe_limits(services: Services, manifest: Manifest) -> list[str]:
+def describe_limits(services: AppComponents, manifest: Manifest) -> list[str]:
     """List the limits as they would be on this node."""
     mesh = services.ledger.state.mesh
     return limits_on_node(fit_to_level(manifest, mesh.feature_level if mesh else 0), services.config.limits)

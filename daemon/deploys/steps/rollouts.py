@@ -8,15 +8,15 @@ import trio
 
 from consensus.ledger.ledger_runs import RunRecord
 from consensus.ledger.records import App, Assignment, ReleaseState
-from daemon.api.apps.app_logs import LAST_LOG_LINES, log_tail
-from daemon.api.apps.deploy_logs import SEARCHED_LINES, OutputRelay, failure_log, last_error, readable, with_full_cause
-from daemon.api.apps.secrets import app_secrets_of
-from daemon.api.apps.uses import uses_warnings
-from daemon.api.services import Services
-from daemon.api.views import app_document
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import observed
+from daemon.deploys.components import AppComponents
+from daemon.deploys.steps.output import SEARCHED_LINES, OutputRelay, failure_log, last_error, readable, with_full_cause
+from daemon.deploys.steps.secrets import app_secrets_of
+from daemon.deploys.views.apps import app_document
+from daemon.deploys.views.logs import LAST_LOG_LINES, log_tail
+from daemon.deploys.views.uses import uses_warnings
 from daemon.documents.apps import (
     DeployLine,
     Outcome,
@@ -69,7 +69,7 @@ def deploy_line(
     }
 
 
-async def follow(services: Services, name: str, release: int, emit: Emit[DeployLine], *, host: str = "") -> None:
+async def follow(services: AppComponents, name: str, release: int, emit: Emit[DeployLine], *, host: str = "") -> None:
     """Stream a rollout until it is healthy, rolled back, replaced or given up.
 
     Args:
@@ -99,7 +99,7 @@ class _Rollout:
     """Watches the rollout of an app's new release, and streams its progress and output to the deploying client."""
 
     def __init__(
-        self, services: Services, name: str, release: int, emit: Emit[DeployLine], nursery: trio.Nursery, host: str
+        self, services: AppComponents, name: str, release: int, emit: Emit[DeployLine], nursery: trio.Nursery, host: str
     ) -> None:
         self._host = host
         self._services, self._name, self._release, self._emit = services, name, release, emit
@@ -200,7 +200,7 @@ class _Rollout:
         return [in_place.notice(app, replaced)] if replaced else []
 
     async def _try_front_page(self, urls: list[str]) -> list[str]:
-        from daemon.api.apps.front_page import front_page_warning
+        from daemon.deploys.steps.front_page import front_page_warning
 
         placed = _placed(self._services, self._name, self._release)
         warning = await front_page_warning(self._services, placed, urls_from_elsewhere(urls, self._host) or urls)
@@ -208,7 +208,7 @@ class _Rollout:
 
     async def _fallback(self, app: App, is_held: bool) -> str:
         """Wait for the release that the app has returned to, and say whether it serves."""
-        from daemon.api.apps.serving import why_down
+        from daemon.deploys.steps.serving import why_down
 
         if await why_down(self._services, app.name, wait=False):
             await self._emit(deploy_line(app.name, self._release, f"waiting for release {app.current} to run again"))
@@ -271,16 +271,16 @@ class _Rollout:
         return deploy_line(app.name, release, f"{why}; {kept}", "failed", log=log, debts=warnings)
 
 
-async def survival_if_relevant(services: Services, manifest: Manifest) -> Survival | None:
+async def survival_if_relevant(services: AppComponents, manifest: Manifest) -> Survival | None:
     """Return whether an app survives with all trusted nodes off, unless hosted nodes are of no concern to it."""
     if not (manifest.hosted or services.ledger.state.hosted):
         return None
-    from daemon.api.apps.survival import survival_document
+    from daemon.deploys.views.survival import survival_document
 
     return await survival_document(services, manifest.name)
 
 
-async def _promote_secrets(services: Services, name: str) -> list[str]:
+async def _promote_secrets(services: AppComponents, name: str) -> list[str]:
     """Delete the values that a stable release has replaced. A failure is a warning, because the release has its own."""
     try:
         await app_secrets_of(services).promote(name, deadline=change_deadline(services))
@@ -289,7 +289,7 @@ async def _promote_secrets(services: Services, name: str) -> list[str]:
     return []
 
 
-def pending_warnings(services: Services, name: str) -> list[str]:
+def pending_warnings(services: AppComponents, name: str) -> list[str]:
     names = ", ".join(app_secrets_of(services).pending(name))
     cure = f"`freecloud secrets discard --app {name}` removes them"
     return [f"the new values of {names} stay pending for the next deploy; {cure}"] if names else []
@@ -299,12 +299,12 @@ def _removed(name: str) -> MissingError:
     return MissingError(f"app {name} was removed during the deploy")
 
 
-def _placed(services: Services, name: str, release: int) -> list[Assignment]:
+def _placed(services: AppComponents, name: str, release: int) -> list[Assignment]:
     assignments = services.ledger.state.assignments.values()
     return [each for each in assignments if (each.app, each.release) == (name, release)]
 
 
-def _is_preparing(services: Services, name: str, release: int) -> bool:
+def _is_preparing(services: AppComponents, name: str, release: int) -> bool:
     """Whether a node that is heard does; the last word of a dead one would have a deploy followed for ever."""
     for assignment in _placed(services, name, release):
         report, _ = report_of(services, services.runner, assignment)
@@ -315,7 +315,7 @@ def _is_preparing(services: Services, name: str, release: int) -> bool:
     return False
 
 
-def _progress(services: Services, app: App) -> str:
+def _progress(services: AppComponents, app: App) -> str:
     """Count the healthy replicas, and name the stages of the others."""
     stages = []
     for assignment in _placed(services, app.name, app.current):
@@ -333,7 +333,7 @@ def _progress(services: Services, app: App) -> str:
     )
 
 
-def _obstacle(services: Services, app: App) -> str:
+def _obstacle(services: AppComponents, app: App) -> str:
     """Return what holds the rollout up: a replica's failure, or the lack of a node for the next one."""
     placed = _placed(services, app.name, app.current)
     reports = [report for each in placed if (report := report_of(services, services.runner, each)[0]) is not None]

@@ -6,13 +6,13 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from consensus.ledger.ledger_entries import Entry, RemoveSecret, RevokeApiToken
-from daemon.api.providers.sites import site_documents
-from daemon.api.services import Services
-from daemon.api.views import app_document
 from daemon.apps.domains.ownership import custom_domains
 from daemon.apps.git.service import FOLLOW
 from daemon.apps.projects import CHECKPOINTS_PREFIX
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.components import AppComponents
+from daemon.deploys.views.apps import app_document
+from daemon.deploys.views.sites import site_documents
 from daemon.documents.apps import AppRemoved, RemovalEffects
 from daemon.secrets.app_secrets import AppSecrets, remove_app_secrets
 from daemon.secrets.sealed_secrets import SealedSecrets
@@ -23,7 +23,7 @@ from scheduler.manifest.manifest import DATABASE, bucket_secret, decode_manifest
 from scheduler.shared_databases import check_removable, databases_in_use
 
 
-async def remove_app(services: Services, name: str) -> AppRemoved:
+async def remove_app(services: AppComponents, name: str) -> AppRemoved:
     """Remove an app with its secrets, its access keys and its database password."""
     deadline = change_deadline(services)
     await services.ledger.read_barrier(deadline=deadline)
@@ -45,7 +45,7 @@ async def remove_app(services: Services, name: str) -> AppRemoved:
     return removed
 
 
-async def _end_automatic_deploys(services: Services, name: str, deadline: float) -> None:
+async def _end_automatic_deploys(services: AppComponents, name: str, deadline: float) -> None:
     """Revoke an app's tokens and stop following its branch, so that neither reaches a later app of that name."""
     state = services.ledger.state
     entries: list[Entry] = [RevokeApiToken(each.token_id) for each in state.tokens.values() if app_of(each) == name]
@@ -55,7 +55,7 @@ async def _end_automatic_deploys(services: Services, name: str, deadline: float)
             await services.ledger.propose(entry, deadline=deadline)
 
 
-async def _forget_project(services: Services, name: str, deadline: float) -> None:
+async def _forget_project(services: AppComponents, name: str, deadline: float) -> None:
     """Delete a project's checkpoints, which hold the values of its variables, along with its last app."""
     state, container = services.ledger.state, services.scheduler.manifest_of(name).container
     if container is not None and (record := CHECKPOINTS_PREFIX + container.project) in state.secrets:
@@ -66,7 +66,7 @@ async def _forget_project(services: Services, name: str, deadline: float) -> Non
                 await services.ledger.propose(RemoveSecret(record), deadline=deadline)
 
 
-def describe_removal(services: Services, name: str, *, along_with: Collection[str] = ()) -> AppRemoved:
+def describe_removal(services: AppComponents, name: str, *, along_with: Collection[str] = ()) -> AppRemoved:
     """Return the preview of a removal. The apps in `along_with` are removed too.
 
     Raises:

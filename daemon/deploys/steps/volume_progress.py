@@ -8,11 +8,11 @@ from functools import partial
 import trio
 
 from consensus.ledger.volume_records import BeginOperation, OperationKind, Outcome, Phase, Reason
-from daemon.api.services import Services
-from daemon.api.views import by_name
 from daemon.apps.volumes.mounts import running_users
 from daemon.apps.volumes.warnings import current_view, specs_of
 from daemon.base.clock import deadline_in
+from daemon.cluster.remote_errors import by_name
+from daemon.deploys.components import AppComponents
 from daemon.documents.volumes import VolumeAction, VolumePhase, VolumeProgress
 from daemon.web.answers import Emit, Lines
 from mesh.errors import FailedError, FreecloudError, OutcomeUnknown
@@ -35,7 +35,9 @@ NOUNS = {"move": "move", "restore": "restore", "import": "import", "recover": "r
 class Progress:
     """The stream of one request. `line` holds its latest state."""
 
-    def __init__(self, services: Services, app: str, action: VolumeAction, names: Iterable[str], node: NodeId) -> None:
+    def __init__(
+        self, services: AppComponents, app: str, action: VolumeAction, names: Iterable[str], node: NodeId
+    ) -> None:
         self._services = services
         self._app = app
         self._changed = trio.Event()

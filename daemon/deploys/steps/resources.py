@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 from secrets import token_hex
 
-from daemon.api.apps.rollouts import deploy_line
-from daemon.api.apps.secrets import app_secrets_of
-from daemon.api.services import Services
 from daemon.apps.packages.channel import own_platform
 from daemon.apps.packages.errors import DISABLED, UNKNOWN
 from daemon.apps.packages.locks import key_prefix
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.components import AppComponents
+from daemon.deploys.steps.rollouts import deploy_line
+from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
 from mesh.errors import FreecloudError
@@ -22,7 +22,9 @@ WIDEST_PLATFORM = "linux-64"
 """conda-forge has the most packages for this one."""
 
 
-async def open_resources(services: Services, manifest: Manifest, manifest_text: str, *, deadline: float) -> list[str]:
+async def open_resources(
+    services: AppComponents, manifest: Manifest, manifest_text: str, *, deadline: float
+) -> list[str]:
     """Create the resources that do not exist yet, and return the notices for the user."""
     name = manifest.name
     if manifest.engine:
@@ -52,7 +54,7 @@ async def open_resources(services: Services, manifest: Manifest, manifest_text: 
     return notices
 
 
-async def revoke_unused_databases(services: Services, app: str) -> None:
+async def revoke_unused_databases(services: AppComponents, app: str) -> None:
     """Revoke an app's access to its former engines after a rollout. After a failure, the next deploy retries."""
     try:
         await services.app_databases.revoke_unused(app, deadline=change_deadline(services))
@@ -60,7 +62,7 @@ async def revoke_unused_databases(services: Services, app: str) -> None:
         services.events.add("postgres.failed", f"cannot revoke the access of {app} to its former database: {error}")
 
 
-async def reopen_database(services: Services, app: str, release: int | None, *, deadline: float) -> None:
+async def reopen_database(services: AppComponents, app: str, release: int | None, *, deadline: float) -> None:
     """Before a rollback, give an app back its access to the managed database that the target names as its engine."""
     state = services.ledger.state
     target = state.releases.get((app, state.apps[app].previous_stable if release is None else release))
@@ -68,7 +70,7 @@ async def reopen_database(services: Services, app: str, release: int | None, *, 
         await services.app_databases.open_engine(app, engine, services.instances, deadline=deadline)
 
 
-async def lock_packages(services: Services, manifest: Manifest, emit: Emit[DeployLine], *, refresh: bool) -> str:
+async def lock_packages(services: AppComponents, manifest: Manifest, emit: Emit[DeployLine], *, refresh: bool) -> str:
     """Return the lock id for a new release: that of the current one, unless its packages are to be refreshed.
 
     The manifest's `packages` are resolved at once, so that a mistake in them creates no release.
@@ -87,7 +89,7 @@ async def lock_packages(services: Services, manifest: Manifest, emit: Emit[Deplo
     return lock_id
 
 
-async def _resolve(services: Services, packages: Packages) -> None:
+async def _resolve(services: AppComponents, packages: Packages) -> None:
     """Resolve for this node. If only this node is the obstacle, leave it to the node that runs the app."""
     has_others = len(services.ledger.state.active_members()) > 1
     platform = ""

@@ -12,10 +12,10 @@ from urllib.parse import urlsplit
 import trio
 
 from consensus.ledger.records import Assignment, ReleaseState
-from daemon.api.apps.app_logs import replica_tails
-from daemon.api.apps.deploy_logs import SEARCHED_LINES, exception_line, readable
-from daemon.api.services import Services
-from daemon.api.views import app_urls
+from daemon.deploys.components import AppComponents
+from daemon.deploys.steps.output import SEARCHED_LINES, exception_line, readable
+from daemon.deploys.views.apps import app_urls
+from daemon.deploys.views.logs import replica_tails
 from mesh.errors import FreecloudError
 from mesh.http.remote_urls import is_local_host
 from scheduler.ingress.page_requests import REDIRECTS_MAX, location_of
@@ -51,7 +51,7 @@ _HOST_CHECKS = (
 """The text with which a framework rejects a Host header, and the setting that lists the allowed ones."""
 
 
-async def page_to_keep(services: Services, manifest: Manifest) -> str:
+async def page_to_keep(services: AppComponents, manifest: Manifest) -> str:
     """Return the URL of the app's front page if it works now, and this next release must serve it too; else ""."""
     state, name = services.ledger.state, manifest.name
     app = state.apps.get(name)
@@ -74,7 +74,7 @@ async def page_to_keep(services: Services, manifest: Manifest) -> str:
     return current.origin.front_page if is_resting or app.state is ReleaseState.ROLLING else ""
 
 
-async def page_works(services: Services, app: str, release: int, url: str) -> bool | None:
+async def page_works(services: AppComponents, app: str, release: int, url: str) -> bool | None:
     """Return whether a release serves this URL, or None if it has no healthy replica to ask."""
     placed = [each for each in services.ledger.state.assignments.values() if (each.app, each.release) == (app, release)]
     if (target := await _ready_target(services, placed) if placed else None) is None:
@@ -96,7 +96,7 @@ async def is_working(front_page: str, request: Callable[[str], Awaitable[Page]])
     return False
 
 
-async def front_page_warning(services: Services, placed: Sequence[Assignment], urls: Sequence[str]) -> str:
+async def front_page_warning(services: AppComponents, placed: Sequence[Assignment], urls: Sequence[str]) -> str:
     """Request the first URL from one of these replicas, and return a warning, or "" if all is well.
 
     No replica is started or woken for this. Without a running one, nothing is requested.
@@ -114,7 +114,7 @@ async def front_page_warning(services: Services, placed: Sequence[Assignment], u
     return await check_page(target.app, urls, request, last_error, has_proxy=bool(services.config.trusted_proxies))
 
 
-async def _ready_target(services: Services, placed: Sequence[Assignment]) -> Target | None:
+async def _ready_target(services: AppComponents, placed: Sequence[Assignment]) -> Target | None:
     wanted, deadline = {(each.replica_id, each.index) for each in placed}, trio.current_time() + ROUTE_S
     while (route := services.ingress.routes.apps.get(placed[0].app)) is not None:
         if ready := [target for target in route.ready if (target.replica_id, target.assignment_index) in wanted]:

@@ -10,8 +10,8 @@ from typing import NamedTuple
 import trio
 
 from consensus.ledger.records import Assignment
-from daemon.api.apps.app_logs import LOG_LINES_MAX, replica_tails
-from daemon.api.services import Services
+from daemon.deploys.components import AppComponents
+from daemon.deploys.views.logs import LOG_LINES_MAX, replica_tails
 from mesh.names import NodeId
 from scheduler.runtimes.logs import BUILD_DONE, BUILD_STOPPED, RUN_ENDED, RUN_STARTED, escape_controls
 from scheduler.runtimes.messages import LogLine, LogsRequest
@@ -54,7 +54,7 @@ class OutputRelay:
     """
 
     def __init__(
-        self, services: Services, app: str, nursery: trio.Nursery, send: Callable[[list[str]], Awaitable[None]]
+        self, services: AppComponents, app: str, nursery: trio.Nursery, send: Callable[[list[str]], Awaitable[None]]
     ) -> None:
         self._services, self._app, self._nursery, self._send = services, app, nursery, send
         self._followed: dict[tuple[NodeId, str], _Follower] = {}
@@ -127,7 +127,7 @@ def readable(text: str, characters_max: int = LINE_CHARACTERS_MAX) -> str:
     return text if len(text) <= characters_max else f"{text[:characters_max]}..."
 
 
-async def failure_log(services: Services, tried: Sequence[Assignment]) -> list[LogLine]:
+async def failure_log(services: AppComponents, tried: Sequence[Assignment]) -> list[LogLine]:
     """Return the end of the log of the replica that ended most often, or of the newest among equals.
 
     A replica that crashed may have been moved, and its successor may not have crashed yet.

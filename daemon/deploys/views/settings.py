@@ -6,8 +6,8 @@ from dataclasses import replace
 
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Release
-from daemon.api.views import commit_details, container_document
 from daemon.base.clock import when
+from daemon.deploys.views.apps import commit_details, container_document
 from daemon.documents.apps import ReleaseDetails, Setting, SettingChange
 from daemon.web.auth import Principal
 from scheduler.manifest.manifest import DETECTED, Autoscaling, Manifest, decode_manifest

@@ -12,9 +12,9 @@ import trio
 
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import ReleaseState
-from daemon.api.apps.rollouts import deploy_line
-from daemon.api.services import Services
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.components import AppComponents
+from daemon.deploys.steps.rollouts import deploy_line
 from daemon.documents.apps import DeployLine, Step
 from daemon.monitoring.replicas import report_of
 from daemon.postgres.databases import (
@@ -37,7 +37,7 @@ REPEAT_S = 15.0
 """The progress line is repeated at this interval, so that no proxy closes an idle stream."""
 
 
-async def check_postgres(services: Services, manifest: Manifest) -> None:
+async def check_postgres(services: AppComponents, manifest: Manifest) -> None:
     """Refuse a manifest that asks for PostgreSQL or its extensions if the app cannot have them. Changes nothing."""
     state, app, context = services.ledger.state, manifest.name, services.postgres.node.context
     if manifest.engine in state.postgres.databases:
@@ -73,7 +73,7 @@ def plan_postgres(state: LedgerState, manifest: Manifest) -> list[Step]:
     return [{"sign": "+", "text": text} for text in texts]
 
 
-async def open_postgres(services: Services, manifest: Manifest, emit: Emit[DeployLine]) -> None:
+async def open_postgres(services: AppComponents, manifest: Manifest, emit: Emit[DeployLine]) -> None:
     """Create the server, the database and the extensions that do not exist yet, and bind the app."""
     node, state, app, text = services.postgres.node, services.ledger.state, manifest.name, ""
     sending = trio.Lock()
@@ -109,7 +109,7 @@ async def open_postgres(services: Services, manifest: Manifest, emit: Emit[Deplo
             await report(text, f"created the extensions {', '.join(created)}")
 
 
-async def _switch(services: Services, app: str) -> list[str]:
+async def _switch(services: AppComponents, app: str) -> list[str]:
     """Bind an app to the database of its name, and restart the replicas that have the built-in engine's URL."""
     databases, notices = services.app_databases, []
     # Without its schema, a running replica cannot create a table that would be left behind.
@@ -134,7 +134,7 @@ async def _switch(services: Services, app: str) -> list[str]:
     return notices
 
 
-async def _count_abandoned_tables(services: Services, app: str) -> int:
+async def _count_abandoned_tables(services: AppComponents, app: str) -> int:
     """Count the app's tables in the built-in engine. Raise RefusedError if a release may have served with them."""
     count = await services.app_databases.count_tables(app, deadline=change_deadline(services, GRANT_S))
     if count and app not in services.ledger.state.apps:
@@ -161,7 +161,7 @@ def _users(state: LedgerState, app: str) -> list[str]:
     return sorted({each.name for each in manifests if each.database_app == app and not each.engine} & state.apps.keys())
 
 
-def _has_served(services: Services, name: str) -> bool:
+def _has_served(services: AppComponents, name: str) -> bool:
     state = services.ledger.state
     if state.apps[name].state is ReleaseState.STABLE or state.apps[name].previous_stable:
         return True

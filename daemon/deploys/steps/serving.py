@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import trio
 
-from daemon.api.apps.front_page import page_works
-from daemon.api.services import Services
 from daemon.apps.volumes.warnings import current_view
 from daemon.base.clock import deadline_in
+from daemon.deploys.components import AppComponents
+from daemon.deploys.steps.front_page import page_works
 from scheduler.agent.start_record import CRASHES_MAX, problem_of
 from scheduler.planning.model import EXCLUSIVE_WAIT_S, Condition, condition_of, is_preparing
 from scheduler.planning.rollout import start_failure, wanted
@@ -15,7 +15,7 @@ from scheduler.planning.rollout import start_failure, wanted
 PAGE_RETRY_S, PAGE_ATTEMPTS = 2.0, 6
 
 
-async def why_down(services: Services, name: str, front_page: str = "", *, wait: bool = True) -> str:
+async def why_down(services: AppComponents, name: str, front_page: str = "", *, wait: bool = True) -> str:
     """Wait for a healthy replica of an app's current release. Return why there is none, or "".
 
     The wait ends early if the replicas keep failing. An app that is not meant to run is not down.
@@ -33,7 +33,7 @@ async def why_down(services: Services, name: str, front_page: str = "", *, wait:
     return "its front page fails" if front_page else ""
 
 
-async def why_unhealthy(services: Services, name: str, *, limit_s: float | None = None) -> str:
+async def why_unhealthy(services: AppComponents, name: str, *, limit_s: float | None = None) -> str:
     """Wait as `why_down` does. With `limit_s`, wait that long whatever happens, and not for the release's deadline."""
     deadline = None if limit_s is None else deadline_in(limit_s)
     while True:

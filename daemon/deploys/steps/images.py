@@ -9,18 +9,26 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from daemon.api.apps.deploy_logs import readable
-from daemon.api.apps.rollouts import deploy_line
+from consensus.ledger.records import Release
 from daemon.apps.images.messages import PREPARE, PrepareImage
 from daemon.apps.images.preparing import FETCH_S, PREPARE_S
+from daemon.apps.images.retention import RELEASES_KEPT, images_of, kept_images
 from daemon.base.clock import deadline_in
 from daemon.cluster.level_check import require_level
+from daemon.deploys.steps.output import readable
+from daemon.deploys.steps.rollouts import deploy_line
 from mesh.errors import MissingError, OutcomeUnknown, UnavailableError, UnreachableError, UsageError
 from scheduler.images.index import WRONG_ARCHITECTURE, wrong_architecture
 from scheduler.images.manifest import short
 from scheduler.manifest.container_spec import CONTAINERS_LEVEL, Container, Image
 from scheduler.manifest.image_volumes import with_declared
-from scheduler.manifest.manifest import DEFAULTS_LEVEL, Manifest, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import (
+    DEFAULTS_LEVEL,
+    Manifest,
+    decode_manifest,
+    encode_manifest,
+    fit_to_level,
+)
 from scheduler.manifest.with_image import with_images
 from scheduler.planning.cluster_view import look
 from scheduler.planning.image_nodes import ImageNode, capable_nodes, eligible_nodes
@@ -28,7 +36,7 @@ from scheduler.planning.scaling import replicas_after
 from storage.objects.incoming import streamed
 
 if TYPE_CHECKING:
-    from daemon.api.services import Services
+    from daemon.deploys.components import AppComponents
     from daemon.documents.apps import DeployLine
     from daemon.web.answers import Emit
     from scheduler.images.config import ImageConfig
@@ -45,7 +53,9 @@ class ReleaseImages:
         stored: Digests of images in the store, which replace a pull or a build.
     """
 
-    def __init__(self, services: Services, bundle: str | None, stored: Sequence[str], emit: Emit[DeployLine]) -> None:
+    def __init__(
+        self, services: AppComponents, bundle: str | None, stored: Sequence[str], emit: Emit[DeployLine]
+    ) -> None:
         self._services = services
         self._bundle = bundle
         self._stored = stored
@@ -83,13 +93,13 @@ class ReleaseImages:
         return replace(draft, manifest=manifest, notices=(*draft.notices, *notices, *kept))
 
 
-def _level(services: Services) -> int:
+def _level(services: AppComponents) -> int:
     mesh = services.ledger.state.mesh
     return 0 if mesh is None else mesh.feature_level
 
 
 async def prepare_images(
-    services: Services,
+    services: AppComponents,
     manifest: Manifest,
     bundle: str | None,
     emit: Emit[DeployLine],
@@ -139,23 +149,23 @@ async def prepare_images(
     return tuple(images)
 
 
-async def image_configs(services: Services, images: Sequence[Image]) -> list[ImageConfig]:
+async def image_configs(services: AppComponents, images: Sequence[Image]) -> list[ImageConfig]:
     return [await services.images.store.config(image.digest) for image in images]
 
 
-async def empty_bundle(services: Services) -> str:
+async def empty_bundle(services: AppComponents) -> str:
     """Store the source of an app that needs no files."""
     return (await services.bundles.put(streamed(gzip.compress(EMPTY_TAR, mtime=0)))).bundle
 
 
-def tool_nodes(services: Services) -> list[ImageNode]:
+def tool_nodes(services: AppComponents) -> list[ImageNode]:
     """List the nodes that can load an archive or ask a registry. Raises RefusedError if there is none."""
     require_containers(services)
     view = look(trio.current_time(), services.ledger.state, services.views.view())
     return capable_nodes(view, services.identity.node_id)
 
 
-def require_containers(services: Services) -> None:
+def require_containers(services: AppComponents) -> None:
     require_level(services.ledger.state, CONTAINERS_LEVEL, "containers need a newer version on every trusted node")
 
 
@@ -163,7 +173,7 @@ def _origin(container: Container) -> object:
     return container.image, container.dockerfile, container.architecture
 
 
-async def _check_source(services: Services, container: Container, bundle: str | None, *, builds: bool) -> None:
+async def _check_source(services: AppComponents, container: Container, bundle: str | None, *, builds: bool) -> None:
     needed = [(source, "files") for _, source in container.files]
     if builds and container.dockerfile is not None:
         needed.insert(0, (container.dockerfile.path, "dockerfile"))
@@ -175,7 +185,9 @@ async def _check_source(services: Services, container: Container, bundle: str | 
             raise UsageError(f"{path} is not in the app's source", why=f"`{key}` names it", hint=hint)
 
 
-async def _find_stored(services: Services, digests: Sequence[str], wanted: Sequence[str], platform: str) -> list[Image]:
+async def _find_stored(
+    services: AppComponents, digests: Sequence[str], wanted: Sequence[str], platform: str
+) -> list[Image]:
     """Return the stored images. Those of other architectures stay in the release, for nodes that may join."""
     images: dict[str, Image] = {}
     for digest in dict.fromkeys(digests):
@@ -191,7 +203,11 @@ async def _find_stored(services: Services, digests: Sequence[str], wanted: Seque
 
 
 async def _prepare_on_any(
-    services: Services, nodes: Sequence[ImageNode], manifest: Manifest, request: PrepareImage, emit: Emit[DeployLine]
+    services: AppComponents,
+    nodes: Sequence[ImageNode],
+    manifest: Manifest,
+    request: PrepareImage,
+    emit: Emit[DeployLine],
 ) -> Image:
     """Ask the first node that can be reached."""
     for node in nodes:
@@ -206,7 +222,7 @@ async def _prepare_on_any(
 
 
 async def _prepare_on(
-    services: Services, node: ImageNode, manifest: Manifest, request: PrepareImage, emit: Emit[DeployLine]
+    services: AppComponents, node: ImageNode, manifest: Manifest, request: PrepareImage, emit: Emit[DeployLine]
 ) -> Image:
     assert manifest.container is not None
     text = f"{'building' if manifest.container.dockerfile else 'preparing'} the {request.architecture} image"
@@ -218,3 +234,19 @@ async def _prepare_on(
             text = readable(message.status) or text
             await emit(deploy_line(manifest.name, None, text, output=map(readable, message.output)))
     raise OutcomeUnknown("the node ended the request without a result")
+
+
+async def check_rollback(services: AppComponents, target: Release) -> None:
+    """Refuse a rollback to a release whose image was deleted, and otherwise claim the image."""
+    for image in images_of(target):
+        try:
+            found = await services.images.store.find(image.digest)
+        except UnavailableError:
+            if image.digest in kept_images(services.ledger.state):  # the nodes may have it unpacked
+                continue
+            raise
+        if found is None:
+            why = f"its image {short(image.digest)} is no longer stored"
+            hint = f"deploy that version again; images are kept for an app's last {RELEASES_KEPT} releases"
+            what = f"cannot roll back {target.app} to release {target.number}"
+            raise MissingError(what, why=why, hint=hint, code="image.missing")

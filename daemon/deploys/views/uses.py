@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from consensus.ledger.ledger_state import LedgerState
-from daemon.api.services import Services
 from daemon.apps.domains.ownership import live_manifests
 from daemon.apps.projects.members import all_projects
+from daemon.deploys.components import AppComponents
 from daemon.documents.apps import UsedService
 from mesh.errors import FreecloudError
 from scheduler.manifest.manifest import AppKind, Manifest, decode_manifest
 
 
-def used_services(services: Services, manifest: Manifest) -> list[UsedService]:
+def used_services(services: AppComponents, manifest: Manifest) -> list[UsedService]:
     """Describe each name in `uses`, as this node would connect to it now."""
     state = services.ledger.state
     found: list[UsedService] = []
@@ -23,7 +23,7 @@ def used_services(services: Services, manifest: Manifest) -> list[UsedService]:
     return found
 
 
-def uses_warnings(services: Services, manifest: Manifest) -> list[str]:
+def uses_warnings(services: AppComponents, manifest: Manifest) -> list[str]:
     """Warn about each used app that refuses connections.
 
     Services of the app's own compose project are left out. Each uses all the others, whether or not it ever connects,
@@ -52,7 +52,7 @@ def port_of(manifest: Manifest) -> int | None:
     return None if manifest.kind is AppKind.WORKER else manifest.network.port
 
 
-def _problem(services: Services, name: str, port: int | None) -> str:
+def _problem(services: AppComponents, name: str, port: int | None) -> str:
     if port is None:
         return "is a worker and has no port"
     if services.ledger.state.runs.is_stopped(name):

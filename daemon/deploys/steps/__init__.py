@@ -1,0 +1,1 @@
+"""The steps of a release: checks, images, resources, snapshots and the rollout."""

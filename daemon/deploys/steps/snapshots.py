@@ -1,0 +1,63 @@
+"""Takes a snapshot of an app's volumes before a release or a rollback."""
+
+from __future__ import annotations
+
+import trio
+
+from consensus.ledger.volume_records import AppVolumes, Reason
+from daemon.apps.volumes.mounts import check_sharing
+from daemon.apps.volumes.warnings import (
+    absence,
+    current_view,
+    is_up,
+    release_notices,
+    specs_of,
+)
+from daemon.base.clock import deadline_in
+from daemon.cluster.remote_errors import by_name
+from daemon.deploys.components import AppComponents
+from mesh.errors import DeadlineError, FreecloudError, UnavailableError
+
+RELEASE_SNAPSHOT_S = 120.0
+
+
+async def take_snapshot(services: AppComponents, record: AppVolumes, reason: Reason, limit_s: float) -> int:
+    view = current_view(services)
+    if not is_up(view, record.node):
+        raise UnavailableError(f"{view.name_of(record.node)} {absence(view, record.node) or 'is not reachable'}")
+    with trio.move_on_after(limit_s):
+        try:
+            return await services.volumes.snapshot(record.app, reason, deadline=deadline_in(limit_s + 1))
+        except FreecloudError as error:
+            raise by_name(services, error) from error
+    raise DeadlineError(f"it took longer than {limit_s:g} s")
+
+
+def needs_snapshot(services: AppComponents, app: str) -> bool:
+    """Check whether a new release should be preceded by a snapshot. It may use volumes that are unused now."""
+    record, specs = services.ledger.state.volumes.apps.get(app), specs_of(current_view(services), app)
+    return record is not None and any(each.name not in specs or specs[each.name].snapshot_s for each in record.volumes)
+
+
+async def snapshot_before_release(services: AppComponents, app: str) -> tuple[int, str]:
+    """Return the number of a new snapshot, or 0 and a warning. A failure must not keep a user from deploying a fix."""
+    if (record := services.ledger.state.volumes.apps.get(app)) is None:
+        return 0, ""
+    try:
+        return await take_snapshot(services, record, Reason.DEPLOY, RELEASE_SNAPSHOT_S), ""
+    except FreecloudError as error:
+        cause = error.what + f": {error.why}" * bool(error.why)
+        return 0, f"continuing without a new snapshot of the volumes: {cause}"
+
+
+async def prepare_rollback(services: AppComponents, app: str, to: int | None) -> tuple[int, list[str]]:
+    """Take a snapshot before a rollback, unless that will be refused. Return its number or 0, and warnings."""
+    view = current_view(services)
+    known = view.apps.get(app)
+    target = 0 if known is None or to == known.current else known.previous_stable if to is None else to
+    if (manifest := view.manifest_of(app, target)) is None:
+        return 0, []
+    check_sharing(view, manifest)
+    owner = manifest.volume_app or app
+    number, warning = await snapshot_before_release(services, owner) if needs_snapshot(services, owner) else (0, "")
+    return number, [*filter(None, [warning]), *release_notices(view, manifest)]

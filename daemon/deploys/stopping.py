@@ -1,0 +1,39 @@
+"""Stops an app and waits for its replicas to exit."""
+
+from __future__ import annotations
+
+import trio
+
+from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.member_status import observed
+from daemon.deploys.components import AppComponents
+from daemon.deploys.views.apps import app_summary
+from daemon.documents.apps import AppStopped
+
+EXIT_WAIT_S = 15.0
+"""Longer than the default `stop.grace`, and shorter than a client's timeout."""
+
+
+async def stop(services: AppComponents, name: str) -> AppStopped:
+    is_changed = await services.scheduler.switch(name, stop=True, deadline=change_deadline(services))
+    summary = app_summary(services, name)
+    with trio.move_on_after(EXIT_WAIT_S):
+        while services.ledger.state.runs.is_stopped(name) and _count_running(services, name):
+            await services.pulse.wait_after(services.pulse.count)
+    replicas = summary.get("replicas_at_start", summary["replicas"])
+    return {
+        "name": name,
+        "changed": is_changed,
+        "replicas_at_start": replicas,
+        "stopping": _count_running(services, name),
+    }
+
+
+def _count_running(services: AppComponents, name: str) -> int:
+    """Count the replicas that are still assigned, or that a live node still reports."""
+    state = services.ledger.state
+    running = {each.replica_id for each in state.assignments.values() if each.app == name}
+    for seen in (observed(services, node_id) for node_id in state.active_members()):
+        if seen.record is not None and seen.state == "alive":
+            running |= {report.replica_id for report in seen.record.replicas if report.app == name}
+    return len(running)

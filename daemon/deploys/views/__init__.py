@@ -1,0 +1,1 @@
+"""Descriptions of apps, their settings and their logs, for a deploy's progress and for the API."""

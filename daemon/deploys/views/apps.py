@@ -1,0 +1,200 @@
+"""Describes apps and their replicas from the cluster state and from gossip."""
+
+from __future__ import annotations
+
+import re
+from contextvars import ContextVar
+
+from consensus.ledger.records import ReleaseState
+from daemon.apps.autoscaling.settings import autoscale_settings
+from daemon.apps.domains.ownership import is_public
+from daemon.base.clock import when
+from daemon.cluster.member_status import observed
+from daemon.config.api_urls import ingress_address
+from daemon.config.exposure import serves_only_public
+from daemon.deploys.components import AppComponents
+from daemon.deploys.views.runs import cron_documents, latest_runs
+from daemon.deploys.views.sites import site_documents
+from daemon.deploys.views.uses import port_of, used_services, users_of, uses_warnings
+from daemon.documents.apps import App, AppContainer, AppSummary, Release, Replica
+from daemon.documents.git import CommitDetails
+from daemon.edge.gateway.urls import ordered_urls
+from daemon.monitoring.replicas import replica_document
+from mesh.errors import MissingError
+from scheduler.bundles.retention import source_shortage
+from scheduler.manifest.container_spec import Container
+from scheduler.manifest.manifest import DETECTED, AppKind, Manifest, decode_manifest
+
+_RULES = re.compile(r"^# detection rules ([0-9]{1,4})$", re.MULTILINE)
+
+REACHED_AT: ContextVar[str] = ContextVar("reached_at", default="")
+"""The Host header of the request that a task works for, for the apps' URLs. Empty unless the request came by TCP."""
+
+
+def app_summary(services: AppComponents, name: str) -> AppSummary:
+    """One app, for `apps list`.
+
+    Raises:
+        MissingError: No such app.
+    """
+    state = services.ledger.state
+    app = state.apps.get(name)
+    if app is None:
+        raise MissingError(f"app {name!r} not found", hint="see `freecloud apps list`")
+    holders = bundle_holders(services, state.releases[name, app.current].bundle)
+    debts = _source_debts(services, app.current, holders)
+    if text := services.scheduler.crowded(name):
+        debts.append(text)
+    if state.ports.releases:
+        from daemon.deploys.views.published import port_warnings
+
+        debts += port_warnings(services, services.ports, name)
+    if state.moves.by_app:
+        from daemon.deploys.views.move_warnings import move_warnings
+
+        debts += move_warnings(state, name)
+    placed = _placed(services, name)
+    manifest = decode_manifest(state.releases[name, app.current].manifest)
+    is_stopped = state.runs.is_stopped(name)
+    debts += () if is_stopped else uses_warnings(services, manifest)
+    if manifest.container is not None:
+        from daemon.deploys.views.replica_remarks import health_warnings
+
+        debts += health_warnings(services, name, manifest.container)
+    summary: AppSummary = {
+        "name": name,
+        "state": app.state.value,
+        "reason": app.reason,
+        "release": app.current,
+        "replicas": 0 if is_stopped else app.replicas,
+        "stopped": is_stopped,
+        "healthy": sum(replica["health"] == "healthy" for replica in placed),
+        "asleep": sum(replica["asleep"] for replica in placed),
+        "idle": manifest.scales_to_zero and app.replicas == 0 and app.state is ReleaseState.STABLE and not is_stopped,
+        "autoscale": autoscale_settings(manifest.autoscale) if manifest.autoscale else None,
+        "urls": app_urls(services, name),
+        "holders": holders,
+        "debts": debts,
+        "warnings": debts,
+    }
+    if is_stopped:
+        summary["replicas_at_start"] = app.replicas
+    if manifest.kind is AppKind.SERVICE:
+        summary["service"] = f"{name}:{manifest.network.port}"
+    if manifest.container is not None and manifest.container.project:
+        summary["compose_project"] = manifest.container.project
+    return summary
+
+
+def container_document(container: Container) -> AppContainer:
+    return {
+        "image": container.image or None,
+        "dockerfile": container.dockerfile.path if container.dockerfile else None,
+        "project": container.project or None,
+        "images": [
+            {"architecture": image.architecture, "digest": image.digest, "size_bytes": image.size_bytes}
+            for image in container.images
+        ],
+    }
+
+
+def app_document(services: AppComponents, name: str) -> App:
+    """One app with its replicas and releases.
+
+    Raises:
+        MissingError: No such app.
+    """
+    releases: list[Release] = [
+        {"release": release.number, "bundle": release.bundle, "created_at": when(release.created_ms)}
+        for (owner, _), release in sorted(services.ledger.state.releases.items())
+        if owner == name
+    ]
+    summary = app_summary(services, name)
+    app = services.ledger.state.apps[name]
+    current = services.ledger.state.releases[name, app.current]
+    project = DETECTED.search(current.manifest_text)
+    manifest = decode_manifest(current.manifest)
+    document: App = {
+        **summary,  # type: ignore[typeddict-item]  # `autoscaler` needs the leader, so the route adds it
+        "kind": manifest.kind.value,
+        "port": port_of(manifest),
+        "uses": used_services(services, manifest),
+        "used_by": users_of(services.ledger.state, name),
+        "placed": _placed(services, name),
+        "releases": releases,
+        "current_since": when(app.changed_ms),
+        "previous_stable": app.previous_stable or None,
+        "cron": cron_documents(services.ledger.state, name),
+        "runs": latest_runs(services.ledger.state, name),
+        "database": manifest.database_app or None,
+        "bucket": manifest.bucket or None,
+        "sites": site_documents(services.ledger.state, name),
+        "project": project[1] if project else None,
+        "detection": detection_rules(current.manifest_text),
+        "commit": manifest.origin.commit or None,
+        "dirty": manifest.origin.is_dirty,
+    }
+    if details := commit_details(manifest):
+        document["commit_details"] = details
+    if container := manifest.container:
+        document["container"] = container_document(container)
+    if name in services.ledger.state.ports.owners().values():
+        from daemon.deploys.views.published import port_documents
+
+        document["published"] = port_documents(services, services.ports, name)
+    return document
+
+
+def commit_details(manifest: Manifest) -> CommitDetails | None:
+    commit = manifest.commit
+    if not (commit.author or commit.subject or commit.repository):
+        return None
+    return {"author": commit.author, "subject": commit.subject, "repository": commit.repository or None}
+
+
+def detection_rules(manifest_text: str) -> int | None:
+    """Return the version of the rules by which a manifest was detected; None if it was not."""
+    if found := _RULES.search(manifest_text):
+        return int(found[1])
+    return 1 if DETECTED.search(manifest_text) else None
+
+
+def _placed(services: AppComponents, name: str) -> list[Replica]:
+    assignments = [each for each in services.ledger.state.assignments.values() if each.app == name]
+    return [
+        replica_document(services, services.runner, services.sleep, each)
+        for each in sorted(assignments, key=lambda each: each.index)
+    ]
+
+
+def _source_debts(services: AppComponents, release: int, holders: list[str]) -> list[str]:
+    members = services.ledger.state.active_members()
+    shortage = source_shortage(members, [node for node, member in members.items() if member.name in holders])
+    return [f"the source of release {release} is stored on {shortage}"] if shortage else []
+
+
+def bundle_holders(services: AppComponents, bundle: str) -> list[str]:
+    """Names of the members that say they hold this bundle, or held it when it was deployed and are alive."""
+    names = []
+    for member in services.ledger.state.active_members().values():
+        seen = observed(services, member.node_id)
+        if seen.record is not None and bundle[:16] in seen.record.bundles and seen.state in ("alive", "suspect"):
+            names.append(member.name)
+    return sorted(names)
+
+
+def app_urls(services: AppComponents, name: str) -> list[str]:
+    """Return the app's URLs at the gateways and on this node. Only a web app has any."""
+    state = services.ledger.state
+    if decode_manifest(state.releases[name, state.apps[name].current].manifest).kind is not AppKind.WEB:
+        return []
+    is_private = not is_public(state, name)
+    address = ingress_address(services.config, services.addresses, REACHED_AT.get(), is_private=is_private)
+    port = address.rpartition(":")[2]
+    local = [f"http://{name}.localhost:{port}/", f"http://{address}/apps/{name}/"]
+    return ordered_urls(state, name, domain_urls(services, name), local, is_gateway=serves_only_public(services.config))
+
+
+def domain_urls(services: AppComponents, app: str) -> list[str]:
+    """Return an app's URLs under its public names."""
+    return [services.domains.url(name) for name in services.domains.names_of(app)]

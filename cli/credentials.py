@@ -11,8 +11,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from cli.options import read_text
 from mesh.errors import UsageError
+from mesh.text_files import read_text
 
 TOKEN_FILE_BYTES_MAX = 64 * 1024
 

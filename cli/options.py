@@ -173,36 +173,6 @@ def size_bytes(text: str) -> int:
         raise UsageError(f"invalid size {text!r}", why=str(error)) from error
 
 
-def text_of(content: bytes, name: str) -> str:
-    """Decode a file or stdin as an editor or a shell saved it, without its byte order mark.
-
-    Raises:
-        UsageError: The content is not text.
-    """
-    from mesh.text_files import decode_text
-
-    try:
-        return decode_text(content)
-    except ValueError as error:
-        raise UsageError(f"cannot read {name}", why=str(error)) from error
-
-
-def read_text(path: Path, bytes_max: int) -> str:
-    """Read a text file that the user wrote.
-
-    Raises:
-        UsageError: The file is unreadable, too large or not text.
-    """
-    try:
-        with path.open("rb") as file:
-            content = file.read(bytes_max + 1)
-    except OSError as error:
-        raise UsageError(f"cannot read {path}", why=error.strerror or "") from error
-    if len(content) > bytes_max:
-        raise UsageError(f"{path} is larger than {bytes_max >> 10} KiB")
-    return text_of(content, str(path))
-
-
 def duration_ms(text: str) -> int:
     """Milliseconds of "90s", "10m", "1h", "7d".
 

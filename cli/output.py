@@ -13,11 +13,11 @@ import io
 import json
 import os
 import sys
-import unicodedata
 from collections.abc import Mapping, Sequence
 from typing import IO, Any, TextIO
 
 from cli.layout import GAP, columns, fitted, wrapped
+from daemon.base.escaping import clean, escape, is_harmless, one_line
 from mesh.errors import EXIT_STATUS, FreecloudError
 
 COLOURS = {"red": "31", "green": "32", "yellow": "33", "dim": "2", "bold": "1"}
@@ -50,7 +50,7 @@ def _in_plain(error: UnicodeError) -> tuple[str, int]:
     if not isinstance(error, UnicodeEncodeError):
         raise error
     text = error.object[error.start : error.end]
-    return "".join(PLAIN.get(char) or _visible(char) for char in text), error.end
+    return "".join(PLAIN.get(char) or escape(char) for char in text), error.end
 
 
 codecs.register_error("freecloud", _in_plain)
@@ -148,7 +148,7 @@ def result(document: Any) -> None:
     unicode = (sys.stdout.encoding or "").lower().replace("-", "") == "utf8"
     text = json.dumps(document, indent=2 if sys.stdout.isatty() else None, ensure_ascii=not unicode)
     if not text.isprintable():
-        text = "".join(char if char == "\n" or _is_harmless(char) else _in_json(char) for char in text)
+        text = "".join(char if char == "\n" or is_harmless(char) else _in_json(char) for char in text)
     sys.stdout.write(text + "\n")
     sys.stdout.flush()
 
@@ -215,32 +215,8 @@ def fail(error: FreecloudError) -> int:
     return EXIT_STATUS[error.kind]
 
 
-def clean(text: str) -> str:
-    """The text with control characters made visible, so that no name or log line commands a terminal."""
-    if text.isprintable():
-        return text
-    return "".join(char if char in "\n\t" or _is_harmless(char) else _visible(char) for char in text)
-
-
-def one_line(text: str) -> str:
-    """Escape control characters and line breaks, so that a name cannot pass for another line of output."""
-    return clean(text).replace("\n", "\\n")
-
-
-def _is_harmless(char: str) -> bool:
-    # Persian, Indic scripts and emoji need the two joiners. Unassigned characters (Cn) include newer emoji.
-    return char in "\u200c\u200d" or unicodedata.category(char) not in ("Cc", "Cf", "Cs", "Co", "Zl", "Zp")
-
-
 def _in_json(char: str) -> str:
     return json.dumps(char)[1:-1]
-
-
-def _visible(char: str) -> str:
-    number = ord(char)
-    if number < 256:
-        return f"\\x{number:02x}"
-    return f"\\u{number:04x}" if number < 65_536 else f"\\U{number:08x}"
 
 
 def table(headings: Sequence[str], rows: Sequence[Sequence[str]], *, empty: str = "") -> None:

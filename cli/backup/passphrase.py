@@ -7,9 +7,9 @@ import os
 from pathlib import Path
 
 from cli import output
-from cli.options import read_text
 from cli.providers import prompts
 from mesh.errors import UsageError
+from mesh.text_files import read_text
 
 VARIABLE = "FREECLOUD_BACKUP_PASSPHRASE"
 CHARS_MIN, CHARS_MAX = 12, 1024

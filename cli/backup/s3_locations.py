@@ -15,11 +15,12 @@ from cli import output
 from cli.backup import catalog
 from cli.backup.archive import IteratorReader
 from cli.backup.locations import S3, Location, Write
-from cli.options import home_of, read_text
+from cli.options import home_of
 from cli.providers import prompts
 from cli.storage.remote_names import SECRET
 from daemon.client import Client
 from mesh.errors import ConflictError, FreecloudError, MissingError, RefusedError, UsageError
+from mesh.text_files import read_text
 from storage.backends.base import CredentialRefused
 from storage.backends.s3_endpoints import service_endpoint
 from storage.backends.s3_streams import S3Streams, check_object_key, trusting

@@ -1,4 +1,4 @@
-"""The daemon's child process for scheduled backups. It uses the messages of `daemon.providers.keeper.child`:
+"""The daemon's child process for scheduled backups. It uses the messages of `daemon.base.child_job`:
 
 daemon   {"job": "check" | "backup", "schedule": {...}, "previous": {"name", "last_complete"} | null, "home", "socket"}
 child    {"progress": TEXT, "written": BYTES}                                                      at most once a second
@@ -24,11 +24,12 @@ from cli.backup import catalog, disk_marker, operations
 from cli.backup.encryption import ArchiveKey
 from cli.backup.locations import S3, Directory, Folder, Location, Write
 from cli.backup.sections import Context
+from daemon.base import child_job
 from daemon.client import Client
 from daemon.documents.backup_schedule import StoredArchive, StoredArchives
-from daemon.providers.keeper import child
 from mesh.errors import FailedError, FreecloudError
 
+NAME = "the backup process"
 NICENESS = 10
 OOM_SCORE = 500
 WARNINGS_MAX, WARNING_CHARS_MAX = 5, 300
@@ -202,7 +203,7 @@ class _Watched:
         self._text = text
         if (now := time.monotonic()) - self._sent_at >= 1.0:
             self._sent_at = now
-            child.send(progress=text[:WARNING_CHARS_MAX], written=self._written)
+            child_job.send(progress=text[:WARNING_CHARS_MAX], written=self._written)
 
     @contextmanager
     def create(self) -> Iterator[Write]:
@@ -227,7 +228,7 @@ def main() -> None:
     with suppress(OSError):  # /proc may be read-only
         Path("/proc/self/oom_score_adj").write_text(str(OOM_SCORE))
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # unwinding removes the unfinished archive
-    child.main(run)
+    child_job.run_job(run, NAME)
 
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from cli import output
 from cli.commands.deploy_git import add_git_flags, deploy_url, is_git_deploy
 from cli.commands.deploy_progress import add_page_check_flag, follow_rollout
-from cli.options import client_of, common, read_text
+from cli.options import client_of, common
 from cli.project.app_secrets import read_env_files, set_app_secrets
 from cli.project.container_manifest import apply_flags, container_keys, is_container_file
 from cli.project.deploy_flags import (
@@ -36,6 +36,7 @@ from cli.providers.connect import add_token_flags
 from daemon.apps.detection.stored_settings import stored_settings
 from daemon.client import Client
 from mesh.errors import FreecloudError, ManifestError, UpgradeNeeded, UsageError
+from mesh.text_files import read_text
 
 if TYPE_CHECKING:
     from cli.project.image_archive import Archive

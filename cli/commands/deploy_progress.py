@@ -11,6 +11,7 @@ from cli import output
 from cli.commands.app_ports import print_published
 from cli.commands.app_urls import loopback_warning, usable_urls
 from cli.commands.app_uses import how_to_reach
+from daemon.base.escaping import one_line
 from daemon.client import Client
 from mesh.errors import FailedError
 
@@ -52,7 +53,7 @@ def follow_rollout(options: argparse.Namespace, client: Client, path: str, reque
             if lines := event.get("output"):
                 streamed.extend(lines)
                 progress.end()
-                output.block("\n".join(f"  {output.one_line(line)}" for line in lines))
+                output.block("\n".join(f"  {one_line(line)}" for line in lines))
                 if event["outcome"] is None:
                     progress.show(shown)
     finally:

@@ -9,9 +9,11 @@ import sys
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.options import about, client_of, text_of, verb, verbs
+from cli.options import about, client_of, verb, verbs
+from daemon.base.escaping import one_line
 from daemon.client import segment
 from mesh.errors import UsageError
+from mesh.text_files import text_of
 
 if TYPE_CHECKING:
     from daemon.documents.credentials import SecretChanged, Secrets, SecretsDiscarded
@@ -102,7 +104,7 @@ def _assignments(words: list[str]) -> dict[str, str]:
 
 
 def _asked_value(name: str) -> str:
-    value = getpass.getpass(f"Value for {output.one_line(name)}: ") if sys.stdin.isatty() else piped_value()
+    value = getpass.getpass(f"Value for {one_line(name)}: ") if sys.stdin.isatty() else piped_value()
     if not value:
         raise UsageError("the secret's value is empty", hint="pipe it to stdin, or type it at the prompt")
     return value

@@ -12,9 +12,9 @@ from typing import TypedDict
 from urllib.parse import parse_qsl, urlsplit
 
 from cli import output
-from cli.options import text_of
 from cli.providers.prompts import ask_secret
 from mesh.errors import UsageError
+from mesh.text_files import text_of
 
 INPUT_BYTES_MAX = 64 * 1024
 

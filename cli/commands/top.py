@@ -16,6 +16,7 @@ from cli.commands.top_figures import fetch_top
 from cli.layout import GAP, padded, width
 from cli.options import client_of, common
 from cli.storage.paths import size
+from daemon.base.escaping import one_line
 from mesh.errors import OutcomeUnknown, UnavailableError
 
 if TYPE_CHECKING:
@@ -100,7 +101,7 @@ def _cut(lines: list[Line], room: int) -> list[Line]:
 
 def _aligned(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> list[Line]:
     """Align the two columns of names to the left, and the figures to the right."""
-    table = [[name.upper() for name in headings], *([output.one_line(cell) for cell in row] for row in rows)]
+    table = [[name.upper() for name in headings], *([one_line(cell) for cell in row] for row in rows)]
     sizes = [max(map(width, column)) for column in zip(*table, strict=True)]
     lines = [
         GAP.join(padded(cell, sizes[at]) if at < 2 else cell.rjust(sizes[at]) for at, cell in enumerate(row))

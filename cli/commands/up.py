@@ -16,10 +16,11 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
 from cli import output
-from cli.options import add_exposure_flags, home_of, require_linux, text_of
+from cli.options import add_exposure_flags, home_of, require_linux
 from daemon.base.child_env import child_env
 from daemon.config.join_secret import read_join_key
 from mesh.errors import FailedError, UsageError
+from mesh.text_files import text_of
 
 if TYPE_CHECKING:
     from daemon.documents.system import Ready

@@ -12,6 +12,7 @@ from cli.app_states import state_name
 from cli.commands.app_ports import print_published_by_app
 from cli.commands.app_urls import loopback_warning, usable_urls
 from cli.commands.deploy_progress import OUTPUT_LINES_KEPT, unseen_lines, with_page_check
+from daemon.base.escaping import one_line
 from daemon.client import Client
 from mesh.errors import FailedError
 
@@ -126,7 +127,7 @@ class _Printer:
 
     def _print(self, lines: Sequence[str]) -> None:
         self.progress.end()
-        output.block("\n".join(map(output.one_line, lines)))
+        output.block("\n".join(map(one_line, lines)))
 
 
 def _report(last: ProjectLine) -> None:

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
 from cli import output
-from cli.options import client_of, read_text, size_bytes, text_of, verb
+from cli.options import client_of, size_bytes, verb
 from mesh.errors import DeadlineError, UsageError
+from mesh.text_files import read_text, text_of
 
 if TYPE_CHECKING:
     from daemon.documents.db_instances import DbInstances, DirectAccess, InstanceAttached, InstanceDetached

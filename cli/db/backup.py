@@ -22,6 +22,7 @@ from cli.db.other_engines import check_source, is_freecloud
 from cli.db.postgres.dumps import CONVERT, PlainDump, as_dump, managed_databases, upload
 from cli.db.restoring import is_built_in_dump, restore_from
 from cli.options import LINUX_ONLY, home_of, is_linux
+from daemon.base.escaping import one_line
 from daemon.postgres.dump_script import CUSTOM
 from daemon.sql.csv_lines import csv_line
 from mesh.errors import ConflictError, FreecloudError, Kind, MissingError, UnavailableError, UsageError
@@ -250,5 +251,5 @@ def _restore_file(options: argparse.Namespace, file: IO[bytes], session: SqlSess
     finally:
         progress.end()
     for warning in loaded["warnings"]:
-        output.warn(output.one_line(warning))
+        output.warn(one_line(warning))
     return loaded["tables"], loaded["rows"]

@@ -19,6 +19,7 @@ from cli.db.row_batches import Batches, rows_in
 from cli.db.scripts import Statement, statements_in
 from cli.db.statements import mistake_at
 from cli.db.text_input import as_utf8
+from daemon.base.escaping import one_line
 from daemon.postgres.dump_extensions import EXTEND_SESSION_PATH, EXTEND_STORED_PATH, HIDDEN_SCHEMAS
 from mesh.errors import DamagedError, FreecloudError, UsageError
 
@@ -234,7 +235,7 @@ class _Script:
             if hidden:
                 ((path,),) = self._session.rows(EXTEND_SESSION_PATH)
                 what = f"the extensions in {hidden} are not on the search path, so queries miss their operators"
-                output.warn(output.one_line(f"{what}; run: ALTER ROLE CURRENT_USER SET search_path = {path}"))
+                output.warn(one_line(f"{what}; run: ALTER ROLE CURRENT_USER SET search_path = {path}"))
 
     def statements(self) -> Iterator[Statement]:
         """Yield the statements. The definitions of a dump are ordered first, which version 0.1.0 did not do."""
@@ -329,6 +330,6 @@ class _Script:
                     said.hint = f"{UNCHANGED}; {ELSEWHERE}"
                 raise said
             if (notice := getattr(said, "notice", None)) and notice.severity == "WARNING":
-                output.warn(output.one_line(notice.text))
+                output.warn(one_line(notice.text))
             tag = getattr(said, "tag", tag)
         return int(tag.split()[-1]) if tag.startswith(("COPY ", "INSERT ")) else 0

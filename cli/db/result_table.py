@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from cli.layout import GAP, columns, fitted, padded, width
+from daemon.base.escaping import clean, one_line
 from daemon.sql.copy_output import copied_bytes
 
 if TYPE_CHECKING:
@@ -35,11 +36,11 @@ class ResultTable:
             self.rows, self._widths = 0, []
         self._has_ended = part["tag"] is not None
         if part["columns"] is not None:
-            self._names = [output.one_line(column["name"]) for column in part["columns"]]
+            self._names = [one_line(column["name"]) for column in part["columns"]]
         self.rows += len(part["rows"])
         if not self._names:  # the lines of COPY … TO STDOUT, or rows without columns
             if sys.stdout.isatty():
-                sys.stdout.write(output.clean("".join(f"{line}\n" for row in part["rows"] for line in row)))
+                sys.stdout.write(clean("".join(f"{line}\n" for row in part["rows"] for line in row)))
             elif part["rows"]:
                 sys.stdout.buffer.write(copied_bytes(part))
             sys.stdout.flush()
@@ -82,4 +83,4 @@ def _cell(value: str | float | bool | None) -> str:
         return "NULL"
     if isinstance(value, bool):
         return "true" if value else "false"
-    return output.one_line(str(value))
+    return one_line(str(value))

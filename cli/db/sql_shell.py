@@ -25,6 +25,7 @@ from cli.db.scripts import statements_in
 from cli.db.statements import TABLES, TABLES_IN_DETAIL, add_extension_hint, check_text, mistake_in
 from cli.db.text_input import stdin_lines
 from cli.options import home_of
+from daemon.base.escaping import one_line
 from daemon.sql.query_parts import READERS, ResultBatcher
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import FreecloudError, RefusedError, UsageError
@@ -129,7 +130,7 @@ class _Shell:
             return None if line is None else line.removesuffix("\n")
         sign = "-" if begun else STANDING[self._session.standing]
         try:
-            return input(f"{output.one_line(self._options.database or OWNER)}{sign}> ")
+            return input(f"{one_line(self._options.database or OWNER)}{sign}> ")
         except EOFError:
             output.note("")
             return None

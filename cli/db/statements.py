@@ -5,9 +5,9 @@ from __future__ import annotations
 import argparse
 import re
 
-from cli import output
 from cli.layout import width
 from cli.options import client_of
+from daemon.base.escaping import clean
 from mesh.errors import FreecloudError, UsageError
 
 SHARDED = """\
@@ -88,5 +88,5 @@ def mistake_at(text: str, position: int, lines_before: int = 0) -> str:
     start = text.rfind("\n", 0, place) + 1
     line = text[start:].split("\n")[0].removesuffix("\r")
     before = f"line {lines_before + text.count(chr(10), 0, place) + 1}: "
-    indent = width((before + output.clean(text[start:place])).expandtabs())
-    return f"{(before + output.clean(line)).expandtabs()}\n{' ' * indent}^"
+    indent = width((before + clean(text[start:place])).expandtabs())
+    return f"{(before + clean(line)).expandtabs()}\n{' ' * indent}^"

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from cli import output
+from daemon.base.escaping import one_line
 from daemon.config.home import Home, daemon_pid
 
 LINES_MAX = 25
@@ -61,4 +62,4 @@ def _first_traceback(lines: list[str]) -> list[str]:
 def quote(heading: str, lines: Sequence[str]) -> None:
     """Print a heading and the last lines of a log or of a command's output."""
     output.note(heading)
-    output.block("\n".join(f"  {output.one_line(line)}" for line in lines[-LINES_MAX:]))
+    output.block("\n".join(f"  {one_line(line)}" for line in lines[-LINES_MAX:]))

@@ -8,7 +8,6 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from cli import output
-from cli.options import read_text
 from cli.project.source_files import select
 from daemon.apps.detection.container_app import (
     AUTO,
@@ -24,6 +23,7 @@ from daemon.apps.detection.project import MARKERS, RULES, TEXT_BYTES_MAX, Projec
 from daemon.apps.detection.render_yaml import FILES as RENDER_FILES
 from daemon.documents.detection import Detection
 from mesh.errors import UnavailableError, UsageError
+from mesh.text_files import read_text
 
 CODE = (".py", ".js", ".mjs", ".cjs", ".ts", ".mts", ".cts", ".go", ".sh", ".lock", ".prisma")
 

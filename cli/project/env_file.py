@@ -9,8 +9,8 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-from cli.options import read_text
 from mesh.errors import UsageError
+from mesh.text_files import read_text
 
 FILE_BYTES_MAX = 256 * 1024
 NAME_LENGTH_MAX = 128

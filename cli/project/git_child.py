@@ -1,6 +1,6 @@
 """The child process in which a node detects and packs a fetched repository, with the code of `freecloud deploy`.
 
-It speaks the protocol of `daemon.providers.keeper.child`. It uploads the source over the local socket, but creates no
+It speaks the protocol of `daemon.base.child_job`. It uploads the source over the local socket, but creates no
 release: the daemon does that with the rights of whoever asked for the deploy.
 """
 
@@ -17,8 +17,8 @@ from cli import output
 from cli.commands.deploy import checkout_request
 from cli.main import parser_of
 from cli.project.checkout_paths import remove_escaping_links, stays_inside
+from daemon.base import child_job
 from daemon.client import Client
-from daemon.providers.keeper import child
 from mesh.errors import FailedError, FreecloudError, MissingError, UsageError, rebuild
 
 NAME = "the process that packs the repository"
@@ -34,7 +34,7 @@ class _Notes(io.StringIO):
 
     def write(self, text: str) -> int:
         for line in filter(None, text.splitlines()):
-            child.progress(_relative(line))
+            child_job.progress(_relative(line))
         return len(text)
 
 
@@ -89,4 +89,4 @@ def _options(job: dict[str, Any]) -> argparse.Namespace:
 
 
 if __name__ == "__main__":
-    child.main(run, NAME)
+    child_job.run_job(run, NAME)

@@ -10,13 +10,14 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.options import text_of
 from cli.providers import prompts
+from daemon.base.escaping import one_line
 from daemon.providers.login import Login, identify, select_workspace, store_login, stored_credential, token_credential
 from daemon.providers.login_end import replacement_warnings
 from daemon.providers.login_refresh import now_ms, with_grant
 from daemon.providers.login_token import TOKEN_CHARS_MAX
 from mesh.errors import FreecloudError, UsageError
+from mesh.text_files import text_of
 from scheduler.providers import rotation_policy
 from scheduler.providers.adapter import Account, Workspace
 from scheduler.providers.api import on_wait
@@ -118,11 +119,11 @@ def pick_workspace(provider: Provider, account: Account, wanted: str, old: Crede
 
     def choose(workspaces: Sequence[Workspace]) -> Workspace:
         if not prompts.can_ask():
-            first = output.one_line(workspaces[0].name)
+            first = one_line(workspaces[0].name)
             output.note(f"Using {first}, one of {len(workspaces)} workspaces; --workspace selects another.")
             return workspaces[0]
         by_id = {each.id: each for each in workspaces}
-        labels = {each.id: output.one_line(each.name or each.id) for each in workspaces}
+        labels = {each.id: one_line(each.name or each.id) for each in workspaces}
         return by_id[prompts.choose(f"Which {provider.title} workspace?", labels)]
 
     return select_workspace(provider.name, account, wanted, old.workspace if old else "", choose)

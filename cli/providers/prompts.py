@@ -7,6 +7,7 @@ import sys
 from collections.abc import Mapping
 
 from cli import output
+from daemon.base.escaping import one_line
 from mesh.errors import UsageError
 
 ANSWER_CHARS_MAX = 8192
@@ -19,7 +20,7 @@ def can_ask() -> bool:
 
 def ask(question: str) -> str:
     """Return one line of input, without surrounding spaces."""
-    sys.stderr.write(f"{output.one_line(question)} ")
+    sys.stderr.write(f"{one_line(question)} ")
     sys.stderr.flush()
     line = sys.stdin.readline(ANSWER_CHARS_MAX)
     if not line:
@@ -31,7 +32,7 @@ def ask(question: str) -> str:
 def ask_secret(question: str) -> str:
     """Return one line of input exactly as typed, without showing it."""
     try:
-        return getpass.getpass(f"{output.one_line(question)} ")
+        return getpass.getpass(f"{one_line(question)} ")
     except EOFError:
         sys.stderr.write("\n")
         raise _no_answer() from None

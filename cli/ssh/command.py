@@ -16,6 +16,7 @@ from cli.options import client_of, duration_ms, is_linux
 from cli.ssh import wheels
 from cli.ssh.connection import Connection, connect, ssh_command
 from cli.ssh.platforms import Platform, download
+from daemon.base.escaping import one_line
 from daemon.client import Client, segment
 from daemon.config.config import is_loopback, is_unspecified, parse_inside, split_address
 from daemon.config.network_settings import check_expose
@@ -150,7 +151,7 @@ def _downloaded(pins: Sequence[str], platform: Platform, folder: Path, problem_t
     except FailedError as error:
         raise FailedError(
             f"cannot get the dependencies for {platform}",
-            why=output.one_line(f"there: {problem_there}; here: {error.what}"),
+            why=one_line(f"there: {problem_there}; here: {error.what}"),
             hint="one of the two machines needs pip (python3-pip) and a package index; without published wheels, as "
             "on 32-bit systems, that machine needs them and a compiler",
             code="ssh.dependencies",

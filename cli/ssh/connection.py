@@ -24,6 +24,7 @@ from typing import IO, Any
 from cli import output
 from cli.ssh import remote
 from daemon.base.child_env import child_env
+from daemon.base.escaping import one_line
 from mesh.errors import DeadlineError, FailedError, FreecloudError, RefusedError, UnreachableError, UsageError
 
 LINE_BYTES_MAX = 1 << 16
@@ -127,9 +128,7 @@ class Connection:
         """Run a method of the agent, and return its answer. A file's content follows the request."""
         answer = self._exchange(json.dumps([step, arguments]).encode() + b"\n", file, STEP_S)
         if isinstance(error := answer.get("error"), dict):
-            what, why, hint, code = (
-                output.one_line(str(error.get(key, ""))) for key in ("what", "why", "hint", "code")
-            )
+            what, why, hint, code = (one_line(str(error.get(key, ""))) for key in ("what", "why", "hint", "code"))
             kind = RefusedError if code in REFUSALS else FailedError
             raise kind(f"{self.destination}: {what}", why=why, hint=hint, code=code)
         return answer
@@ -194,7 +193,7 @@ class Connection:
     def _ended(self) -> FreecloudError:
         self.close()
         status = self._process.returncode
-        why = output.one_line(self._last_message[:300].rstrip(".")) or f"ssh exited with status {status}"
+        why = one_line(self._last_message[:300].rstrip(".")) or f"ssh exited with status {status}"
         if self._has_started:
             return UnreachableError(f"lost the session with {self.destination}", why=why, hint=AGAIN, code="ssh.lost")
         if status == SSH_FAILED:

@@ -8,10 +8,11 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from cli.options import about, client_of, text_of, verb
+from cli.options import about, client_of, verb
 from cli.storage.public import cache_text
 from daemon.client import segment
 from mesh.errors import FailedError, UsageError
+from mesh.text_files import text_of
 
 if TYPE_CHECKING:
     from daemon.documents.cdn import BucketCdn, PurgeResult

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.options import client_of, read_text, size_bytes, text_of
+from cli.options import client_of, size_bytes
 from cli.providers import prompts
 from cli.providers.vault_prompt import open_vault
 from cli.storage.paths import size
@@ -23,6 +23,7 @@ from daemon.client import Client
 from daemon.files.remotes.login import RemoteLogin, login_in, new_login
 from daemon.providers.vault import Vault, find_node, vault_status
 from mesh.errors import DamagedError, FreecloudError, MissingError, RefusedError, UsageError
+from mesh.text_files import read_text, text_of
 from scheduler.providers.credential import Credential
 from scheduler.providers.rotation_policy import AUTO, OFF
 from scheduler.providers.vault.layout import KEEPERS_MAX

@@ -32,7 +32,6 @@ SHARED = {
     module.rpartition(".")[2]: module
     for module in (
         "cli.commands.deploy",
-        "cli.options",
         "cli.project.container_manifest",
         "cli.project.deployed_app",
         "cli.project.detection",
@@ -46,6 +45,7 @@ SHARED = {
         "daemon.client",
         "daemon.client_environment",
         "daemon.sending",
+        "mesh.text_files",
     )
 }
 REPLACED = {"mesh.errors": "freecloud.errors", "mesh.dataclass": "dataclasses"}

@@ -20,7 +20,7 @@ from typing import Any, BinaryIO
 
 from cli import output
 from cli.db.importing.command import import_sheet, open_sheet, table_of
-from daemon.providers.keeper import child
+from daemon.base import child_job
 from daemon.sql.sql_access import OWNER
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import FailedError, FreecloudError
@@ -41,7 +41,7 @@ def run(job: dict[str, Any]) -> dict[str, Any]:
     layout = {"no_header": has_none, "header_line": None if has_none else given["header_line"]}
     options = argparse.Namespace(**given | layout, file=given["name"])
     with os.fdopen(memory_file("upload"), "wb") as file, redirect_stderr(io.StringIO()) as printed:
-        child.send(ready=True)
+        child_job.send(ready=True)
         _receive(file)
         try:
             table, sheet = table_of(options), open_sheet(Path(f"/proc/self/fd/{file.fileno()}"), options)
@@ -68,4 +68,4 @@ def _notes(printed: io.StringIO) -> list[str]:
 
 
 if __name__ == "__main__":
-    child.main(run, "the import process")
+    child_job.run_job(run, "the import process")

@@ -1,4 +1,4 @@
-"""The daemon's child process for `db move`. It uses the messages of `daemon.providers.keeper.child`:
+"""The daemon's child process for `db move`. It uses the messages of `daemon.base.child_job`:
 
 daemon   {"job": "plan" | "copy" | "empty", "app", "socket"}
 child    {"progress": TEXT}
@@ -27,8 +27,8 @@ from cli.db.dumping import SETTINGS, Contents, Dump
 from cli.db.other_engines import without_sharding
 from cli.db.postgres.comparison import Summary, first_difference
 from cli.db.restoring import BLOCK_BYTES
+from daemon.base import child_job
 from daemon.postgres.dump_extensions import EXTEND_SESSION_PATH, EXTEND_STORED_PATH
-from daemon.providers.keeper import child
 from daemon.sql.replica_secrets import role_of
 from daemon.sql.sql_access import OWNER
 from daemon.sql.sql_session import SqlSession
@@ -115,21 +115,21 @@ class _Move:
             self._copy_into(target)
 
     def _copy_into(self, target: SqlSession) -> None:
-        child.progress("checking that PostgreSQL accepts the schema")
+        child_job.progress("checking that PostgreSQL accepts the schema")
         self._load(target, with_rows=False)
         _execute(target, "ROLLBACK")
         _ask("stop")
         with self._source() as guard:
             tables = self._lock(guard)
             copied = self._load(target, with_rows=True)
-            child.progress("comparing the data")
+            child_job.progress("comparing the data")
             stored = self._summary(target)
             if difference := first_difference(copied, stored):
                 raise FailedError("the copy differs from the original", why=difference, code="postgres.move-differs")
             self._mark(target, stored)
             _ask("commit")
             _execute(target, "COMMIT")
-            child.progress("checking that the old tables have not changed")
+            child_job.progress("checking that the old tables have not changed")
             self._check_unchanged(copied, guard, tables)
             _ask("switch", tables=copied.tables, rows=copied.rows, warnings=[])
         _execute(target, f"COMMENT ON DATABASE {identifier(self._app)} IS NULL")
@@ -235,11 +235,11 @@ class _Move:
     def _progress(self, text: str) -> None:
         if time.monotonic() - self._reported_at >= 2:
             self._reported_at = time.monotonic()
-            child.progress(text)
+            child_job.progress(text)
 
 
 def _ask(question: str, **details: Any) -> None:
-    child.send(question=question, **details)
+    child_job.send(question=question, **details)
     if not sys.stdin.readline():
         raise FailedError("the node has ended the move")
 
@@ -268,4 +268,4 @@ def _listed(names: list[str]) -> str:
 
 
 if __name__ == "__main__":
-    child.main(run, "the process that copies the tables")
+    child_job.run_job(run, "the process that copies the tables")

@@ -18,12 +18,12 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from daemon.base.child_job import PR_SET_DUMPABLE
 from daemon.monitoring.export.accounts import Progress
 from daemon.monitoring.export.destinations import Destination, from_json
 from daemon.monitoring.export.lanes import Lane, deliver, describe_bug, sink_module
 from daemon.monitoring.export.sinks.base import Delivery, Sink
 from daemon.monitoring.export.wire import FLUSH_S, Message, to_item, to_line
-from daemon.providers.keeper.child import PR_SET_DUMPABLE
 from mesh.errors import UsageError
 from query.channel.lifeline import die_with
 

@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from cli import output
 from cli.commands.nodes import _readable
 from cli.commands.pack import pack
 from cli.completion import candidates
 from cli.main import COMMANDS, main
 from cli.options import duration_ms
+from daemon.base.escaping import clean
 from mesh.errors import EXIT_STATUS, Kind, UsageError, error_classes
 
 
@@ -114,7 +114,7 @@ def test_what_is_no_duration(text: str) -> None:
 
 
 def test_control_characters_never_reach_the_terminal() -> None:
-    assert output.clean("a\x1b[31mb\rc\u202ed") == "a\\x1b[31mb\\x0dc\\u202ed"
+    assert clean("a\x1b[31mb\rc\u202ed") == "a\\x1b[31mb\\x0dc\\u202ed"
 
 
 def test_lines_of_a_gitignore_that_mean_nothing_are_passed_over(tmp_path: Path) -> None:

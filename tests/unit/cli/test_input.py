@@ -11,8 +11,9 @@ import pytest
 
 from cli.commands import secrets, up
 from cli.credentials import token_for
-from cli.options import read_text, size_bytes
+from cli.options import size_bytes
 from mesh.errors import UsageError
+from mesh.text_files import read_text
 
 
 def pipe(monkeypatch: pytest.MonkeyPatch, content: bytes) -> None:

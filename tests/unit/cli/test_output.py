@@ -11,6 +11,7 @@ import pytest
 
 from cli import output
 from cli.db.result_table import ResultTable
+from daemon.base.escaping import clean, one_line
 from mesh.errors import FailedError
 from tests.e2e.terminal import in_terminal
 
@@ -91,7 +92,7 @@ def test_no_message_or_listing_prints_the_line_breaks_of_a_name(end: str, capsys
     ResultTable().take({"columns": [{"name": name, "type": "text"}], "rows": [[name]], "tag": "", "notices": [name]})
     out, err = capsys.readouterr()
     assert (len(out.splitlines()), len(err.splitlines())) == (5, 5)
-    assert (out + err).count(output.one_line(name)) == 12
+    assert (out + err).count(one_line(name)) == 12
 
 
 def test_no_command_passes_its_own_line_break_to_a_function_that_escapes_it() -> None:
@@ -107,4 +108,4 @@ def test_no_command_passes_its_own_line_break_to_a_function_that_escapes_it() ->
 
 def test_joiners_and_new_emoji_are_shown_as_they_are() -> None:
     text = "\u0645\u06cc\u200c\u062e \U0001f468\u200d\U0001f467 \U0001fa77"
-    assert output.clean(text + "\u202e") == text + "\\u202e"
+    assert clean(text + "\u202e") == text + "\\u202e"

@@ -11,8 +11,8 @@ from freecloud._shared.container_app import AUTO, Source
 from freecloud._shared.deploy import MANIFEST_BYTES_MAX, _why_no_folder
 from freecloud._shared.detection import _is_needed, _project_paths, _read, folder_name
 from freecloud._shared.manifest_file import find_manifest
-from freecloud._shared.options import read_text
 from freecloud._shared.project import RULES
+from freecloud._shared.text_files import read_text
 from freecloud.errors import UsageError
 
 

@@ -21,7 +21,7 @@ def node(given: str | None, given_home: str | Path | None) -> str | None:
 
 
 def token(given: str | None) -> str | None:
-    from freecloud._shared.mesh_text_files import decode_text
+    from freecloud._shared.text_files import decode_text
 
     text = os.environ.get("FREECLOUD_TOKEN", "") if given is None else given
     if given is None and not text and (path := os.environ.get("FREECLOUD_TOKEN_FILE")):

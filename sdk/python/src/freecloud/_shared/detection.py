@@ -7,6 +7,8 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from freecloud._shared.text_files import read_text
+
 from freecloud._shared.container_app import (
     COMPOSE_FILES,
     DOCKERFILES,
@@ -15,7 +17,6 @@ from freecloud._shared.container_app import (
 )
 from freecloud._shared.detection_languages import MORE_MARKERS
 from freecloud._shared.detection_render_yaml import FILES as RENDER_FILES
-from freecloud._shared.options import read_text
 from freecloud._shared.project import MARKERS, TEXT_BYTES_MAX, Project
 from freecloud._shared.project_source_files import select
 from freecloud.errors import UsageError

@@ -11,7 +11,8 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from freecloud._shared.mesh_text_files import decode_text
+from freecloud._shared.text_files import decode_text
+
 from freecloud.errors import UsageError
 
 INVALID = "build.dockerfile"

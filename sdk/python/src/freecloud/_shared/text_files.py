@@ -1,9 +1,12 @@
 # Generated from mesh/text_files.py by `make docs`. Do not edit.
-"""Decoding of the text files that users write, in the encodings that editors and shells save."""
+"""Reading and decoding of the text files that users write, in the encodings that editors and shells save."""
 
 from __future__ import annotations
 
 import codecs
+from pathlib import Path
+
+from freecloud.errors import UsageError
 
 _ADVICE = "save the file as UTF-8"
 
@@ -27,3 +30,31 @@ def decode_text(content: bytes) -> str:
     except UnicodeDecodeError as error:
         line = content[: error.start].decode(encoding, "replace").count("\n") + 1
         raise ValueError(f"line {line} is not valid {encoding}; {_ADVICE}") from None
+
+
+def text_of(content: bytes, name: str) -> str:
+    """Decode a file or stdin as an editor or a shell saved it, without its byte order mark.
+
+    Raises:
+        UsageError: The content is not text.
+    """
+    try:
+        return decode_text(content)
+    except ValueError as error:
+        raise UsageError(f"cannot read {name}", why=str(error)) from error
+
+
+def read_text(path: Path, bytes_max: int) -> str:
+    """Read a text file that the user wrote.
+
+    Raises:
+        UsageError: The file is unreadable, too large or not text.
+    """
+    try:
+        with path.open("rb") as file:
+            content = file.read(bytes_max + 1)
+    except OSError as error:
+        raise UsageError(f"cannot read {path}", why=error.strerror or "") from error
+    if len(content) > bytes_max:
+        raise UsageError(f"{path} is larger than {bytes_max >> 10} KiB")
+    return text_of(content, str(path))

@@ -30,7 +30,7 @@ from bench.installed import missing_program
 from bench.meshes import APP, MANIFEST, app, deploy, mesh, moment, pid_of, resume, scratch
 from bench.processes import cpu_s, pss_mib
 from bench.samples import NotMeasuredError, median
-from cli.commands.pack import pack
+from daemon.apps.source.pack import pack
 from mesh.errors import FreecloudError
 from tests.e2e.cluster import Cluster, Daemon
 
@@ -220,7 +220,7 @@ def news(ours: Cluster) -> float:
     time.sleep(BETWEEN_NEWS_S)
     origin = next(node for node in ours.nodes if node.name not in app(node)["holders"])
     with TemporaryFile() as bundle:
-        pack(MANIFEST.parent / "src", bundle)
+        pack(MANIFEST.parent / "src", bundle, warn=print)
         bundle.seek(0)
         origin.client.send_file("POST", "/v1/bundles", bundle)
     began = time.monotonic()

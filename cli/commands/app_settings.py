@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from cli import output
 from cli.commands.deploy_progress import add_page_check_flag, follow_rollout
 from cli.options import client_of
-from cli.project.app_secrets import read_env_files
+from cli.project.env_file import read_env_files
 from daemon.client import segment
 from mesh.errors import UsageError
 

@@ -4,45 +4,37 @@ from __future__ import annotations
 
 import argparse
 import os
-import re
 import sys
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.commands.deploy_git import add_git_flags, deploy_url, is_git_deploy
 from cli.commands.deploy_progress import add_page_check_flag, follow_rollout
 from cli.options import client_of, common
-from cli.project.app_secrets import read_env_files, set_app_secrets
-from cli.project.container_manifest import apply_flags, container_keys, is_container_file
-from cli.project.deploy_flags import (
-    add_container_flags,
-    check_flags,
-    compose_files,
-    dockerfile_in,
-    refuse_compose_flags,
-    take_folder,
-)
-from cli.project.deployed_app import (
-    check_database_kept,
-    compose_project_of,
-    find_app,
-    own_secrets,
-)
-from cli.project.manifest_file import NAMES, asks_for_database, find_manifest, renamed, warn_of_unused_files
-from cli.project.uploads import upload_source
+from cli.project.deploy_flags import add_container_flags, check_flags, compose_files, refuse_compose_flags, take_folder
 from cli.providers.connect import add_token_flags
-from daemon.apps.detection.stored_settings import stored_settings
+from daemon.apps.source.container_manifest import is_container_file
+from daemon.apps.source.deploy_request import AppFolder, DeployRequest
+from daemon.apps.source.manifest_file import (
+    MANIFEST_BYTES_MAX,
+    NAMES,
+    check_no_process,
+    find_manifest,
+    manifest_at,
+    place_of,
+    placed,
+    why_no_folder,
+)
+from daemon.apps.source.options import DeployOptions
 from daemon.client import Client
-from mesh.errors import FreecloudError, ManifestError, UpgradeNeeded, UsageError
+from mesh.errors import FreecloudError, ManifestError, UsageError
 from mesh.text_files import read_text
 
 if TYPE_CHECKING:
     from cli.project.image_archive import Archive
     from daemon.documents.apps import CheckedManifest, Plan
-
-MANIFEST_BYTES_MAX = 256 * 1024
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -75,28 +67,17 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     common(parser, run, "freecloud deploy --env-file .env")
 
 
-class _Input(NamedTuple):
-    """The files that the command line names."""
-
-    folder: Path
-    path: Path | None  # of the manifest, if one is used
-    env_files: list[Path]
-    values: dict[str, str]  # the variables of `env_files`
-    archives: list[Archive]
-    checkout: Path | None = None  # the top of a repository that a node has fetched
-
-
 def run(options: argparse.Namespace) -> int:
     check_flags(options)
+    env_files = [Path(name) for name in options.env_file or ()]
     if is_git_deploy(options):
         refuse_compose_flags(options)
-        return deploy_url(options, read_env_files([Path(name) for name in options.env_file or ()]))
+        return deploy_url(options, _read_env_files(env_files))
     take_folder(options)
     if options.compose:
         return _deploy_compose(options, _folder(options))
     folder, path = _locate(options)
-    env_files = [Path(name) for name in options.env_file or ()]
-    values = read_env_files(env_files)
+    values = _read_env_files(env_files)
     if options.provider is not None:
         refuse_compose_flags(options)
         return _deploy_site(options, folder, path, env_files, values)
@@ -107,24 +88,39 @@ def run(options: argparse.Namespace) -> int:
             from cli.project.image_archive import open_archive
 
             archives = [stack.enter_context(open_archive(name)) for name in options.image_archive]
-        given = _Input(folder, path, env_files, values, archives)
-        if (text := _manifest_text(options, client, given)) is None:
+        given = AppFolder(folder, path, values, has_archives=bool(archives))
+        if (text := _manifest_text(options, client, given, archives)) is None:
             return _deploy_compose(options, folder)
         refuse_compose_flags(options)
-        request = _prepare_app(options, client, given, text)
+        request = _prepare_app(options, client, given, archives, text)
     return 0 if request is None else follow_rollout(options, client, "/v1/apps", request)
 
 
-def checkout_request(options: argparse.Namespace, client: Client, values: dict[str, str]) -> dict[str, Any]:
-    """Upload the app of the fetched repository in the current folder, and return the request that deploys it."""
-    folder, path = _locate(options)
-    given = _Input(folder, path, [], values, [], Path.cwd())
-    if (text := _manifest_text(options, client, given)) is None:
-        hint = "clone it and deploy that folder, or deploy one app with --path or --dockerfile"
-        raise UsageError("a compose project cannot be deployed from a repository's URL", hint=hint)
-    request = _prepare_app(options, client, given, text)
-    assert request is not None, "only --plan makes none"
-    return request
+def deploy_options(options: argparse.Namespace) -> DeployOptions:
+    flags = [("--home", options.home), ("--node", options.node)]
+    flags += [("--env-file", name) for name in options.env_file or ()]
+    return DeployOptions(
+        name=options.name or "",
+        process=options.process or "",
+        dockerfile=options.dockerfile or False,
+        image=options.image or "",
+        build=options.build or "",
+        port=options.port or 0,
+        detect=options.detect,
+        refresh_packages=options.refresh_packages,
+        env_files=[Path(name) for name in options.env_file or ()],
+        has_manifest_flag=bool(options.manifest),
+        is_quiet=options.json,
+        repeated=[*filter(None, [options.folder]), *(word for flag in flags if flag[1] for word in flag)],
+    )
+
+
+def _read_env_files(paths: list[Path]) -> dict[str, str]:
+    if not paths:
+        return {}
+    from cli.project.env_file import read_env_files
+
+    return read_env_files(paths)
 
 
 def _deploy_compose(options: argparse.Namespace, folder: Path) -> int:
@@ -132,114 +128,78 @@ def _deploy_compose(options: argparse.Namespace, folder: Path) -> int:
 
     if not folder.is_dir():
         hint = "name a compose file with `--compose FILE`"
-        raise UsageError(f"cannot deploy {folder}", why=_why_no_folder(folder), hint=hint)
+        raise UsageError(f"cannot deploy {folder}", why=why_no_folder(folder), hint=hint)
     if options.port:
         raise UsageError("--port cannot be used with a compose file", hint="set `ports:` there")
     return deploy_project(options, folder, compose_files(folder, options.compose or ()))
 
 
-def _manifest_text(options: argparse.Namespace, client: Client, given: _Input) -> str | None:
+def _manifest_text(
+    options: argparse.Namespace, client: Client, given: AppFolder, archives: list[Archive]
+) -> str | None:
     """Read the manifest, or else write one for the image or the folder. Return None if a compose file applies."""
     if given.path is not None:
         return read_text(given.path, MANIFEST_BYTES_MAX)
-    if options.image or given.archives:
+    if options.image or archives:
         from cli.project.image_archive import first_tag
         from cli.project.image_manifest import image_manifest
 
-        return image_manifest(options, client, [first_tag(archive) for archive in given.archives])
-    from cli.project.detected_manifest import detected_manifest
-    from cli.project.detection import first_file
-    from daemon.apps.detection.container_app import AUTO, COMPOSE_FILES, ComposeFound, Source
+        return image_manifest(options, client, [first_tag(archive) for archive in archives])
+    from daemon.apps.detection.container_app import COMPOSE_FILES, ComposeFound
+    from daemon.apps.source.detected_manifest import detected_manifest
+    from daemon.apps.source.detection import first_file
 
-    source = Source("dockerfile", dockerfile_in(given.folder, options.dockerfile)) if options.dockerfile else AUTO
     try:
-        return detected_manifest(options, client, given.folder, given.values, source)
+        return detected_manifest(deploy_options(options), client, given.folder, given.values, output)
     except ComposeFound:
         if not options.json:
             output.note(f"no app.yaml; using {given.folder / first_file(given.folder, COMPOSE_FILES)}")
         return None
 
 
-def _prepare_app(options: argparse.Namespace, client: Client, given: _Input, text: str) -> dict[str, Any] | None:
+def _prepare_app(
+    options: argparse.Namespace, client: Client, given: AppFolder, archives: list[Archive], text: str
+) -> dict[str, Any] | None:
     """Upload what the app needs, and return the request that creates its release. With --plan, only print that."""
-    folder, path, values = given.folder, given.path, given.values
     try:
         checked: CheckedManifest = client.post("/v1/apps/check", {"manifest": text})
     except FreecloudError as error:
-        raise _placed(text, error, path or Path("detected app.yaml")) from error
-    app, source = options.name or checked["name"], folder / checked["source"]
-    if given.checkout is not None:
-        _check_inside(given.checkout, source)
-    if app != checked["name"]:
-        text = renamed(text, app)
-    stored = stored_settings(find_app(client, app))
-    container = container_keys(text, stored, is_detected=path is None)
-    texts = apply_flags(options, text, container, stored, path=path, source=source, archives=given.archives)
-    text = texts["manifest"]
-    if (
-        path is not None
-        and not options.manifest
-        and (project := compose_project_of(client, folder, options.name or ""))
-    ):
-        output.warn(f"deploying {path}; to update the compose project {project} instead, add --compose")
-    if path is not None and container is None:
-        warn_of_unused_files(text, path, source, [*own_secrets(client, app), *values], stored)
-    if asks_for_database(text):
-        check_database_kept(client, app)
-    if not values and re.search(r"\b(bucket|database|secrets|env)\W?:", text):
-        _warn_of_conflicts(client, app, text)
+        raise _placed(error, text, given.path) from error
+    request = DeployRequest(client, deploy_options(options), given, text, checked, output)
+    if archives and given.path is not None:
+        _check_archives(options, given.path, request, archives)
+    request.check()
     if options.plan:
-        _plan(options, client, app, texts, values)
+        _plan(options, client, request)
         return None
-    if values or given.archives or options.build == "local":  # refuses what the deploy would, before the long steps
-        client.post("/v1/apps/plan", texts)
-    if values:
-        set_app_secrets(client, app, values, manifest=text, dry_run=True)
-    request: dict[str, Any] = {**texts}
-    if container is not None and (images := _upload_images(options, client, given, app, source, container)):
-        request["images"] = images
-        container = {key: value for key, value in container.items() if key != "dockerfile"}
-    if uploaded := upload_source(client, source, folder, given.env_files, container):
-        request["bundle"] = uploaded.bundle
-    if values:
-        _store_secrets(client, app, text, values, dry_run=False)
-    if options.refresh_packages:  # an older node refuses the field
-        request["refresh_packages"] = True
-    if checked.get("stores_settings") and (uploaded or path or options.build):
-        request |= _commit_fields(folder, uploaded.files if uploaded else [], checked)
-    return request
+    request.validate()
+    return request.upload(_upload_images(options, client, request, archives))
 
 
-def _check_inside(checkout: Path, source: Path) -> None:
-    from cli.project.checkout_paths import stays_inside
+def _check_archives(options: argparse.Namespace, path: Path, request: DeployRequest, archives: list[Archive]) -> None:
+    from cli.project.image_archive import first_tag
+    from cli.project.image_manifest import check_archive_fits
 
-    if not stays_inside(checkout, source):
-        why = "`source` in its manifest leads outside the repository"
-        raise UsageError(f"cannot deploy {source}", why=why, code="git.path")
-
-
-def _commit_fields(folder: Path, uploaded: list[Path], checked: CheckedManifest) -> dict[str, Any]:
-    from cli.git.commit import checkout_of, describe_commit
-
-    if (checkout := checkout_of(folder, uploaded)) is None:
-        return {}
-    described = describe_commit(folder, checkout.commit) if checked.get("stores_commits") else {}
-    return {"commit": checkout.commit, "dirty": checkout.is_dirty, **described}
+    tags = [first_tag(archive) for archive in archives]  # also refuses a file that is no image archive
+    if options.folder is None and options.manifest is None:
+        check_archive_fits(path, (request.container or {}).get("image", ""), tags)
 
 
 def _upload_images(
-    options: argparse.Namespace, client: Client, given: _Input, app: str, source: Path, container: dict[str, Any]
+    options: argparse.Namespace, client: Client, request: DeployRequest, archives: list[Archive]
 ) -> list[str]:
     """Upload the archives, or the result of a local build. Return the digests; none if a node pulls or builds."""
+    if request.container is None:
+        return []
     if options.build == "local":
-        from cli.project.context_files import STORED_AS_SECRETS
         from cli.project.local_build import build_locally
+        from daemon.apps.source.context_files import STORED_AS_SECRETS
 
-        without = {path: STORED_AS_SECRETS for path in given.env_files if path.is_file()}
-        return build_locally(client, app, source, container, without)
+        without = {path: STORED_AS_SECRETS for path in map(Path, options.env_file or ()) if path.is_file()}
+        return build_locally(client, request.app, request.source, request.container, without)
     from cli.project.image_archive import upload_archive
 
-    return list(dict.fromkeys(digest for archive in given.archives for digest in upload_archive(client, archive)))
+    return list(dict.fromkeys(digest for archive in archives for digest in upload_archive(client, archive)))
 
 
 def _deploy_site(
@@ -251,7 +211,7 @@ def _deploy_site(
     try:
         return deploy_site(options, Project(folder, path, text, env_files, values))
     except ManifestError as error:
-        raise _placed(text or "", error, path or Path("detected app.yaml")) from error
+        raise _placed(error, text or "", path) from error
 
 
 def _folder(options: argparse.Namespace) -> Path:
@@ -274,10 +234,6 @@ def _folder(options: argparse.Namespace) -> Path:
     return Path(options.folder or ".")
 
 
-def _why_no_folder(path: Path) -> str:
-    return "it is not a folder" if path.exists() else "it does not exist"
-
-
 def _locate(options: argparse.Namespace) -> tuple[Path, Path | None]:
     """Check the arguments. Return the project's folder and its manifest, if it has one."""
     folder = _folder(options)
@@ -286,20 +242,11 @@ def _locate(options: argparse.Namespace) -> tuple[Path, Path | None]:
         path = Path(options.manifest)
     elif options.folder is None and (options.image or options.image_archive):
         path = _manifest_beside_image(options)
-    elif folder.is_dir():
-        path = find_manifest(folder)
-    elif folder.suffix in (".yaml", ".yml"):
-        path = folder
     else:
-        raise UsageError(f"cannot deploy {folder}", why=_why_no_folder(folder))
+        path = manifest_at(folder)
     if path is None and options.folder is not None and (options.image or options.image_archive):
         raise UsageError(f"{folder} has no app.yaml for the image", hint="an image needs no folder; omit it")
-    if path is not None and options.process is not None:
-        raise UsageError(
-            f"--process cannot be used with {path}",
-            why="a manifest takes the place of the Procfile",
-            hint="copy it, change `name` and `command`, add `kind: worker`, and deploy the copy with --manifest",
-        )
+    check_no_process(path, options.process or "")
     return (folder, None) if path is None else (path.parent, path)
 
 
@@ -315,46 +262,19 @@ def _manifest_beside_image(options: argparse.Namespace) -> Path | None:
     return None
 
 
-def _placed(text: str, error: FreecloudError, path: Path) -> FreecloudError:
-    """The error with its place in the file, as compilers write it; a terminal is shown the line itself, too."""
-    for place in getattr(error, "__notes__", ()):
-        number, column = (int(part) for part in place.split(":"))
-        lines = text.split("\n")
-        if sys.stderr.isatty() and 0 < number <= len(lines):
-            line = lines[number - 1].rstrip().expandtabs(1)
-            output.block(f"  {line}\n  {' ' * (column - 1)}^")
-        what = f"{path}:{number}:{column}: {error.what}"
-        is_compose = re.search(r"(?m)^services:", text)
-        hint = f"deploy a compose file with `--compose {path}`" if is_compose else error.hint
-        return UsageError(what, why=error.why, hint=hint, code=error.stable_code)
-    return error
+def _placed(error: FreecloudError, text: str, path: Path | None) -> FreecloudError:
+    """Return the error with its place in the manifest, and show that line on a terminal."""
+    number, column = place_of(error) or (0, 0)
+    lines = text.split("\n")
+    if sys.stderr.isatty() and 0 < number <= len(lines):
+        line = lines[number - 1].rstrip().expandtabs(1)
+        output.block(f"  {line}\n  {' ' * (column - 1)}^")
+    return placed(error, text, path)
 
 
-def _warn_of_conflicts(client: Client, app: str, text: str) -> None:
-    """Warn of variables that both the manifest and the secrets of an earlier `--env-file` set."""
-    try:
-        warnings = set_app_secrets(client, app, {}, manifest=text, dry_run=True)["warnings"]
-    except UpgradeNeeded:
-        return  # an older node stores no secrets of single apps
-    for warning in warnings:
-        output.warn(warning)
-
-
-def _store_secrets(client: Client, app: str, text: str, values: dict[str, str], *, dry_run: bool) -> None:
-    answer = set_app_secrets(client, app, values, manifest=text, dry_run=dry_run)
-    for warning in answer["warnings"]:
-        output.warn(warning)
-    if stored := answer["stored"]:
-        count = output.count(len(stored), "secret")
-        output.note(f"{app}: {'would store' if dry_run else 'stored'} {count}: {', '.join(stored)}")
-    if kept := [name for name in answer["names"] if name not in stored]:
-        output.note(f"{app}: keeping {', '.join(kept)}; remove one with `freecloud secrets rm NAME --app {app}`")
-
-
-def _plan(options: argparse.Namespace, client: Client, app: str, texts: dict[str, str], values: dict[str, str]) -> None:
-    plan: Plan = client.post("/v1/apps/plan", texts)
-    if values:
-        _store_secrets(client, app, texts["manifest"], values, dry_run=True)
+def _plan(options: argparse.Namespace, client: Client, request: DeployRequest) -> None:
+    plan: Plan = client.post("/v1/apps/plan", request.texts)
+    request.store_secrets(dry_run=True)
     if options.json:
         output.result(plan)
         return

@@ -24,7 +24,6 @@ def add_git_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--path", metavar="DIR", help="with a URL: the app's folder or manifest in the repository")
     parser.add_argument("--follow", action="store_true", help="with a URL: also deploy each new commit of the branch")
     parser.add_argument("--every", metavar="TIME", help="with --follow: the time between two checks (default: 60s)")
-    parser.set_defaults(repository=())  # on a node, the arguments that name the checkout, for suggested commands
 
 
 def is_git_deploy(options: argparse.Namespace) -> bool:

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from cli import output
 from cli.options import client_of, common
-from cli.project.deploy_flags import dockerfile_in, take_folder
-from cli.project.deployed_app import (
+from cli.project.deploy_flags import take_folder
+from daemon.apps.detection.stored_settings import stored_settings
+from daemon.apps.source.deployed_app import (
     URL,
     check_same_project,
     find_app,
@@ -24,8 +25,8 @@ from cli.project.deployed_app import (
     postgres_obstacle,
     stored_variables,
 )
-from cli.project.manifest_file import find_manifest
-from daemon.apps.detection.stored_settings import stored_settings
+from daemon.apps.source.manifest_file import find_manifest
+from daemon.apps.source.options import dockerfile_in
 from mesh.errors import ConflictError, RefusedError, UnavailableError, UsageError
 
 if TYPE_CHECKING:
@@ -51,10 +52,10 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    from cli.project.detection import chooses, detect_folder, folder_name, report
     from daemon.apps.detection.container_app import Source
     from daemon.apps.detection.detect import check_name
     from daemon.apps.detection.rules import app_names, source_of
+    from daemon.apps.source.detection import chooses, detect_folder, folder_name, report
 
     take_folder(options)
     folder = Path(options.folder or ".")
@@ -89,7 +90,7 @@ def run(options: argparse.Namespace) -> int:
     if options.json:
         output.result(found)
     else:
-        report(found, f"found {found['summary']}")
+        report(found, f"found {found['summary']}", output)
         output.line(f"wrote {path}; deploy it with `freecloud deploy{'' if folder == Path() else f' {folder}'}`")
     return 0
 

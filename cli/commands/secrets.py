@@ -56,7 +56,7 @@ def set_secret(options: argparse.Namespace) -> int:
         )
     client = client_of(options)
     if app:
-        from cli.project.app_secrets import set_app_secrets
+        from daemon.apps.source.app_secrets import set_app_secrets
 
         for warning in set_app_secrets(client, app, values, pending=options.pending)["warnings"]:
             output.warn(warning)

@@ -10,16 +10,14 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, BinaryIO, cast
 
 from cli import output
-from cli.compose.folder import FolderSource, LocalProject, load_folder
 from cli.compose.progress import follow_project, print_plan
 from cli.options import client_of
-from daemon.apps.compose.loading import default_files, load
-from daemon.apps.compose.names import project_name
 from daemon.apps.compose.plan import Facts, PlannedApp
 from daemon.apps.compose.problems import ComposeError
 from daemon.apps.compose.translation import translate
+from daemon.apps.source.compose_folder import LocalProject, load_folder
 from daemon.client import Client
-from mesh.errors import EXIT_STATUS, FreecloudError, MissingError, UsageError
+from mesh.errors import EXIT_STATUS, FreecloudError, UsageError
 
 if TYPE_CHECKING:
     from daemon.documents.projects import ProjectFolder, ProjectPlan
@@ -29,8 +27,10 @@ PLAN_S = 120.0
 
 def deploy_project(options: argparse.Namespace, folder: Path, files: Sequence[Path] = ()) -> int:
     """Deploy or plan the project of these compose files, or of those that Docker would find in the folder."""
+    env_files = [Path(name) for name in options.env_file or ()]
     try:
-        return _deploy(options, load_folder(options, folder, files))
+        local = load_folder(folder, files, name=options.name or "", env_files=env_files, profiles=options.profile or ())
+        return _deploy(options, local)
     except FreecloudError as error:
         if error.stable_code != ComposeError.code:
             raise
@@ -38,24 +38,6 @@ def deploy_project(options: argparse.Namespace, folder: Path, files: Sequence[Pa
         for line in error.why.split("\n"):
             output.note(f"  {line}", as_is=True)
         return EXIT_STATUS[error.kind]
-
-
-def deployed_project(client: Client, folder: Path, name: str) -> str:
-    """Return the name of the project that was deployed from a folder's compose file, or "" if there is none."""
-    source = FolderSource(folder.resolve())
-    if not default_files(source):
-        return ""
-    try:
-        deployed = [each["name"] for each in client.get("/v1/projects")["projects"]]
-    except MissingError:  # an older node
-        return ""
-    if not deployed:
-        return ""
-    try:
-        name = load(source, variables=os.environ, name=name).name
-    except UsageError:  # its deploy reports the mistake
-        name = project_name(name or source.name)
-    return name if name in deployed else ""
 
 
 def _deploy(options: argparse.Namespace, local: LocalProject) -> int:
@@ -156,11 +138,11 @@ def _build_locally(client: Client, local: LocalProject, plan: ProjectPlan) -> di
 
 def _pack(into: IO[bytes], local: LocalProject, plan: ProjectPlan, *, with_builds: bool) -> bool:
     """Write the archive of the build contexts and the mounted files. Return False if nothing needs one."""
-    from cli.commands.pack_context import pack_for_containers
+    from daemon.apps.source.pack_context import pack_for_containers
 
     manifests: list[dict[str, Any]] = [{"files": dict.fromkeys(each["files"], "/")} for each in plan["services"]]
     manifests += [keys for _, keys in _builds(local)] if with_builds else []
-    return pack_for_containers(local.root, into, manifests, without=_withheld(local, plan)) > 0
+    return pack_for_containers(local.root, into, manifests, warn=output.warn, without=_withheld(local, plan)) > 0
 
 
 def _withheld(local: LocalProject, plan: ProjectPlan) -> dict[Path, str]:

@@ -1,1 +1,1 @@
-"""The project on the user's machine: its manifest, the files to deploy, and `.env` files."""
+"""The parts of `freecloud deploy` that only the command has: its flags, `.env` files, and local images."""

@@ -103,20 +103,3 @@ def compose_files(folder: Path, given: Sequence[str | bool]) -> list[Path]:
     if missing := [path for path in files if not os.path.exists(path)]:  # noqa: PTH110
         raise UsageError(f"cannot deploy the compose file {missing[0]}", why="it does not exist")
     return files
-
-
-def dockerfile_in(folder: Path, given: str | bool | None) -> str:
-    """Return the path in the folder of the file that `--dockerfile` names, or "" if it names none.
-
-    The name is relative to the app's folder, or else to the current one, as with `docker build`.
-    """
-    if not isinstance(given, str):
-        return ""
-    existing = [path for path in (folder / given, Path(given)) if os.path.isfile(path)]  # noqa: PTH113
-    for path in existing:
-        if (real := path.parent.resolve() / path.name).is_relative_to(folder.resolve()):
-            return real.relative_to(folder.resolve()).as_posix()
-    if existing:
-        hint = "deploy a folder that contains both the Dockerfile and the files that it copies"
-        raise UsageError(f"the Dockerfile {given} is outside the folder {folder}", hint=hint)
-    raise UsageError(f"cannot deploy the Dockerfile {given}", why="it does not exist")

@@ -9,6 +9,7 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
+from cli import output
 from mesh.errors import UsageError
 from mesh.text_files import read_text
 
@@ -158,3 +159,13 @@ class _Parser:
 
     def _error(self, cause: str, hint: str) -> UsageError:
         return UsageError(f"{self._file_name}:{self._line}: {cause}", hint=hint)
+
+
+def read_env_files(paths: list[Path]) -> dict[str, str]:
+    """Merge the files; later ones win."""
+    values: dict[str, str] = {}
+    for path, file in [(path, read_env_file(path)) for path in paths]:
+        values |= file.values
+        for warning in file.warnings if file.values else [f"{path} sets no variables"]:
+            output.warn(warning)
+    return values

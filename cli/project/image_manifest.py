@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.project.deployed_app import find_app, mesh_rules
-from cli.project.detection import report
 from daemon.apps.detection.image_app import detect_image, image_id, read_reference
+from daemon.apps.source.deployed_app import find_app, mesh_rules
+from daemon.apps.source.detection import report
 from daemon.client import Client
 from mesh.errors import ConflictError, UsageError
 
@@ -33,7 +33,7 @@ def image_manifest(options: argparse.Namespace, client: Client, tags: Sequence[s
     if not options.name:
         _check_same_image(find_app(client, found["name"]), image)
     if not options.json and options.image:
-        report(found, f"chose these settings for {found['summary']}:")
+        report(found, f"chose these settings for {found['summary']}:", output)
     elif not options.json:
         output.note(f"deploying {found['summary']} from the archive as {found['name']}")
     assert found["manifest"] is not None

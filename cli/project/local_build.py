@@ -12,11 +12,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cli import output
-from cli.commands.pack_context import pack_for_containers
-from cli.project.container_manifest import dockerfile_of
 from cli.project.image_archive import Archive, upload_archive
 from daemon.apps.detection.config_files import string
 from daemon.apps.images.building_context import prepare_context
+from daemon.apps.source.container_manifest import dockerfile_of
+from daemon.apps.source.pack_context import pack_for_containers
 from daemon.client import Client
 from mesh.errors import FailedError, UnavailableError, UsageError
 
@@ -77,7 +77,9 @@ def copy_context(
     """Copy what a node would build from, so that the same files are withheld. Return the Dockerfile and the context."""
     dockerfile, top = dockerfile_of(manifest), into / "source"
     with tempfile.TemporaryFile() as content:
-        pack_for_containers(source, content, [{"dockerfile": manifest["dockerfile"]}], without=without)
+        pack_for_containers(
+            source, content, [{"dockerfile": manifest["dockerfile"]}], warn=output.warn, without=without
+        )
         content.seek(0)
         with tarfile.open(fileobj=content) as archive:
             for member in archive:  # only files and folders; links travel in a file of their own

@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from cli.options import client_of
-from cli.project.deployed_app import mesh_rules, own_secrets
-from cli.project.detection import chooses, detect_folder, folder_name, project_errors_first, report
-from cli.project.identity import project_ids
 from cli.providers import sites_files
 from cli.providers.connect import Connector
 from cli.providers.sites_build import build_site
 from daemon.apps.detection.container_app import PROCESS_APP
 from daemon.apps.detection.rules import app_names
+from daemon.apps.source.deployed_app import mesh_rules, own_secrets
+from daemon.apps.source.detection import chooses, detect_folder, folder_name, project_errors_first, report
+from daemon.apps.source.identity import project_ids
 from daemon.client import Client
 from daemon.providers.sites import SiteRequest, find_site, publish_site
 from daemon.providers.sites_source import StaticApp, read_static_app
@@ -123,7 +123,7 @@ def _static_app(options: argparse.Namespace, project: Project, provider: Provide
             for warning in found["warnings"]:
                 output.warn(warning)
         elif chooses(found, "runtime"):
-            report(found, f"no app.yaml; found {found['summary']} and chose these settings:")
+            report(found, f"no app.yaml; found {found['summary']} and chose these settings:", output)
     app = read_static_app(text)
     if app is None:
         hint = "deploy it to the mesh without --provider; to add a hosted node for it, see `freecloud nodes add --help`"

@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from cli import output
-from cli.commands.pack import BYTES_MAX
-from cli.project.source_files import ENTRIES_MAX, TOO_MUCH, SourceFile, is_env_file, select
+from daemon.apps.source.pack import BYTES_MAX
+from daemon.apps.source.source_files import ENTRIES_MAX, TOO_MUCH, SourceFile, is_env_file, select
 from daemon.providers.sites_source import StaticApp, is_private, unpack
 from mesh.errors import UsageError
 

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterable, Sequence
 from pathlib import PurePath
 
-from cli.git.patterns import Rule, is_malformed, parse_rules
+from daemon.apps.source.git.patterns import Rule, is_malformed, parse_rules
 from mesh.errors import UsageError
 
 

@@ -17,8 +17,8 @@ from urllib.parse import urlsplit
 import pytest
 
 from bench.meshes import scratch
-from cli.commands.pack import pack
 from daemon.api.app import OPERATIONS
+from daemon.apps.source.pack import pack
 from daemon.config.home import Home
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.leftovers import processes_of
@@ -121,7 +121,7 @@ def served() -> Iterator[Served]:
             done = made.nodes[0].run("deploy", "--manifest", str(folder / "app.yaml"))
             assert done.status == 0, done.err
             with (folder / "source").open("w+b") as source:
-                pack(folder / "src", source)
+                pack(folder / "src", source, warn=print)
                 source.seek(0)
                 bundle = made.nodes[0].client.send_file("POST", "/v1/bundles", source)["bundle"]
             made.nodes[0].client.post("/v1/telemetry", {"kind": "webhook", "url": hook.url})

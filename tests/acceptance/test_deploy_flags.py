@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 
 from bench.meshes import scratch
-from cli.project.identity import with_project
+from daemon.apps.source.identity import with_project
 from mesh.errors import ConflictError
 from tests.acceptance.test_first_deploy import CONFLICT, run_in
 from tests.e2e import images, registry
 from tests.e2e.cluster import Daemon, cluster, freecloud
-from tests.unit.cli.test_pack import write
+from tests.unit.apps.source.test_pack import write
 
 pytestmark = [
     pytest.mark.nightly,

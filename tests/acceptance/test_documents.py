@@ -17,8 +17,8 @@ from typing import Any, is_typeddict
 
 import pytest
 
-from cli.commands.pack import pack
 from cli.documents import PRINTED
+from daemon.apps.source.pack import pack
 from daemon.documents import git, projects, volumes
 from daemon.files.remotes.login import new_login
 from daemon.providers.vault import Vault, open_with_key
@@ -605,7 +605,7 @@ def _sign_in(ask: Asker, node: Daemon) -> None:
 def _apps(ask: Asker, first: Daemon, folder: Path) -> None:
     (folder / "index.html").write_text("here")
     source = io.BytesIO()
-    pack(folder, source)
+    pack(folder, source, warn=print)
     ask("POST", "/v1/apps/check", {"manifest": MANIFEST})
     ask("POST", "/v1/apps/plan", {"manifest": MANIFEST})
     bundle = ask("POST", "/v1/bundles", source.getvalue())["bundle"]

@@ -17,10 +17,10 @@ from typing import Any
 
 import pytest
 
-from cli.project.identity import with_project
+from daemon.apps.source.identity import with_project
 from mesh.errors import EXIT_STATUS, ConflictError, UsageError
 from tests.e2e.cluster import Daemon, Done, cluster, freecloud, wait_until
-from tests.unit.cli.test_pack import write
+from tests.unit.apps.source.test_pack import write
 
 APP = """\
 import http.server, json, os

@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from cli.commands.pack import pack
+from daemon.apps.source.pack import pack
 from daemon.config.home import Home
 from daemon.documents.registries import UploadedImage
 from mesh.errors import FreecloudError
@@ -321,7 +321,7 @@ def test_files_and_the_dockerfile_must_be_in_the_source(world: World, tmp_path: 
     node, image = world.node, f"{world.registry.host}/web:1"
     (tmp_path / "site").mkdir()
     (tmp_path / "site" / "index.html").write_text("shipped")
-    pack(tmp_path, packed := io.BytesIO())
+    pack(tmp_path, packed := io.BytesIO(), warn=print)
     bundle = node.client.send_file("POST", "/v1/bundles", io.BytesIO(packed.getvalue()))["bundle"]
     with pytest.raises(FreecloudError, match="'bundle' is missing"):
         deploy(node, "site", image, "files: {site: /www}")

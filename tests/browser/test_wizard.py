@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from cli.project.identity import project_ids
-from cli.project.source_files import select
+from daemon.apps.source.identity import project_ids
+from daemon.apps.source.source_files import select
 from mesh.errors import ExhaustedError
 from tests.e2e.browser import check_screen, sign_in, visit
 from tests.e2e.cluster import Daemon, wait_until

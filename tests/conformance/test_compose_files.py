@@ -17,7 +17,6 @@ from typing import Any
 
 import pytest
 
-from cli.compose.folder import FolderSource
 from daemon.apps.compose.files import Files
 from daemon.apps.compose.loading import default_files, load, read_project
 from daemon.apps.compose.names import project_name
@@ -27,6 +26,7 @@ from daemon.apps.compose.problems import ComposeError, Place, Problem, Report
 from daemon.apps.compose.project import MountKind, Service
 from daemon.apps.compose.translation import translate
 from daemon.apps.compose.values import seconds_of
+from daemon.apps.source.compose_folder import FolderSource
 from mesh.sizes import parse_size
 from scheduler.manifest.flat_yaml import flatten, unflatten
 from scheduler.manifest.manifest_reader import parse

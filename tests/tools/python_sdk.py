@@ -2,7 +2,7 @@
 
 freecloud/_sync/       freecloud/_async/ without `async` and `await`
 freecloud/documents/   the response types of daemon.documents that the SDK refers to
-freecloud/_shared/     the definitions of the CLI that the SDK imports, and all that they use
+freecloud/_shared/     the definitions of the server's packages that the SDK imports, and all that they use
 
 The SDK imports such a definition from `freecloud._shared.NAME`, where `SHARED` maps NAME to the original module.
 """
@@ -31,13 +31,13 @@ FOLDERS = {
 SHARED = {
     module.rpartition(".")[2]: module
     for module in (
-        "cli.commands.deploy",
-        "cli.project.container_manifest",
-        "cli.project.deployed_app",
-        "cli.project.detection",
-        "cli.project.identity",
-        "cli.project.manifest_file",
-        "cli.project.uploads",
+        "daemon.apps.source.deploy_request",
+        "daemon.apps.source.container_manifest",
+        "daemon.apps.source.deployed_app",
+        "daemon.apps.source.detection",
+        "daemon.apps.source.identity",
+        "daemon.apps.source.manifest_file",
+        "daemon.apps.source.uploads",
         "daemon.apps.compose.names",
         "daemon.apps.detection.container_app",
         "daemon.apps.detection.project",
@@ -49,10 +49,9 @@ SHARED = {
     )
 }
 REPLACED = {"mesh.errors": "freecloud.errors", "mesh.dataclass": "dataclasses"}
-OURS = ("cli", "consensus", "daemon", "mesh", "scheduler")
+OURS = ("consensus", "daemon", "mesh", "scheduler")
 RENAMED = (
     (r"import re2\b.*", "from freecloud import _re2 as re2"),
-    (r"\boutput\.warn\(", "_output.warn("),
     (r"\.stable_code\b", ".code"),
     (r"\berror\.why\b", "error.cause"),
 )
@@ -133,7 +132,7 @@ def _needed() -> dict[str, set[str]]:
     while pending:
         module, name = pending.pop()
         is_ours = module.split(".")[0] in OURS and module not in REPLACED and _path(module).exists()
-        if not is_ours or (module, name) == ("cli.output", "warn") or name in needed.get(module, ()):
+        if not is_ours or name in needed.get(module, ()):
             continue
         needed[module].add(name)
         statements = _statements(module)
@@ -168,10 +167,7 @@ def _copy(module: str, names: set[str]) -> str:
     text = re.sub(rf"(?m)^( *)from ((?:{'|'.join(OURS)})[\w.]*) import (.*)", _rewritten, "".join(kept))
     for pattern, replacement in RENAMED:
         text = re.sub(pattern, replacement, text)
-    future = "from __future__ import annotations\n"
-    return _header(_path(module).relative_to(ROOT).as_posix()) + text.replace(
-        future, future + "\nfrom freecloud import _output\n"
-    )
+    return _header(_path(module).relative_to(ROOT).as_posix()) + text
 
 
 def generate() -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""Runs `cli.project.git_child`, which detects and packs a checkout as `freecloud deploy` does with a local folder."""
+"""Runs `daemon.apps.git.child`, which detects and packs a checkout as `freecloud deploy` does with a local folder."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from daemon.apps.git.source import GitSource
     from daemon.cluster.core import NodeCore
 
-PROGRAM = (sys.executable, "-P", "-m", "cli.project.git_child")
+PROGRAM = (sys.executable, "-P", "-m", "daemon.apps.git.child")
 NAME = "the process that packs the repository"
 PREPARE_S = 900.0
 NOTES_MAX = 200

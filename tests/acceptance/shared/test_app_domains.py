@@ -10,7 +10,7 @@ import django
 import pytest
 import sqlparse
 
-from cli.commands.pack import pack
+from daemon.apps.source.pack import pack
 from mesh.errors import FreecloudError
 from tests.acceptance.test_domains import deploy, get, owners
 from tests.e2e.cluster import wait_until
@@ -45,7 +45,7 @@ def test_only_one_of_several_simultaneous_deploys_gets_a_new_domain(mesh, tmp_pa
             return error.what
 
     (tmp_path / "index.html").write_text("hello")
-    pack(tmp_path, packed := io.BytesIO())
+    pack(tmp_path, packed := io.BytesIO(), warn=print)
     source = packed.getvalue()
     bundles = [node.client.send_file("POST", "/v1/bundles", io.BytesIO(source))["bundle"] for node in mesh.nodes]
     with ThreadPoolExecutor(3) as pool:

@@ -13,7 +13,7 @@ from mesh.errors import ConflictError, RefusedError
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.live import Live
 from tests.e2e.sample_app import App, app, worked
-from tests.unit.cli.test_git_commit import git
+from tests.unit.apps.source.test_git_commit import git
 
 __all__ = ["app"]
 

@@ -12,8 +12,8 @@ import pytest
 import yaml
 
 from bench.meshes import scratch
-from cli.commands.pack_context import pack_for_containers
 from daemon.apps.images.building_context import ATTRIBUTES
+from daemon.apps.source.pack_context import pack_for_containers
 from daemon.deploys.views.container_inputs import container_inputs
 from mesh.errors import UsageError
 from scheduler.service import parse_manifest
@@ -25,10 +25,10 @@ NOBODY = 65534
 CLI = f"""
 import os, sys
 from pathlib import Path
-from cli.commands.pack import pack
+from daemon.apps.source.pack import pack
 if os.geteuid() == 0:
     os.setuid({NOBODY})
-pack(Path(sys.argv[1]), sys.stdout.buffer, Path.cwd())
+pack(Path(sys.argv[1]), sys.stdout.buffer, Path.cwd(), warn=lambda text: print(text, file=sys.stderr))
 """
 SDK = f"""
 const {{ selectFiles }} = await import(process.argv[2] + "/node/folder.js");
@@ -159,11 +159,11 @@ def test_the_sdk_packs_what_the_cli_packs_for_a_container(project, case, tmp_pat
     sdk = subprocess.run(["node", "--input-type=module", "--eval", SDK_CONTEXT, json.dumps(inputs), built], **options)
     if expected is None:
         with pytest.raises(UsageError):
-            pack_for_containers(top, cli, [yaml.safe_load(manifest)])
+            pack_for_containers(top, cli, [yaml.safe_load(manifest)], warn=print)
         assert re.search(rb"is outside /|:6: invalid pattern", sdk.stderr), sdk.stderr
         return
     assert sdk.returncode == 0, sdk.stderr.decode()
-    pack_for_containers(top, cli, [yaml.safe_load(manifest)])
+    pack_for_containers(top, cli, [yaml.safe_load(manifest)], warn=print)
     ours, theirs = members(sdk.stdout), members(cli.getvalue())
     for name in [name for name in theirs if name.endswith(ATTRIBUTES)]:
         assert json.loads(ours.pop(name)[1]) == json.loads(theirs.pop(name)[1])

@@ -11,11 +11,12 @@ from pathlib import Path
 
 import pytest
 
+from cli import output
 from cli.commands.nodes import _readable
-from cli.commands.pack import pack
 from cli.completion import candidates
 from cli.main import COMMANDS, main
 from cli.options import duration_ms
+from daemon.apps.source.pack import pack
 from daemon.base.escaping import clean
 from mesh.errors import EXIT_STATUS, Kind, UsageError, error_classes
 
@@ -121,7 +122,7 @@ def test_lines_of_a_gitignore_that_mean_nothing_are_passed_over(tmp_path: Path) 
     (tmp_path / ".gitignore").write_text("!\nleft-out\nends\\\n")
     for name in ("app.py", "left-out"):
         (tmp_path / name).touch()
-    assert pack(tmp_path, io.BytesIO()) == 2
+    assert pack(tmp_path, io.BytesIO(), warn=output.warn) == 2
 
 
 def test_a_packed_folder_respects_gitignore_and_is_the_same_bytes_again(tmp_path: Path) -> None:
@@ -139,7 +140,7 @@ def test_a_packed_folder_respects_gitignore_and_is_the_same_bytes_again(tmp_path
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(content)
     first, second = io.BytesIO(), io.BytesIO()
-    assert pack(tmp_path, first) == pack(tmp_path, second)
+    assert pack(tmp_path, first, warn=output.warn) == pack(tmp_path, second, warn=output.warn)
     assert first.getvalue() == second.getvalue()
     first.seek(0)
     with tarfile.open(fileobj=first) as archive:
@@ -149,7 +150,7 @@ def test_a_packed_folder_respects_gitignore_and_is_the_same_bytes_again(tmp_path
 def test_a_link_in_the_source_is_refused_by_name(tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to("/etc/passwd")
     with pytest.raises(UsageError, match="link"):
-        pack(tmp_path, io.BytesIO())
+        pack(tmp_path, io.BytesIO(), warn=output.warn)
 
 
 @pytest.mark.parametrize(

@@ -14,16 +14,17 @@ import pytest
 import zstandard
 
 from cli.commands import deploy
-from cli.project.container_manifest import apply_flags, container_keys, dockerfile_of
-from cli.project.deploy_flags import compose_files, dockerfile_in, take_folder
+from cli.project.deploy_flags import compose_files, take_folder
 from cli.project.image_archive import Archive, first_tag
 from cli.project.local_build import mesh_architectures
-from cli.project.uploads import upload_source
 from cli.volumes.packing import is_tar
+from daemon.apps.source.container_manifest import apply_flags, container_keys, dockerfile_of
+from daemon.apps.source.options import dockerfile_in
+from daemon.apps.source.uploads import upload_source
 from mesh.errors import UnavailableError, UsageError
 from scheduler.manifest.drafts import draft_deploy
 from scheduler.manifest.manifest_reader import parse
-from tests.unit.cli.test_pack import write
+from tests.unit.apps.source.test_pack import write
 
 IMAGE = "name: shop\nimage: acme/shop:1\n"
 
@@ -42,7 +43,8 @@ def parsed(line: str) -> argparse.Namespace:
 
 def sent(line: str, text: str, stored: dict[str, str | None] | None = None, *, is_file: bool = False) -> dict[str, str]:
     keys, path = container_keys(text, stored or {}, is_detected=not is_file), Path("app.yaml") if is_file else None
-    return apply_flags(parsed(line), text, keys, stored or {}, path=path, source=Path("app"), archives=())
+    options = deploy.deploy_options(parsed(line))
+    return apply_flags(options, text, keys, stored or {}, path=path, source=Path("app"), has_archives=False)
 
 
 @pytest.mark.parametrize(
@@ -121,7 +123,7 @@ def test_a_flag_must_agree_with_the_manifest(line: str, text: str, message: str)
 
 
 def test_an_image_without_files_uploads_nothing() -> None:
-    assert upload_source(cast(Any, None), Path("missing"), Path(), [], {"image": "redis"}) is None
+    assert upload_source(cast(Any, None), Path("missing"), Path(), [], {"image": "redis"}, print) is None
 
 
 def test_the_tag_is_read_from_both_archive_formats() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import io
 import tarfile
 from pathlib import Path
@@ -11,20 +10,20 @@ from typing import Any
 import pytest
 
 from cli.compose.deploy import _pack
-from cli.compose.folder import LocalProject, load_folder
 from daemon.api.projects.plans import left_out
 from daemon.api.projects.requests import ProjectRequest
 from daemon.apps.compose.plan import Facts
 from daemon.apps.compose.translation import translate
 from daemon.apps.projects.origin import check_same_folder, with_origin
+from daemon.apps.source.compose_folder import LocalProject, load_folder
 from mesh.errors import ConflictError
-from tests.unit.cli.test_pack_context import COPY_ALL, write
+from tests.unit.apps.source.test_pack_context import COPY_ALL, write
 
 WEB = "services: {web: {image: x}}"
 
 
 def loaded(folder: Path, name: str = "", *files: Path) -> LocalProject:
-    return load_folder(argparse.Namespace(env_file=None, profile=None, name=name), folder, files)
+    return load_folder(folder, files, name=name)
 
 
 def ids_of(folder: Path, origin: str = "") -> list[str]:

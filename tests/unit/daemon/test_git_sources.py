@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from cli.project.checkout_paths import remove_escaping_links, stays_inside
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import MeshRecord, SecretRecord
 from daemon.apps.git import following
 from daemon.apps.git.credentials import choose_scope, scope_for_token, scope_of
 from daemon.apps.git.following import Attempt, Follow
 from daemon.apps.git.source import GitSource, Target, check_source, find_target, parse_remote
+from daemon.apps.source.checkout_paths import remove_escaping_links, stays_inside
 from mesh.errors import UpgradeNeeded, UsageError
 
 URL = "https://git.example/team/shop.git"

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.project import uploads as cli_uploads
+from daemon.apps.source import uploads as cli_uploads
 from freecloud._shared import uploads as sdk_uploads
 from tests.tools.python_sdk import FOLDERS, PACKAGE, ROOT, SDK, generate
 from tests.unit.test_house import FILE_LINES_MAX, FUNCTION_LINES_MAX
@@ -55,8 +55,8 @@ def test_both_pack_the_same_archive(tmp_path: Path, container, kept: set[str], l
         (tmp_path / name).write_text(text)
     (tmp_path / "link.py").symlink_to("app.py")
     with (
-        cli_uploads.packed_source(tmp_path, tmp_path, (), container) as theirs,
-        sdk_uploads.packed_source(tmp_path, tmp_path, (), container) as ours,
+        cli_uploads.packed_source(tmp_path, tmp_path, (), container, print) as theirs,
+        sdk_uploads.packed_source(tmp_path, tmp_path, (), container, print) as ours,
     ):
         assert ours.content.read() == theirs.content.read()
         ours.content.seek(0)

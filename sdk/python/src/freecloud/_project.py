@@ -8,9 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from freecloud._shared.container_app import AUTO, Source
-from freecloud._shared.deploy import MANIFEST_BYTES_MAX, _why_no_folder
 from freecloud._shared.detection import _is_needed, _project_paths, _read, folder_name
-from freecloud._shared.manifest_file import find_manifest
+from freecloud._shared.manifest_file import MANIFEST_BYTES_MAX, find_manifest, why_no_folder
 from freecloud._shared.project import RULES
 from freecloud._shared.text_files import read_text
 from freecloud.errors import UsageError
@@ -31,7 +30,7 @@ def locate(source: Path) -> tuple[Path, str | None]:
     elif source.suffix in (".yaml", ".yml"):
         path = source
     else:
-        raise UsageError(f"cannot deploy {source}", why=_why_no_folder(source))
+        raise UsageError(f"cannot deploy {source}", why=why_no_folder(source))
     return (source, None) if path is None else (path.parent, read_text(path, MANIFEST_BYTES_MAX))
 
 

@@ -1,5 +1,5 @@
 /**
- * Selection of a container's files from a disk, by the rules of cli/project/context_files.py.
+ * Selection of a container's files from a disk, by the rules of daemon/apps/source/context_files.py.
  *
  * A Dockerfile gets the paths that its steps name, without those in .dockerignore. Git's rules do not apply, except that
  * ignored .env files and .git stay on this machine unless they are asked for by name.

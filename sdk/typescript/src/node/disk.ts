@@ -1,4 +1,4 @@
-/** A project on the disk as a tree, with the limits that cli/project/source_files.py puts on symbolic links. */
+/** A project on the disk as a tree, with the limits that daemon/apps/source/source_files.py puts on symbolic links. */
 
 import { createReadStream, existsSync, lstatSync, readlinkSync, realpathSync, type Dirent } from "node:fs";
 import { readdir } from "node:fs/promises";

@@ -138,7 +138,7 @@ async function variablesOf(node: Detector, name: string): Promise<string[]> {
   return [...own, ...stored.flatMap(({ key }) => /^env\.(.+)/.exec(key)?.[1] ?? [])];
 }
 
-/** Return the ids that cli/project/identity.py gives this project, starting with the one for a new release. */
+/** Return the ids that daemon/apps/source/identity.py gives this project, starting with the one for a new release. */
 async function projectIds(folder: string): Promise<string[]> {
   const paths = gitPathsAround(folder);
   const top = paths && { ...treeOf("", []), repository: () => Promise.resolve(repositoryOf(paths.top, paths)) };

@@ -1,5 +1,5 @@
 /**
- * Reading of a repository's location, settings and index from the disk, as cli/git/repository.py does.
+ * Reading of a repository's location, settings and index from the disk, as daemon/apps/source/git/repository.py does.
  *
  * Git is never run. It may not be installed, and a repository's settings can make it start other programs.
  * Source: gitrepository-layout(5), git-config(1), gitformat-index(5).

@@ -1,7 +1,7 @@
 /**
  * Selection of the files that containers need: their build contexts and the sources of `files`.
  *
- * Git's rules do not apply, as in cli/project/context_files.py. The node applies .dockerignore again, so the patterns
+ * Git's rules do not apply, as in daemon/apps/source/context_files.py. The node applies .dockerignore again, so the patterns
  * here only keep files from being uploaded.
  */
 

@@ -1,4 +1,4 @@
-/** The ignore rules in force in one folder, as cli/git/ignores.py collects them. The chosen folder is the top. */
+/** The ignore rules in force in one folder, as daemon/apps/source/git/ignores.py collects them. The chosen folder is the top. */
 
 import { repositoryAt } from "./git.js";
 import { matches, matchesAnyNameIn, parseRules, type Rule } from "./patterns.js";

@@ -1,5 +1,5 @@
 /**
- * The lines of a .gitignore file, matched as cli/git/patterns.py does. Patterns and paths are strings of UTF-8 bytes,
+ * The lines of a .gitignore file, matched as daemon/apps/source/git/patterns.py does. Patterns and paths are strings of UTF-8 bytes,
  * because git matches bytes. Source: gitignore(5).
  */
 

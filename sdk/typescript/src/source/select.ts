@@ -1,5 +1,5 @@
 /**
- * Selection of the files that a deploy uploads, by the rules of cli/project/source_files.py.
+ * Selection of the files that a deploy uploads, by the rules of daemon/apps/source/source_files.py.
  *
  * A browser sees neither the ignore files above the chosen folder nor the user's global one. So a .env file that no
  * rule ignores stays out too, unless the user asks for it.

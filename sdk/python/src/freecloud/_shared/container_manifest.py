@@ -1,4 +1,4 @@
-# Generated from cli/project/container_manifest.py by `make docs`. Do not edit.
+# Generated from daemon/apps/source/container_manifest.py by `make docs`. Do not edit.
 """Reads the container keys of a valid manifest, and applies the flags of `freecloud deploy` to them."""
 
 from __future__ import annotations

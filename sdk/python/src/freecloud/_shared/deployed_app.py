@@ -1,4 +1,4 @@
-# Generated from cli/project/deployed_app.py by `make docs`. Do not edit.
+# Generated from daemon/apps/source/deployed_app.py by `make docs`. Do not edit.
 """Looks up a deployed app, so that a deploy neither overwrites another project's app nor switches its database."""
 
 from __future__ import annotations

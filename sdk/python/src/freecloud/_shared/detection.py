@@ -1,13 +1,11 @@
-# Generated from cli/project/detection.py by `make docs`. Do not edit.
-"""Infers an app's manifest from the files in a local folder, and prints the settings that were chosen."""
+# Generated from daemon/apps/source/detection.py by `make docs`. Do not edit.
+"""Infers an app's manifest from the files in a local folder, and reports the settings that were chosen."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Sequence
 from pathlib import Path
-
-from freecloud._shared.text_files import read_text
 
 from freecloud._shared.container_app import (
     COMPOSE_FILES,
@@ -18,7 +16,8 @@ from freecloud._shared.container_app import (
 from freecloud._shared.detection_languages import MORE_MARKERS
 from freecloud._shared.detection_render_yaml import FILES as RENDER_FILES
 from freecloud._shared.project import MARKERS, TEXT_BYTES_MAX, Project
-from freecloud._shared.project_source_files import select
+from freecloud._shared.source_source_files import select
+from freecloud._shared.text_files import read_text
 from freecloud.errors import UsageError
 
 CODE = (".py", ".js", ".mjs", ".cjs", ".ts", ".mts", ".cts", ".go", ".sh", ".lock", ".prisma")

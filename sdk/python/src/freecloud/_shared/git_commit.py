@@ -1,4 +1,4 @@
-# Generated from cli/git/commit.py by `make docs`. Do not edit.
+# Generated from daemon/apps/source/git/commit.py by `make docs`. Do not edit.
 """Finds the commit that a project is deployed from, and whether the work tree differs from it. Git is never run."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-# Generated from cli/git/ignores.py by `make docs`. Do not edit.
+# Generated from daemon/apps/source/git/ignores.py by `make docs`. Do not edit.
 """The decision whether git ignores a path, made folder by folder while a tree is walked."""
 
 from __future__ import annotations

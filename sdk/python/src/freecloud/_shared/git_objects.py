@@ -1,4 +1,4 @@
-# Generated from cli/git/objects.py by `make docs`. Do not edit.
+# Generated from daemon/apps/source/git/objects.py by `make docs`. Do not edit.
 """Reads one object from a git repository, loose or packed.
 
 Source: gitformat-pack(5).

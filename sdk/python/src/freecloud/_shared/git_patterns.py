@@ -1,4 +1,4 @@
-# Generated from cli/git/patterns.py by `make docs`. Do not edit.
+# Generated from daemon/apps/source/git/patterns.py by `make docs`. Do not edit.
 """Git's glob patterns and the lines of an ignore file. Patterns match bytes, as they do in git.
 
 Source: gitignore(5).

@@ -1,4 +1,4 @@
-# Generated from cli/git/repository.py by `make docs`. Do not edit.
+# Generated from daemon/apps/source/git/repository.py by `make docs`. Do not edit.
 """Read-only access to a git repository: its location, configuration and tracked paths.
 
 Git itself is never run. It may not be installed, and a repository's configuration can make it start other programs.

@@ -1,4 +1,4 @@
-# Generated from cli/project/identity.py by `make docs`. Do not edit.
+# Generated from daemon/apps/source/identity.py by `make docs`. Do not edit.
 """Identification of a project, so that two folders with the same name do not deploy over each other."""
 
 from __future__ import annotations

@@ -12,10 +12,9 @@ import re
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from freecloud._shared.text_files import decode_text
-
 from freecloud import _re2 as re2
 from freecloud._shared.images_building_syntax import BYTES_MAX, INVALID
+from freecloud._shared.text_files import decode_text
 from freecloud.errors import UsageError
 
 PATTERNS_MAX = 2000

@@ -12,7 +12,6 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from freecloud._shared.text_files import decode_text
-
 from freecloud.errors import UsageError
 
 INVALID = "build.dockerfile"

@@ -1,5 +1,5 @@
-# Generated from cli/project/manifest_file.py by `make docs`. Do not edit.
-"""Finds a project's app.yaml, changes the app name in it, and inspects its `database:` and `install:` keys."""
+# Generated from daemon/apps/source/manifest_file.py by `make docs`. Do not edit.
+"""Finds a project's app.yaml, changes the app name in it, inspects some of its keys, and locates its mistakes."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from pathlib import Path
 from freecloud.errors import UsageError
 
 NAMES = ("app.yaml", "app.yml")
+MANIFEST_BYTES_MAX = 256 * 1024
 
 
 def find_manifest(folder: Path) -> Path | None:
@@ -49,3 +50,7 @@ def asks_for_database(text: str) -> bool:
     assert top is not None
     values = [str(value.value) for key, value in top.value if key.value == "database"]
     return any(value.lower() not in ("false", "no", "off", "null", "~", "") for value in values)
+
+
+def why_no_folder(path: Path) -> str:
+    return "it is not a folder" if path.exists() else "it does not exist"

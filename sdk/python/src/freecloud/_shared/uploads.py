@@ -1,5 +1,5 @@
-# Generated from cli/project/uploads.py by `make docs`. Do not edit.
-"""Uploads what a release needs from this machine: the app's source, or its images."""
+# Generated from daemon/apps/source/uploads.py by `make docs`. Do not edit.
+"""Packs an app's source, and uploads it."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
+
+from freecloud._shared.base_reporting import Warn
 
 
 class Packed(NamedTuple):
@@ -20,7 +22,7 @@ class Packed(NamedTuple):
 
 @contextmanager
 def packed_source(
-    source: Path, project: Path, env_files: Sequence[Path], container: Mapping[str, Any] | None
+    source: Path, project: Path, env_files: Sequence[Path], container: Mapping[str, Any] | None, warn: Warn
 ) -> Iterator[Packed | None]:
     """Pack the source into a temporary file. Yield None for a container that needs none of it.
 
@@ -37,15 +39,15 @@ def packed_source(
     without = [path for path in env_files if path.is_file()]
     with tempfile.TemporaryFile() as content:
         if container is None:
-            from freecloud._shared.commands_pack import pack
+            from freecloud._shared.source_pack import pack
 
-            pack(source, content, project, without=without)
+            pack(source, content, project, warn=warn, without=without)
         else:
-            from freecloud._shared.commands_pack_context import pack_for_containers
-            from freecloud._shared.project_context_files import STORED_AS_SECRETS
+            from freecloud._shared.source_context_files import STORED_AS_SECRETS
+            from freecloud._shared.source_pack_context import pack_for_containers
 
             reasons = dict.fromkeys(without, STORED_AS_SECRETS)
-            if not pack_for_containers(source, content, [container], project, without=reasons):
+            if not pack_for_containers(source, content, [container], project, warn=warn, without=reasons):
                 yield None
                 return
         content.seek(0)

@@ -18,7 +18,7 @@ from freecloud._project import add_texts, detection_request, local_errors, locat
 from freecloud._request import OPERATION_S, UNPERFORMED, Request
 from freecloud._runtime import run_blocking
 from freecloud._shared.container_manifest import container_keys
-from freecloud._shared.deploy import _commit_fields
+from freecloud._shared.deploy_request import commit_fields
 from freecloud._shared.deployed_app import URL, foreign_origin, names_external_database, stored_variables
 from freecloud._shared.identity import with_project
 from freecloud._shared.manifest_file import asks_for_database, renamed, with_value
@@ -109,11 +109,11 @@ class Deploy:
             self.session.post("/v1/apps/plan", body, repeatable=True)
         with ExitStack() as stack:
             with local_errors():
-                packing = packed_source(folder / checked["source"], folder, (), container)
+                packing = packed_source(folder / checked["source"], folder, (), container, _output.warn)
                 packed = run_blocking(lambda: stack.enter_context(packing))
                 if checked.get("stores_settings") and (packed or written):
                     files = packed.files if packed else []
-                    body |= run_blocking(lambda: _commit_fields(folder, files, checked))
+                    body |= run_blocking(lambda: commit_fields(folder, files, checked))
             return self._release(name, body, packed and FileBody(packed.content))
 
     def _release(self, name: str, body: dict[str, Any], content: FileBody | None) -> DeployLine:

@@ -1,0 +1,141 @@
+"""Turns a folder and its manifest into the request that creates a release, and uploads the source that it names."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from daemon.apps.detection.stored_settings import stored_settings
+from daemon.apps.source.app_secrets import set_app_secrets
+from daemon.apps.source.container_manifest import apply_flags, container_keys
+from daemon.apps.source.deployed_app import check_database_kept, compose_project_of, find_app, own_secrets
+from daemon.apps.source.manifest_file import asks_for_database, renamed, warn_of_unused_files
+from daemon.apps.source.options import DeployOptions
+from daemon.apps.source.uploads import upload_source
+from daemon.base.reporting import Reporter, Warn
+from daemon.client import Client
+from mesh.errors import UpgradeNeeded
+
+if TYPE_CHECKING:
+    from daemon.documents.apps import CheckedManifest
+
+
+class AppFolder(NamedTuple):
+    """The input of a deploy."""
+
+    folder: Path
+    path: Path | None  # of the manifest, if one is used
+    values: dict[str, str]  # to store as the app's own secrets
+    has_archives: bool = False  # the caller uploads image archives
+
+
+class DeployRequest:
+    """One app's deploy, from a manifest that the node has accepted. Call `check`, then `validate`, then `upload`.
+
+    Raises:
+        UsageError: A flag does not fit the manifest.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        options: DeployOptions,
+        given: AppFolder,
+        text: str,
+        checked: CheckedManifest,
+        reporter: Reporter,
+    ) -> None:
+        self._client, self._options, self._given = client, options, given
+        self._checked, self._reporter = checked, reporter
+        self.app, self.source = options.name or checked["name"], given.folder / checked["source"]
+        if self.app != checked["name"]:
+            text = renamed(text, self.app)
+        self._stored = stored_settings(find_app(client, self.app))
+        self.container = container_keys(text, self._stored, is_detected=given.path is None)
+        self.texts = apply_flags(
+            options,
+            text,
+            self.container,
+            self._stored,
+            path=given.path,
+            source=self.source,
+            has_archives=given.has_archives,
+        )
+
+    def check(self) -> None:
+        """Warn of likely mistakes, and refuse to move the app to another database."""
+        client, options, warn = self._client, self._options, self._reporter.warn
+        path, values, text = self._given.path, self._given.values, self.texts["manifest"]
+        was_found = path is not None and not options.has_manifest_flag
+        if was_found and (project := compose_project_of(client, self._given.folder, options.name)):
+            warn(f"deploying {path}; to update the compose project {project} instead, add --compose")
+        if path is not None and self.container is None:
+            warn_of_unused_files(text, path, self.source, [*own_secrets(client, self.app), *values], self._stored, warn)
+        if asks_for_database(text):
+            check_database_kept(client, self.app)
+        if not values and re.search(r"\b(bucket|database|secrets|env)\W?:", text):
+            _warn_of_conflicts(client, self.app, text, warn)
+
+    def validate(self) -> None:
+        """Let the node refuse what the deploy would, before secrets are stored or images are built and uploaded."""
+        values = self._given.values
+        if values or self._given.has_archives or self._options.build == "local":
+            self._client.post("/v1/apps/plan", self.texts)
+        if values:
+            set_app_secrets(self._client, self.app, values, manifest=self.texts["manifest"], dry_run=True)
+
+    def upload(self, images: Sequence[str] = ()) -> dict[str, Any]:
+        """Upload the source, store the secrets, and return the request's body.
+
+        Args:
+            images: The digests of the images that the caller has uploaded, which replace a build on a node.
+        """
+        options, folder, container = self._options, self._given.folder, self.container
+        body: dict[str, Any] = {**self.texts}
+        if container is not None and images:
+            body["images"] = [*images]
+            container = {key: value for key, value in container.items() if key != "dockerfile"}
+        uploaded = upload_source(self._client, self.source, folder, options.env_files, container, self._reporter.warn)
+        if uploaded:
+            body["bundle"] = uploaded.bundle
+        self.store_secrets(dry_run=False)
+        if options.refresh_packages:  # an older node refuses the field
+            body["refresh_packages"] = True
+        if self._checked.get("stores_settings") and (uploaded or self._given.path or options.build):
+            body |= commit_fields(folder, uploaded.files if uploaded else [], self._checked)
+        return body
+
+    def store_secrets(self, *, dry_run: bool) -> None:
+        """Store the given secrets, if there are any, and report their names."""
+        if not (values := self._given.values):
+            return
+        app, reporter = self.app, self._reporter
+        answer = set_app_secrets(self._client, app, values, manifest=self.texts["manifest"], dry_run=dry_run)
+        for warning in answer["warnings"]:
+            reporter.warn(warning)
+        if stored := answer["stored"]:
+            count = f"{len(stored)} secret" + "s" * (len(stored) != 1)
+            reporter.note(f"{app}: {'would store' if dry_run else 'stored'} {count}: {', '.join(stored)}")
+        if kept := [name for name in answer["names"] if name not in stored]:
+            reporter.note(f"{app}: keeping {', '.join(kept)}; remove one with `freecloud secrets rm NAME --app {app}`")
+
+
+def commit_fields(folder: Path, uploaded: list[Path], checked: CheckedManifest) -> dict[str, Any]:
+    from daemon.apps.source.git.commit import checkout_of, describe_commit
+
+    if (checkout := checkout_of(folder, uploaded)) is None:
+        return {}
+    described = describe_commit(folder, checkout.commit) if checked.get("stores_commits") else {}
+    return {"commit": checkout.commit, "dirty": checkout.is_dirty, **described}
+
+
+def _warn_of_conflicts(client: Client, app: str, text: str, warn: Warn) -> None:
+    """Warn of variables that both the manifest and the secrets of an earlier `--env-file` set."""
+    try:
+        warnings = set_app_secrets(client, app, {}, manifest=text, dry_run=True)["warnings"]
+    except UpgradeNeeded:
+        return  # an older node stores no secrets of single apps
+    for warning in warnings:
+        warn(warning)

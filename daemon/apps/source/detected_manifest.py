@@ -1,0 +1,148 @@
+"""Chooses the manifest with which `freecloud deploy` deploys a folder that has none."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from daemon.apps.detection.container_app import AUTO, COMPOSE_FILES, DOCKERFILES, Source
+from daemon.apps.detection.detect import chooses_postgres
+from daemon.apps.detection.project import CONTAINER_RULES
+from daemon.apps.detection.rules import app_names, rules_of, source_of
+from daemon.apps.detection.stored_settings import stored_settings
+from daemon.apps.source.deployed_app import (
+    URL,
+    check_same_project,
+    compose_project_of,
+    find_app,
+    foreign_origin,
+    mesh_rules,
+    names_external_database,
+    namesake_warnings,
+    own_secrets,
+    postgres_obstacle,
+    stored_variables,
+)
+from daemon.apps.source.detection import chooses, detect_folder, first_file, folder_name, project_errors_first, report
+from daemon.apps.source.identity import project_ids, with_project
+from daemon.apps.source.options import DeployOptions, dockerfile_in
+from daemon.base.reporting import Reporter
+from daemon.client import Client
+from mesh.errors import ConflictError
+
+if TYPE_CHECKING:
+    from daemon.documents.apps import App
+    from daemon.documents.detection import Detection
+
+
+def detected_manifest(
+    options: DeployOptions, client: Client, folder: Path, values: dict[str, str], reporter: Reporter
+) -> str:
+    """Choose a manifest for the folder and report the choice.
+
+    Raises:
+        ComposeFound: The folder is to be deployed from its compose file.
+    """
+    name, process = options.name, options.process
+    source = Source("dockerfile", dockerfile_in(folder, options.dockerfile)) if options.dockerfile else AUTO
+    names = app_names(folder_name(folder), name, process)
+    with project_errors_first(folder, name, process, source):
+        known, newest = next(filter(None, (find_app(client, one) for one in names)), None), mesh_rules(client)
+    own = known if known and known["name"] == names[0] and known.get("project") in project_ids(folder) else None
+    if source == AUTO and not options.detect and (own or (known and known["name"] == name and known.get("detection"))):
+        source = source_of(known)
+    detect = partial(
+        detect_folder,
+        folder,
+        name=name,
+        process=process,
+        arguments=options.repeated,
+        rules=rules_of(known, newest),
+        newest_rules=newest,
+        source=source,
+    )
+    found = detect()
+    if source.kind != "dockerfile" and not options.detect:
+        _check_no_compose_project(client, folder, name, reporter, has_app=own is not None)
+    app, main_name = find_app(client, found["name"]), found["main_app"]
+    if not name:
+        check_same_project(app, folder)
+    main = find_app(client, main_name) if main_name else None
+    secrets = own_secrets(client, found["name"])
+    variables, stored = [*secrets, *values, *stored_variables(app)], stored_settings(app)
+    if variables or stored:
+        detect = partial(detect, secrets=variables, stored=stored)
+        found = detect()
+    if chooses_postgres(found) and (obstacle := postgres_obstacle(client, found["name"])):
+        detect = partial(detect, postgres_obstacle=obstacle)
+        found = detect()
+    if chooses(found, "database"):
+        has_own = names_external_database(values) or (URL in secrets and not (app and app.get("database")))
+        if chooses_postgres(found) or any(
+            (one["key"], one["value"]) == ("database", "true") for one in found["choices"]
+        ):
+            main = None  # the app has a database of its own
+        if has_own or (main and main.get("database") != main_name):
+            found = detect(database=False)
+        elif main and name != f"{main_name}-{process.replace('_', '-')}":
+            _check_main_app(main, folder, process)
+    if not name and known is None:
+        found["warnings"] += namesake_warnings(client, found["name"], folder)
+    if main:
+        _warn_of_lacking_variables(client, found, main, {*secrets, *values})
+    _report(options, folder, found, source, newest, reporter)
+    assert found["manifest"] is not None
+    return with_project(found["manifest"], folder)
+
+
+def _warn_of_lacking_variables(client: Client, found: Detection, main: App, given: set[str]) -> None:
+    generated = "".join(choice["value"] for choice in found["choices"] if choice["key"] == "generated_secrets")
+    if lacking := sorted({*own_secrets(client, main["name"])} - given - {*generated.strip("[]").split(", ")}):
+        found["warnings"].append(
+            f"{found['name']} lacks variables that {main['name']} has: {', '.join(lacking)}; pass the same --env-file"
+        )
+
+
+def _check_no_compose_project(client: Client, folder: Path, name: str, reporter: Reporter, *, has_app: bool) -> None:
+    """Refuse to start a single app beside the project that the folder was deployed as. If both exist, only warn."""
+    if not (project := compose_project_of(client, folder, name)):
+        return
+    if has_app:
+        reporter.warn(f"the compose project {project} is not updated; to update it, add --compose")
+        return
+    raise ConflictError(
+        f"this folder was deployed as the compose project {project}",
+        why="without a flag, it would now become a separate app",
+        hint="update the project with --compose, or deploy that app with --detect",
+    )
+
+
+def _report(
+    options: DeployOptions, folder: Path, found: Detection, source: Source, newest_rules: int, reporter: Reporter
+) -> None:
+    if not options.is_quiet:
+        heading = f"no app.yaml; found {found['summary']} and chose these settings (`freecloud init` saves them):"
+        report(found, heading, reporter)
+    else:
+        for warning in found["warnings"]:
+            reporter.warn(warning)
+    if not options.env_files and (folder / ".env").is_file() and not options.is_quiet:
+        reporter.note(
+            f"to set or update the app's variables from {folder / '.env'}, add `--env-file {folder / '.env'}`"
+        )
+    if options.is_quiet or newest_rules < CONTAINER_RULES or options.detect or source.kind == "dockerfile":
+        return
+    is_container = chooses(found, "dockerfile") or chooses(found, "image")
+    if source.kind == "deployed":
+        reporter.note(f"{found['name']} stays a container, as it was deployed; to make it a process app, add --detect")
+    for flag, names in (("--dockerfile", () if is_container else DOCKERFILES), ("--compose", COMPOSE_FILES)):
+        if file := first_file(folder, names):
+            reporter.note(f"{folder / file} is not used; to deploy from it, add {flag}")
+
+
+def _check_main_app(main: App, folder: Path, process: str) -> None:
+    """Refuse to share the database of an app that only has the folder's name in common with this project."""
+    if why := foreign_origin(main, folder):
+        hint = f"name the app whose database it shares with `--name APP-{process.replace('_', '-')}`"
+        raise ConflictError(f"cannot share the database of {main['name']}", why=why, hint=hint)

@@ -1,0 +1,44 @@
+"""The choices with which a folder is deployed."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from mesh.errors import UsageError
+
+
+class DeployOptions(NamedTuple):
+    """The flags of `freecloud deploy` that affect the manifest and the upload. An empty value is an absent flag."""
+
+    name: str = ""
+    process: str = ""
+    dockerfile: str | bool = False  # True for the folder's own
+    image: str = ""
+    build: str = ""
+    port: int = 0
+    detect: bool = False
+    refresh_packages: bool = False
+    env_files: Sequence[Path] = ()
+    has_manifest_flag: bool = False
+    is_quiet: bool = False  # report only warnings
+    repeated: Sequence[str] = ()  # the arguments that the deploy of another process type needs too
+
+
+def dockerfile_in(folder: Path, given: str | bool | None) -> str:
+    """Return the path in the folder of the file that `--dockerfile` names, or "" if it names none.
+
+    The name is relative to the app's folder, or else to the current one, as with `docker build`.
+    """
+    if not isinstance(given, str):
+        return ""
+    existing = [path for path in (folder / given, Path(given)) if os.path.isfile(path)]  # noqa: PTH113
+    for path in existing:
+        if (real := path.parent.resolve() / path.name).is_relative_to(folder.resolve()):
+            return real.relative_to(folder.resolve()).as_posix()
+    if existing:
+        hint = "deploy a folder that contains both the Dockerfile and the files that it copies"
+        raise UsageError(f"the Dockerfile {given} is outside the folder {folder}", hint=hint)
+    raise UsageError(f"cannot deploy the Dockerfile {given}", why="it does not exist")

@@ -1,0 +1,19 @@
+# Generated from daemon/apps/source/deploy_request.py by `make docs`. Do not edit.
+"""Turns a folder and its manifest into the request that creates a release, and uploads the source that it names."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from freecloud.documents.apps import CheckedManifest
+
+
+def commit_fields(folder: Path, uploaded: list[Path], checked: CheckedManifest) -> dict[str, Any]:
+    from freecloud._shared.git_commit import checkout_of, describe_commit
+
+    if (checkout := checkout_of(folder, uploaded)) is None:
+        return {}
+    described = describe_commit(folder, checkout.commit) if checked.get("stores_commits") else {}
+    return {"commit": checkout.commit, "dirty": checkout.is_dirty, **described}

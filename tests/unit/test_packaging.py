@@ -21,6 +21,7 @@ from tests.unit.test_house import PACKAGES, ROOT
 pytestmark = pytest.mark.slow
 
 STARTED_BY_RELEASES = (
+    "cli.project.git_child",
     "daemon.arrow_writer",
     "daemon.cdn.child",
     "daemon.discovery.mdns_process",

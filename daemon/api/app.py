@@ -1,7 +1,7 @@
 """The API's ASGI application: it checks Host and Origin, authenticates the caller, and routes the request.
 
 Every HTTP request goes through `_serve`, except CORS preflights, the dashboard's files and the health checks. Only the
-operations in `OPERATIONS` are routed. Errors that handlers raise become RFC 9457 responses here.
+operations that it is given are routed. Errors that handlers raise become RFC 9457 responses here.
 """
 
 from __future__ import annotations
@@ -17,47 +17,17 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Match, Route
 
-from daemon.api.access import certificate, cors, tokens
+from daemon.api.access import certificate, cors
 from daemon.api.access.app_tokens import admitted
 from daemon.api.access.authenticator import Authenticator
-from daemon.api.apps import (
-    app_exec,
-    app_logs,
-    app_packages,
-    apps,
-    container_support,
-    deploys,
-    detection,
-    domains,
-    image_store,
-    ingress,
-    registries,
-    secrets,
-    volumes,
-)
-from daemon.api.backup import backup, backup_schedule
+from daemon.api.apps import app_exec
 from daemon.api.body import check_query
-from daemon.api.cluster import allowances, groups, hosted, leaving, nodes, recovery, standalone, status, system, wake
-from daemon.api.files import audit, buckets, cdn, remotes, renames, s3_keys, shares, uploads, versions
+from daemon.api.files import shares
 from daemon.api.git import routes as git
 from daemon.api.large_bodies import LargeBodies
-from daemon.api.monitoring import alerts, events, metrics, telemetry
+from daemon.api.monitoring import events
 from daemon.api.operations import AGE, FAILURE, OPERATION, Call, Operation, openapi
-from daemon.api.projects import routes as projects
-from daemon.api.providers import node_services, provider_tasks, providers, sites, vault
 from daemon.api.services import Services
-from daemon.api.sql import (
-    csv_import,
-    database,
-    database_moves,
-    db_instances,
-    logins,
-    postgres,
-    postgres_databases,
-    postgres_dumps,
-    postgres_restore,
-    shards,
-)
 from daemon.api.streams import Streams
 from daemon.dashboard import sign_in_api
 from daemon.dashboard.page import Page
@@ -76,67 +46,6 @@ from storage.objects.conditions import NoSuchPart
 if TYPE_CHECKING:
     from daemon.api.tracing import ApiTracer
     from daemon.dashboard.live import LiveSockets
-
-OPERATIONS: tuple[Operation[Any], ...] = (
-    *status.OPERATIONS,
-    *nodes.OPERATIONS,
-    *allowances.OPERATIONS,
-    *leaving.OPERATIONS,
-    *hosted.OPERATIONS,
-    *standalone.OPERATIONS,
-    *wake.OPERATIONS,
-    *node_services.OPERATIONS,
-    *providers.OPERATIONS,
-    *detection.OPERATIONS,
-    *apps.OPERATIONS,
-    *deploys.OPERATIONS,
-    *git.OPERATIONS,
-    *projects.OPERATIONS,
-    *sites.OPERATIONS,
-    *app_logs.OPERATIONS,
-    *app_packages.OPERATIONS,
-    *app_exec.OPERATIONS,
-    *ingress.OPERATIONS,
-    *domains.OPERATIONS,
-    *volumes.OPERATIONS,
-    *image_store.OPERATIONS,
-    *container_support.OPERATIONS,
-    *secrets.OPERATIONS,
-    *registries.OPERATIONS,
-    *vault.OPERATIONS,
-    *provider_tasks.OPERATIONS,
-    *buckets.OPERATIONS,
-    *audit.OPERATIONS,
-    *remotes.OPERATIONS,
-    *backup_schedule.OPERATIONS,
-    *versions.OPERATIONS,
-    *renames.OPERATIONS,
-    *uploads.OPERATIONS,
-    *groups.OPERATIONS,
-    *shares.OPERATIONS,
-    *cdn.OPERATIONS,
-    *s3_keys.OPERATIONS,
-    *database.OPERATIONS,
-    *logins.OPERATIONS,
-    *csv_import.OPERATIONS,
-    *db_instances.OPERATIONS,
-    *database_moves.OPERATIONS,
-    *postgres.OPERATIONS,
-    *postgres_databases.OPERATIONS,
-    *postgres_dumps.OPERATIONS,
-    *postgres_restore.OPERATIONS,
-    *shards.OPERATIONS,
-    *certificate.OPERATIONS,
-    *tokens.OPERATIONS,
-    *sign_in_api.OPERATIONS,
-    *events.OPERATIONS,
-    *metrics.OPERATIONS,
-    *alerts.OPERATIONS,
-    *telemetry.OPERATIONS,
-    *system.OPERATIONS,
-    *recovery.OPERATIONS,
-    *backup.OPERATIONS,
-)
 
 AGE_HEADER = "Freecloud-No-Quorum-For"
 STARTING_S = 1.0
@@ -163,11 +72,11 @@ async def _nothing(request: Request) -> Response:
 class Api:
     """The ASGI application of one node."""
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: Services, operations: tuple[Operation[Any], ...]) -> None:
         keep_names_out_of_the_log()
-        self._services = services
+        self._services, self._operations = services, operations
         self._routes: defaultdict[tuple[str, str], list[tuple[Route, Operation[Any]]]] = defaultdict(list)
-        for operation in OPERATIONS:  # by the noun, which all their paths begin with, and by method
+        for operation in operations:  # by the noun, which all their paths begin with, and by method
             route = Route(operation.path, _nothing, methods=[operation.method])
             for method in ("", *(route.methods or ())):
                 self._routes[_noun_of(operation.path), method].append((route, operation))
@@ -247,7 +156,7 @@ class Api:
             principal = BEARER if is_link else await self._principal(request)
         if scope["path"] == OPENAPI_PATH and scope["method"] in ("GET", "HEAD"):
             principal.require("read")
-            return document(openapi(OPERATIONS, VERSION))
+            return document(openapi(self._operations, VERSION))
         operation, scope["path_params"] = self._find(scope)
         if principal is not VISITOR and not is_link:
             scope[OPERATION] = operation

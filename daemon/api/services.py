@@ -1,11 +1,14 @@
-"""The components of a running node that API handlers can use. Only the API and the dashboard take them all."""
+"""The components of a running node that API handlers can use. Only the API, the dashboard and hooks take them all."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING
 
 from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
+from daemon.api.feature import Feature
+from daemon.apps.autoscaling.service import AutoscalingService
 from daemon.backup.schedule.service import BackupScheduler
 from daemon.cluster.discovery.address_book import AddressBook
 from daemon.cluster.handover import VoterHandover
@@ -17,6 +20,7 @@ from daemon.files.remotes.service import RemoteService
 from daemon.monitoring.alerts.service import AlertService
 from daemon.monitoring.export.service import Exports
 from daemon.monitoring.metrics.families import ReadSample
+from daemon.monitoring.metrics.recorder import Recorder
 from daemon.providers.keeper.service import Keeper
 from daemon.sql.database import Database
 from daemon.sql.shards.service import Shards
@@ -35,11 +39,16 @@ from storage.maintenance.rekey import Rekey
 from storage.maintenance.untrusted_copies import UntrustedCopies
 from storage.objects.versions import Versions
 
+if TYPE_CHECKING:
+    from daemon.api.app import Api
+
 
 @dataclass(frozen=True, slots=True)
 class Services(AppComponents):
     """All components of a running node that API handlers can use, such as gossip, the scheduler, files and SQL."""
 
+    features: tuple[Feature, ...]
+    api: Callable[[], Api]  # the API is created after these, and from them
     gossip: Gossip
     address_book: AddressBook
     own_record: OwnRecord
@@ -49,6 +58,8 @@ class Services(AppComponents):
     keeper: Keeper
     bundle_exchange: BundleExchange
     exec: AppExec
+    autoscaling: AutoscalingService
+    mirror_files: Callable[[Callable[[], Awaitable[int]]], Awaitable[None]]
     versions: Versions
     database: Database
     shards: Shards
@@ -62,6 +73,7 @@ class Services(AppComponents):
     guest_copies: UntrustedCopies
     remotes: RemoteService
     jobs: Jobs
+    metrics: Recorder
     read_sample: ReadSample
     alerts: AlertService
     exports: Exports

@@ -1,7 +1,11 @@
-"""Groups the node components into which a backup is restored, such as the cluster state, files and app sources."""
+"""Groups the node components from which a backup is made and into which it is restored, and the features' rules."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
+from daemon.backup.records import BackupRules
+from daemon.backup.secret_kinds import Treatment
 from daemon.cluster.core import NodeCore
 from daemon.files.cdn.service import Cdn
 from daemon.postgres.service import PostgresService
@@ -14,7 +18,7 @@ from storage.objects.service import Files
 
 
 @dataclass(frozen=True, slots=True)
-class RestoreContext:
+class BackupContext:
     core: NodeCore
     app_databases: AppDatabases
     bundle_exchange: BundleExchange
@@ -23,3 +27,6 @@ class RestoreContext:
     files: Files
     instances: Instances
     postgres: PostgresService
+    rules: tuple[BackupRules, ...]
+    secret_kinds: Mapping[str, Treatment]
+    command_level: int  # the feature level of the command that makes a backup; 0 if it is too old to say, or restores

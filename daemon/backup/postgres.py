@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import trio
 
 from consensus.ledger.postgres_records import ChangeDatabase, Configure
-from daemon.backup.context import RestoreContext
+from daemon.backup.context import BackupContext
+from daemon.backup.records import Fields, Record
 from daemon.postgres.context import STATUS_HINT
 from daemon.postgres.databases import create_database
 from daemon.postgres.dump_settings import read_settings, setting_change
@@ -17,19 +16,17 @@ from mesh.errors import ConflictError, DeadlineError, UsageError
 from query.errors import SqlError, SqlUnavailable
 from scheduler.postgres.settings import format_setting, parse_setting
 
-Fields = dict[str, Any]
-
 READ_S, RESTART_S = 60.0, 120.0
 POLL_S = 0.1
 
 
-async def read_server(node: PostgresNode) -> list[tuple[str, Fields]]:
+async def read_server(node: PostgresNode) -> list[Record]:
     """Return the records of the server and its databases. Raise if the server does not answer."""
     state = node.context.core.ledger.state.postgres
     if (server := state.server) is None:
         return []
     settings = {name: format_setting(name, value) for name, value in server.settings}
-    records: list[tuple[str, Fields]] = [("postgres_server", {"version": server.version, "settings": settings})]
+    records: list[Record] = [("postgres_server", {"version": server.version, "settings": settings})]
     if not (databases := sorted(state.databases.items())):
         return records
     with trio.move_on_after(READ_S):
@@ -41,7 +38,7 @@ async def read_server(node: PostgresNode) -> list[tuple[str, Fields]]:
     raise DeadlineError("the PostgreSQL server does not answer", hint=STATUS_HINT)
 
 
-async def restore_server(context: RestoreContext, fields: Fields) -> list[str]:
+async def restore_server(context: BackupContext, fields: Fields) -> list[str]:
     """Create the server with the saved major version and settings, and wait until its primary runs with them."""
     node, major = context.postgres.node, fields["version"].partition(".")[0]
     wanted = tuple((name, parse_setting(name, str(text))) for name, text in fields["settings"].items())
@@ -63,7 +60,7 @@ async def _is_current(node: PostgresNode) -> bool:
     return report is not None and report.is_current
 
 
-async def restore_database(context: RestoreContext, fields: Fields) -> list[str]:
+async def restore_database(context: BackupContext, fields: Fields) -> list[str]:
     """Create an empty database. Its dump creates the extensions, each in its own schema."""
     node, name = context.postgres.node, fields["name"]
     await create_database(node, context.instances, name, fields["app"])
@@ -74,7 +71,7 @@ async def restore_database(context: RestoreContext, fields: Fields) -> list[str]
     raise DeadlineError(f"cannot restore the database {name}", why="the server does not commit", hint=STATUS_HINT)
 
 
-async def finish_database(context: RestoreContext, fields: Fields) -> list[str]:
+async def finish_database(context: BackupContext, fields: Fields) -> list[str]:
     """Restore the settings and the list of extensions of a database whose dump was loaded."""
     node, name, warnings = context.postgres.node, fields["name"], []
     if name not in context.core.ledger.state.postgres.databases:

@@ -10,7 +10,7 @@ from consensus.ledger.ledger_ports import with_ports
 from consensus.ledger.ledger_runs import RestoreRelease, for_runs
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Release, ReleaseState
-from daemon.backup.context import RestoreContext
+from daemon.backup.context import BackupContext
 from daemon.backup.target import commit
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
@@ -42,7 +42,7 @@ _RELEASE = {
 }
 
 
-async def restore_release(context: RestoreContext, fields: dict[str, Any]) -> list[str]:
+async def restore_release(context: BackupContext, fields: dict[str, Any]) -> list[str]:
     saved, kept = fields["app"], fields["release"]
     check(saved, schema(tuple(_APP), **_APP, is_stopped="boolean"))
     check(kept, schema(tuple(_RELEASE), **_RELEASE))
@@ -91,7 +91,7 @@ def check_secret_level(state: LedgerState, name: str) -> None:
         raise UpgradeNeeded("cannot restore the secrets of an app", why=why, hint=hint)
 
 
-async def _open_resources(context: RestoreContext, manifest: Manifest) -> list[str]:
+async def _open_resources(context: BackupContext, manifest: Manifest) -> list[str]:
     """Give the app's role its password, as a deploy does. An app newer than the saved data also gets its bucket."""
     name, deadline = manifest.name, change_deadline(context.core, DATABASE_S)
     if manifest.bucket:
@@ -106,7 +106,7 @@ async def _open_resources(context: RestoreContext, manifest: Manifest) -> list[s
     return []
 
 
-async def _copy_source(context: RestoreContext, bundle: str) -> tuple[NodeId, ...]:
+async def _copy_source(context: BackupContext, bundle: str) -> tuple[NodeId, ...]:
     """Store the source on another always-on node if there is one, and return the nodes that have it."""
     if not context.bundles.has(bundle):
         return ()

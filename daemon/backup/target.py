@@ -10,28 +10,24 @@ from contextlib import suppress
 from consensus.ledger.ledger_entries import NO_SECRET, Entry, PutSecret, RemoveSecret
 from consensus.ledger.ledger_facts import RESTORE_LEVEL
 from daemon.backup import MARKER
+from daemon.backup.context import BackupContext
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.backup import RestoreTarget
-from daemon.files.remotes.records import read_records
-from daemon.files.s3.keys import USER_KEY
-from daemon.monitoring.export.store import DestinationStore
-from daemon.secrets.app_secrets import AppSecrets
 from daemon.secrets.sealed_secrets import SealedSecrets
-from daemon.sql.instances import Instances
 from mesh.errors import ConflictError, MissingError, UpgradeNeeded, UsageError
-from query.attached.instances import MANAGED
 
 NAMES_SHOWN = 5
 
 
-async def describe(core: NodeCore, instances: Instances) -> RestoreTarget:
+async def describe(context: BackupContext) -> RestoreTarget:
     """Return the unfinished restore and the mesh's contents.
 
     Raises:
         NoQuorumError: The mesh has no leader.
         UpgradeNeeded: Some trusted nodes are too old.
     """
+    core = context.core
     await core.ledger.read_barrier(deadline=change_deadline(core))
     state = core.ledger.state
     if state.mesh is None or state.mesh.feature_level < RESTORE_LEVEL:
@@ -39,34 +35,24 @@ async def describe(core: NodeCore, instances: Instances) -> RestoreTarget:
         old = listed(one.name for one in members if one.trusted and one.feature_level < RESTORE_LEVEL)
         why = f"an older version runs on {old}" if old else "the mesh is still finishing an upgrade"
         raise UpgradeNeeded("cannot restore a backup", why=why, hint="upgrade these nodes" if old else "try again")
-    holds = await _holds(core, instances)
+    holds = await _holds(context)
     if MARKER not in core.ledger.state.secrets:
         return {"archive_id": None, "finished": [], "holds": holds}
     marker = json.loads(SealedSecrets(core.ledger, core.keys).plain(MARKER))
     return {"archive_id": marker["archive_id"], "finished": marker["finished"], "holds": holds}
 
 
-async def _holds(core: NodeCore, instances: Instances) -> list[str]:
+async def _holds(context: BackupContext) -> list[str]:
     """List what a restore could overwrite. API tokens, and a gateway's own certificate, stay beside restored ones."""
-    servers = [name for name, (_, instance) in (await instances.read()).items() if instance.role != MANAGED]
-    state, sealed = core.ledger.state, SealedSecrets(core.ledger, core.keys)
-    kinds: dict[str, Iterable[str]] = {
-        "apps": state.apps,
-        "volumes of apps": state.volumes.apps,
-        "secrets": (name for name in state.secrets if ":" not in name),
-        "secrets of apps": AppSecrets(core.ledger, sealed).apps(),
-        "S3 access keys": (name.removeprefix(USER_KEY) for name in state.secrets if name.startswith(USER_KEY)),
-        "attached servers": servers,
-        "PostgreSQL databases": state.postgres.databases,
-        "remotes": read_records(core),
-        "telemetry destinations": DestinationStore(core.ledger, core.keys).read(),
-        "published sites": {app for app, _ in state.sites.records},
-    }
+    kinds: dict[str, Iterable[str]] = {}
+    for rules in context.rules:
+        if rules.contents is not None:
+            kinds |= await rules.contents(context)
     holds = [f"{kind} ({shown})" for kind, names in kinds.items() if (shown := listed(names))]
-    return [*holds, "a vault"] if state.vault.header else holds
+    return [*holds, "a vault"] if context.core.ledger.state.vault.header else holds
 
 
-async def begin(core: NodeCore, instances: Instances, archive_id: str, finished: str = "") -> RestoreTarget:
+async def begin(context: BackupContext, archive_id: str, finished: str = "") -> RestoreTarget:
     """Mark the mesh, unless it has data or another restore has begun. The same archive may begin again.
 
     Args:
@@ -74,17 +60,17 @@ async def begin(core: NodeCore, instances: Instances, archive_id: str, finished:
     """
     if not re.fullmatch(r"[0-9A-Za-z-]{1,64}", archive_id):
         raise UsageError("invalid archive id")
-    target = await describe(core, instances)
+    target = await describe(context)
     if target["archive_id"] is None and not target["holds"]:
         with suppress(ConflictError):  # another restore came first
-            await _mark(core, archive_id, [], instead_of=NO_SECRET)
-        target = await describe(core, instances)
+            await _mark(context.core, archive_id, [], instead_of=NO_SECRET)
+        target = await describe(context)
     if target["archive_id"] != archive_id:
         why = "another restore has begun" if target["archive_id"] else f"it has {', '.join(target['holds'])}"
         raise ConflictError("cannot restore into this mesh", why=why, code="backup.not-fresh")
     if finished and finished not in target["finished"]:
         target["finished"].append(finished)
-        await _mark(core, archive_id, target["finished"])
+        await _mark(context.core, archive_id, target["finished"])
     return target
 
 
@@ -93,10 +79,10 @@ async def _mark(core: NodeCore, archive_id: str, finished: list[str], instead_of
     await commit(core, PutSecret(SealedSecrets(core.ledger, core.keys).seal(MARKER, value), instead_of))
 
 
-async def finish(core: NodeCore, instances: Instances) -> RestoreTarget:
+async def finish(context: BackupContext) -> RestoreTarget:
     with suppress(MissingError):  # a repeated request
-        await commit(core, RemoveSecret(MARKER))
-    return await describe(core, instances)
+        await commit(context.core, RemoveSecret(MARKER))
+    return await describe(context)
 
 
 async def commit(core: NodeCore, entry: Entry) -> None:

@@ -107,7 +107,11 @@ def warnings_of(feature: str, read: Callable[[], Iterable[str]]) -> list[str]:
     try:
         return list(read())
     except Exception as error:
-        return [f"cannot check the state of {feature}: {describe(error)}"]
+        return [failed_check(feature, error)]
+
+
+def failed_check(feature: str, error: Exception) -> str:
+    return f"cannot check the state of {feature}: {describe(error)}"
 
 
 def _format(error: BaseException, causes: int = 3) -> str:

@@ -12,7 +12,6 @@ from functools import partial
 import trio
 
 from daemon.api.app import Api
-from daemon.api.git.routes import make_deployer
 from daemon.api.services import Services
 from daemon.apps.autoscaling.service import AutoscalingService
 from daemon.apps.domains.service import Domains
@@ -39,7 +38,6 @@ from daemon.config.tls import ApiTls
 from daemon.edge.gateway.exposure import unchosen_exposure
 from daemon.edge.gateway.settings import gateway_notices
 from daemon.edge.gateway.trusted import make_ingress
-from daemon.edge.quota.counter import TrafficCounter
 from daemon.edge.sleep.service import SleepService
 from daemon.edge.untrusted.order_contents import permitted_replicas
 from daemon.edge.untrusted.peers import UntrustedPeers
@@ -51,7 +49,6 @@ from daemon.local.confinement import Confinement
 from daemon.local.headroom import Headroom, disk_in_use
 from daemon.monitoring.alerts.service import AlertService
 from daemon.monitoring.alerts.sources import AlertSources
-from daemon.monitoring.events.replica_events import watch_replicas
 from daemon.monitoring.export.service import Exports
 from daemon.monitoring.metrics.collector import Collector
 from daemon.monitoring.metrics.families import read_sample
@@ -68,9 +65,9 @@ from daemon.sql.shards.service import Shards
 from daemon.sql.sql_access import SQL_TLS, here, owners_password
 from daemon.sql.sql_salt import SqlSalt
 from daemon.sql.tunnel_server import TunnelServer
+from daemon.startup.features import FEATURES, OPERATIONS
 from daemon.startup.mesh_components import MeshComponents
 from daemon.startup.storage_wiring import StorageServices
-from daemon.startup.tracing import follow_destinations
 from mesh.http.asgi import serve_asgi
 from mesh.http.messages import HttpRefused
 from mesh.job import Jobs
@@ -152,7 +149,7 @@ class AppServices:
         self.api_tls = ApiTls(mesh.config, mesh.identity, mesh.listeners.addresses)
         self._core = self._make_core()
         self._make_features()
-        self._api = Api(self._make_services(mesh))
+        self._api = Api(self._make_services(mesh), OPERATIONS)
         self.shutdown = Shutdown(
             ledger=mesh.ledger,
             gossip=mesh.gossip,
@@ -178,14 +175,11 @@ class AppServices:
         tasks.start("gossip record", self._own.run)
         nursery.start_soon(self._remote_apps.run)
         tasks.start("scheduler", self._leader.run)
-        tasks.start("published ports", self._ports.run)
-        tasks.start("autoscaling", self._autoscaling.run)
-        views, wait, note = self._mesh.views.view, self._mesh.pulse.reader(), self._mesh.events.add
         if isinstance(runtime := self._runner.context.runtime, ProcessRuntime):
             tasks.start("memory guard", partial(guard_memory, runtime))
-        tasks.start("replica events", partial(watch_replicas, views, wait, note))
-        tasks.start("source copies", partial(self._scheduler.settle_debts, self._mesh.pulse.reader()))
-        tasks.start("source mirror", partial(self._scheduler.mirror_sources, self._mesh.pulse.reader()))
+        for feature in FEATURES:
+            for name, work in feature.app_tasks.items():
+                tasks.start(name, work(self._api.services))
 
     async def _start_ingress(self, nursery: trio.Nursery) -> None:
         if self._ingress_runs:
@@ -222,8 +216,9 @@ class AppServices:
         elif not self._ingress_runs:
             nursery.start_soon(self._start_ingress_late, nursery)
         await nursery.start(self._storage.run)
-        self._start_features()
-        self._mesh.tasks.start("untrusted nodes", self._untrusted_peers.run)
+        for feature in FEATURES:
+            for name, work in feature.tasks.items():
+                self._mesh.tasks.start(name, work(self._api.services))
         nursery.start_soon(self._api.watch_members)
         nursery.start_soon(self._core.vault_key.run)
         listeners = self._mesh.listeners
@@ -518,29 +513,11 @@ class AppServices:
         )
         self._alerts = AlertService(core, self._exports, sources)
 
-    def _start_features(self) -> None:
-        tasks = self._mesh.tasks
-        tasks.start("volumes", self._volumes.run)
-        tasks.start("image cleanup", self._images.run)
-        tasks.start("PostgreSQL", self._postgres.run)
-        tasks.start("postgres-repair", partial(self._postgres.repair, self._instances))
-        tasks.start("sleep", self._sleep.run)
-        tasks.start("traffic counts", TrafficCounter(self._mesh.ledger, self._mesh.peers, self._mesh.pulse).run)
-        tasks.start("keeper", self._keeper.run)
-        tasks.start("export", self._exports.run)
-        tasks.start("tracing", partial(follow_destinations, self._api))
-        tasks.start("CDN", self._cdn.run)
-        tasks.start("remotes", self._remotes.run)
-        tasks.start("extra copies of files", partial(self._storage.mirror, self._core.leaders_clock.now_ms))
-        tasks.start("shards", self._shards.run)
-        tasks.start("metrics", self._metrics.run)
-        tasks.start("alerts", self._alerts.run)
-        tasks.start("backups", self._backups.run)
-        tasks.start("Git", partial(self._git.run, partial(make_deployer, self._api.internal_call)))
-
     def _make_services(self, mesh: MeshComponents) -> Services:
         return Services(
             **{each.name: getattr(self._core, each.name) for each in fields(NodeCore)},
+            features=FEATURES,
+            api=lambda: self._api,
             package_locks=self._locks,
             gossip=mesh.gossip,
             address_book=mesh.address_book,
@@ -558,6 +535,7 @@ class AppServices:
             exec=self._exec,
             ingress=self._ingress,
             connector=self._connector,
+            autoscaling=self._autoscaling,
             ports=self._ports,
             volumes=self._volumes,
             images=self._images,
@@ -565,6 +543,7 @@ class AppServices:
             postgres=self._postgres,
             domains=self._domains,
             files=self._storage.files,
+            mirror_files=self._storage.mirror,
             chunks=self._storage.chunks,
             debts=self._storage.debts,
             census=self._storage.census,
@@ -579,6 +558,7 @@ class AppServices:
             sleep=self._sleep,
             guest_copies=self._storage.guest_copies,
             jobs=self._jobs,
+            metrics=self._metrics,
             read_sample=self._read_sample,
             alerts=self._alerts,
             remotes=self._remotes,

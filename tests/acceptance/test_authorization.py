@@ -24,11 +24,11 @@ from typing import Any
 
 import pytest
 
-from daemon.api.app import OPERATIONS
 from daemon.api.git.routes import HOOKS
 from daemon.api.operations import Operation
 from daemon.config.home import Home
 from daemon.config.limits import NodeLimits
+from daemon.startup.features import OPERATIONS
 from daemon.web.auth import ANONYMOUS, LINK
 from mesh.link.close_reason import Reason, last_word_frame, read_last_word
 from mesh.link.framing import FrameDecoder

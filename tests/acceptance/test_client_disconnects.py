@@ -17,9 +17,9 @@ from urllib.parse import urlsplit
 import pytest
 
 from bench.meshes import scratch
-from daemon.api.app import OPERATIONS
 from daemon.apps.source.pack import pack
 from daemon.config.home import Home
+from daemon.startup.features import OPERATIONS
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.leftovers import processes_of
 from tests.e2e.managed_postgres import connect, postgres_cluster, wait_for_copies

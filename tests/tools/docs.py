@@ -26,7 +26,7 @@ def commands() -> str:
 
 def operations() -> str:
     """List every API operation and the scope it requires."""
-    from daemon.api.app import OPERATIONS
+    from daemon.startup.features import OPERATIONS
     from daemon.web.answers import LINES
 
     rows = ["| Method | Path | Scope | Description | Response |", "|---|---|---|---|---|"]

@@ -10,7 +10,6 @@ from collections.abc import Iterator, Mapping
 from typing import Any, is_typeddict
 
 import cli.documents
-from daemon.api.app import OPERATIONS
 from daemon.api.schemas import components
 from daemon.documents import (
     alerts,
@@ -55,6 +54,7 @@ from daemon.documents import (
     vault,
     volumes,
 )
+from daemon.startup.features import OPERATIONS
 from daemon.web.answers import LINES
 
 SUBJECTS = (

@@ -2,8 +2,8 @@
 
 import json
 
-from daemon.api.app import OPERATIONS
 from daemon.api.operations import openapi
+from daemon.startup.features import OPERATIONS
 from daemon.version import VERSION
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
 """Every route, command and stored format is listed in the slower tests that must cover it. No daemon is started.
 
-Similar checks: cli/test_command.py for `--json` output, and daemon/test_backup_contents.py for secrets and records.
+Similar checks: cli/test_command.py for `--json` output, daemon/test_backup_contents.py for secrets and records, and
+daemon/test_features.py for the list of features.
 """
 
 from __future__ import annotations
@@ -9,13 +10,13 @@ import ast
 import inspect
 import re
 from collections.abc import Iterable, Iterator
+from importlib import import_module
 from itertools import pairwise
 from types import ModuleType
 
 from cli.documents import PRINTED
 from daemon.api.access.app_tokens import CHECKED_BY_HANDLER
-from daemon.api.app import OPERATIONS
-from daemon.backup.restoring import STEPS
+from daemon.startup.features import FEATURES, OPERATIONS
 from daemon.web.answers import LINES
 from tests.acceptance import test_authorization as authorization
 from tests.acceptance import test_client_disconnects as disconnects
@@ -30,6 +31,7 @@ REQUESTED_BY_CLIENTS = {"PUT /v1/vault/entries/{name}"}
 """The test of the responses sends these through the product's own client code, so its source does not name them."""
 
 SQL_KINDS = {"roles", "database", "statements", "grant", "rows", "refresh", "check", "foreign_key", "end", "pins"}
+STEPS = [kind for each in FEATURES if each.backup for kind in import_module(each.backup).RULES.steps]
 KINDS = {*STEPS, *SQL_KINDS, "bucket", "object", "delete-marker", "bundle", "volume", "postgres_dump"}
 KINDS |= {"image", "image-blob"}
 

@@ -6,6 +6,8 @@ from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import when
 from daemon.documents.ingress import FailedRequest, Ingress
+from daemon.documents.status import Status
+from daemon.edge.gateway.exposure import unchosen_exposure
 from scheduler.ingress.request_log import End, RequestRecord
 
 
@@ -55,6 +57,12 @@ def _record_document(services: Services, record: RequestRecord) -> FailedRequest
         "duration_ms": round(record.duration_s * 1000, 3),
         "detail": record.detail,
     }
+
+
+def add_exposure(services: Services, status: Status) -> None:
+    if (exposure := unchosen_exposure(services)) and exposure["apps"]:
+        status["exposure"] = exposure
+        status["warnings"].append(exposure["warning"])
 
 
 OPERATIONS = (Operation("GET", "/v1/ingress", "read", "Show ingress statistics and failures", get_ingress, Ingress),)

@@ -6,7 +6,9 @@ from collections.abc import Awaitable, Callable
 from importlib import import_module
 from typing import Any
 
+from daemon.api.feature import NodeHooks
 from daemon.api.operations import ARCHIVE, Call, Operation
+from daemon.api.services import Services
 from daemon.documents.volumes import (
     SnapshotVolume,
     VolumeOperation,
@@ -35,6 +37,27 @@ def _streamed(
 ) -> Operation[VolumeProgress]:
     summary += ", and stream the progress"
     return Operation("POST", f"{PATH}/{verb}", scope, summary, _handler(handler), VolumeProgress, body, LINES, **more)
+
+
+def _is_used(services: Services) -> bool:
+    volumes = services.ledger.state.volumes
+    return bool(volumes.apps or volumes.leftovers)
+
+
+def status_warnings(services: Services) -> list[str]:
+    if not _is_used(services):
+        return []
+    from daemon.apps.volumes import warnings
+
+    return list(warnings.status_warnings(services))
+
+
+def node_hooks(services: Services) -> NodeHooks | None:
+    if not _is_used(services):
+        return None
+    from daemon.api.apps.volumes_hooks import NODE_HOOKS
+
+    return NODE_HOOKS
 
 
 OPERATIONS: tuple[Operation[Any], ...] = (

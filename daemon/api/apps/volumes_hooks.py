@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection
-
 import trio
 
 from consensus.ledger.records import Member
 from consensus.ledger.volume_records import AppVolumes, Reason
+from daemon.api.feature import NodeHooks, Progress, Recovery
 from daemon.api.services import Services
 from daemon.apps.volumes.mounts import borrowers_in, borrowers_of, running_users
 from daemon.apps.volumes.warnings import (
@@ -18,11 +17,9 @@ from daemon.apps.volumes.warnings import (
     specs_of,
     worst_loss,
 )
-from daemon.deploys.steps.snapshots import (
-    take_snapshot,
-)
+from daemon.deploys.steps.snapshots import take_snapshot
+from daemon.documents.nodes import NodeLeaving
 from mesh.errors import FreecloudError, RefusedError
-from mesh.names import NodeId
 from scheduler.planning import part_time
 
 EXIT_S, STOP_SNAPSHOT_S = 60.0, 90.0
@@ -43,8 +40,10 @@ def apps_with_volumes(services: Services) -> set[str]:
     return {name for owner in view.volumes for name in (owner, *borrowers.get(owner, ()))}
 
 
-def drain_progress(services: Services, member: Member) -> tuple[int, list[str]]:
+async def drain_progress(services: Services, member: Member, left: NodeLeaving) -> bool:
     """Count the volumes that are on a member or arriving there, and say why some cannot leave."""
+    if not services.ledger.state.volumes.folders_on(member.node_id):
+        return False
     view = current_view(services)
     records = [record for _, record in sorted(view.volumes.items()) if record.node == member.node_id]
     arriving = [each for each in view.volumes.values() if each.operation and each.operation.target == member.node_id]
@@ -58,31 +57,25 @@ def drain_progress(services: Services, member: Member) -> tuple[int, list[str]]:
         warnings.append(
             f"{member.name} cannot be removed while it has set-aside folders of {kept}; see `freecloud volumes list`"
         )
-    return count, warnings
+    left["volumes"] = count
+    left["warnings"] += warnings
+    return count > 0
 
 
-def part_time_warnings(services: Services, member: Member) -> list[str]:
-    """Name the volumes and replicas that stay on a part-time member, and the commands that move them."""
+async def part_time_progress(services: Services, member: Member) -> tuple[list[str], list[str]]:
+    """Warn of the volumes on a part-time member. Nothing is pending, because only the user moves them."""
     view = current_view(services)
     apps = [app for app, record in sorted(view.volumes.items()) if record.node == member.node_id]
-    volumes = (part_time.volume_advice(view, app) for app in apps)
-    replicas = (each for _, app in sorted(view.apps.items()) for each in part_time.explain(view, app, member.node_id))
-    return [*filter(None, volumes), *(text for is_moving, text in replicas if not is_moving)]
+    return [], [advice for app in apps if (advice := part_time.volume_advice(view, app))]
 
 
-def departing_replicas(services: Services, member: Member) -> int:
-    """Count the replicas that the leader will move off a part-time member without downtime."""
-    view = current_view(services)
-    return sum(is_moving for app in view.apps.values() for is_moving, _ in part_time.explain(view, app, member.node_id))
-
-
-def recovery_advice(services: Services, survivors: Collection[NodeId]) -> str:
+async def recovery_advice(services: Services, recovery: Recovery) -> str:
     """Return the sentence that follows a recovery of the mesh if volumes were on the missing nodes, or ""."""
     records = sorted(services.ledger.state.volumes.apps.items())
-    if not (apps := [app for app, record in records if record.volumes and record.node not in survivors]):
+    if not (apps := [app for app, record in records if record.volumes and record.node not in recovery.survivors]):
         return ""
     return (
-        f". The volumes of {', '.join(apps)} were on a missing node; continue from the last snapshot with "
+        f"The volumes of {', '.join(apps)} were on a missing node; continue from the last snapshot with "
         f"`freecloud volumes recover {apps[0] if len(apps) == 1 else 'APP'}`"
     )
 
@@ -92,8 +85,10 @@ def _set_aside_on(services: Services, member: Member) -> str:
     return ", ".join(sorted({f"{e.app}/{e.name}" for e in leftovers if e.is_kept and e.node == member.node_id}))
 
 
-def check_node_removal(services: Services, member: Member) -> None:
+async def check_removal(services: Services, member: Member) -> None:
     """Raise RefusedError if a member has volumes or set-aside folders."""
+    if not services.ledger.state.volumes.folders_on(member.node_id):
+        return
     view, anyway = current_view(services), f"to remove it anyway, add --force {member.node_id}"
     records = sorted(view.volumes.items())
     homes = {app: (each.node, each.operation and each.operation.target) for app, each in records}
@@ -117,7 +112,7 @@ def _own_records(services: Services) -> list[AppVolumes]:
     return [record for _, record in records if record.node == services.identity.node_id and record.volumes]
 
 
-async def snapshot_before_stop(services: Services, show: Callable[[str], Awaitable[None]]) -> list[str]:
+async def snapshot_before_stop(services: Services, show: Progress) -> list[str]:
     """Save this node's volumes once their apps have exited, so that a recovery loses nothing. Return warnings."""
     records, warnings = [each for each in _own_records(services) if _is_scheduled(services, each)], []
     if not records:
@@ -154,3 +149,14 @@ def stop_warnings(services: Services) -> list[str]:
         for each in _own_records(services)
         for user in running_users(view, each.app)
     ]
+
+
+NODE_HOOKS = NodeHooks(
+    stop_warnings=stop_warnings,
+    pinned_apps=apps_with_volumes,
+    before_stop=snapshot_before_stop,
+    drain_progress=drain_progress,
+    part_time_progress=part_time_progress,
+    check_removal=check_removal,
+    after_recovery=recovery_advice,
+)

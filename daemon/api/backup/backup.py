@@ -7,10 +7,13 @@ from __future__ import annotations
 
 import json
 from contextlib import aclosing
+from importlib import import_module
+from typing import TYPE_CHECKING
 
 from consensus.ledger.ledger_state import LedgerState
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
+from daemon.api.services import Services
 from daemon.backup import MARKER
 from daemon.base.clock import deadline_in
 from daemon.documents.apps import Bundle
@@ -19,6 +22,9 @@ from daemon.web.answers import CONTENT, LINES, Content, Emit, Give, Lines
 from daemon.web.auth import OWNER
 from daemon.web.validation import schema
 from mesh.errors import RefusedError
+
+if TYPE_CHECKING:
+    from daemon.backup.context import BackupContext
 
 FETCH_S = 600.0
 
@@ -32,12 +38,31 @@ def restore_warnings(state: LedgerState) -> list[str]:
     return ["a restore has not finished; if it was interrupted, run `freecloud backup restore` with the same backup"]
 
 
+def backup_context(services: Services, command_level: int = 0) -> BackupContext:
+    """Import the backup rules of all features, and put them together with the components that they use."""
+    from daemon.backup.context import BackupContext
+
+    return BackupContext(
+        services,
+        services.app_databases,
+        services.bundle_exchange,
+        services.bundles,
+        services.cdn,
+        services.files,
+        services.instances,
+        services.postgres,
+        tuple(import_module(feature.backup).RULES for feature in services.features if feature.backup),
+        {prefix: treatment for feature in services.features for prefix, treatment in feature.secret_kinds.items()},
+        command_level,
+    )
+
+
 async def read_state(call: Call) -> Lines[BackupRecord]:
     require_local(call)
     from daemon.backup.saving import read_section
 
-    services, section, level = call.services, call.query("section"), int(call.query("level", "0"))
-    records = await read_section(services, services.files, services.instances, services.postgres, section, level)
+    context = backup_context(call.services, int(call.query("level", "0")))
+    records = await read_section(context, call.query("section"))
 
     async def produce(emit: Emit[BackupRecord]) -> None:
         for kind, fields in records:
@@ -60,29 +85,17 @@ async def read_bundle(call: Call) -> Content:
 
 async def restore_record(call: Call) -> RecordRestored:
     require_local(call)
-    from daemon.backup.context import RestoreContext
     from daemon.backup.restoring import restore
 
     record = await json_of(call, RECORD)
-    services = call.services
-    context = RestoreContext(
-        services,
-        services.app_databases,
-        services.bundle_exchange,
-        services.bundles,
-        services.cdn,
-        services.files,
-        services.instances,
-        services.postgres,
-    )
-    return {"warnings": await restore(context, record["kind"], record["fields"])}
+    return {"warnings": await restore(backup_context(call.services), record["kind"], record["fields"])}
 
 
 async def show_target(call: Call) -> RestoreTarget:
     require_local(call)
     from daemon.backup import target
 
-    return await target.describe(call.services, call.services.instances)
+    return await target.describe(backup_context(call.services))
 
 
 async def begin_restore(call: Call) -> RestoreTarget:
@@ -90,16 +103,14 @@ async def begin_restore(call: Call) -> RestoreTarget:
     from daemon.backup import target
 
     wanted = await json_of(call, BEGIN)
-    return await target.begin(
-        call.services, call.services.instances, wanted["archive_id"], wanted.get("finished") or ""
-    )
+    return await target.begin(backup_context(call.services), wanted["archive_id"], wanted.get("finished") or "")
 
 
 async def finish_restore(call: Call) -> RestoreTarget:
     require_local(call)
     from daemon.backup import target
 
-    return await target.finish(call.services, call.services.instances)
+    return await target.finish(backup_context(call.services))
 
 
 def require_local(call: Call) -> None:

@@ -5,9 +5,13 @@ It answers from memory, without waking an idle group or opening a file.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from consensus.groups.placement import wished_voters
+from consensus.raft.quorum import is_quorum
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
+from daemon.cluster.member_status import living_in
 from daemon.documents.files import Groups, GroupState
 
 
@@ -35,6 +39,22 @@ def group_states(services: Services) -> list[GroupState]:
             }
         )
     return found
+
+
+def status_warnings(services: Services) -> Iterator[str]:
+    """Warn of index groups that lack a quorum although the cluster state has one, or are still being fetched."""
+    hosted = sorted(services.groups.hosted.items())
+    living = list(living_in(services)) if hosted else []
+    lost = [str(slot) for slot, each in hosted if not is_quorum(each.group.configuration, living)]
+    if lost and services.ledger.leader is not None:
+        yield (
+            f"no quorum in index group {', '.join(lost)}: its buckets are read-only and may be out of date; see "
+            "`freecloud storage status` (if the missing nodes are permanently lost, run `freecloud recover`)"
+        )
+    for slot, each in hosted:
+        if not each.state.is_complete:
+            why = each.copies.why or "the transfer is in progress"
+            yield f"this node is fetching the object index of group {slot} from another node: {why}"
 
 
 OPERATIONS = (Operation("GET", "/v1/groups", "read", "List the object index's Raft groups", list_groups, Groups),)

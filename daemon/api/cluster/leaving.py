@@ -19,13 +19,13 @@ from daemon.api.cluster.link_views import keeps_quorum_without
 from daemon.api.cluster.links import collect_links
 from daemon.api.cluster.nodes import change_of
 from daemon.api.cluster.roles import check_not_last
+from daemon.api.feature import node_hooks
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import find_member, living_in, observed
 from daemon.documents.nodes import NodeDraining, NodeLeaving, NodeRemoved
-from daemon.edge.hosted.notices import removal_notices
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
 from mesh.errors import DeadlineError, RefusedError, UnavailableError
@@ -42,8 +42,8 @@ HERE = ("alive", "suspect")
 GROUPS_S = 3.0
 """For a group to answer, an election included; one that does not has no quorum to lose."""
 
-SHARDS_S = 0.5
-"""Between two counts of a draining node's shards, whose moves send no signal."""
+POLL_S = 0.5
+"""The interval between checks of what features have left on a draining node. Their moves may send no signal."""
 
 COUNT_S = 15.0
 """For the copies of all files to be counted while somebody waits for one answer."""
@@ -56,7 +56,10 @@ async def drain_node(call: Call) -> NodeDraining:
     member = find_member(call.services, call.path("name"))
     wanted = await json_of(call, DRAIN)
     entry = change_of(member.node_id, draining=wanted["on"])
-    _, warnings = await _postgres_on(call.services, member) if wanted["on"] else ("", [])
+    warnings = []
+    for hooks in node_hooks(call.services) if wanted["on"] else ():
+        if hooks.drain_warnings is not None:
+            warnings += await hooks.drain_warnings(call.services, member)
     await call.services.ledger.propose(entry, deadline=change_deadline(call.services))
     return {"name": member.name, "draining": wanted["on"], "warnings": warnings}
 
@@ -71,7 +74,7 @@ async def _follow(services: Services, member: Member, emit: Emit[NodeLeaving]) -
     told: NodeLeaving | None = None
     while told is None or not told["empty"]:
         seen = services.pulse.count
-        left, began = await _left_on(services, member), trio.current_time()
+        (left, must_poll), began = await _left_on(services, member), trio.current_time()
         is_draining = services.ledger.state.members.get(member.node_id, member).status is MemberStatus.DRAINING
         if left["empty"] and member.trusted and is_draining:
             left["pieces"] = left["chunks"] = (await services.census.spare(member.node_id)).left
@@ -90,7 +93,7 @@ async def _follow(services: Services, member: Member, emit: Emit[NodeLeaving]) -
             with suppress(DeadlineError):
                 await services.groups.wait_news(deadline_in(ROUSE_EVERY_S))
         else:
-            with trio.move_on_after(SHARDS_S if left["shards"] or left["volumes"] or left["postgres"] else inf):
+            with trio.move_on_after(POLL_S if must_poll else inf):
                 await services.pulse.wait_after(seen)
 
 
@@ -112,19 +115,35 @@ def _replicas_on(services: Services, member: Member) -> int:
     )
 
 
-async def _postgres_on(services: Services, member: Member) -> tuple[str, list[str]]:
-    if services.ledger.state.postgres.server is None or not member.trusted:
-        return "", []
-    from daemon.api.cluster.postgres_hooks import drain_progress
+async def _left_on(services: Services, member: Member) -> tuple[NodeLeaving, bool]:
+    """Return what is left on a member, and whether a feature has any of it."""
+    left: NodeLeaving = {
+        "name": member.name,
+        "replicas": 0,
+        "partitions": 0,
+        "groups": 0,
+        "shards": 0,
+        "volumes": 0,
+        "postgres": None,
+        "warnings": [],
+        "pieces": 0,
+        "chunks": 0,
+        "empty": False,
+    }
+    of_features = False
+    for hooks in node_hooks(services):
+        if hooks.drain_progress is not None:
+            of_features |= await hooks.drain_progress(services, member, left)
+    left["replicas"] = _replicas_on(services, member)
+    left["partitions"] = _partitions_on(services, member)
+    left["groups"] = len(list(_moving_from(services, member)))
+    left["empty"] = not (left["replicas"] or left["partitions"] or left["groups"] or of_features)
+    return left, of_features
 
-    return await drain_progress(services, member)
 
-
-async def _left_on(services: Services, member: Member) -> NodeLeaving:
-    postgres, postgres_warnings = await _postgres_on(services, member)
-    shards = await services.shards.left_on(member)
+def _partitions_on(services: Services, member: Member) -> int:
+    """Count the member's partitions that have too few holders without it."""
     state = services.ledger.state
-    replicas = _replicas_on(services, member)
     table = state.layout.table
     others = {other.node_id for other in others_in(state)} - {member.node_id}
     held = [] if table is None else [table.holders(at) for at in range(len(table.places))]
@@ -132,26 +151,7 @@ async def _left_on(services: Services, member: Member) -> NodeLeaving:
     # A node that is full is not waited for, as long as a removal would do without it.
     takers = others - {node_id for node_id, offer in state.layout.offers.items() if not offer.takes}
     beside = [others.intersection(holders) for holders in held if member.node_id in holders]
-    partitions = sum(len(some) < max(min(ENOUGH, len(others)), min(COPIES, len(takers | some))) for some in beside)
-    groups = len(list(_moving_from(services, member)))
-    volumes, warnings = 0, list[str]()
-    if state.volumes.folders_on(member.node_id):
-        from daemon.api.apps.volumes_hooks import drain_progress
-
-        volumes, warnings = drain_progress(services, member)
-    return {
-        "name": member.name,
-        "replicas": replicas,
-        "partitions": partitions,
-        "groups": groups,
-        "shards": shards,
-        "volumes": volumes,
-        "postgres": postgres or None,
-        "warnings": warnings + postgres_warnings,
-        "pieces": 0,
-        "chunks": 0,
-        "empty": not (replicas or partitions or groups or shards or volumes or postgres),
-    }
+    return sum(len(some) < max(min(ENOUGH, len(others)), min(COPIES, len(takers | some))) for some in beside)
 
 
 async def remove_node(call: Call) -> NodeRemoved:
@@ -170,36 +170,31 @@ async def remove_node(call: Call) -> NodeRemoved:
     relies_on: frozenset[NodeId] = frozenset()
     if call.query("force") != member.node_id:
         await _leave_a_relay(services, member)
-        _leave_the_volumes(services, member)  # before the next step, which may take the member's vote
-        await _leave_postgres(services, member)
+        await _check_features(services, member)  # before the next step, which may take the member's vote
         relies_on = frozenset(await _leave_a_quorum(services, member))
         # A copy that sleeps may know the voters of before, and none of the files.
         unknown = await services.groups.read_barriers(deadline=deadline_in(GROUPS_S))
         relies_on |= _leave_the_files(services, member, knows_all=not unknown)
         relies_on |= await _leave_the_pieces(services, member)
-        relies_on |= await services.shards.check_removal(member)
+        for hooks in node_hooks(services):
+            if hooks.check_copies is not None:
+                relies_on |= await hooks.check_copies(services, member)
         relies_on |= await _leave_the_groups(services, member)
-        _leave_the_volumes(services, member)  # again, because the state is now known to be current
-        await _leave_postgres(services, member)
+        await _check_features(services, member)  # again, because the state is now known to be current
     entry = RemoveMember(member.node_id, f"by {call.principal.name}", tuple(sorted(relies_on)))
-    notices = removal_notices(services.ledger.state, member) + services.backups.removal_notices(member)
+    notices = []
+    for hooks in node_hooks(services):
+        if hooks.removal_notices is not None:
+            notices += hooks.removal_notices(services, member)
     await services.ledger.propose(entry, deadline=change_deadline(services))
     await services.groups.retire_keys_of_all(deadline=deadline_in(GROUPS_S))
     return {"name": member.name, "id": member.node_id, "notices": notices}
 
 
-def _leave_the_volumes(services: Services, member: Member) -> None:
-    if services.ledger.state.volumes.folders_on(member.node_id):
-        from daemon.api.apps.volumes_hooks import check_node_removal
-
-        check_node_removal(services, member)
-
-
-async def _leave_postgres(services: Services, member: Member) -> None:
-    if services.ledger.state.postgres.server is not None and member.trusted:
-        from daemon.api.cluster.postgres_hooks import check_node_removal
-
-        await check_node_removal(services, member)
+async def _check_features(services: Services, member: Member) -> None:
+    for hooks in node_hooks(services):
+        if hooks.check_removal is not None:
+            await hooks.check_removal(services, member)
 
 
 async def _leave_a_relay(services: Services, member: Member) -> None:

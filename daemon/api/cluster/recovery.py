@@ -16,6 +16,7 @@ from consensus.groups.recovery import Remains
 from consensus.ledger.recovery import Survivor
 from consensus.replica.epochs import epoch_number, term_in_epoch
 from daemon.api.body import json_of
+from daemon.api.feature import Recovery, node_hooks
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import deadline_in
@@ -54,11 +55,11 @@ async def look(call: Call) -> RecoveryPlan:
         )
     elif lost:
         plan["text"] += f". Index {_groups(lost)} would also be recovered, each from its best reachable copy"
-    if services.ledger.state.postgres.server is not None and all(each.leader is None for each in survivors):
-        from daemon.api.cluster.postgres_hooks import recovery_preview
-
-        if preview := recovery_preview(services, {each.node_id for each in survivors}):
-            plan["text"] += f". {preview}"
+    if all(each.leader is None for each in survivors):
+        nodes = {each.node_id for each in survivors}
+        for hooks in node_hooks(services):
+            if hooks.recovery_preview is not None and (preview := hooks.recovery_preview(services, nodes)):
+                plan["text"] += f". {preview}"
     lacking = _lacking(services, survivors, lost)
     if all(survivor.leader is None for survivor in survivors):
         lacking = _joined(lacking, await services.shards.preview_recovery([each.node_id for each in survivors]))
@@ -248,15 +249,10 @@ async def recover(call: Call) -> Recovered:
     epoch = epoch_number(opened.epoch) if opened is not None else wanted["epoch"]
     role = await _wait_for_promotion(services, best, deadline) if needs_promotion else ""
     text = f"recovered the mesh from the Raft log of {_name(services, best)}; it is now in epoch {epoch}{role}{loss}"
-    if services.ledger.state.postgres.server is not None:
-        from daemon.api.cluster.postgres_hooks import after_recovery
-
-        if outcome := await after_recovery(services, nodes, best, were_part_time=needs_promotion):
+    recovery = Recovery(nodes, best, were_part_time=needs_promotion)
+    for hooks in node_hooks(services):
+        if hooks.after_recovery is not None and (outcome := await hooks.after_recovery(services, recovery)):
             text += f". {outcome}"
-    if services.ledger.state.volumes.apps:
-        from daemon.api.apps.volumes_hooks import recovery_advice
-
-        text += recovery_advice(services, nodes)
     return {"epoch": epoch, "leader": _name(services, best), "text": text}
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 
 import trio
 
@@ -12,8 +13,10 @@ from consensus.ledger.ledger_entries import ChangeMember, Refused
 from consensus.ledger.records import PART_TIME_LEVEL, Member, MemberStatus
 from consensus.ledger.voters import is_eligible, voter_count
 from daemon.api.body import json_of
+from daemon.api.feature import node_hooks
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
+from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.level_check import require_level
 from daemon.cluster.member_status import find_member, living_in
@@ -21,6 +24,8 @@ from daemon.cluster.roles import size_warning
 from daemon.documents.nodes import NodeRole
 from daemon.web.validation import schema
 from mesh.errors import MissingError, RefusedError, UnavailableError
+from scheduler.planning.cluster_view import look
+from scheduler.planning.part_time import explain
 
 ROLE = schema(("part_time",), part_time="boolean")
 
@@ -38,7 +43,9 @@ async def set_role(call: Call) -> NodeRole:
             require_level(ledger.state, PART_TIME_LEVEL, f"cannot make {member.name} part-time")
             check_not_last(services, member)
             _check_successors(services, member)
-            await services.shards.check_part_time(member)
+            for hooks in node_hooks(services):
+                if hooks.check_part_time is not None:
+                    await hooks.check_part_time(services, member)
         else:
             _check_running(services, member)
         entry = ChangeMember(member.node_id, None, None, None, None, not part_time, None, None, None)
@@ -100,23 +107,24 @@ async def _role_document(services: Services, member: Member) -> NodeRole:
         places = range(len(table.places)) if table is not None and member.node_id in table.nodes else ()
         if table is not None and (held := sum(member.node_id in table.holders(at) for at in places)):
             pending.append(f"{held} file partitions")
-        if shards := await services.shards.left_on(member):
-            pending.append(f"{shards} SQL shards")
-        if state.apps or state.volumes.apps:
-            from daemon.api.apps.volumes_hooks import departing_replicas, part_time_warnings
-
-            if replicas := departing_replicas(services, member):
-                pending.append(f"{replicas} app replicas")
-            warnings += part_time_warnings(services, member)
-        if state.postgres.server is not None:
-            from daemon.api.cluster.postgres_hooks import drain_progress
-
-            step, postgres_warnings = await drain_progress(services, member)
-            pending += [f"PostgreSQL ({step})"] if step else []
-            warnings += postgres_warnings
+        for hooks in node_hooks(services):
+            if hooks.part_time_progress is not None:
+                more_pending, more_warnings = await hooks.part_time_progress(services, member)
+                pending += more_pending
+                warnings += more_warnings
+        replicas = _replicas_on(services, member)
+        if moving := sum(is_moving for is_moving, _ in replicas):
+            pending.append(f"{moving} app replicas")
+        warnings += [text for is_moving, text in replicas if not is_moving]
         if not pending:
             warnings += await _take_back_chunks(services, member)
     return {"name": member.name, "part_time": member.is_part_time, "pending": pending, "warnings": warnings}
+
+
+def _replicas_on(services: Services, member: Member) -> list[tuple[bool, str]]:
+    """Return for each replica on a part-time member whether the leader will move it, and the explanation."""
+    view = replace(look(trio.current_time(), services.ledger.state, services.views.view()), wall_ms=wall_ms())
+    return [each for _, app in sorted(view.apps.items()) for each in explain(view, app, member.node_id)]
 
 
 async def _take_back_chunks(services: Services, member: Member) -> list[str]:

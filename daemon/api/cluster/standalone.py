@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
+from daemon.api.services import Services
 from daemon.documents.hosted import Standalone
 from daemon.web.validation import schema
 
@@ -32,6 +33,15 @@ async def turn_off(call: Call) -> Standalone:
     from daemon.files.remotes import standalone
 
     return await standalone.turn_off(call.services, call.path("name"))
+
+
+def status_warnings(services: Services) -> list[str]:
+    standalone = services.ledger.state.standalone
+    if not standalone.nodes and not standalone.unused:
+        return []
+    from daemon.edge.standalone.state import standalone_warnings
+
+    return list(standalone_warnings(services))
 
 
 PATH = "/v1/nodes/{name}/standalone"

@@ -4,35 +4,28 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from functools import partial
 from math import inf
 
 import trio
 
 from consensus.ledger.records import Member, MemberStatus, ReleaseState
 from consensus.ledger.voters import is_stopping
-from consensus.raft.quorum import is_quorum
 from consensus.replica.epochs import epoch_number
-from daemon.api.backup.backup import restore_warnings
 from daemon.api.cluster.availability import add_availability
 from daemon.api.cluster.upgrade import reported_level, upgrade_document
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.advice import advice_for_down_node
-from daemon.base.clock import wall_ms
-from daemon.base.tasks import warnings_of
+from daemon.base.tasks import failed_check, warnings_of
 from daemon.cluster.discovery.address_book import has_moved
-from daemon.cluster.member_status import living_in, observed, state_of
+from daemon.cluster.member_status import observed, state_of
 from daemon.cluster.membership import LIED
 from daemon.cluster.roles import size_warning
 from daemon.deploys.views.apps import app_summary
 from daemon.documents.apps import AppSummary
 from daemon.documents.nodes import NodeState
 from daemon.documents.status import AppCounts, DatabaseUse, NodeCounts, Quorum, SandboxProblem, SeenNode, Status
-from daemon.edge.gateway.exposure import unchosen_exposure
-from daemon.edge.hosted.notices import hosted_warnings
-from daemon.edge.quota.documents import quota_warnings
-from daemon.edge.sleep.documents import sleep_warnings
-from daemon.monitoring.events.replica_events import shortage_warnings
 from daemon.version import FEATURE_LEVEL, VERSION
 from mesh.names import NodeId
 from query.store.entries import PART as SQL_PART
@@ -88,16 +81,25 @@ def status_document(services: Services) -> Status:
         "alerted_warnings": [],
     }
     add_availability(services, status)
-    if (exposure := unchosen_exposure(services)) and exposure["apps"]:
-        status["exposure"] = exposure
-        status["warnings"].append(exposure["warning"])
-    if (postgres := services.postgres.health()) is not None:
-        status["postgres"] = postgres.notice()
-    if services.alerts.monitor is not None:
-        from daemon.monitoring.alerts.documents import add_alerts
-
-        add_alerts(services, services.alerts, services.exports, status)
+    extend_by_features(services, status)
     return status
+
+
+def feature_warnings(services: Services) -> Iterator[str]:
+    """Yield the warnings of all features. A source that fails yields a warning about that instead."""
+    for feature in services.features:
+        for subject, read in feature.warnings.items():
+            yield from warnings_of(subject, partial(read, services))
+
+
+def extend_by_features(services: Services, status: Status) -> None:
+    """Add the fields of all features. A feature that fails adds a warning about that instead."""
+    for feature in services.features:
+        try:
+            if feature.extend_status is not None:
+                feature.extend_status(services, status)
+        except Exception as error:
+            status["warnings"].append(failed_check(feature.name, error))
 
 
 def _node_counts(states: Counter[NodeState]) -> NodeCounts:
@@ -189,22 +191,6 @@ def _trouble(app: AppSummary) -> Iterator[str]:
         yield f"{app['healthy']} of {app['replicas']} replicas healthy; {see}"
 
 
-def _of_groups(services: Services) -> Iterator[str]:
-    """What is wrong with the groups beside the ledger, and not with that as well."""
-    hosted = sorted(services.groups.hosted.items())
-    living = list(living_in(services)) if hosted else []
-    lost = [str(slot) for slot, each in hosted if not is_quorum(each.group.configuration, living)]
-    if lost and services.ledger.leader is not None:
-        yield (
-            f"no quorum in index group {', '.join(lost)}: its buckets are read-only and may be out of date; see "
-            "`freecloud storage status` (if the missing nodes are permanently lost, run `freecloud recover`)"
-        )
-    for slot, each in hosted:
-        if not each.state.is_complete:
-            why = each.copies.why or "the transfer is in progress"
-            yield f"this node is fetching the object index of group {slot} from another node: {why}"
-
-
 def no_quorum_warning(reached: int, voters: int, needed: int, *, is_moved: bool = False) -> str:
     """Explain why there is no leader. Enough voters can be reachable while one of them is not allowed to vote."""
     effect = "writes are unavailable, but running apps keep running"
@@ -247,24 +233,6 @@ def _part_time_warnings(services: Services, member: Member) -> list[str]:
     return [f"{member.name} is part-time but still a voter; keep it running until an always-on node has taken over"]
 
 
-def _standalone_warnings(services: Services) -> list[str]:
-    standalone = services.ledger.state.standalone
-    if not standalone.nodes and not standalone.unused:
-        return []
-    from daemon.edge.standalone.state import standalone_warnings
-
-    return warnings_of("standalone nodes", lambda: standalone_warnings(services))
-
-
-def _volume_warnings(services: Services) -> list[str]:
-    volumes = services.ledger.state.volumes
-    if not volumes.apps and not volumes.leftovers:
-        return []
-    from daemon.apps.volumes.warnings import status_warnings
-
-    return warnings_of("volumes", lambda: status_warnings(services))
-
-
 def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     state = services.ledger.state
     found = []
@@ -285,43 +253,18 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
         found.append("this node has no direct connection to the leader and reaches it through other nodes")
     found.extend(services.tasks.warnings())
     found.extend(_node_warnings(services))
-    found.extend(hosted_warnings(state, services.ledger.quorum().voters))
-    found.extend(warnings_of("sleeping nodes", lambda: sleep_warnings(state, services.sleep)))
-    found.extend(quota_warnings(state))
-    found.extend(shortage_warnings(services.events.kept(), wall_ms()))
-    found.extend(warnings_of("provider logins", services.keeper.warnings))
-    found.extend(restore_warnings(state))
-    found.extend(warnings_of("backups", services.backups.warnings))
-    found.extend(warnings_of("certificates and snapshots", services.alerts.warnings))
-    found.extend(warnings_of("telemetry", services.exports.warnings))
-    found.extend(warnings_of("CDNs", services.cdn.warnings))
-    found.extend(warnings_of("remotes", services.remotes.warnings))
-    found.extend(_standalone_warnings(services))
-    found.extend(_volume_warnings(services))
-    found.extend(warnings_of("images", services.images.warnings))
-    found.extend(warnings_of("followed branches", services.git.warnings))
-    found.extend(warnings_of("sources", services.scheduler.warnings))
-    if (postgres := services.postgres.health()) is not None:
-        found.extend(warnings_of("PostgreSQL", lambda: map(str, postgres.problems())))
+    found.extend(feature_warnings(services))
     for app in apps:
         found.extend(f"{app['name']}: {text}" for text in (*_trouble(app), *app["debts"]))
-    if trouble := services.database.statistics().trouble:
-        found.append(f"the SQL database is unavailable on this node: its process exited ({trouble})")
-    found.extend(warnings_of("shards", services.shards.warnings))
     found.extend(services.headroom.warnings())
     if why := services.ledger.lacking():
         what = "the SQL database" if state.stored_parts[SQL_PART].wanted else "the object index"
         found.append(
             f"this node is fetching {what} from another node and does not take part in the mesh until then: {why}"
         )
-    found.extend(_of_groups(services))
-    found.extend(services.files.warnings())
-    if lost := services.census.lost:
-        found.append(f"objects unreadable at the last check: {lost}; see `freecloud storage check`")
     if services.ledger.statistics().read_only:
         found.append("this node's disk is full: it rejects writes until you free some space")
     found.extend(services.sandbox_report.warnings())
-    found.extend(services.api_tls.warnings())
     return found
 
 

@@ -12,6 +12,7 @@ from consensus.groups.placement import wished_voters
 from consensus.ledger.records import MemberStatus
 from consensus.ledger.voters import STOPS_LEVEL, VOTERS_KEPT, is_eligible, is_stopping, may_keep_vote
 from consensus.raft.quorum import is_quorum
+from daemon.api.feature import node_hooks
 from daemon.api.services import Services
 from daemon.base.clock import deadline_in
 from daemon.cluster.member_status import living_in
@@ -73,14 +74,10 @@ def _ends_quorum(services: Services) -> bool:
 def stop_warnings(services: Services) -> list[str]:
     """Describe what the nodes that keep running lose when this one stops."""
     warnings = _quorum_warnings(services)
-    if services.ledger.state.volumes.apps and living_in(services) - {services.identity.node_id}:
-        from daemon.api.apps import volumes_hooks
-
-        warnings += volumes_hooks.stop_warnings(services)
-    if services.ledger.state.postgres.server and living_in(services) - {services.identity.node_id}:
-        from daemon.api.cluster import postgres_hooks
-
-        warnings += postgres_hooks.stop_warnings(services)
+    if living_in(services) - {services.identity.node_id}:
+        for hooks in node_hooks(services):
+            if hooks.stop_warnings is not None:
+                warnings += hooks.stop_warnings(services)
     return warnings
 
 

@@ -9,6 +9,7 @@ from consensus.ledger.records import UNTIL_RESTARTED, MemberStatus
 from consensus.ledger.voters import is_stopping
 from daemon.api.body import json_of
 from daemon.api.cluster.stopping import keeps_votes, stop_warnings, until_votes_moved
+from daemon.api.feature import node_hooks
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import deadline_in
@@ -61,8 +62,8 @@ def _line(text: str, *, stopped: bool = False) -> StopLine:
 
 
 async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> list[str]:
-    """Drain if others can take over, save the volumes, then let others lead. Return warnings."""
-    me, may_wait, warnings = services.identity.node_id, drain, []
+    """Drain if others can take over, save what stays here, then let others lead. Return warnings."""
+    me, may_wait, warnings = services.identity.node_id, drain, list[str]()
     members = {node: one for node, one in services.ledger.state.active_members().items() if one.trusted}
     others = [node for node in members if node != me and observed(services, node).state in ("alive", "suspect")]
     drain = drain and any(members[node].status is MemberStatus.ACTIVE for node in others)
@@ -81,14 +82,13 @@ async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> l
         else:
             if drain:
                 await _until_empty(services, deadline_in(DRAIN_TIMEOUT_S), emit)
-            if drain and services.ledger.state.postgres.server is not None:
-                from daemon.api.cluster.postgres_hooks import hand_over
-
-                await hand_over(services, lambda text: emit(_line(text)))
-    if may_wait and others and services.ledger.leader is not None and services.ledger.state.volumes.apps:
-        from daemon.api.apps.volumes_hooks import snapshot_before_stop
-
-        warnings = await snapshot_before_stop(services, lambda text: emit(_line(text)))
+                for hooks in node_hooks(services):
+                    if hooks.hand_over is not None:
+                        await hooks.hand_over(services, lambda text: emit(_line(text)))
+    if may_wait and others and services.ledger.leader is not None:
+        for hooks in node_hooks(services):
+            if hooks.before_stop is not None:
+                warnings += await hooks.before_stop(services, lambda text: emit(_line(text)))
     if services.ledger.is_leader and any(members[node].is_always_on for node in others):
         await emit(_line("transferring leadership"))
         try:
@@ -133,7 +133,7 @@ async def _until_empty(services: Services, deadline: float, emit: Emit[StopLine]
         seen = services.pulse.count
         state = services.ledger.state
         # After `nodes drain`, the leader keeps a replica here until its volumes have moved, which may be never.
-        staying = () if is_stopping(state.members[me]) else _apps_with_volumes(services)
+        staying = () if is_stopping(state.members[me]) else _pinned_apps(services)
         left = sum(each.node == me and each.app not in staying for each in state.assignments.values())
         if left == 0:
             await _until_drained(services, emit)
@@ -145,12 +145,8 @@ async def _until_empty(services: Services, deadline: float, emit: Emit[StopLine]
             await services.pulse.wait_after(seen)
 
 
-def _apps_with_volumes(services: Services) -> set[str]:
-    if not services.ledger.state.volumes.apps:
-        return set()
-    from daemon.api.apps.volumes_hooks import apps_with_volumes
-
-    return apps_with_volumes(services)
+def _pinned_apps(services: Services) -> set[str]:
+    return {app for hooks in node_hooks(services) if hooks.pinned_apps for app in hooks.pinned_apps(services)}
 
 
 async def _until_drained(services: Services, emit: Emit[StopLine]) -> None:

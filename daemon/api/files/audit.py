@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 import trio
 
 from daemon.api.operations import Call, Operation
@@ -77,6 +79,12 @@ def _document(services: Services, count: Count, *, done: bool) -> FilesChecked:
         "silent": sorted(each.name for each in asked if each.node_id not in count.answering | count.part_time),
         "done": done,
     }
+
+
+def status_warnings(services: Services) -> Iterator[str]:
+    yield from services.files.warnings()
+    if lost := services.census.lost:
+        yield f"objects unreadable at the last check: {lost}; see `freecloud storage check`"
 
 
 OPERATIONS = (

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
+from daemon.api.services import Services
 from daemon.documents.database import DatabaseUrl, QueryResult
 from daemon.sql.copy_output import copied_bytes
 from daemon.sql.csv_lines import csv_line
@@ -162,6 +163,11 @@ async def get_url(call: Call) -> DatabaseUrl:
     services = call.services
     tcp = tcp_url(services.home, services.identity, services.addresses["sql"], services.config.advertise)
     return {"url": socket_url(services.home), "tcp": tcp}
+
+
+def status_warnings(services: Services) -> list[str]:
+    trouble = services.database.statistics().trouble
+    return [f"the SQL database is unavailable on this node: its process exited ({trouble})"] if trouble else []
 
 
 OPERATIONS = (

@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from daemon.api.body import json_of
+from daemon.api.feature import NodeHooks
 from daemon.api.operations import Call, Handler, Operation
+from daemon.api.services import Services
 from daemon.cluster.member_status import find_member
 from daemon.documents.postgres import (
     PostgresDestroyed,
@@ -15,6 +17,7 @@ from daemon.documents.postgres import (
     PostgresSettings,
     PostgresStatus,
 )
+from daemon.documents.status import Status
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema, strings_of
 from mesh.errors import UsageError
@@ -118,6 +121,24 @@ def _streaming(
     name: str, summary: str, handler: Handler[PostgresProgress], body: dict[str, Any] | None = None
 ) -> Operation[PostgresProgress]:
     return Operation("POST", f"{PATH}/{name}", "admin", summary, handler, PostgresProgress, body, LINES)
+
+
+def status_warnings(services: Services) -> list[str]:
+    health = services.postgres.health()
+    return [] if health is None else [str(problem) for problem in health.problems()]
+
+
+def add_notice(services: Services, status: Status) -> None:
+    if (health := services.postgres.health()) is not None:
+        status["postgres"] = health.notice()
+
+
+def node_hooks(services: Services) -> NodeHooks | None:
+    if services.ledger.state.postgres.server is None:
+        return None
+    from daemon.api.sql.postgres_hooks import NODE_HOOKS
+
+    return NODE_HOOKS
 
 
 OPERATIONS = (

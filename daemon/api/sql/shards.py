@@ -7,9 +7,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, cast
 
+from consensus.ledger.records import Member
 from daemon.api.body import json_of
+from daemon.api.feature import NodeHooks
 from daemon.api.operations import Call, Operation
+from daemon.api.services import Services
 from daemon.cluster.leader_wait import change_deadline
+from daemon.documents.nodes import NodeLeaving
 from daemon.documents.shards import (
     ExtraCopies,
     ExtraState,
@@ -115,6 +119,24 @@ async def forget_shards(call: Call) -> ShardsForgotten:
     deadline = change_deadline(call.services) + ASK_S  # a silent holder is waited for first
     done = await forget(call.services, call.services.shards, wanted.get("shards") or None, deadline=deadline)
     return {"shards": list(done.emptied), "adopted": list(done.adopted)}
+
+
+async def _drain_progress(services: Services, member: Member, left: NodeLeaving) -> bool:
+    left["shards"] = await services.shards.left_on(member)
+    return left["shards"] > 0
+
+
+async def _part_time_progress(services: Services, member: Member) -> tuple[list[str], list[str]]:
+    shards = await services.shards.left_on(member)
+    return [f"{shards} SQL shards"] if shards else [], []
+
+
+NODE_HOOKS = NodeHooks(
+    drain_progress=_drain_progress,
+    check_part_time=lambda services, member: services.shards.check_part_time(member),
+    part_time_progress=_part_time_progress,
+    check_copies=lambda services, member: services.shards.check_removal(member),
+)
 
 
 OPERATIONS = (

@@ -21,6 +21,7 @@ from consensus.ledger.ledger_entries import NO_SECRET, PutSecret, RemoveSecret
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import SecretRecord
 from daemon.base.clock import deadline_in, wall_ms
+from daemon.files.s3 import USER_KEY
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.dataclass import dataclass
@@ -28,7 +29,6 @@ from mesh.errors import ConflictError, DamagedError, FreecloudError, MissingErro
 from scheduler.manifest.manifest import BUCKET_KEY, S3_LEVEL, bucket_secret
 from storage.s3.request import AccessKey
 
-USER_KEY = "s3:key:"
 KEY_ID = re.compile(r"FC[A-Z2-7]{18}")
 
 ATTEMPTS = 5

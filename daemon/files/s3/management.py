@@ -12,7 +12,8 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.config.api_urls import s3_origin
 from daemon.config.config import is_loopback
 from daemon.documents.s3 import NewS3Key, S3Endpoint, S3Key, S3KeyRemoved, S3Keys
-from daemon.files.s3.keys import USER_KEY, KeyStore, StoredKey, new_key, require_s3_level
+from daemon.files.s3 import USER_KEY
+from daemon.files.s3.keys import KeyStore, StoredKey, new_key, require_s3_level
 from daemon.secrets.bucket_variables import REGION
 from mesh.errors import ConflictError, ExhaustedError, MissingError, UsageError
 from scheduler.manifest.manifest import BUCKET_NAME_RULE, decode_manifest

@@ -7,13 +7,12 @@ from collections.abc import Iterator
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.ledger_vault import VaultEntry
 from daemon.base.clock import wall_ms
+from daemon.providers.keeper import RESTORED_LOGIN
 from scheduler.providers import remote_entries
 from scheduler.providers import rotation_policy as policy
 from scheduler.providers.catalog import PROVIDERS
 
 DAY_MS = 24 * 3600 * 1000
-
-RESTORED_LOGIN = "backup:login:"
 
 
 def restored_login(entry: VaultEntry) -> str:

@@ -14,6 +14,7 @@ from daemon.api.app import AGE_HEADER, OPENAPI_PATH, Api
 from daemon.api.services import Services
 from daemon.config.config import Config
 from daemon.local.refusals import Refusals
+from daemon.startup.features import OPERATIONS
 from daemon.web.auth import make_token
 from mesh.http.asgi import asgi_handler
 from tests.unit.consensus.test_ledger_state import HOUR
@@ -40,7 +41,7 @@ async def test_only_who_has_a_token_is_told_that_there_is_no_leader(
         leaders_clock=SimpleNamespace(now_ms=some_time),
         refusals=Refusals(lambda kind, text: None),
     )
-    api = Api(cast(Services, cast(Any, services)))
+    api = Api(cast(Services, cast(Any, services)), OPERATIONS)
     told = []
     for bearer in (text, "fct_a_b_c"):
         async with wire_to(asgi_handler(api)) as wire:

@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from starlette.requests import Request
 
-from daemon.api.app import OPERATIONS
 from daemon.api.body import check_query
 from daemon.api.operations import ARCHIVE, openapi
+from daemon.startup.features import OPERATIONS
 from daemon.web.auth import ANONYMOUS, LINK, SCOPES
 from daemon.web.problems import problem
 from daemon.web.validation import CONTAINERS_MAX, INTEGER_MAX, ITEMS_MAX, check, parse, schema

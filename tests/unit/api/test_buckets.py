@@ -21,6 +21,7 @@ from daemon.config.config import Config
 from daemon.config.serving_limits import OBJECT_BYTES_MAX
 from daemon.files.capacity import check_room
 from daemon.local.refusals import Refusals
+from daemon.startup.features import OPERATIONS
 from daemon.web.auth import make_token
 from mesh.errors import ExhaustedError
 from mesh.http.asgi import asgi_handler
@@ -97,7 +98,7 @@ async def api(folder: Path) -> AsyncIterator[Client]:
     )
     ledger.state.layout = SimpleNamespace(offers={})
     ledger.state.active_members = dict
-    client = Client(Api(cast(Services, cast(Any, services))), text, services)
+    client = Client(Api(cast(Services, cast(Any, services)), OPERATIONS), text, services)
     await files.make_bucket("photos", deadline=1)
     assert (await client.ask("PUT", "/v1/buckets/photos/a", b"0123456789", Cache_Control="max-age=60"))[0] == 200
     yield client

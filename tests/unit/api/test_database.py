@@ -21,6 +21,7 @@ from daemon.api.sql.database import ARROW
 from daemon.config.config import Config
 from daemon.config.home import Home
 from daemon.local.refusals import Refusals
+from daemon.startup.features import OPERATIONS
 from daemon.web.answers import Content, Give
 from daemon.web.auth import make_token
 from mesh.http.asgi import asgi_handler
@@ -58,7 +59,7 @@ async def api(folder: Path, *scopes: str) -> AsyncIterator[Asked]:
         leaders_clock=SimpleNamespace(now_ms=some_time),
         refusals=Refusals(lambda kind, text: None),
     )
-    transport = httpx.ASGITransport(Api(cast(Services, cast(Any, services))))
+    transport = httpx.ASGITransport(Api(cast(Services, cast(Any, services)), OPERATIONS))
     bearer = {"Authorization": f"Bearer {text}"}
     async with (
         serving(home.sql) as database,

@@ -18,6 +18,7 @@ from daemon.api.cluster.leaving import _follow, _leave_the_files, _leave_the_pie
 from daemon.api.services import Services
 from daemon.base.changes import ChangeSignal
 from daemon.documents.nodes import NodeLeaving
+from daemon.startup.features import FEATURES
 from gossip.members import MemberState
 from mesh.errors import RefusedError
 from storage.maintenance.audit import RemovalCheck
@@ -40,7 +41,7 @@ def services_of(
         members={each.node_id: each for each in members},
         assignments={},
         outs={},
-        volumes=SimpleNamespace(folders_on=lambda node_id: set()),
+        volumes=SimpleNamespace(apps={}, leftovers=()),
         postgres=SimpleNamespace(server=None),
     )
     seen = {
@@ -50,6 +51,7 @@ def services_of(
         for each in members
     }
     services = SimpleNamespace(
+        features=FEATURES,
         ledger=SimpleNamespace(state=state),
         views=SimpleNamespace(view=lambda: seen),
         identity=SimpleNamespace(node_id=members[0].node_id),
@@ -126,7 +128,7 @@ async def test_whoever_waits_is_told_each_change_until_nothing_is_left() -> None
         services.pulse.beat()
     assert [line["empty"] for line in told] == [False, True]
     assert told[0]["partitions"] == pytest.approx(COPIES * PARTITIONS / 5, rel=0.05)
-    assert (await _left_on(services, MEMBERS[4])) == told[-1]
+    assert (await _left_on(services, MEMBERS[4]))[0] == told[-1]
 
 
 @pytest.mark.autojump
@@ -161,9 +163,9 @@ async def test_pieces_that_others_lack_hold_a_node_back_though_the_layout_does_n
 
 async def test_a_node_that_is_full_is_not_waited_for() -> None:
     services: Any = services_of(settled(MEMBERS[:3]), MEMBERS[:4])
-    assert (await _left_on(services, MEMBERS[2]))["partitions"] == PARTITIONS
+    assert (await _left_on(services, MEMBERS[2]))[0]["partitions"] == PARTITIONS
     services.ledger.state.layout.offers[MEMBERS[3].node_id] = SimpleNamespace(takes=False)
-    assert (await _left_on(services, MEMBERS[2]))["empty"]
+    assert (await _left_on(services, MEMBERS[2]))[0]["empty"]
 
 
 @pytest.mark.parametrize(("is_down", "replicas"), [(False, 1), (True, 0)])
@@ -171,4 +173,14 @@ async def test_a_replica_that_is_still_stopping_is_waited_for(is_down: bool, rep
     services = services_of(settled(MEMBERS[:4]), MEMBERS, away=MEMBERS[4:] if is_down else ())
     seen: Any = services.views.view()[MEMBERS[4].node_id]
     seen.record, seen.record_heard_at = SimpleNamespace(replicas=[SimpleNamespace(replica_id="web-1")]), 0.0
-    assert (await _left_on(services, MEMBERS[4]))["replicas"] == replicas
+    assert (await _left_on(services, MEMBERS[4]))[0]["replicas"] == replicas
+
+
+@pytest.mark.autojump
+async def test_a_drain_polls_a_feature_until_it_has_nothing_left() -> None:
+    services: Any = services_of(settled(MEMBERS[:4]), MEMBERS)
+    services.shards.left_on, emit = AsyncMock(side_effect=[2, 2, 1, 0]), AsyncMock()
+    with trio.fail_after(10):
+        await _follow(services, MEMBERS[4], emit)
+    lines = [each.args[0] for each in emit.await_args_list]
+    assert [(line["shards"], line["empty"]) for line in lines] == [(2, False), (1, False), (0, True)]

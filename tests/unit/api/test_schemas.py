@@ -7,10 +7,10 @@ from typing import Any, Literal, NotRequired, TypedDict
 import pytest
 
 from cli.documents import PRINTED
-from daemon.api.app import OPERATIONS
 from daemon.api.operations import openapi
 from daemon.api.schemas import components
 from daemon.documents.problem import BrokenOff, Problem
+from daemon.startup.features import OPERATIONS
 from tests.tools.documents_page import broken_promises, documents, promised
 from tests.tools.schema_check import SchemaCheck
 

@@ -14,6 +14,7 @@ from daemon.config.config import Config
 from daemon.dashboard.browser_keys import signed_message
 from daemon.dashboard.sign_in_api import SIGN_IN_LIFE_MS, TEMPORARY_LIFE_MS
 from daemon.local.refusals import Refusals
+from daemon.startup.features import OPERATIONS
 from mesh.errors import NoQuorumError, OutcomeUnknown
 
 ORIGIN = "http://127.0.0.1:6780"
@@ -59,7 +60,7 @@ class Node:
             events=SimpleNamespace(add=lambda kind, text: None),
             started_at=0.0,
         )
-        api = Api(services)
+        api = Api(services, OPERATIONS)
 
         async def as_owner(scope, receive, send):
             await api({**scope, "extensions": {"freecloud.peer": {"uid": 0}}}, receive, send)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -14,10 +15,12 @@ from consensus.ledger.ledger_entries import Admit, ChangeMember
 from consensus.ledger.records import MemberStatus
 from consensus.raft.messages import Configuration
 from daemon.api.cluster.system import _stop
+from daemon.api.feature import Feature, NodeHooks, Progress
 from daemon.api.services import Services
 from daemon.base.changes import ChangeSignal
 from daemon.config.home import Home
 from daemon.config.limits import NodeLimits
+from daemon.startup.features import FEATURES
 from gossip.members import MemberState
 from tests.unit.consensus.test_ledger_state import member
 from tests.unit.mesh.test_bulk_connections import until
@@ -37,7 +40,8 @@ class TwoVoters(LocalLedger):
         self.configuration = Configuration(frozenset(self.state.members), frozenset(), frozenset())
 
     def quorum(self) -> Any:
-        return SimpleNamespace(has_leader=True, reached=tuple(self.state.members), voters=tuple(self.state.members))
+        voters = tuple(self.state.members)
+        return SimpleNamespace(has_leader=True, reached=voters, voters=voters, needed=2)
 
 
 async def never_done(deadline: float) -> None:
@@ -52,7 +56,7 @@ async def test_a_node_whose_copy_of_the_ledger_does_not_name_it_yet_can_be_stopp
         identity=SimpleNamespace(node_id=me.node_id),
         ledger=SimpleNamespace(
             state=SimpleNamespace(
-                volumes=SimpleNamespace(apps={}),
+                volumes=SimpleNamespace(apps={}, leftovers=()),
                 postgres=SimpleNamespace(server=None),
                 members={first.node_id: first},
                 active_members=lambda: {first.node_id: first},
@@ -63,6 +67,7 @@ async def test_a_node_whose_copy_of_the_ledger_does_not_name_it_yet_can_be_stopp
         ),
         views=SimpleNamespace(view=lambda: {first.node_id: view}),
         peers=SimpleNamespace(heard_s=lambda node_id: 0.0),
+        features=FEATURES,
         groups=None,
         stop=lambda: stopped.append(True),
     )
@@ -92,6 +97,7 @@ async def test_who_leaves_before_the_node_has_stopped_leaves_it_as_it_was(
     if by_hand:
         ledger.script.say(ChangeMember(me, None, None, True, None, None, None, None, None))
     services = SimpleNamespace(
+        features=FEATURES,
         home=Home(tmp_path),
         identity=SimpleNamespace(node_id=me),
         ledger=ledger,
@@ -116,3 +122,42 @@ async def test_who_leaves_before_the_node_has_stopped_leaves_it_as_it_was(
         nursery.cancel_scope.cancel()
     assert ledger.state.members[me].status is after
     assert Home(tmp_path).drained.exists() is is_ending, "the next start takes back what this one did not"
+
+
+@pytest.mark.autojump
+async def test_all_features_hand_over_before_any_saves_its_data(tmp_path: Path) -> None:
+    ledger = TwoVoters()
+    view = SimpleNamespace(state=MemberState.ALIVE, record=None, heard_at=0.0, is_indirect=False)
+
+    async def hand_over(services: Services, show: Progress) -> None:
+        await show("handing over")
+
+    async def save(services: Services, show: Progress) -> list[str]:
+        await show("saving")
+        return ["not all was saved"]
+
+    saving = NodeHooks(before_stop=save, stop_warnings=lambda services: ["its data stays here"])
+    services: Any = SimpleNamespace(
+        features=(
+            Feature("saving", node_hooks=lambda services: saving),
+            Feature("unused", node_hooks=lambda services: None),
+            Feature("moving", node_hooks=lambda services: NodeHooks(hand_over=hand_over)),
+        ),
+        home=Home(tmp_path),
+        identity=SimpleNamespace(node_id=ledger.script.founder.node_id),
+        ledger=ledger,
+        views=SimpleNamespace(view=lambda: {member(2).node_id: view}),
+        peers=SimpleNamespace(heard_s=lambda node_id: 0.0),
+        pulse=ChangeSignal(),
+        started_at=trio.current_time(),
+        groups=SimpleNamespace(until_others_lead=AsyncMock(), leaning_on=lambda node_id, living: []),
+        config=SimpleNamespace(limits=NodeLimits()),
+        runner=SimpleNamespace(wait_drained=trio.lowlevel.checkpoint),
+        is_ending=lambda: False,
+        stop=lambda: None,
+    )
+    emit = AsyncMock()
+    await _stop(services, True, emit)
+    lines = [each.args[0] for each in emit.await_args_list]
+    assert [line["text"] for line in lines] == ["moving apps to other nodes", "handing over", "saving", "stopping"]
+    assert {"not all was saved", "its data stays here"} <= set(lines[-1]["warnings"])

@@ -1,6 +1,6 @@
 """Everything in the cluster state is either in a backup or left out on purpose.
 
-A failure here means that something was added. Save it in `daemon/backup/saving.py` and restore it, or list it as left
+A failure here means that something was added. Save and restore it in `daemon/backup/rules/`, or list it as left
 out with the reason. If the user must then redo it, name it in a warning of the restore.
 """
 
@@ -12,7 +12,7 @@ from dataclasses import fields
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
@@ -27,10 +27,13 @@ from consensus.ledger.ledger_vault import VaultSnapshot
 from consensus.ledger.postgres_records import Database, PostgresSnapshot, Server
 from consensus.ledger.records import ApiToken, App, Release, SecretRecord
 from consensus.ledger.volume_records import AppVolumes, VolumesSnapshot
+from daemon.api.backup.backup import backup_context
 from daemon.backup import saving
-from daemon.backup.secret_kinds import TREATMENTS, treatment_of
+from daemon.backup.rules import public_buckets, remotes
+from daemon.backup.secret_kinds import treatment_of
 from daemon.files.remotes.login import RemoteLogin
 from daemon.files.remotes.records import RemoteRecord
+from daemon.startup.features import FEATURES
 from scheduler.providers.remote_entries import restored_prefix
 from tests.unit.test_house import PACKAGES
 
@@ -84,7 +87,8 @@ PARTS_LEFT_OUT = {
 WRITERS = {
     "daemon/secrets/records.py": "git:follow:web",
     "daemon/api/apps/secrets.py": "NAME",
-    "daemon/backup/restoring.py": "backup:login:",
+    "daemon/backup/rules/secrets.py": "NAME",
+    "daemon/backup/rules/vault.py": "backup:login:",
     "daemon/backup/target.py": "backup:restore",
     "daemon/files/cdn/directory.py": "public:",
     "daemon/apps/domains/issuer.py": "tls:",
@@ -122,17 +126,19 @@ def test_each_part_is_saved_or_left_out() -> None:
     assert set(LedgerState()._parts) == PARTS_SAVED | PARTS_LEFT_OUT.keys()
 
 
-def test_each_kind_of_hidden_secret_has_a_treatment() -> None:
+def test_each_kind_of_hidden_secret_belongs_to_one_feature() -> None:
     texts = sources()
     constant = re.compile(r'^[A-Z][A-Z0-9_]* = "([a-z0-9-]+:[a-z0-9:-]*)"', re.MULTILINE)
     names = {name for text in texts.values() for name in constant.findall(text)} - NOT_SECRETS
-    assert names == set(TREATMENTS), "list each kind of secret in TREATMENTS in daemon/backup/secret_kinds.py"
+    declared = [pair for feature in FEATURES for pair in feature.secret_kinds.items()]
+    cure = "list each kind of secret in the `secret_kinds` of one feature in daemon/startup/features.py"
+    assert sorted(names) == sorted(prefix for prefix, _ in declared), cure
     writers = {path for path, text in texts.items() if "PutSecret(" in text and not path.startswith("consensus/")}
     writers = {path for path in writers if not path.startswith("daemon/backup/schedule/")}
     assert writers == set(WRITERS), "list each module that stores a secret in WRITERS in this file"
-    unknown = [name for name in WRITERS.values() if not treatment_of(name)]
-    assert not unknown, "list each kind of secret in TREATMENTS in daemon/backup/secret_kinds.py"
-    assert treatment_of("new-kind:x") is None
+    unknown = [name for name in WRITERS.values() if not treatment_of(name, dict(declared))]
+    assert not unknown, cure
+    assert treatment_of("new-kind:x", dict(declared)) is None
 
 
 def test_a_remotes_credential_is_valid_only_for_its_own_prefix_and_the_folders_of_restored_meshes() -> None:
@@ -152,16 +158,13 @@ def test_the_settings_of_a_removed_bucket_do_not_pass_to_its_namesake(monkeypatc
     old, new = (
         ("bucket_settings", {"bucket": "site", "settings": json.dumps({"bucket_id": each})}) for each in ("old", "new")
     )
-    monkeypatch.setattr(saving, "_public_buckets", lambda services: [old, new])
-    monkeypatch.setattr(saving, "_remotes", lambda services: [])
-    monkeypatch.setattr(saving, "change_deadline", lambda services: 0.0)
-    services: Any = SimpleNamespace(
+    monkeypatch.setattr(public_buckets, "_public_buckets", lambda core: [old, new])
+    monkeypatch.setattr(remotes, "read_records", lambda core: {})
+    monkeypatch.setattr(saving, "change_deadline", lambda core: 0.0)
+    services = Mock(
+        features=FEATURES,
         ledger=SimpleNamespace(state=LedgerState(), read_barrier=AsyncMock()),
         files=SimpleNamespace(refresh=AsyncMock(), bucket=lambda name: SimpleNamespace(bucket_id="new")),
-        keys=None,
     )
-    assert [
-        each
-        for each in trio.run(saving.read_section, services, services.files, None, None, "apps", 0)
-        if each[0] == "bucket_settings"
-    ] == [new]
+    records = trio.run(saving.read_section, backup_context(services), "apps")
+    assert [each for each in records if each[0] == "bucket_settings"] == [new]

@@ -17,6 +17,7 @@ from daemon.edge.untrusted.order_contents import orders_for
 from daemon.sql.direct_access import direct_apps, risks
 from daemon.sql.direct_variables import direct_variables, is_local_host
 from daemon.sql.replica_secrets import replica_variables
+from daemon.startup.features import FEATURES
 from mesh.errors import ManifestError, RefusedError, UpgradeNeeded
 from query.attached.address import PEM, parse_url
 from scheduler.manifest.drafts import draft_change, draft_deploy
@@ -161,8 +162,9 @@ async def test_a_public_host_gets_a_warning_only_without_ipv4() -> None:
 
 
 def test_a_backup_does_not_copy_the_permission_with_its_old_id() -> None:
-    assert treatment_of("database:direct:neon") is Treatment.CONVERTED
-    assert treatment_of("database:direct") is Treatment.BEFORE_APPS  # the password of an app named `direct`
+    kinds = {prefix: treatment for each in FEATURES for prefix, treatment in each.secret_kinds.items()}
+    assert treatment_of("database:direct:neon", kinds) is Treatment.CONVERTED
+    assert treatment_of("database:direct", kinds) is Treatment.BEFORE_APPS  # the password of an app named `direct`
 
 
 def test_a_stored_setting_outlasts_the_next_detection() -> None:

@@ -6,8 +6,10 @@ from collections.abc import Collection
 
 from consensus.ledger.postgres_records import Keep
 from consensus.ledger.records import Member
+from daemon.api.feature import NodeHooks, Progress, Recovery
 from daemon.api.services import Services
-from daemon.postgres.progress import Say, wait_for
+from daemon.documents.nodes import NodeLeaving
+from daemon.postgres.progress import wait_for
 from mesh.errors import DeadlineError, FreecloudError, RefusedError
 from mesh.names import NodeId
 from scheduler.postgres import departures
@@ -16,13 +18,15 @@ from scheduler.postgres.health import RECOVER, SEE_STATUS
 HAND_OVER_S = 90.0
 
 
-async def hand_over(services: Services, say: Say) -> None:
+async def hand_over(services: Services, progress: Progress) -> None:
     """Wait until the leader has moved the primary or the standby off this node, if it can."""
     me = services.identity.node_id
     try:
-        await wait_for(services.postgres.node, say, lambda health: departures.stop_pending(health, me), HAND_OVER_S)
+        await wait_for(
+            services.postgres.node, progress, lambda health: departures.stop_pending(health, me), HAND_OVER_S
+        )
     except DeadlineError as error:
-        await say(f"stopped {error.why} after {HAND_OVER_S:g} s")
+        await progress(f"stopped {error.why} after {HAND_OVER_S:g} s")
 
 
 def stop_warnings(services: Services) -> list[str]:
@@ -31,15 +35,36 @@ def stop_warnings(services: Services) -> list[str]:
     return [warning] if warning else []
 
 
-async def drain_progress(services: Services, member: Member) -> tuple[str, list[str]]:
+async def _pending_step(services: Services, member: Member) -> tuple[str, list[str]]:
     """Return what the server still has to do before it can do without a member, and warnings."""
+    if not member.trusted:
+        return "", []
     health, retired = await services.postgres.node.watch.read(), services.ledger.state.postgres.retired
     node = member.node_id
     return departures.drain_pending(health, node, retired), departures.drain_warnings(health, node, retired)
 
 
-async def check_node_removal(services: Services, member: Member) -> None:
+async def drain_warnings(services: Services, member: Member) -> list[str]:
+    _, warnings = await _pending_step(services, member)
+    return warnings
+
+
+async def drain_progress(services: Services, member: Member, left: NodeLeaving) -> bool:
+    step, warnings = await _pending_step(services, member)
+    left["postgres"] = step or None
+    left["warnings"] += warnings
+    return bool(step)
+
+
+async def part_time_progress(services: Services, member: Member) -> tuple[list[str], list[str]]:
+    step, warnings = await _pending_step(services, member)
+    return [f"PostgreSQL ({step})"] if step else [], warnings
+
+
+async def check_removal(services: Services, member: Member) -> None:
     """Raise RefusedError if the server needs a member."""
+    if not member.trusted:
+        return
     health = await services.postgres.node.watch.read()
     if obstacle := departures.removal_obstacle(health, member.node_id, services.ledger.state.postgres.retired):
         hint = f"{obstacle[1]}; to remove it anyway, add --force {member.node_id}"
@@ -71,11 +96,10 @@ def recovery_preview(services: Services, survivors: Collection[NodeId]) -> str:
     return _missing_member(services, survivors)
 
 
-async def after_recovery(
-    services: Services, survivors: Collection[NodeId], target: NodeId, *, were_part_time: bool
-) -> str:
-    """Rebuild the server on `target` if only part-time nodes without a copy survived. Return a sentence, or ""."""
-    if not were_part_time or not _has_no_copy(services, survivors):
+async def after_recovery(services: Services, recovery: Recovery) -> str:
+    """Rebuild the server on the leader if only part-time nodes without a copy survived. Return a sentence, or ""."""
+    survivors, target = recovery.survivors, recovery.leader
+    if not recovery.were_part_time or not _has_no_copy(services, survivors):
         return _missing_member(services, survivors)
     from daemon.postgres.archive_rescue import continue_from_archive
 
@@ -89,3 +113,15 @@ async def after_recovery(
         f"PostgreSQL is being rebuilt on {context.name_of(target)} from its archive, with the commits up to about "
         f"{until}; {SEE_STATUS}"
     )
+
+
+NODE_HOOKS = NodeHooks(
+    stop_warnings=stop_warnings,
+    hand_over=hand_over,
+    drain_warnings=drain_warnings,
+    drain_progress=drain_progress,
+    part_time_progress=part_time_progress,
+    check_removal=check_removal,
+    recovery_preview=recovery_preview,
+    after_recovery=after_recovery,
+)

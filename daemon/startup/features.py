@@ -1,0 +1,293 @@
+"""The list of a trusted node's features.
+
+Start-up, the router, `status`, backups, and the commands that stop, drain or remove a node all go through it. Its order
+is that of the routes in the OpenAPI document, and of the features' warnings in `status`.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from consensus.ledger.postgres_records import SECRET as POSTGRES_SECRET
+from daemon.api.access import certificate, tokens
+from daemon.api.apps import (
+    app_exec,
+    app_logs,
+    app_packages,
+    apps,
+    container_support,
+    deploys,
+    detection,
+    domains,
+    image_store,
+    ingress,
+    registries,
+    secrets,
+    volumes,
+)
+from daemon.api.backup import backup, backup_schedule
+from daemon.api.cluster import allowances, groups, hosted, leaving, nodes, recovery, standalone, status, system, wake
+from daemon.api.feature import Feature, NodeHooks
+from daemon.api.files import audit, buckets, cdn, remotes, renames, s3_keys, shares, uploads, versions
+from daemon.api.git import routes as git
+from daemon.api.monitoring import alerts, events, metrics, telemetry
+from daemon.api.operations import Operation
+from daemon.api.projects import routes as projects
+from daemon.api.providers import node_services, provider_tasks, providers, sites, vault
+from daemon.api.sql import (
+    csv_import,
+    database,
+    database_moves,
+    db_instances,
+    logins,
+    postgres,
+    postgres_databases,
+    postgres_dumps,
+    postgres_restore,
+    shards,
+)
+from daemon.apps.domains.certificates import ACCOUNT_KEY
+from daemon.apps.domains.certificates import PREFIX as CERTIFICATE
+from daemon.apps.git.service import CREDENTIAL as GIT_CREDENTIAL
+from daemon.apps.git.service import FOLLOW as GIT_FOLLOW
+from daemon.apps.projects import CHECKPOINTS_PREFIX as PROJECT_CHECKPOINTS
+from daemon.apps.projects import LOCK_PREFIX as PROJECT_LOCK
+from daemon.backup import MARKER as RESTORE_MARKER
+from daemon.backup.schedule.service import RECORD as SCHEDULE
+from daemon.backup.secret_kinds import Treatment
+from daemon.base.clock import wall_ms
+from daemon.dashboard import sign_in_api
+from daemon.edge.hosted.notices import hosted_warnings, removal_notices
+from daemon.edge.quota.counter import TrafficCounter
+from daemon.edge.quota.documents import quota_warnings
+from daemon.edge.sleep.documents import sleep_warnings
+from daemon.files.cdn.service import PREFIX as PUBLIC_BUCKET
+from daemon.files.remotes.service import RECORD as REMOTES
+from daemon.files.s3 import USER_KEY
+from daemon.monitoring.events.replica_events import shortage_warnings, watch_replicas
+from daemon.monitoring.export.service import RECORD as DESTINATIONS
+from daemon.providers.keeper import RESTORED_LOGIN
+from daemon.secrets.bucket_keys import PREFIX as BUCKET_DATA_KEY
+from daemon.secrets.registry_logins import PREFIX as REGISTRY_LOGIN
+from daemon.sql.sql_salt import NAME as SQL_SALT
+from daemon.startup.tracing import follow_destinations
+from query.catalog.definitions import INSTANCE_SECRET
+from scheduler.manifest.app_secrets import APP_SECRETS
+from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, DIRECT
+
+# In each function below, `s` is the node's `Services`.
+FEATURES = (
+    Feature("members", (*status.OPERATIONS, *nodes.OPERATIONS)),
+    Feature(
+        "traffic allowances",
+        allowances.OPERATIONS,
+        tasks={"traffic counts": lambda s: TrafficCounter(s.ledger, s.peers, s.pulse).run},
+        warnings={"traffic allowances": lambda s: quota_warnings(s.ledger.state)},
+    ),
+    Feature("drains and removals", leaving.OPERATIONS),
+    Feature(
+        "untrusted and hosted nodes",
+        hosted.OPERATIONS,
+        tasks={"untrusted nodes": lambda s: s.sponsoring.run},
+        warnings={"hosted nodes": lambda s: hosted_warnings(s.ledger.state, s.ledger.quorum().voters)},
+        node_hooks=lambda _: NodeHooks(removal_notices=lambda s, member: removal_notices(s.ledger.state, member)),
+    ),
+    Feature("standalone nodes", standalone.OPERATIONS, warnings={"standalone nodes": standalone.status_warnings}),
+    Feature(
+        "sleeping nodes",
+        wake.OPERATIONS,
+        tasks={"sleep": lambda s: s.sleep.run},
+        warnings={"sleeping nodes": lambda s: sleep_warnings(s.ledger.state, s.sleep)},
+    ),
+    Feature("services at providers", (*node_services.OPERATIONS, *providers.OPERATIONS)),
+    Feature(
+        "apps",
+        (*detection.OPERATIONS, *apps.OPERATIONS, *deploys.OPERATIONS),
+        app_tasks={
+            "replica events": lambda s: partial(watch_replicas, s.views.view, s.pulse.reader(), s.events.add),
+            "source copies": lambda s: partial(s.scheduler.settle_debts, s.pulse.reader()),
+            "source mirror": lambda s: partial(s.scheduler.mirror_sources, s.pulse.reader()),
+        },
+        warnings={
+            "replicas": lambda s: shortage_warnings(s.events.kept(), wall_ms()),
+            "sources": lambda s: s.scheduler.warnings(),
+        },
+        backup="daemon.backup.rules.apps",
+    ),
+    Feature("published ports", app_tasks={"published ports": lambda s: s.ports.run}),
+    Feature("autoscaling", app_tasks={"autoscaling": lambda s: s.autoscaling.run}),
+    Feature(
+        "Git",
+        git.OPERATIONS,
+        tasks={"Git": lambda s: partial(s.git.run, partial(git.make_deployer, s.api().internal_call))},
+        warnings={"followed branches": lambda s: s.git.warnings()},
+        secret_kinds={
+            GIT_CREDENTIAL: Treatment.BEFORE_APPS,
+            GIT_FOLLOW: Treatment.AFTER_APPS,  # it names its mesh, and so is paused in another
+        },
+    ),
+    Feature(
+        "compose projects",
+        projects.OPERATIONS,
+        secret_kinds={
+            PROJECT_LOCK: Treatment.LEFT_OUT,  # it lasts only as long as a deploy
+            PROJECT_CHECKPOINTS: Treatment.LEFT_OUT,  # they name snapshots, and a backup has only the newest content
+        },
+    ),
+    Feature("sites", sites.OPERATIONS, backup="daemon.backup.rules.sites"),
+    Feature("app logs", app_logs.OPERATIONS),
+    Feature("packages", app_packages.OPERATIONS, backup="daemon.backup.rules.packages"),
+    Feature("commands in replicas", app_exec.OPERATIONS),
+    Feature("the ingress", ingress.OPERATIONS, extend_status=ingress.add_exposure),
+    Feature(
+        "domains",  # its task starts with the ingress, which needs the certificates
+        domains.OPERATIONS,
+        secret_kinds={
+            ACCOUNT_KEY: Treatment.BEFORE_APPS,
+            CERTIFICATE: Treatment.AFTER_APPS,  # the leader deletes a certificate that no domain needs
+        },
+        backup="daemon.backup.rules.domains",
+    ),
+    Feature(
+        "volumes",
+        volumes.OPERATIONS,
+        tasks={"volumes": lambda s: s.volumes.run},
+        warnings={"volumes": volumes.status_warnings},
+        node_hooks=volumes.node_hooks,
+        backup="daemon.backup.rules.volumes",
+    ),
+    Feature(
+        "containers",
+        (*image_store.OPERATIONS, *container_support.OPERATIONS),
+        tasks={"image cleanup": lambda s: s.images.run},
+        warnings={"images": lambda s: s.images.warnings()},
+        backup="daemon.backup.rules.images",
+    ),
+    Feature(
+        "secrets",
+        secrets.OPERATIONS,
+        secret_kinds={APP_SECRETS: Treatment.BEFORE_APPS},
+        backup="daemon.backup.rules.secrets",
+    ),
+    Feature("registries", registries.OPERATIONS, secret_kinds={REGISTRY_LOGIN: Treatment.BEFORE_APPS}),
+    Feature(
+        "the vault",
+        (*vault.OPERATIONS, *provider_tasks.OPERATIONS),
+        tasks={"keeper": lambda s: s.keeper.run},
+        warnings={"provider logins": lambda s: s.keeper.warnings()},
+        secret_kinds={RESTORED_LOGIN: Treatment.LEFT_OUT},  # each restore sets these again
+        backup="daemon.backup.rules.vault",
+    ),
+    Feature(
+        "files",
+        (*buckets.OPERATIONS, *audit.OPERATIONS),
+        tasks={"extra copies of files": lambda s: partial(s.mirror_files, s.leaders_clock.now_ms)},
+        warnings={"files": audit.status_warnings},
+        secret_kinds={BUCKET_DATA_KEY: Treatment.LEFT_OUT},  # restored files are encrypted under new keys
+    ),
+    Feature(
+        "remotes",
+        remotes.OPERATIONS,
+        tasks={"remotes": lambda s: s.remotes.run},
+        warnings={"remotes": lambda s: s.remotes.warnings()},
+        secret_kinds={REMOTES: Treatment.CONVERTED},
+        backup="daemon.backup.rules.remotes",
+    ),
+    Feature(
+        "scheduled backups",
+        backup_schedule.OPERATIONS,
+        tasks={"backups": lambda s: s.backups.run},
+        warnings={"backups": lambda s: s.backups.warnings()},
+        node_hooks=lambda _: NodeHooks(removal_notices=lambda s, member: s.backups.removal_notices(member)),
+        secret_kinds={SCHEDULE: Treatment.LEFT_OUT},  # a copy would prune the backups of the original
+    ),
+    Feature("versions, renames and uploads", (*versions.OPERATIONS, *renames.OPERATIONS, *uploads.OPERATIONS)),
+    Feature("index groups", groups.OPERATIONS, warnings={"index groups": groups.status_warnings}),
+    Feature("share links", shares.OPERATIONS),
+    Feature(
+        "public buckets",
+        cdn.OPERATIONS,
+        tasks={"CDN": lambda s: s.cdn.run},
+        warnings={"CDNs": lambda s: s.cdn.warnings()},
+        secret_kinds={PUBLIC_BUCKET: Treatment.CONVERTED},
+        backup="daemon.backup.rules.public_buckets",
+    ),
+    Feature(
+        "S3",
+        s3_keys.OPERATIONS,
+        secret_kinds={BUCKET_KEY: Treatment.BEFORE_APPS, USER_KEY: Treatment.BEFORE_APPS},
+        backup="daemon.backup.rules.s3_keys",
+    ),
+    Feature(
+        "SQL",
+        (*database.OPERATIONS, *logins.OPERATIONS, *csv_import.OPERATIONS),
+        warnings={"the SQL database": database.status_warnings},
+        secret_kinds={
+            DATABASE: Treatment.BEFORE_APPS,
+            SQL_SALT: Treatment.LEFT_OUT,  # each mesh makes its own
+        },
+    ),
+    Feature(
+        "attached servers",
+        db_instances.OPERATIONS,
+        secret_kinds={INSTANCE_SECRET: Treatment.CONVERTED, DIRECT: Treatment.CONVERTED},
+        backup="daemon.backup.rules.attached_servers",
+    ),
+    Feature(
+        "PostgreSQL",
+        (
+            *database_moves.OPERATIONS,
+            *postgres.OPERATIONS,
+            *postgres_databases.OPERATIONS,
+            *postgres_dumps.OPERATIONS,
+            *postgres_restore.OPERATIONS,
+        ),
+        tasks={
+            "PostgreSQL": lambda s: s.postgres.run,
+            "postgres-repair": lambda s: partial(s.postgres.repair, s.instances),
+        },
+        warnings={"PostgreSQL": postgres.status_warnings},
+        extend_status=postgres.add_notice,
+        node_hooks=postgres.node_hooks,
+        secret_kinds={POSTGRES_SECRET: Treatment.LEFT_OUT},  # a restore creates a new server
+        backup="daemon.backup.rules.postgres",
+    ),
+    Feature(
+        "shards",
+        shards.OPERATIONS,
+        tasks={"shards": lambda s: s.shards.run},
+        warnings={"shards": lambda s: s.shards.warnings()},
+        node_hooks=lambda _: shards.NODE_HOOKS,
+    ),
+    Feature("the API's certificate", certificate.OPERATIONS, warnings={"API TLS": lambda s: s.api_tls.warnings()}),
+    Feature("API tokens", tokens.OPERATIONS, backup="daemon.backup.rules.tokens"),
+    Feature("the dashboard", sign_in_api.OPERATIONS),
+    Feature("events", events.OPERATIONS),
+    Feature("metrics", metrics.OPERATIONS, tasks={"metrics": lambda s: s.metrics.run}),
+    Feature(
+        "alerts",
+        alerts.OPERATIONS,
+        tasks={"alerts": lambda s: s.alerts.run},
+        warnings={"certificates and snapshots": lambda s: s.alerts.warnings()},
+        extend_status=alerts.add_open_alerts,
+    ),
+    Feature(
+        "telemetry",
+        telemetry.OPERATIONS,
+        tasks={"export": lambda s: s.exports.run, "tracing": lambda s: partial(follow_destinations, s.api())},
+        warnings={"telemetry": lambda s: s.exports.warnings()},
+        secret_kinds={DESTINATIONS: Treatment.AFTER_APPS},
+        backup="daemon.backup.rules.telemetry",
+    ),
+    Feature("stopping and recovery", (*system.OPERATIONS, *recovery.OPERATIONS)),
+    Feature(
+        "backups",
+        backup.OPERATIONS,
+        warnings={"a restore": lambda s: backup.restore_warnings(s.ledger.state)},
+        secret_kinds={RESTORE_MARKER: Treatment.LEFT_OUT},
+        backup="daemon.backup.rules.old_nodes",
+    ),
+)
+
+OPERATIONS: tuple[Operation[Any], ...] = tuple(each for feature in FEATURES for each in feature.operations)

@@ -15,7 +15,7 @@ from collections import Counter
 from bench.harness import Claim, Figure, Run, main
 from bench.meshes import mesh, moment, scratch, unmeasured
 from cli.storage.paths import path_of
-from daemon.cluster.quarantine import kept_damaged
+from daemon.cluster.quarantine import quarantined_states
 from daemon.config.home import Home
 from mesh.errors import FreecloudError
 from storage.index.indexes import slot_of
@@ -56,7 +56,7 @@ def measure(run: Run) -> None:
             found = Counter(judge(node, key, content) for key, content in expected.items())
             wrong.update(found)
             run.note(f"round {number + 1}: {len(hit)} files were hit; {dict(found)}")
-        anew = sum(len(kept_damaged(Home(node.home))) for node in nodes)
+        anew = sum(len(quarantined_states(Home(node.home))) for node in nodes)
     basis = f"{run.count * FLIPS} flipped bits, {run.count} starts, {sum(wrong.values())} objects read"
     run.figure(Figure("objects with a wrong byte", wrong["wrong"], "", basis, target=1, counted=True))
     run.figure(Figure("objects that were not given", wrong["missing"], "", basis, target=1, counted=True))

@@ -72,12 +72,12 @@ class Index:
         """Seconds that the loop of a node would have had no time for others."""
         taken = 0.0
         with ThreadPoolExecutor(1) as thread:
-            settled = thread.submit(self.part.settle)
+            settled = thread.submit(self.part.checkpoint)
             for start in range(0, len(keys), BATCH):
                 taken += self.apply([FILES.encode(put(key, content or CONTENT)) for key in keys[start : start + BATCH]])
                 if settled.done():
                     settled.result()
-                    settled = thread.submit(self.part.settle)
+                    settled = thread.submit(self.part.checkpoint)
             settled.result()
         return taken
 
@@ -160,7 +160,7 @@ def measure(run: Run) -> None:
         memory = pss_mib(os.getpid()) - before
         with_folders = rate(folders, lambda: index.list_all("/"))
         started = monotonic()
-        with closing(index.part.give()()) as copy:
+        with closing(index.part.copier()()) as copy:
             copy_s, size_mib = monotonic() - started, copy.size_bytes / 2**20
         small = Index(folder / "small")
         within = keys[:WITHIN_MAX]

@@ -33,7 +33,7 @@ from bench.meshes import mesh, scratch
 from bench.processes import processes, tree
 from bench.samples import NotMeasuredError, percentile
 from bench.sql_hostile import ANSWERS, CROWD, NOTES, ROWS, SECONDS, TABLE, harmed
-from consensus.fsm.state_transfer import SETTLE_EVERY_S
+from consensus.fsm.state_transfer import CHECKPOINT_EVERY_S
 from daemon.config.home import Home
 from tests.e2e.cluster import Daemon
 
@@ -48,7 +48,7 @@ RESET_PEAK = "5"
 
 HONEST = {"reads": f"SELECT v FROM {TABLE} WHERE id = %s", "writes": "INSERT INTO own (v) VALUES (%s)"}
 
-SPARED_S = {"reads": 1.0, "writes": SETTLE_EVERY_S}
+SPARED_S = {"reads": 1.0, "writes": CHECKPOINT_EVERY_S}
 """Of each look without harm. The p99 of a second's writes is 1.7 or 3.6 ms, by whether the file is settled in it."""
 
 Connection = psycopg.Connection[tuple[object, ...]]

@@ -26,14 +26,14 @@ from pathlib import Path
 
 import apsw
 
-from consensus.fsm.encrypted_sqlite import connect, damaged, sync, told
+from consensus.fsm.encrypted_sqlite import connect, damaged, sync, translate_errors
 from consensus.fsm.state_head import Head, read_head
-from consensus.log.disk import AFTER_A_FAILURE, FORGOTTEN, Disk, NoSpace
+from consensus.log.disk import AFTER_A_FAILURE, DONTNEED, Disk, NoSpace
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, DiskError
 
 MARK = ".mark"
-LOG, LOG_INDEX = "-wal", "-shm"
+WAL, WAL_INDEX = "-wal", "-shm"
 
 TRIES = 10
 """Attempts to start a read between two write transactions, which are shorter than the gaps between them."""
@@ -47,7 +47,7 @@ _CRC = struct.Struct("<I")
 _SLOT_BYTES = 4096
 """One disk block, so that writing one marker slot cannot corrupt the other."""
 
-_LOG_EDGE_BYTES = 4 * 1024 * 1024
+_WAL_EDGE_BYTES = 4 * 1024 * 1024
 """Bytes left in the page cache at each end of the WAL, where the writer continues and must not wait for a read."""
 
 _SALT = slice(16, 24)
@@ -80,7 +80,7 @@ class CheckpointResult:
     is_copied: bool  # the file has it all; else the WAL is needed too, because a reader holds an older snapshot
 
 
-def settle(disk: Disk, path: Path, key: bytes) -> CheckpointResult | None:
+def checkpoint(disk: Disk, path: Path, key: bytes) -> CheckpointResult | None:
     """Checkpoint the file, making its current state durable. Run it in a thread, because it syncs; writers continue.
 
     Args:
@@ -92,10 +92,10 @@ def settle(disk: Disk, path: Path, key: bytes) -> CheckpointResult | None:
         The state that is now durable, or None if there was no progress because the writer never paused.
 
     Raises:
-        DamagedError, DiskError, NoSpace: See `consensus.fsm.encrypted_sqlite.failure`.
+        DamagedError, DiskError, NoSpace: See `consensus.fsm.encrypted_sqlite.translate_error`.
     """
     with (
-        told(str(path)),
+        translate_errors(str(path)),
         closing(connect(str(path), key)) as reader,  # its read transaction stops SQLite from resetting the WAL
         closing(connect(str(path), key)) as worker,
     ):
@@ -108,11 +108,11 @@ def settle(disk: Disk, path: Path, key: bytes) -> CheckpointResult | None:
         if mark.is_finished and mark.changes == head.changes:
             return CheckpointResult(head, is_copied=True)
         if copied < frames:
-            sync(str(path.with_name(path.name + LOG)))
+            sync(str(path.with_name(path.name + WAL)))
             disk.sync_folder()  # the WAL may have just been created
             mark = Mark(False, mark.number + 1, head.changes, frames, _salt(disk, path))
             _write_mark(disk, path, mark)
-            _, copied = _log_of(worker, apsw.SQLITE_CHECKPOINT_PASSIVE)
+            _, copied = _wal_frames(worker, apsw.SQLITE_CHECKPOINT_PASSIVE)
             if copied < frames:
                 return CheckpointResult(head, is_copied=False)
         sync(str(path))
@@ -120,27 +120,27 @@ def settle(disk: Disk, path: Path, key: bytes) -> CheckpointResult | None:
             _write_mark(disk, path, Mark(True, mark.number + 1, head.changes))
         except NoSpace as error:  # slots are preallocated; without the marker the WAL must not be reset
             raise DiskError(f"cannot record the checkpoint of {path}", why=str(error), hint=AFTER_A_FAILURE) from error
-        _forget_log(path)
+        _evict_wal(path)
         return CheckpointResult(head, is_copied=True)
 
 
-def _forget_log(path: Path) -> None:
+def _evict_wal(path: Path) -> None:
     """Evict a long WAL from the page cache now, so that the writer does not wait for that when it resets the WAL."""
-    if FORGOTTEN is not None:
-        with suppress(OSError), path.with_name(path.name + LOG).open("rb") as log:  # best effort
-            size = os.fstat(log.fileno()).st_size - 2 * _LOG_EDGE_BYTES
+    if DONTNEED is not None:
+        with suppress(OSError), path.with_name(path.name + WAL).open("rb") as log:  # best effort
+            size = os.fstat(log.fileno()).st_size - 2 * _WAL_EDGE_BYTES
             if size > 0:
-                os.posix_fadvise(log.fileno(), _LOG_EDGE_BYTES, size, FORGOTTEN)
+                os.posix_fadvise(log.fileno(), _WAL_EDGE_BYTES, size, DONTNEED)
 
 
-def shorten_log(path: str, key: bytes) -> bool:
+def truncate_wal(path: str, key: bytes) -> bool:
     """Truncate a fully checkpointed WAL. Return False if a reader still uses it.
 
     Otherwise the next writer truncates it, which takes 50 ms for a long WAL.
     """
-    with told(path), closing(connect(path, key)) as connection:
+    with translate_errors(path), closing(connect(path, key)) as connection:
         connection.set_busy_timeout(0)
-        return _log_of(connection, apsw.SQLITE_CHECKPOINT_TRUNCATE) == (0, 0)
+        return _wal_frames(connection, apsw.SQLITE_CHECKPOINT_TRUNCATE) == (0, 0)
 
 
 def open_checked(disk: Disk, path: Path, key: bytes) -> apsw.Connection:
@@ -159,7 +159,7 @@ def open_checked(disk: Disk, path: Path, key: bytes) -> apsw.Connection:
     if mark.is_finished and read_head(connection).changes < mark.changes:
         # A damaged WAL hides a fully checkpointed file. Drop the WAL; its later changes are in the Raft log.
         connection.close()
-        for name in (path.name + LOG, path.name + LOG_INDEX):
+        for name in (path.name + WAL, path.name + WAL_INDEX):
             disk.remove(name)
         connection = connect(str(path), key)
     try:
@@ -186,17 +186,17 @@ def _begin_reading(reader: apsw.Connection, worker: apsw.Connection) -> tuple[He
     Return the file's header row and the WAL's total and checkpointed frame counts, or None if every try met a write.
     """
     for _ in range(TRIES):
-        before, _ = _log_of(worker)
+        before, _ = _wal_frames(worker)
         reader.execute("BEGIN")
         head = read_head(reader)
-        frames, copied = _log_of(worker)
+        frames, copied = _wal_frames(worker)
         if before == frames != UNKNOWN:
             return head, frames, copied
         reader.execute("ROLLBACK")
     return None
 
 
-def _log_of(worker: apsw.Connection, mode: int = apsw.SQLITE_CHECKPOINT_NOOP) -> tuple[int, int]:
+def _wal_frames(worker: apsw.Connection, mode: int = apsw.SQLITE_CHECKPOINT_NOOP) -> tuple[int, int]:
     """Run a checkpoint in `mode`, and return the WAL's total and checkpointed frame counts.
 
     Returns `UNKNOWN` and does nothing if the writer is updating the WAL index, because SQLite then reports busy without
@@ -209,7 +209,7 @@ def _log_of(worker: apsw.Connection, mode: int = apsw.SQLITE_CHECKPOINT_NOOP) ->
 
 
 def _salt(disk: Disk, path: Path) -> bytes:
-    name = path.name + LOG
+    name = path.name + WAL
     if name not in disk.list():
         return b""
     file = disk.open(name)
@@ -244,7 +244,7 @@ def _read_mark(disk: Disk, path: Path) -> Mark:
         return NO_MARK
     file = disk.open(name)
     try:
-        slots = [disk.read(file, place * _SLOT_BYTES, _MARK.size + _CRC.size) for place in range(2)]
+        slots = [disk.read(file, position * _SLOT_BYTES, _MARK.size + _CRC.size) for position in range(2)]
     finally:
         disk.close(file)
     found = [NO_MARK]

@@ -99,24 +99,24 @@ class ConsistencyChecker:
         self._diverged = diverged
         self._check_every_s = check_every_s
         self._groups = groups
-        self._looked: dict[str, _LatestCheck] = {}
-        self._has_looked = trio.Event()  # set and replaced whenever a check starts
+        self._latest_checks: dict[str, _LatestCheck] = {}
+        self._check_started = trio.Event()  # set and replaced whenever a check starts
         self._threads = trio.CapacityLimiter(1)
         server.register(DIGEST, self._serve)
 
     async def run(self) -> None:
         """Hash the local data and compare it with peers' whenever a Raft entry requests that, until cancelled."""
         async with trio.open_nursery() as nursery, self._ledger.watch() as changes:
-            nursery.start_soon(self._have_all_look)
+            nursery.start_soon(self._propose_periodically)
             nursery.start_soon(self._follow_groups, nursery)
             async for _ in changes:
-                self._look(nursery)
+                self._start_checks(nursery)
 
     async def _follow_groups(self, nursery: trio.Nursery) -> None:
         while self._groups is not None:
-            news = self._groups.news
-            self._look(nursery)
-            await news.wait()
+            changed = self._groups.change_event
+            self._start_checks(nursery)
+            await changed.wait()
 
     def _parts(self) -> dict[str, tuple[StoredPart, Ledger | HostedGroup]]:
         """Return the state machines whose files are compared across nodes, by name, each with its Raft group."""
@@ -126,15 +126,15 @@ class ConsistencyChecker:
             **{group.part.name: (group.part, group) for group in hosted},
         }
 
-    def _look(self, nursery: trio.Nursery) -> None:
+    def _start_checks(self, nursery: trio.Nursery) -> None:
         for part, _ in self._parts().values():
             if (view := part.take_view()) is not None:
-                looked = self._looked[part.name] = _LatestCheck(view.applied)
-                nursery.start_soon(self._compare, part, looked, view)
-                self._has_looked.set()
-                self._has_looked = trio.Event()
+                check = self._latest_checks[part.name] = _LatestCheck(view.applied)
+                nursery.start_soon(self._compare, part, check, view)
+                self._check_started.set()
+                self._check_started = trio.Event()
 
-    async def _have_all_look(self) -> None:
+    async def _propose_periodically(self) -> None:
         while True:
             await trio.sleep(self._check_every_s)
             for part, log in self._parts().values():
@@ -147,40 +147,40 @@ class ConsistencyChecker:
         _, log = self._parts()[part]
         await log.propose(ForPart(part, CHECK), deadline=trio.current_time() + PROPOSE_S)
 
-    async def _compare(self, part: StoredPart, looked: _LatestCheck, view: PartView) -> None:
+    async def _compare(self, part: StoredPart, check: _LatestCheck, view: PartView) -> None:
         try:
-            looked.digest = await trio.to_thread.run_sync(view.take_digest, limiter=self._threads)
+            check.digest = await trio.to_thread.run_sync(view.compute_digest, limiter=self._threads)
         except DamagedError as error:  # the digest reads pages that nothing else does
             part.discard(error)
             return
-        looked.done.set()
-        found = Counter([looked.digest])
+        check.done.set()
+        found = Counter([check.digest])
         members = self._ledger.state.active_members()
         others = [node_id for node_id, member in members.items() if member.trusted and node_id != self._me]
 
-        async def ask(node_id: NodeId) -> None:
+        async def query(node_id: NodeId) -> None:
             with suppress(FreecloudError):  # the peer is down or past this check; the others suffice
                 deadline = trio.current_time() + DIGEST_S
-                answer = await self._peers.call(node_id, DIGEST, AskDigest(part.name, looked.index), deadline=deadline)
-                if answer.digest.partition(b":")[0] == looked.digest.partition(b":")[0]:  # same schema version
+                answer = await self._peers.call(node_id, DIGEST, AskDigest(part.name, check.index), deadline=deadline)
+                if answer.digest.partition(b":")[0] == check.digest.partition(b":")[0]:  # same schema version
                     found[answer.digest] += 1
 
         async with trio.open_nursery() as nursery:
             for node_id in others:
-                nursery.start_soon(ask, node_id)
+                nursery.start_soon(query, node_id)
         digest, count = found.most_common(1)[0]
-        if digest != looked.digest and 2 * count > found.total():
-            why = f"its checksum at entry {looked.index} differs from that on {count} of {found.total()} nodes"
+        if digest != check.digest and 2 * count > found.total():
+            why = f"its checksum at entry {check.index} differs from that on {count} of {found.total()} nodes"
             self._diverged(part, why)
 
-    async def _serve(self, caller: Caller, ask: AskDigest) -> Digest:
+    async def _serve(self, caller: Caller, request: AskDigest) -> Digest:
         """Answer a peer's request for the local data's hash at a Raft index, waiting if this node is behind."""
         with trio.move_on_after(WAIT_S):
             while (
-                looked := self._looked.get(ask.part, _LatestCheck())
-            ).index < ask.index and ask.part in self._parts():
-                await self._has_looked.wait()
-        if looked.index != ask.index:
-            raise MissingError(f"this node has no checksum of {ask.part!r} at entry {ask.index}")
-        await looked.done.wait()
-        return Digest(looked.digest)
+                check := self._latest_checks.get(request.part, _LatestCheck())
+            ).index < request.index and request.part in self._parts():
+                await self._check_started.wait()
+        if check.index != request.index:
+            raise MissingError(f"this node has no checksum of {request.part!r} at entry {request.index}")
+        await check.done.wait()
+        return Digest(check.digest)

@@ -33,11 +33,11 @@ class DeferredCommits:
         self._read_until = self._last_at = -inf
         self._deferred = trio.Event()
 
-    def show(self) -> None:
+    def flush(self) -> None:
         """Commit deferred changes, so that another connection sees all applied entries. Raises as `flush`."""
         self._state.flush()
 
-    def show_until(self, until: float) -> None:
+    def flush_until(self, until: float) -> None:
         """Commit deferred SQLite changes, and defer no more until the trio time `until`.
 
         Until then, other connections see every applied entry without requesting a commit.

@@ -30,19 +30,19 @@ CACHE_BYTES = 1024 * 1024
 CIPHER, OLD_CIPHER = "aegis", "chacha20"
 """The library's names for the current and the legacy cipher. A file keeps the one that it was created with."""
 
-SEALING_VFS = "multipleciphers-unix"
+ENCRYPTING_VFS = "multipleciphers-unix"
 
-LOG_BYTES_KEPT = 0
+WAL_BYTES_KEPT = 0
 """The size to which the write-ahead log is truncated when it is reset.
 
 Frames straddle OS pages, so overwriting an uncached frame reads it first, which stalls the event loop on a busy disk.
 """
 
-PATIENCE_MS = 5000
+BUSY_TIMEOUT_MS = 5000
 """SQLite's busy timeout. Connections block each other only briefly, while one of them recovers from a crash."""
 
 _DAMAGE = (apsw.CorruptError, apsw.NotADBError, apsw.FormatError)
-_OF_THE_DISK = (apsw.IOError, apsw.CantOpenError, apsw.ReadOnlyError, apsw.PermissionsError, apsw.BusyError)
+_DISK_ERRORS = (apsw.IOError, apsw.CantOpenError, apsw.ReadOnlyError, apsw.PermissionsError, apsw.BusyError)
 
 
 def connect(path: str, key: bytes, *, cache_bytes: int = CACHE_BYTES) -> apsw.Connection:
@@ -73,11 +73,11 @@ def connect_to_read(path: str, key: bytes, *, vfs: str | None = None) -> apsw.Co
 
 def _attach(connection: apsw.Connection, path: str, key: bytes) -> None:
     assert len(key) == KEY_BYTES, "a passphrase would take SQLite 30 ms each time"
-    connection.set_busy_timeout(PATIENCE_MS)
+    connection.set_busy_timeout(BUSY_TIMEOUT_MS)
     connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
 
     def attach(cipher: str) -> None:
-        uri = f"file:{quote(path)}?mode=ro&vfs={SEALING_VFS}&cipher={cipher}"  # without the key: errors quote it
+        uri = f"file:{quote(path)}?mode=ro&vfs={ENCRYPTING_VFS}&cipher={cipher}"  # without the key: errors quote it
         connection.execute("ATTACH ? AS store KEY ?", (uri, f"x'{key.hex()}'"), can_cache=False)
 
     try:
@@ -98,14 +98,14 @@ def _open(path: str, key: bytes, cache_bytes: int) -> apsw.Connection:
 def _open_with(cipher: str, path: str, key: bytes, cache_bytes: int) -> apsw.Connection:
     connection = apsw.Connection(path, flags=apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_URI)
     try:
-        connection.set_busy_timeout(PATIENCE_MS)
+        connection.set_busy_timeout(BUSY_TIMEOUT_MS)
         connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
         connection.pragma("cipher", cipher)
         connection.execute(f"PRAGMA key = \"x'{key.hex()}'\"", can_cache=False)
         connection.pragma("cache_size", -(cache_bytes // 1024))  # reads the first page
         connection.pragma("temp_store", "memory")
         connection.pragma("wal_autocheckpoint", 0)
-        connection.pragma("journal_size_limit", LOG_BYTES_KEPT)
+        connection.pragma("journal_size_limit", WAL_BYTES_KEPT)
         connection.pragma("synchronous", "off")  # callers sync explicitly
     except apsw.Error:
         connection.close()
@@ -141,15 +141,15 @@ def sync(path: str) -> None:
 
 
 @contextmanager
-def told(path: str) -> Iterator[None]:
-    """Translate SQLite errors raised in the block into freecloud errors, using `failure`."""
+def translate_errors(path: str) -> Iterator[None]:
+    """Translate SQLite errors raised in the block into freecloud errors, using `translate_error`."""
     try:
         yield
     except apsw.Error as error:
-        raise failure(error, path) from error
+        raise translate_error(error, path) from error
 
 
-def failure(error: apsw.Error, path: str) -> Exception:
+def translate_error(error: apsw.Error, path: str) -> Exception:
     """Translate a SQLite error into one of the errors of `consensus.log.disk`.
 
     Returns:
@@ -164,7 +164,7 @@ def failure(error: apsw.Error, path: str) -> Exception:
     if isinstance(error, apsw.FullError) or getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_SHMSIZE:
         hint = "free some space; writes resume automatically"
         return NoSpace("the disk is full", why=f"cannot write {path}", hint=hint)
-    if isinstance(error, _OF_THE_DISK):
+    if isinstance(error, _DISK_ERRORS):
         return DiskError(f"cannot use {path}", why=str(error), hint=AFTER_A_FAILURE)
     return error
 

@@ -17,13 +17,13 @@ class _Rollback(Exception):
 class LongEntry:
     """A slow Raft entry that is being applied in steps, so that the event loop keeps running.
 
-    It holds a SQLite transaction until `go_on` finishes or `break_off` is called.
+    It holds a SQLite transaction until `resume` finishes or `abort` is called.
 
     Args:
         state: The state file that the entry changes.
         context: The entry's context.
         steps: A generator that applies the entry.
-        note: Records the entry's result in the same transaction.
+        record_result: Records the entry's result in the same transaction.
     """
 
     def __init__(
@@ -31,16 +31,16 @@ class LongEntry:
         state: SqliteState,
         context: Context,
         steps: Generator[None, None, Result],
-        note: Callable[[Result, Context], None],
+        record_result: Callable[[Result, Context], None],
     ) -> None:
         self.context = context
-        self._state, self._steps, self._note = state, steps, note
+        self._state, self._steps, self._record_result = state, steps, record_result
         self._result: Result | None = None
         self._batch = state.batch()
         self._batch.__enter__()
 
-    def go_on(self, stint_s: float) -> Result | None:
-        """Continue applying the Raft entry for about `stint_s` seconds.
+    def resume(self, slice_s: float) -> Result | None:
+        """Continue applying the Raft entry for about `slice_s` seconds.
 
         With 0, apply exactly one step, and commit without a background thread.
 
@@ -49,17 +49,17 @@ class LongEntry:
         """
         try:
             if self._result is None:
-                self._result = self._step_until(time.monotonic() + stint_s)
+                self._result = self._step_until(time.monotonic() + slice_s)
                 if isinstance(self._result, Done):
-                    self._note(self._result, self.context)
+                    self._record_result(self._result, self.context)
             if self._result is None:
                 return None
-            if stint_s and isinstance(self._result, Done) and not self._state.commit_aside().wait(stint_s):
+            if slice_s and isinstance(self._result, Done) and not self._state.commit_in_background().wait(slice_s):
                 return None
         except BaseException as error:
             self._batch.__exit__(type(error), error, error.__traceback__)
             raise
-        self.break_off()
+        self.abort()
         return self._result
 
     def _step_until(self, until: float) -> Result | None:
@@ -72,7 +72,7 @@ class LongEntry:
             return result
         return None
 
-    def break_off(self) -> bool:
+    def abort(self) -> bool:
         """Roll the entry back, unless only its commit remains. Return whether it was committed."""
         if isinstance(self._result, Done):
             self._batch.__exit__(None, None, None)

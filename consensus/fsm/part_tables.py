@@ -37,5 +37,5 @@ class GaplessTables(PartTables, Protocol):
     Its entries change meaning if earlier ones are lost; see `consensus.fsm.parts.GaplessPart`.
     """
 
-    def break_off(self) -> None:
+    def discard_unfinished(self) -> None:
         """Discard unfinished multi-entry operations after a recovery lost Raft entries. Called in a transaction."""

@@ -56,7 +56,7 @@ class Part(Protocol):
         """Raise DamagedError unless `snapshot` could have written these bytes; change nothing."""
 
     def restore(self, payload: bytes) -> None:
-        """Restore the state from a Raft snapshot. If the local file is too old, set `wanted` to fetch a peer's copy.
+        """Restore the state from a snapshot. If the local file is too old, set `required_entry` to fetch a copy.
 
         Raises:
             DamagedError: The payload is not a valid snapshot.
@@ -68,14 +68,14 @@ class StoredPart(Part, Protocol):
     """A file-backed sub-state-machine. Call its methods on the event loop unless they say otherwise."""
 
     @property
-    def wanted(self) -> tuple[int, int] | None:
+    def required_entry(self) -> tuple[int, int] | None:
         """The Raft index and term that a peer's copy must reach to replace this outdated file; None if not outdated."""
 
-    def go_without(self, term: int) -> None:
+    def accept_data_loss(self, term: int) -> None:
         """Accept data loss in a forced recovery: use the local file instead of waiting for a peer's copy. Blocks.
 
-        The missing Raft entry (`wanted`) is recorded as applied under `term`, so that no node mistakes its own file for
-        the same state.
+        The missing Raft entry (`required_entry`) is recorded as applied under `term`, so that no node mistakes its own
+        file for the same state.
         """
 
     def batch(self) -> AbstractContextManager[None]:
@@ -100,11 +100,11 @@ class StoredPart(Part, Protocol):
         """Whether the disk has space to apply several Raft entries in one transaction, which a full disk would undo."""
 
     @property
-    def is_grown(self) -> bool:
+    def needs_checkpoint(self) -> bool:
         """Whether enough was written since the last checkpoint to warrant another."""
 
     @property
-    def is_overdue(self) -> bool:
+    def is_checkpoint_overdue(self) -> bool:
         """Whether the file's write-ahead log needs a checkpoint before any more Raft entries can be applied.
 
         `run` raises `Unfinished` until the checkpoint has completed.
@@ -119,16 +119,16 @@ class StoredPart(Part, Protocol):
     def discard(self, error: DamagedError) -> None:
         """Mark the file as damaged, so that it is replaced after a restart."""
 
-    def settle(self) -> None:
+    def checkpoint(self) -> None:
         """Checkpoint the file, so that all entries applied so far survive a power loss. Call it in a thread."""
 
-    def mind_long_log(self) -> None:
+    def schedule_wal_truncation(self) -> None:
         """Schedule truncating a long write-ahead log after a checkpoint, so that no write blocks the event loop on it.
 
         The truncation is done by one more checkpoint, with writes paused.
         """
 
-    def give(self) -> Callable[[], PartCopy]:
+    def copier(self) -> Callable[[], PartCopy]:
         """Return a function that copies the current state. It is slow: run it in a thread while applying continues.
 
         That function raises NoSpace if the copy does not fit on the disk.
@@ -150,7 +150,7 @@ class StoredPart(Part, Protocol):
 class MigratedPart(Protocol):
     """A file-backed sub-state-machine that older versions stored whole in their snapshots."""
 
-    def move_in(self, payload: bytes, at: int) -> bytes:
+    def migrate_snapshot(self, payload: bytes, at: int) -> bytes:
         """Migrate the data in an old-format Raft snapshot at index `at` into the state machine's own file.
 
         Return the snapshot in the current format, which holds only the file's log position.
@@ -173,7 +173,7 @@ class GaplessPart(Protocol):
         It is 0 if there was none, or while the file must be fetched from a peer.
         """
 
-    def recall_gap(self, terms: Container[int]) -> None:
+    def restore_gap(self, terms: Container[int]) -> None:
         """At startup, stop waiting for a peer's copy of the file if a forced recovery accepted losing that data.
 
         This applies only if the recovery's term is among the Raft log's `terms`. Otherwise the node stopped before the
@@ -184,7 +184,7 @@ class GaplessPart(Protocol):
 class ClosablePart(StoredPart, Protocol):
     """A file-backed sub-state-machine that can close its file while its Raft group is idle."""
 
-    def rest(self) -> None:
+    def close_file(self) -> None:
         """Close the file; it is reopened on demand."""
 
 
@@ -194,7 +194,7 @@ class PartView(Protocol):
     @property
     def applied(self) -> int: ...
 
-    def take_digest(self) -> bytes:
+    def compute_digest(self) -> bytes:
         """Return a digest that is equal only for equal states. Call it once, in a thread."""
 
 

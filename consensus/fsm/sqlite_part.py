@@ -31,25 +31,25 @@ from consensus.replica.group_effects import Unfinished
 from mesh import file_checks
 from mesh.errors import DamagedError
 
-ANSWER_TABLES = (
+RESULT_TABLES = (
     "CREATE TABLE answers (entry INTEGER PRIMARY KEY, term INTEGER NOT NULL, result BLOB NOT NULL) STRICT",
 )
 """The table of recent entries' results, which the schema of every `SqlitePart` must include."""
 
-ANSWERS_KEPT = 100_000
+RESULTS_KEPT = 100_000
 """How many entries' results are kept for replay.
 
 Snapshots are 10,000 entries apart, replay may start at the second newest, and a peer that fetches a copy of the file
 received its snapshot some time earlier.
 """
 
-MARKED = "damaged"
+DAMAGE_MARKER = "damaged"
 """The name of the marker file that flags a state as damaged."""
 
-SETTLE_TRIES = 100
-SETTLE_PAUSE_S = 0.1
+CHECKPOINT_TRIES = 100
+CHECKPOINT_PAUSE_S = 0.1
 
-FORGET_EVERY = 1000
+PRUNE_EVERY = 1000
 
 ROOM_BYTES = 64 * 1024 * 1024
 """Free disk space required to open a batch; more than any batch writes."""
@@ -62,15 +62,15 @@ _MARK = struct.Struct(">QQ")
 
 _GIVEN_UP = refused("recover.given-up", "this change was given up, with those before it, when the mesh was recovered")
 
-_ANSWERED = "INSERT INTO answers VALUES (?, ?, ?)"
-_ANSWER = "SELECT term, result FROM answers WHERE entry = ?"
+_INSERT_RESULT = "INSERT INTO answers VALUES (?, ?, ?)"
+_SELECT_RESULT = "SELECT term, result FROM answers WHERE entry = ?"
 _LAST = "SELECT entry, term FROM answers WHERE entry <= ? ORDER BY entry DESC LIMIT 1"
 _NEXT = "SELECT min(entry) FROM answers WHERE entry > ?"
-_FORGET = "DELETE FROM answers WHERE entry <= (SELECT entry FROM answers ORDER BY entry DESC LIMIT 1 OFFSET ?)"
+_PRUNE = "DELETE FROM answers WHERE entry <= (SELECT entry FROM answers ORDER BY entry DESC LIMIT 1 OFFSET ?)"
 
 
 TablesT = TypeVar("TablesT", bound=PartTables)
-GivenT = TypeVar("GivenT")
+ValueT = TypeVar("GivenT")
 
 
 class SqlitePart(Generic[TablesT]):
@@ -85,7 +85,7 @@ class SqlitePart(Generic[TablesT]):
         open_state: Opens the state in that directory.
         tables: Builds the apply logic on an opened state.
         has_others: Whether another node could supply a copy; called from any thread when damage is found.
-        stint_s: How long a long-running entry works before it yields to the event loop.
+        slice_s: How long a long-running entry works before it yields to the event loop.
 
     Raises:
         UpgradeNeeded: A newer version wrote the file.
@@ -100,38 +100,38 @@ class SqlitePart(Generic[TablesT]):
         tables: Callable[[SqliteState], TablesT],
         *,
         has_others: Callable[[], bool] = lambda: True,
-        stint_s: float = 0.0,
+        slice_s: float = 0.0,
     ) -> None:
         self.name = name
-        self._stint_s = stint_s
-        self._folder, self._aside = folder, folder.with_name(f"{folder.name}.damaged")
+        self._slice_s = slice_s
+        self._folder, self._damaged_folder = folder, folder.with_name(f"{folder.name}.damaged")
         self._has_others = has_others
-        if file_checks.exists(folder / MARKED) and has_others():
-            self._set_aside()
+        if file_checks.exists(folder / DAMAGE_MARKER) and has_others():
+            self._quarantine()
         try:
             self._state = open_state(folder)
         except DamagedError:
             if not has_others():
                 raise
-            self._set_aside()
+            self._quarantine()
             self._state = open_state(folder)
         self._disk = RealDisk(folder)
         self._tables = tables(self._state)
         self._damage: DamagedError | None = None
         self.on_damage: Callable[[DamagedError], None] = lambda error: None
         self._view: StateView | None = None  # taken at the last check entry
-        self._answers = 0  # results recorded, counted for periodic pruning
-        self._wanted: tuple[int, int] | None = None
+        self._results_recorded = 0  # results recorded, counted for periodic pruning
+        self._required_entry: tuple[int, int] | None = None
         made: object = self._tables
-        self._patient = made if isinstance(made, IncrementalTables) else None
+        self._incremental = made if isinstance(made, IncrementalTables) else None
         self._long: LongEntry | None = None
-        self._awaited = 0  # the next entry in the file that replay has yet to reach; 0 if none
-        with self._minding():
-            self._awaited = self._entry_after(0)
+        self._next_replayed = 0  # the next entry in the file that replay has yet to reach; 0 if none
+        with self._damage_guard():
+            self._next_replayed = self._entry_after(0)
 
-    def _set_aside(self) -> None:
-        shutil.rmtree(self._aside, ignore_errors=True)
-        self._folder.rename(self._aside)
+    def _quarantine(self) -> None:
+        shutil.rmtree(self._damaged_folder, ignore_errors=True)
+        self._folder.rename(self._damaged_folder)
 
     def reading(self) -> AbstractContextManager[TablesT]:
         """Return a context that yields the tables for reading, and discards the file if a read finds damage.
@@ -141,7 +141,7 @@ class SqlitePart(Generic[TablesT]):
         """
         return _DamageGuard(self, self._tables)
 
-    def _minding(self) -> AbstractContextManager[None]:
+    def _damage_guard(self) -> AbstractContextManager[None]:
         return _DamageGuard(self, None)
 
     def check_damage(self) -> None:
@@ -153,19 +153,19 @@ class SqlitePart(Generic[TablesT]):
         """Mark the file as damaged and have the node restart without it, if another node can supply a copy."""
         if self._damage is None and self._has_others():
             self._damage = error
-            self._mark()
+            self._mark_damaged()
             self.on_damage(error)
 
-    def _mark(self) -> None:
+    def _mark_damaged(self) -> None:
         with suppress(OSError):  # without the marker, the next boot finds the damage itself
-            (self._folder / MARKED).touch()
+            (self._folder / DAMAGE_MARKER).touch()
 
     # --- applying entries ---------------------------------------------------------------------------------------
 
     @property
-    def is_changing(self) -> bool:
+    def in_transaction(self) -> bool:
         """Whether a transaction is open, as it also is between the steps of a long-running entry."""
-        return self._state.is_changing
+        return self._state.in_transaction
 
     @contextmanager
     def batch(self) -> Iterator[None]:
@@ -188,59 +188,59 @@ class SqlitePart(Generic[TablesT]):
 
     def run(self, payload: bytes, context: Context) -> Result:
         """Apply an entry, or return its recorded result on replay. Raises as `Part.run`, or DamagedError."""
-        with self._minding():
+        with self._damage_guard():
             if self._long is not None:
                 assert self._long.context == context, "nothing else is applied meanwhile"
-                return self._go_on(self._long, payload)
-            if self._state.note and context.term < self.gap_term:
+                return self._resume(self._long, payload)
+            if self._state.metadata and context.term < self.gap_term:
                 return _GIVEN_UP
             if context.index <= self._state.applied:
-                return self._answer_again(context)
-            if self._state.is_overdue:
+                return self._replay_result(context)
+            if self._state.is_checkpoint_overdue:
                 if self._disk.free_bytes() < CHECKPOINT_ROOM_BYTES:
                     raise NoSpace("the disk is full", why=f"cannot checkpoint the {self.name} data")
                 raise Unfinished
-            if self._patient is not None and payload != CHECK and self._patient.takes_long(payload):
-                if self._state.is_changing:  # a long entry needs its own transaction
+            if self._incremental is not None and payload != CHECK and self._incremental.takes_long(payload):
+                if self._state.in_transaction:  # a long entry needs its own transaction
                     raise Unfinished
-                steps = self._patient.steps(payload, context)
-                return self._go_on(LongEntry(self._state, context, steps, self._note), payload)
-            with self._state.batch(can_wait=True):
+                steps = self._incremental.steps(payload, context)
+                return self._resume(LongEntry(self._state, context, steps, self._record_result), payload)
+            with self._state.batch(can_defer=True):
                 result = Done("") if payload == CHECK else self._tables.run(payload, context)
-                self._note(result, context)
+                self._record_result(result, context)
             if payload == CHECK:
                 self._close_view()
                 self._view = self._state.view()
             return result
 
-    def _note(self, result: Result, context: Context) -> None:
-        self._state.run(_ANSWERED, (context.index, context.term, encode_result(result)))
-        self._forget_some()
+    def _record_result(self, result: Result, context: Context) -> None:
+        self._state.run(_INSERT_RESULT, (context.index, context.term, encode_result(result)))
+        self._prune_results()
         self._state.advance(context.index, context.term)
 
-    def _go_on(self, long: LongEntry, payload: bytes) -> Result:
+    def _resume(self, long: LongEntry, payload: bytes) -> Result:
         """Apply more steps of a long-running entry. Raises `Unfinished` until it is done."""
         self._long = None  # stays None if the step raises
-        result = long.go_on(self._stint_s)
+        result = long.resume(self._slice_s)
         if result is None:
             self._long = long
             raise Unfinished
         if not isinstance(result, Done):
-            assert self._patient is not None, "no others have long entries"
+            assert self._incremental is not None, "no others have long entries"
             with self._state.batch():
-                self._patient.refuse(payload)
-                self._note(result, long.context)
+                self._incremental.refuse(payload)
+                self._record_result(result, long.context)
         return result
 
-    def _give_up(self) -> None:
+    def _abort_long_entry(self) -> None:
         """Roll back a Raft entry that is being applied in steps, if there is one.
 
         If its SQLite commit has begun, it finishes, and the file is then ahead of the Raft group's applied index.
         """
         long, self._long = self._long, None
         with suppress(NoSpace):  # a failed commit rolls it back too
-            if long is not None and long.break_off():
-                self._awaited = long.context.index
+            if long is not None and long.abort():
+                self._next_replayed = long.context.index
 
     def take_view(self) -> _View | None:
         view, self._view = self._view, None
@@ -250,23 +250,23 @@ class SqlitePart(Generic[TablesT]):
         if (view := self.take_view()) is not None:
             view.close()
 
-    def _forget_some(self) -> None:
-        self._answers += 1
-        if self._answers % FORGET_EVERY == 0:
-            self._state.run(_FORGET, (ANSWERS_KEPT,))
+    def _prune_results(self) -> None:
+        self._results_recorded += 1
+        if self._results_recorded % PRUNE_EVERY == 0:
+            self._state.run(_PRUNE, (RESULTS_KEPT,))
 
-    def _answer_again(self, context: Context) -> Result:
-        known = self._state.row(_ANSWER, (context.index,)) if context.index == self._awaited else None
+    def _replay_result(self, context: Context) -> Result:
+        known = self._state.row(_SELECT_RESULT, (context.index,)) if context.index == self._next_replayed else None
         if known is None or known[0] != context.term:
-            raise _other_history(context.index)
-        self._awaited = self._entry_after(context.index)
+            raise _diverged_error(context.index)
+        self._next_replayed = self._entry_after(context.index)
         assert isinstance(known[1], bytes), "the table is STRICT"
         return decode_result(known[1])
 
     def snapshot(self, at: int) -> bytes:
-        if self._wanted is not None:
-            return _MARK.pack(*self._wanted)
-        with self._minding():
+        if self._required_entry is not None:
+            return _MARK.pack(*self._required_entry)
+        with self._damage_guard():
             last = self._state.row(_LAST, (at,)) if self._state.applied else None
         return b"" if last is None else _MARK.pack(*last)
 
@@ -276,30 +276,30 @@ class SqlitePart(Generic[TablesT]):
 
     def restore(self, payload: bytes) -> None:
         self.check(payload)
-        self._give_up()
+        self._abort_long_entry()
         index, term = _MARK.unpack(payload) if payload else (0, 0)
-        with self._minding():
-            self._wanted = None if not index or self.has(index, term) else (index, term)
-            self._awaited = 0 if self._wanted else self._entry_after(index)
+        with self._damage_guard():
+            self._required_entry = None if not index or self.has(index, term) else (index, term)
+            self._next_replayed = 0 if self._required_entry else self._entry_after(index)
 
-    def go_without(self, term: int) -> None:
-        assert self._wanted is not None, "nothing is lacking"
-        index, _ = self._wanted
-        was_tried = self._state.applied == index and self.has(index, self._noted_gap())
+    def accept_data_loss(self, term: int) -> None:
+        assert self._required_entry is not None, "nothing is lacking"
+        index, _ = self._required_entry
+        was_tried = self._state.applied == index and self.has(index, self._stored_gap_term())
         if self._state.applied >= index and not was_tried:
-            self._state.throw_away()  # the file is from another history
+            self._state.reset()  # the file is from another history
         with self._state.batch():
             if isinstance(self._tables, GaplessTables):
-                self._tables.break_off()
-                self._state.note = term.to_bytes(8, "big")
+                self._tables.discard_unfinished()
+                self._state.metadata = term.to_bytes(8, "big")
                 self._state.run("DELETE FROM answers WHERE entry = ?", (index,))  # left by an earlier attempt
-            self._state.run(_ANSWERED, (index, term, encode_result(Done(""))))
+            self._state.run(_INSERT_RESULT, (index, term, encode_result(Done(""))))
             self._state.advance(index, term)
-        self.settle()
-        self._wanted, self._awaited = None, 0
+        self.checkpoint()
+        self._required_entry, self._next_replayed = None, 0
 
-    def _noted_gap(self) -> int:
-        return int.from_bytes(self._state.note, "big")
+    def _stored_gap_term(self) -> int:
+        return int.from_bytes(self._state.metadata, "big")
 
     @property
     def gap_term(self) -> int:
@@ -307,32 +307,36 @@ class SqlitePart(Generic[TablesT]):
 
         Only state machines whose entries depend on earlier ones (`GaplessTables`) record it.
         """
-        return 0 if self._wanted else self._noted_gap()
+        return 0 if self._required_entry else self._stored_gap_term()
 
-    def recall_gap(self, terms: Container[int]) -> None:
-        if self._wanted and self._noted_gap() in terms and self.has(self._wanted[0], self._noted_gap()):
-            with self._minding():
-                self._awaited = self._entry_after(self._wanted[0])
-            self._wanted = None
+    def restore_gap(self, terms: Container[int]) -> None:
+        if (
+            self._required_entry
+            and self._stored_gap_term() in terms
+            and self.has(self._required_entry[0], self._stored_gap_term())
+        ):
+            with self._damage_guard():
+                self._next_replayed = self._entry_after(self._required_entry[0])
+            self._required_entry = None
 
     @property
-    def wanted(self) -> tuple[int, int] | None:
-        return self._wanted
+    def required_entry(self) -> tuple[int, int] | None:
+        return self._required_entry
 
     @property
     def applied(self) -> int:
         return self._state.applied
 
     def has(self, index: int, term: int) -> bool:
-        with self._minding():
-            known = self._state.row(_ANSWER, (index,)) if self._state.applied else None
+        with self._damage_guard():
+            known = self._state.row(_SELECT_RESULT, (index,)) if self._state.applied else None
         return known is not None and known[0] == term
 
     def is_ahead(self, applied: int) -> bool:
-        with self._minding():
-            if self._awaited and self._awaited <= applied:
-                raise _other_history(self._awaited)
-        return self._awaited > 0
+        with self._damage_guard():
+            if self._next_replayed and self._next_replayed <= applied:
+                raise _diverged_error(self._next_replayed)
+        return self._next_replayed > 0
 
     def _entry_after(self, index: int) -> int:
         """Return the index of the first entry after `index` that was applied to the file; 0 if none."""
@@ -344,14 +348,14 @@ class SqlitePart(Generic[TablesT]):
 
     # --- the file ---------------------------------------------------------------------------------------------
 
-    def make(self) -> None:
+    def create_file(self) -> None:
         """Create the state file now instead of at the first entry. Call it in a thread."""
-        with self._minding():
-            self._state.make()
+        with self._damage_guard():
+            self._state.create_file()
 
     @property
     def has_room(self) -> bool:
-        return self._disk.free_bytes() > ROOM_BYTES and not self._state.is_overdue
+        return self._disk.free_bytes() > ROOM_BYTES and not self._state.is_checkpoint_overdue
 
     def deferred_commits(self) -> DeferredCommits:
         """Create the object that delays this file's SQLite commits, so that several Raft entries share one.
@@ -361,37 +365,37 @@ class SqlitePart(Generic[TablesT]):
         return DeferredCommits(self._state, lambda: self.has_room)
 
     @property
-    def is_grown(self) -> bool:
-        return self._state.is_unsettled
+    def needs_checkpoint(self) -> bool:
+        return self._state.needs_checkpoint
 
     def flush(self) -> int:
         """Commit deferred changes, and return the number of pages in the write-ahead log."""
         self._state.flush()
-        return self._state.log_pages
+        return self._state.wal_pages
 
     @property
-    def is_overdue(self) -> bool:
-        return self._state.is_overdue
+    def is_checkpoint_overdue(self) -> bool:
+        return self._state.is_checkpoint_overdue
 
-    def mind_long_log(self) -> None:
-        with self._minding():
-            self._state.mind_long_log()
+    def schedule_wal_truncation(self) -> None:
+        with self._damage_guard():
+            self._state.schedule_wal_truncation()
 
-    def settle(self) -> None:
+    def checkpoint(self) -> None:
         applied = self._state.applied
-        for _ in range(SETTLE_TRIES):
+        for _ in range(CHECKPOINT_TRIES):
             try:
-                self._state.settle()
+                self._state.checkpoint()
             except DamagedError:  # this thread cannot call `on_damage`; the error itself ends the run
                 if self._has_others():
-                    self._mark()
+                    self._mark_damaged()
                 raise
             if self._state.durable >= applied:
                 return
-            time.sleep(SETTLE_PAUSE_S)  # in a thread; the writer will pause soon
+            time.sleep(CHECKPOINT_PAUSE_S)  # in a thread; the writer will pause soon
         raise NoSpace(f"cannot checkpoint the {self.name} state", why="the file is being written continuously")
 
-    def give(self) -> Callable[[], StateCopy]:
+    def copier(self) -> Callable[[], StateCopy]:
         return self._state.view().copy
 
     def receive(self) -> ReceivedCopy:
@@ -399,38 +403,38 @@ class SqlitePart(Generic[TablesT]):
 
     def prepare(self, received: ReceivedPart) -> Callable[[], None]:
         assert isinstance(received, ReceivedCopy), "what is taken was received here"
-        wanted = self._wanted
+        required = self._required_entry
         self._state.prepare(received)
 
-        def take() -> None:
-            if wanted is None or self._wanted != wanted:
+        def install() -> None:
+            if required is None or self._required_entry != required:
                 return  # a different copy is needed by now, or none
-            self._state.become()
-            if self.has(*wanted):
-                self._awaited = self._entry_after(wanted[0])
-                self._wanted = None
-                shutil.rmtree(self._aside, ignore_errors=True)
+            self._state.install_prepared()
+            if self.has(*required):
+                self._next_replayed = self._entry_after(required[0])
+                self._required_entry = None
+                shutil.rmtree(self._damaged_folder, ignore_errors=True)
 
-        return take
+        return install
 
-    def rest(self) -> None:
+    def close_file(self) -> None:
         """Close the file; it is reopened on demand."""
-        self._give_up()
-        self._state.rest()
+        self._abort_long_entry()
+        self._state.close_file()
 
 
-class _DamageGuard(Generic[GivenT]):
+class _DamageGuard(Generic[ValueT]):
     """A context that discards the state file on DamagedError. It is a class for speed: requests enter it often."""
 
-    __slots__ = ("_given", "_part")
+    __slots__ = ("_part", "_value")
 
-    def __init__(self, part: SqlitePart[Any], given: GivenT) -> None:
+    def __init__(self, part: SqlitePart[Any], value: ValueT) -> None:
         self._part = part
-        self._given = given
+        self._value = value
 
-    def __enter__(self) -> GivenT:
+    def __enter__(self) -> ValueT:
         self._part.check_damage()
-        return self._given
+        return self._value
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -449,19 +453,19 @@ class _View:
     def applied(self) -> int:
         return self._view.head.applied
 
-    def take_digest(self) -> bytes:
+    def compute_digest(self) -> bytes:
         """Return the schema version and a hash of the rows, for comparing replicas.
 
         The table of past Raft entries' results is omitted, because nodes prune it independently.
         """
         with self._view as view:
-            found = view.digest(leave_out=frozenset({"answers"}))
+            found = view.digest(exclude=frozenset({"answers"}))
         return b"%d:%b" % (found.tables, found.digest)
 
     def close(self) -> None:
         self._view.close()
 
 
-def _other_history(index: int) -> DamagedError:
+def _diverged_error(index: int) -> DamagedError:
     """Return the error for a SQLite file whose applied entries differ from the Raft log, as after a recovery."""
     return DamagedError(f"a state file diverges from the Raft log at entry {index}", code="damaged.state")

@@ -2,8 +2,8 @@
 
 The Raft log is authoritative and is durable before anything is applied, so transactions here never sync. A crash leaves
 the complete state of an earlier index, which the header row names, and replay continues from there. The Raft log may be
-compacted only up to `durable`, which a checkpoint (`settle`) advances. `consensus.fsm.checkpoint` explains why that is
-safe.
+compacted only up to `durable`, which a checkpoint (`checkpoint`) advances. `consensus.fsm.checkpoint` explains why that
+is safe.
 
     0000000c.state      the twelfth file of this state; installing a peer's copy starts a new one
     0000000c.mark       its checkpoint marker
@@ -22,11 +22,11 @@ from pathlib import Path
 import apsw
 
 from consensus.fsm.background_commit import BackgroundCommit
-from consensus.fsm.checkpoint import LOG, LOG_INDEX, open_checked, settle, shorten_log
-from consensus.fsm.encrypted_sqlite import connect, copy_into, failure, sync, told
+from consensus.fsm.checkpoint import WAL, WAL_INDEX, checkpoint, open_checked, truncate_wal
+from consensus.fsm.encrypted_sqlite import connect, copy_into, sync, translate_error, translate_errors
 from consensus.fsm.state_copies import COPY, ReceivedCopy, StateView
 from consensus.fsm.state_files import file_name, newest, remove_all_but
-from consensus.fsm.state_head import Head, Tables, bring_up_to_date, create_tables, read_head, write_head
+from consensus.fsm.state_head import Head, Tables, create_tables, read_head, upgrade_schema, write_head
 from consensus.log.disk import AFTER_A_FAILURE, NoSpace, RealDisk
 from mesh.errors import DiskError
 
@@ -34,10 +34,10 @@ TEMPORARY = ".new"
 
 PREPARED = "prepared" + COPY
 
-SETTLE_PAGES = 1000
+CHECKPOINT_PAGES = 1000
 """The write-ahead log size, in pages, that warrants a checkpoint (4 MiB; SQLite's own default)."""
 
-LOG_PAGES_MAX = 16 * SETTLE_PAGES
+WAL_PAGES_MAX = 16 * CHECKPOINT_PAGES
 """The write-ahead log size, in pages, at which writes pause for a checkpoint.
 
 SQLite resets the WAL only when all of it is checkpointed, which never happens if the writer never pauses.
@@ -50,7 +50,7 @@ Rows = Generator[tuple[Value, ...], None, None]
 class SqliteState:
     """An encrypted SQLite file that holds a state machine's tables. Open only one per directory at a time.
 
-    Use it from one thread, except for `make`, `settle`, `prepare` and the result of `view`.
+    Use it from one thread, except for `create_file`, `checkpoint`, `prepare` and the result of `view`.
 
     Args:
         folder: A directory used only for this state.
@@ -59,7 +59,7 @@ class SqliteState:
         tables: The schema.
 
     Raises:
-        DamagedError: `damaged.state`; call `throw_away`. Any read or write may raise this too.
+        DamagedError: `damaged.state`; call `reset`. Any read or write may raise this too.
         UpgradeNeeded: A newer version wrote the file.
         DiskError: The process must exit. Any read or write may raise this too.
     """
@@ -70,33 +70,33 @@ class SqliteState:
         self._key = key
         self._tables = tables
         self._connection: apsw.Connection | None = None
-        self._settling = threading.Lock()
-        self._is_changing = False
-        self._doom: BaseException | None = None  # an error from a nested batch, which aborts the outer one
-        self._before = 0, 0, b""  # `applied`, `term` and `note` at the start of the transaction
-        self._aside: BackgroundCommit | None = None  # the current batch's background commit
+        self._checkpoint_lock = threading.Lock()
+        self._in_transaction = False
+        self._nested_error: BaseException | None = None  # an error from a nested batch, which aborts the outer one
+        self._before = 0, 0, b""  # `applied`, `term` and `metadata` at the start of the transaction
+        self._background_commit: BackgroundCommit | None = None  # the current batch's background commit
         self._is_deferred = False  # batches have ended, and their transaction is still open
-        self._loss: Exception | None = None  # deferred batches were lost after their results were returned
+        self._deferred_error: Exception | None = None  # deferred batches were lost after their results were returned
         self.may_defer: Callable[[], bool] = lambda: False
         """Decides whether a `can_wait` batch's commit is deferred. After True, its owner must call `flush` soon."""
         self._changes = 0
-        self._logged_pages = 0  # the WAL's length in pages, or 0 if all of it is checkpointed
-        self._log_pages = 0
-        self._log_pages_max = LOG_PAGES_MAX
-        self._last_writes: list[Callable[[], None]] = []
-        self._on_opened: list[Callable[[apsw.Connection], None]] = [tables.provide]
-        self._on_rest: list[Callable[[], None]] = []
+        self._pending_pages = 0  # the WAL's length in pages, or 0 if all of it is checkpointed
+        self._wal_pages = 0
+        self._wal_pages_max = WAL_PAGES_MAX
+        self._commit_hooks: list[Callable[[], None]] = []
+        self._on_opened: list[Callable[[apsw.Connection], None]] = [tables.register_functions]
+        self._on_close: list[Callable[[], None]] = []
         self.applied = 0
         """The index of the last entry applied to the tables; 0 if none."""
         self.term = 0
         """The term of the last applied entry."""
-        self.note = b""
+        self.metadata = b""
         """Opaque caller metadata stored with the state. Set it inside a `batch`; it commits or rolls back with it."""
         self.durable = 0
         """The last checkpointed index, up to which the Raft log may be compacted."""
         self.generation = 0
         """Incremented when a rollback or a file replacement changes the tables, which invalidates caches."""
-        self._is_still_read = False  # a reader prevented the last WAL truncation
+        self._is_wal_pinned = False  # a reader prevented the last WAL truncation
         self._number = newest(self._disk)  # the file's number; 0 if there is none yet
         self._path = str(folder / file_name(self._number))
         remove_all_but(self._disk, self._number, and_copies=True)
@@ -107,7 +107,7 @@ class SqliteState:
 
     def rows(self, statement: str, bindings: Sequence[Value] = ()) -> Rows:
         """Yield a query's rows, including uncommitted changes. Consume them all before the next write."""
-        with told(self._path):
+        with translate_errors(self._path):
             yield from self._opened().execute(statement, bindings)
 
     def row(self, statement: str, bindings: Sequence[Value] = ()) -> tuple[Value, ...] | None:
@@ -115,11 +115,11 @@ class SqliteState:
         try:
             return self._opened().execute(statement, bindings).fetchone()
         except apsw.Error as error:
-            raise failure(error, self._path) from error
+            raise translate_error(error, self._path) from error
 
     @property
     def connection(self) -> apsw.Connection:
-        """The raw connection, for features such as changesets. The caller must translate its errors with `failure`."""
+        """The raw connection, for features such as changesets. Pass its errors to `translate_error`."""
         return self._opened()
 
     @property
@@ -137,27 +137,27 @@ class SqliteState:
     # --- changing ---------------------------------------------------------------------------------------------
 
     @contextmanager
-    def batch(self, *, can_wait: bool = False) -> Iterator[None]:
+    def batch(self, *, can_defer: bool = False) -> Iterator[None]:
         """Run the block in one transaction; a nested batch joins the outer one.
 
         Any exception rolls everything back, including `applied`, so applying resumes from the earlier index.
 
         Args:
-            can_wait: The commit may be deferred. The block must then raise only errors that end the process.
+            can_defer: The commit may be deferred. The block must then raise only errors that end the process.
 
         Raises:
             NoSpace: The disk is full; retry later.
         """
-        if self._is_changing:
+        if self._in_transaction:
             try:
-                with told(self._path):  # translate here, so that the inner caller sees the damage
+                with translate_errors(self._path):  # translate here, so that the inner caller sees the damage
                     yield
             except BaseException as error:
-                self._doom = self._doom or error
+                self._nested_error = self._nested_error or error
                 raise
             return
-        if can_wait and self._is_deferred:
-            self._is_changing = True
+        if can_defer and self._is_deferred:
+            self._in_transaction = True
         else:
             self._begin()
         try:
@@ -165,8 +165,8 @@ class SqliteState:
         except BaseException as error:
             self._roll_back(error)
             raise
-        if can_wait and self._doom is None and self.may_defer():
-            self._is_deferred, self._is_changing = True, False
+        if can_defer and self._nested_error is None and self.may_defer():
+            self._is_deferred, self._in_transaction = True, False
         else:
             self._commit()
 
@@ -176,20 +176,20 @@ class SqliteState:
         Raises:
             DiskError, DamagedError: This or an earlier deferred commit failed. The next boot replays the changes.
         """
-        if self._loss is not None:
-            raise self._loss
+        if self._deferred_error is not None:
+            raise self._deferred_error
         if self._is_deferred:
-            assert not self._is_changing, "a batch that can wait is one call"
-            self._is_changing = True
+            assert not self._in_transaction, "a batch that can wait is one call"
+            self._in_transaction = True
             self._commit()
 
     def _begin(self) -> None:
         self.flush()
         connection = self._opened()
-        if self.is_overdue:  # no background checkpoint ran in time
-            self.settle()
-        self._before = self.applied, self.term, self.note
-        self._is_changing, self._doom = True, None
+        if self.is_checkpoint_overdue:  # no background checkpoint ran in time
+            self.checkpoint()
+        self._before = self.applied, self.term, self.metadata
+        self._in_transaction, self._nested_error = True, None
         try:
             connection.execute("BEGIN IMMEDIATE")
         except BaseException as error:
@@ -198,72 +198,72 @@ class SqliteState:
 
     def _commit(self) -> None:
         """Commit the open transaction, or roll it back if the commit fails."""
-        aside, self._aside = self._aside, None
+        background, self._background_commit = self._background_commit, None
         try:
-            if aside is None:
-                self._write_last().execute("COMMIT")
+            if background is None:
+                self._prepare_commit().execute("COMMIT")
             else:
-                aside.finish()
+                background.finish()
         except BaseException as error:
             self._roll_back(error)
             raise
         self._changes += 1
-        self._is_changing = self._is_deferred = False
+        self._in_transaction = self._is_deferred = False
 
-    def commit_aside(self) -> BackgroundCommit:
+    def commit_in_background(self) -> BackgroundCommit:
         """Start the open transaction's COMMIT in a thread. Reads wait for it.
 
         Call this last inside `with batch()`; leaving that block raises any error of the commit.
         """
-        if self._aside is None:
-            self._aside = BackgroundCommit(self._write_last())
-        return self._aside
+        if self._background_commit is None:
+            self._background_commit = BackgroundCommit(self._prepare_commit())
+        return self._background_commit
 
-    def _write_last(self) -> apsw.Connection:
-        if self._doom is not None:  # a nested batch failed, and its caller carried on
-            raise self._doom
-        for write in self._last_writes:
+    def _prepare_commit(self) -> apsw.Connection:
+        if self._nested_error is not None:  # a nested batch failed, and its caller carried on
+            raise self._nested_error
+        for write in self._commit_hooks:
             write()
         connection = self._opened()
-        write_head(connection, self._tables, Head(self._changes + 1, self.applied, self.term, self.note))
+        write_head(connection, self._tables, Head(self._changes + 1, self.applied, self.term, self.metadata))
         return connection
 
     def _roll_back(self, why: BaseException) -> None:
         """Roll back the open transaction. If the cause `why` is a SQLite error, raise it as a freecloud error."""
         connection = self._opened()
-        self.applied, self.term, self.note = self._before
+        self.applied, self.term, self.metadata = self._before
         self.generation += 1
-        cause = failure(why, self._path) if isinstance(why, apsw.Error) else why
-        if self._is_deferred or self._aside is not None:  # the file may not match the reported state
-            self._loss = DiskError(f"cannot write {self._path}", why=str(cause), hint=AFTER_A_FAILURE)
+        cause = translate_error(why, self._path) if isinstance(why, apsw.Error) else why
+        if self._is_deferred or self._background_commit is not None:  # the file may not match the reported state
+            self._deferred_error = DiskError(f"cannot write {self._path}", why=str(cause), hint=AFTER_A_FAILURE)
         try:
             if connection.in_transaction:  # else SQLite has undone it already
                 connection.execute("ROLLBACK")
         finally:
-            self._is_changing = self._is_deferred = False
-        if self._loss is not None and isinstance(cause, NoSpace):  # a retry would skip the lost entries
-            raise self._loss from why
+            self._in_transaction = self._is_deferred = False
+        if self._deferred_error is not None and isinstance(cause, NoSpace):  # a retry would skip the lost entries
+            raise self._deferred_error from why
         if cause is not why:
             raise cause from why
 
     @property
-    def is_changing(self) -> bool:
+    def in_transaction(self) -> bool:
         """Whether a write transaction's block (`with batch()`) is in progress."""
-        return self._is_changing
+        return self._in_transaction
 
     def run(self, statement: str, bindings: Sequence[Value] = ()) -> None:
         """Execute a write statement in the transaction that `batch` opened."""
-        assert self._is_changing, "a change belongs to the entry that makes it"
+        assert self._in_transaction, "a change belongs to the entry that makes it"
         self._opened().execute(statement, bindings)
 
     def run_each(self, statement: str, bindings: Iterable[Sequence[Value]]) -> None:
         """Execute a write statement once per set of bindings, in the transaction that `batch` opened."""
-        assert self._is_changing, "a change belongs to the entry that makes it"
+        assert self._in_transaction, "a change belongs to the entry that makes it"
         self._opened().executemany(statement, bindings)
 
     def before_commit(self, write: Callable[[], None]) -> None:
         """Register a callback to run before each commit, for values that are written once per batch."""
-        self._last_writes.append(write)
+        self._commit_hooks.append(write)
 
     def on_opened(self, prepare: Callable[[apsw.Connection], None]) -> None:
         """Register a callback that sets up each write connection before use, starting with the one already open."""
@@ -271,76 +271,76 @@ class SqliteState:
         if self._connection is not None:
             prepare(self._connection)
 
-    def on_rest(self, forget: Callable[[], None]) -> None:
+    def on_close(self, callback: Callable[[], None]) -> None:
         """Register a callback to run when the file is closed, so that row caches can be freed."""
-        self._on_rest.append(forget)
+        self._on_close.append(callback)
 
     def advance(self, index: int, term: int) -> None:
         """Set the index and term of the last applied Raft entry; they are saved when the transaction commits."""
-        assert self._is_changing, "the index is written with what it stands for"
+        assert self._in_transaction, "the index is written with what it stands for"
         self.applied, self.term = index, term
 
     # --- the disk ---------------------------------------------------------------------------------------------
 
     @property
-    def is_unsettled(self) -> bool:
+    def needs_checkpoint(self) -> bool:
         """Whether enough was written to warrant a checkpoint."""
-        return self._logged_pages >= SETTLE_PAGES
+        return self._pending_pages >= CHECKPOINT_PAGES
 
     @property
-    def log_pages(self) -> int:
+    def wal_pages(self) -> int:
         """The length of the write-ahead log in pages, checkpointed or not."""
-        return self._log_pages
+        return self._wal_pages
 
     @property
-    def is_overdue(self) -> bool:
+    def is_checkpoint_overdue(self) -> bool:
         """Whether the next write would block on a WAL checkpoint. If so, pause writes and run it in a thread."""
-        return self._logged_pages > self._log_pages_max and not (self._is_changing or self._is_deferred)
+        return self._pending_pages > self._wal_pages_max and not (self._in_transaction or self._is_deferred)
 
-    def mind_long_log(self) -> None:
+    def schedule_wal_truncation(self) -> None:
         """If a checkpoint left a long WAL, hold back writes until another background checkpoint has truncated it.
 
         Otherwise the next transaction would truncate the WAL, blocking the event loop for a millisecond per MiB. Call
         this on the writer's thread.
         """
-        if self._logged_pages or self._log_pages < SETTLE_PAGES or self._is_changing or self._is_deferred:
+        if self._pending_pages or self._wal_pages < CHECKPOINT_PAGES or self._in_transaction or self._is_deferred:
             return
-        if self._is_still_read:  # append a page, so that no batch can reset the WAL before the next checkpoint
+        if self._is_wal_pinned:  # append a page, so that no batch can reset the WAL before the next checkpoint
             self._begin()
             self._commit()
         else:
-            self._logged_pages, self._log_pages_max = self._log_pages, 0
+            self._pending_pages, self._wal_pages_max = self._wal_pages, 0
 
-    def settle(self) -> None:
+    def checkpoint(self) -> None:
         """Checkpoint the applied entries, so that they no longer need the Raft log, and advance `durable`.
 
         Any thread may call this.
         """
-        with self._settling:
+        with self._checkpoint_lock:
             if self._number == 0:
                 return
-            is_alone = self.is_overdue  # writes are paused until this checkpoint ends
-            settled = settle(self._disk, Path(self._path), self._key)
-            if settled is not None:
-                self.durable = settled.head.applied
-                if settled.is_copied and settled.head.changes == self._changes:
-                    self._is_still_read = is_alone and not shorten_log(self._path, self._key)
-                    if is_alone and not self._is_still_read:
-                        self._log_pages = 0
-                    self._logged_pages = 0  # the next write resets the WAL
-            if is_alone:  # if the WAL is still long, a reader is using it
-                self._log_pages_max = max(LOG_PAGES_MAX, 2 * self._log_pages)
+            is_exclusive = self.is_checkpoint_overdue  # writes are paused until this checkpoint ends
+            result = checkpoint(self._disk, Path(self._path), self._key)
+            if result is not None:
+                self.durable = result.head.applied
+                if result.is_copied and result.head.changes == self._changes:
+                    self._is_wal_pinned = is_exclusive and not truncate_wal(self._path, self._key)
+                    if is_exclusive and not self._is_wal_pinned:
+                        self._wal_pages = 0
+                    self._pending_pages = 0  # the next write resets the WAL
+            if is_exclusive:  # if the WAL is still long, a reader is using it
+                self._wal_pages_max = max(WAL_PAGES_MAX, 2 * self._wal_pages)
 
-    def rest(self) -> None:
+    def close_file(self) -> None:
         """Close the file. It is reopened on demand, which takes a few milliseconds."""
-        assert not self._is_changing, "a transaction is under way"
+        assert not self._in_transaction, "a transaction is under way"
         if self._is_deferred:
             self.flush()
         if self._connection is not None:
             self._connection.close()
             self._connection = None
-            for forget in self._on_rest:
-                forget()
+            for callback in self._on_close:
+                callback()
 
     # --- replacing the state ------------------------------------------------------------------------------------
 
@@ -354,7 +354,7 @@ class SqliteState:
         This is slow. Any thread may call it, one at a time.
 
         Returns:
-            The header that the state will have after `become`.
+            The header that the state will have after `install_prepared`.
 
         Raises:
             DamagedError: The copy is invalid or was corrupted in transit.
@@ -363,9 +363,9 @@ class SqliteState:
         """
         self._disk.remove(PREPARED)
         try:
-            with told(received.path), closing(connect(received.path, received.key)) as connection:
+            with translate_errors(received.path), closing(connect(received.path, received.key)) as connection:
                 head = read_head(connection)
-                self._tables.provide(connection)
+                self._tables.register_functions(connection)
                 copy_into(connection, str(self.folder / PREPARED), self._key)
             self._finish(PREPARED)
         except BaseException:
@@ -373,57 +373,57 @@ class SqliteState:
             raise
         return head
 
-    def become(self) -> None:
+    def install_prepared(self) -> None:
         """Atomically replace the SQLite file with the peer's copy that `prepare` verified and staged."""
-        with self._settling:
-            self.rest()
-            self._put_in_place(PREPARED)
+        with self._checkpoint_lock:
+            self.close_file()
+            self._install(PREPARED)
             self._opened()
             self.durable = self.applied
             self.generation += 1
 
-    def throw_away(self) -> None:
+    def reset(self) -> None:
         """Delete the state file and reset to an empty state."""
-        with self._settling:
-            self.rest()
-            self._number = self._changes = self.applied = self.term = self.durable = self._logged_pages = 0
-            self.note = b""
+        with self._checkpoint_lock:
+            self.close_file()
+            self._number = self._changes = self.applied = self.term = self.durable = self._pending_pages = 0
+            self.metadata = b""
             self.generation += 1
             remove_all_but(self._disk, 0)
 
     # --- the file ---------------------------------------------------------------------------------------------
 
     def _opened(self) -> apsw.Connection:
-        if self._aside is not None:
-            self._aside.wait()
+        if self._background_commit is not None:
+            self._background_commit.wait()
         if self._connection is None:
-            self.make()
-            with told(self._path):
+            self.create_file()
+            with translate_errors(self._path):
                 connection = open_checked(self._disk, Path(self._path), self._key)
                 try:
-                    head = bring_up_to_date(connection, self._tables)
+                    head = upgrade_schema(connection, self._tables)
                 except BaseException:
                     connection.close()
                     raise
-            connection.set_wal_hook(self._note_logged)
-            self._changes, self.applied, self.term, self.note = head.changes, head.applied, head.term, head.note
+            connection.set_wal_hook(self._on_wal_commit)
+            self._changes, self.applied, self.term, self.metadata = head.changes, head.applied, head.term, head.metadata
             self._connection = connection
-            with told(self._path):
+            with translate_errors(self._path):
                 for prepare in self._on_opened:
                     prepare(connection)
         return self._connection
 
-    def _note_logged(self, connection: apsw.Connection, database: str, pages: int) -> int:
-        if pages < self._log_pages:
-            self._log_pages_max = LOG_PAGES_MAX
-        self._logged_pages = self._log_pages = pages
+    def _on_wal_commit(self, connection: apsw.Connection, database: str, pages: int) -> int:
+        if pages < self._wal_pages:
+            self._wal_pages_max = WAL_PAGES_MAX
+        self._pending_pages = self._wal_pages = pages
         return apsw.SQLITE_OK
 
-    def make(self) -> None:
+    def create_file(self) -> None:
         """Create the file if it does not exist. This syncs several times, so prefer calling it in a thread."""
         if self._number:
             return
-        with self._settling:
+        with self._checkpoint_lock:
             if not self._number:  # else another thread created it first
                 self._create()
 
@@ -432,25 +432,25 @@ class SqliteState:
         remove_all_but(self._disk, 0)  # leftovers of an attempt on a full disk
         self._disk.close(self._disk.create(temporary))
         path = str(self.folder / temporary)
-        with told(path), closing(connect(path, self._key)) as connection:
+        with translate_errors(path), closing(connect(path, self._key)) as connection:
             create_tables(connection, self._tables)
         self._finish(temporary)
-        self._put_in_place(temporary)
+        self._install(temporary)
 
     def _finish(self, temporary: str) -> None:
         """Upgrade a new file's schema, switch it to WAL mode and sync it."""
         path = str(self.folder / temporary)
-        with told(path), closing(connect(path, self._key)) as connection:
-            bring_up_to_date(connection, self._tables)
+        with translate_errors(path), closing(connect(path, self._key)) as connection:
+            upgrade_schema(connection, self._tables)
             connection.pragma("journal_mode", "wal")  # persisted in the file
-        for suffix in (LOG, LOG_INDEX):
+        for suffix in (WAL, WAL_INDEX):
             self._disk.remove(temporary + suffix)
         sync(path)
 
-    def _put_in_place(self, temporary: str) -> None:
+    def _install(self, temporary: str) -> None:
         number = self._number + 1
         self._disk.rename(temporary, file_name(number))
         self._disk.sync_folder()
-        self._path, self._logged_pages = str(self.folder / file_name(number)), 0
-        self._number = number  # last, because `make` reads it without the lock
+        self._path, self._pending_pages = str(self.folder / file_name(number)), 0
+        self._number = number  # last, because `create_file` reads it without the lock
         remove_all_but(self._disk, number)

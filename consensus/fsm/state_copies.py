@@ -19,7 +19,7 @@ from typing import Any
 
 import msgpack
 
-from consensus.fsm.encrypted_sqlite import KEY_BYTES, OLD_CIPHER, connect, copy_into, damaged, told
+from consensus.fsm.encrypted_sqlite import KEY_BYTES, OLD_CIPHER, connect, copy_into, damaged, translate_errors
 from consensus.fsm.state_head import HEAD_TABLE, Head, Tables, read_head
 from consensus.log.disk import Disk
 from mesh.dataclass import dataclass
@@ -28,10 +28,10 @@ from mesh.errors import UpgradeNeeded
 COPY = ".copy"
 RECEIVED = "received" + COPY
 
-LEAVING = "gone"
+DROPPED_PREFIX = "gone"
 """Name prefix of tables that each node deletes incrementally at its own pace. Digests skip them."""
 
-ROWS_AT_ONCE = 256
+ROWS_PER_UPDATE = 256
 """Rows per hash update; with one call per row, the calls would take half of the time."""
 
 _MAGIC = b"fccopy01"
@@ -56,9 +56,9 @@ class StateView:
 
     def __init__(self, path: str, key: bytes, tables: Tables) -> None:
         self._path = path
-        with told(path):
+        with translate_errors(path):
             self._connection = connect(path, key)
-            tables.provide(self._connection)
+            tables.register_functions(self._connection)
             self._connection.execute("BEGIN")
             self.head: Head = read_head(self._connection)
 
@@ -70,20 +70,20 @@ class StateView:
 
     def rows(self, statement: str, bindings: Sequence[int | str] = ()) -> Iterator[tuple[Any, ...]]:
         """Yield a query's rows as of this view."""
-        with told(self._path):
+        with translate_errors(self._path):
             yield from self._connection.execute(statement, bindings)
 
-    def digest(self, leave_out: frozenset[str] = frozenset()) -> StateDigest:
-        """Hash the names and rows, in primary-key order, of all tables except `leave_out`."""
-        said = hashlib.blake2b(digest_size=32)
-        with told(self._path):
+    def digest(self, exclude: frozenset[str] = frozenset()) -> StateDigest:
+        """Hash the names and rows, in primary-key order, of all tables except `exclude`."""
+        hasher = hashlib.blake2b(digest_size=32)
+        with translate_errors(self._path):
             (version,) = next(self._connection.execute(f"SELECT tables FROM {HEAD_TABLE}"))  # noqa: S608  # a constant
-            for name in sorted(set(self._tables()) - leave_out):
-                said.update(msgpack.packb(name))
+            for name in sorted(set(self._tables()) - exclude):
+                hasher.update(msgpack.packb(name))
                 for rows in self._rows(name):
-                    said.update(rows)
+                    hasher.update(rows)
         assert isinstance(version, int), "the table is STRICT"
-        return StateDigest(self.head.applied, version, said.digest())
+        return StateDigest(self.head.applied, version, hasher.digest())
 
     def copy(self) -> StateCopy:
         """Close this view and copy the current state, which may be newer, to a temporary file. This is slow.
@@ -94,10 +94,10 @@ class StateView:
         path = Path(self._path).with_name(secrets.token_hex(8) + COPY)
         key = secrets.token_bytes(KEY_BYTES)
         try:
-            with told(self._path), closing(self._connection):
+            with translate_errors(self._path), closing(self._connection):
                 self._connection.execute("ROLLBACK")
                 copy_into(self._connection, str(path), key, cipher=OLD_CIPHER)  # older versions must be able to read it
-            with told(str(path)), closing(connect(str(path), key)) as connection:
+            with translate_errors(str(path)), closing(connect(str(path), key)) as connection:
                 head = read_head(connection)
             return StateCopy(path, key, head)
         finally:
@@ -109,7 +109,7 @@ class StateView:
     def _tables(self) -> list[str]:
         found = self._connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table' ORDER BY name")
         names = [str(name) for (name,) in found]
-        return [name for name in names if name != HEAD_TABLE and not name.startswith(("sqlite_", LEAVING))]
+        return [name for name in names if name != HEAD_TABLE and not name.startswith(("sqlite_", DROPPED_PREFIX))]
 
     def _rows(self, table: str) -> Iterator[bytes]:
         keys = self._connection.execute("SELECT name FROM pragma_table_info(?) WHERE pk ORDER BY pk", (table,))
@@ -121,7 +121,7 @@ class StateView:
             1,
         ):
             pack.pack(row)
-            if number % ROWS_AT_ONCE == 0:
+            if number % ROWS_PER_UPDATE == 0:
                 yield pack.bytes()
                 pack.reset()
         yield pack.bytes()

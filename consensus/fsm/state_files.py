@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.fsm.checkpoint import LOG, LOG_INDEX, MARK
+from consensus.fsm.checkpoint import MARK, WAL, WAL_INDEX
 from consensus.fsm.state_copies import COPY
 from consensus.log.disk import RealDisk
 
@@ -21,7 +21,7 @@ def newest(disk: RealDisk) -> int:
 def remove_all_but(disk: RealDisk, number: int, *, and_copies: bool = False) -> None:
     """Remove old and partial files, keeping state file `number`. Set `and_copies` only if no transfer is running."""
     name = file_name(number)
-    kept = {name, name + LOG, name + LOG_INDEX, name.removesuffix(SUFFIX) + MARK}
+    kept = {name, name + WAL, name + WAL_INDEX, name.removesuffix(SUFFIX) + MARK}
     for found in disk.list():
         if found not in kept and (and_copies or not found.endswith(COPY)):
             disk.remove(found)

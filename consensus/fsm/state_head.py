@@ -32,13 +32,14 @@ class Tables:
         version: Incremented with every change to `create`.
         create: The statements that create the tables. Each needs a primary key, which orders its rows in digests.
         upgrades: For each older version, the statements that migrate it to the next.
-        provide: Registers the SQL functions that the indexes use on a connection that writes or copies the tables.
+        register_functions: Registers the SQL functions that the indexes use on a connection that writes or copies the
+            tables.
     """
 
     version: int
     create: tuple[str, ...]
     upgrades: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
-    provide: Callable[[apsw.Connection], None] = field(default=lambda connection: None)
+    register_functions: Callable[[apsw.Connection], None] = field(default=lambda connection: None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +49,7 @@ class Head:
     changes: int = 0  # transactions since the file was created; identifies each state of the file
     applied: int = 0  # the index of the last applied entry
     term: int = 0  # and its term
-    note: bytes = b""  # opaque caller metadata, such as the configuration at that entry
+    metadata: bytes = b""  # opaque caller metadata, such as the configuration at that entry
 
 
 def create_tables(connection: apsw.Connection, tables: Tables) -> None:
@@ -62,7 +63,7 @@ def create_tables(connection: apsw.Connection, tables: Tables) -> None:
 
 def write_head(connection: apsw.Connection, tables: Tables, head: Head) -> None:
     """Write the SQLite file's header row, which holds the applied Raft index. Call it last in a transaction."""
-    connection.execute(_PUT, (_FORMAT, tables.version, head.changes, head.applied, head.term, head.note))
+    connection.execute(_PUT, (_FORMAT, tables.version, head.changes, head.applied, head.term, head.metadata))
 
 
 def read_head(connection: apsw.Connection) -> Head:
@@ -71,7 +72,7 @@ def read_head(connection: apsw.Connection) -> Head:
     return Head(changes, applied, term, note)
 
 
-def bring_up_to_date(connection: apsw.Connection, tables: Tables) -> Head:
+def upgrade_schema(connection: apsw.Connection, tables: Tables) -> Head:
     """Check that this version can use the file, migrate an older schema, and return the header.
 
     Raises:

@@ -34,12 +34,12 @@ from mesh.names import NodeId, Role
 from mesh.rpc.server import Caller, CallType, Method
 from mesh.versioned import Codec, Limits
 
-PIECE_BYTES = 256 * 1024
+CHUNK_BYTES = 256 * 1024
 """Chunk size; small, so that entries and heartbeats get through on a slow link and a retry resends little."""
 
-PARTS = Codec(Limits(bytes_max=PIECE_BYTES))
+PARTS = Codec(Limits(bytes_max=CHUNK_BYTES))
 
-PIECE_S = 30.0
+CHUNK_S = 30.0
 """Timeout for one chunk, sized for the slowest usable link."""
 
 RETRY_S = 0.5
@@ -53,7 +53,7 @@ COPIES_MAX = 2
 
 FOREIGN = "part.foreign"
 
-SETTLE_EVERY_S = 5.0
+CHECKPOINT_EVERY_S = 5.0
 """Minimum interval between routine checkpoints, because under constant load a file always has new changes."""
 
 
@@ -71,7 +71,7 @@ class AskCopy:
 
 @PARTS.message("part.piece")
 @dataclass(frozen=True, slots=True)
-class CopyPiece:
+class CopyChunk:
     copy: int
     size_bytes: int  # of the whole copy
     payload: bytes
@@ -80,7 +80,7 @@ class CopyPiece:
 COPY = Method(
     "ledger.part",
     AskCopy,
-    CopyPiece,
+    CopyChunk,
     PARTS,
     Role.TRUSTED,
     Priority.BULK,
@@ -117,15 +117,15 @@ class StateTransfers:
         self._sources = sources
         self._epoch = epoch
         self._complete = complete
-        self._given: dict[int, _OutgoingCopy] = {}
+        self._outgoing: dict[int, _OutgoingCopy] = {}
         self._before_gap: dict[tuple[NodeId, int], float] = {}  # (peer, gap term) → time of its first pre-gap request
         self._numbers = itertools.count(1)
-        self._making = trio.Lock()
+        self._copy_lock = trio.Lock()
         self._threads = trio.CapacityLimiter(2)  # one for sending and one for receiving, as both are slow
         self._nursery: trio.Nursery | None = None
-        self._looked_for = trio.Event()
-        self._settle_at = 0.0  # earliest time of the next routine checkpoint
-        self.why = ""
+        self._work_due = trio.Event()
+        self._checkpoint_at = 0.0  # earliest time of the next routine checkpoint
+        self.last_error = ""
         """Why the last attempt to fetch a missing file failed; "" if no file is missing."""
         server.register(COPY, self._serve)
 
@@ -139,60 +139,60 @@ class StateTransfers:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
                 while True:
-                    await self._fetch_wanted()
+                    await self._fetch_missing()
                     try:
-                        await self._settle_grown()
+                        await self._checkpoint_grown()
                     except NoSpace:
                         await trio.sleep(RETRY_S)
-                    await self._looked_for.wait()
-                    self._looked_for = trio.Event()
+                    await self._work_due.wait()
+                    self._work_due = trio.Event()
         finally:
             self._nursery = None
-            for given in self._given.values():
-                given.copy.close()
-            self._given.clear()
+            for outgoing in self._outgoing.values():
+                outgoing.copy.close()
+            self._outgoing.clear()
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Wake the background task if a state machine's file must be fetched or may need a WAL checkpoint.
 
         Called after every change of the replicated state.
         """
-        is_time = trio.current_time() >= self._settle_at
+        is_time = trio.current_time() >= self._checkpoint_at
         for part in self._parts.values():
-            if is_time or part.wanted or part.is_overdue:
-                self._looked_for.set()
+            if is_time or part.required_entry or part.is_checkpoint_overdue:
+                self._work_due.set()
 
-    async def settle(self) -> None:
+    async def checkpoint(self) -> None:
         """Checkpoint all state files. Raises NoSpace, or DiskError if the process must exit."""
         for part in self._parts.values():
-            await self._settle(part)
+            await self._checkpoint(part)
 
-    async def _settle(self, part: StoredPart) -> None:
+    async def _checkpoint(self, part: StoredPart) -> None:
         for _ in range(2):  # first alongside the writer, then with writes paused if a long WAL needs truncating
-            await trio.to_thread.run_sync(part.settle, limiter=self._threads)
-            part.mind_long_log()
-            if not part.is_overdue:
+            await trio.to_thread.run_sync(part.checkpoint, limiter=self._threads)
+            part.schedule_wal_truncation()
+            if not part.is_checkpoint_overdue:
                 return
-        self.look()
+        self.check()
 
-    async def _settle_grown(self) -> None:
+    async def _checkpoint_grown(self) -> None:
         """Checkpoint the files whose WAL has grown, before the event loop would have to block on doing so."""
-        is_time = trio.current_time() >= self._settle_at
+        is_time = trio.current_time() >= self._checkpoint_at
         for part in self._parts.values():
-            if part.is_overdue or (is_time and part.is_grown):
-                self._settle_at = trio.current_time() + SETTLE_EVERY_S
-                await self._settle(part)
+            if part.is_checkpoint_overdue or (is_time and part.needs_checkpoint):
+                self._checkpoint_at = trio.current_time() + CHECKPOINT_EVERY_S
+                await self._checkpoint(part)
 
     # --- fetching ---------------------------------------------------------------------------------------------
 
-    async def _fetch_wanted(self) -> None:
-        if all(part.wanted is None for part in self._parts.values()):
+    async def _fetch_missing(self) -> None:
+        if all(part.required_entry is None for part in self._parts.values()):
             return
         for part in self._parts.values():
-            while part.wanted is not None:
-                if not await self._fetch(part, *part.wanted):
+            while part.required_entry is not None:
+                if not await self._fetch(part, *part.required_entry):
                     await trio.sleep(RETRY_S)
-        self.why = ""
+        self.last_error = ""
         self._complete()
 
     async def _fetch(self, part: StoredPart, index: int, term: int) -> bool:
@@ -202,148 +202,154 @@ class StateTransfers:
             FencedError: Every peer's history lacks the entry that the file must include.
         """
         sources = self._sources()
-        self.why = "" if sources else "no other node is known"
+        self.last_error = "" if sources else "no other node is known"
         foreign = 0
         for source in sources:
             try:
                 with closing(part.receive()) as received:
                     await self._fetch_from(source, received, AskCopy(part.name, index, term, 0, 0))
-                    take = await trio.to_thread.run_sync(part.prepare, received, limiter=self._threads)
+                    install = await trio.to_thread.run_sync(part.prepare, received, limiter=self._threads)
             except (_SourceUnavailable, DamagedError, NoSpace, UpgradeNeeded) as error:
-                self.why = str(error)
+                self.last_error = str(error)
                 foreign += isinstance(error, _SourceDiverged)
             else:
-                take()
+                install()
                 return True
         if foreign == len(sources) > 0:
             raise fenced_error(Fenced(f"log entry {index} was discarded when the mesh was recovered"))
         return False
 
-    async def _fetch_from(self, source: NodeId, received: ReceivedPart, ask: AskCopy) -> None:
+    async def _fetch_from(self, source: NodeId, received: ReceivedPart, request: AskCopy) -> None:
         """Download a state machine's file from a peer. Retry on link failures, unless the peer deleted its copy."""
         until = trio.current_time() + STALL_S
         while True:
             try:
-                piece = await self._peers.call(source, COPY, ask, deadline=min(until, trio.current_time() + PIECE_S))
+                chunk = await self._peers.call(
+                    source, COPY, request, deadline=min(until, trio.current_time() + CHUNK_S)
+                )
             except (MissingError, RefusedError, ExhaustedError, ProtocolError) as error:
                 raise (_SourceDiverged if error.stable_code == FOREIGN else _SourceUnavailable)(str(error)) from error
             except FreecloudError as error:
-                if not ask.copy or trio.current_time() >= until:
+                if not request.copy or trio.current_time() >= until:
                     raise _SourceUnavailable(str(error)) from error
                 await trio.sleep(RETRY_S)
                 continue
-            received.write(piece.payload)
-            if received.size_bytes >= piece.size_bytes:
+            received.write(chunk.payload)
+            if received.size_bytes >= chunk.size_bytes:
                 return
-            if not piece.payload:
+            if not chunk.payload:
                 raise _SourceUnavailable("the transfer was truncated")
             until = trio.current_time() + STALL_S
-            ask = replace(ask, copy=piece.copy, offset=received.size_bytes)
+            request = replace(request, copy=chunk.copy, offset=received.size_bytes)
 
     # --- serving ------------------------------------------------------------------------------------------------
 
-    async def _serve(self, caller: Caller, ask: AskCopy) -> CopyPiece:
-        number = ask.copy or await self._begin(caller.node_id, ask)
-        given = self._given.get(number)
-        if given is None or given.part != ask.part:
+    async def _serve(self, caller: Caller, request: AskCopy) -> CopyChunk:
+        number = request.copy or await self._begin(caller.node_id, request)
+        outgoing = self._outgoing.get(number)
+        if outgoing is None or outgoing.part != request.part:
             raise MissingError("the state transfer has expired")
-        given.used.set()
-        payload = await given.read(caller.node_id, ask.offset, self._threads)
-        return CopyPiece(number, given.copy.size_bytes, payload)
+        outgoing.used.set()
+        payload = await outgoing.read(caller.node_id, request.offset, self._threads)
+        return CopyChunk(number, outgoing.copy.size_bytes, payload)
 
-    async def _begin(self, asker: NodeId, ask: AskCopy) -> int:
+    async def _begin(self, requester: NodeId, request: AskCopy) -> int:
         """Copy a state machine's file for a peer to download, and return the copy's id.
 
         The copy includes the requested Raft entry. One made for another peer is reused if possible.
         """
-        part = self._parts.get(ask.part)
+        part = self._parts.get(request.part)
         if part is None or self._nursery is None:
-            raise MissingError(f"this node has no state named {ask.part!r}")
-        async with self._making:
-            if isinstance(part, GaplessPart) and ask.term < part.gap_term:
-                raise self._given_up(asker, part.gap_term)
-            is_newer = epoch_of(ask.term) > self._epoch()
-            if is_newer or part.wanted is not None or part.applied < ask.index:
-                raise MissingError(f"this node has not applied entry {ask.index}")
-            if not part.has(ask.index, ask.term):
-                raise RefusedError(f"this node has no entry {ask.index} of term {ask.term}", code=FOREIGN)
-            for number, given in self._given.items():
-                if given.part == ask.part and given.has >= ask.index and asker not in given.through:
+            raise MissingError(f"this node has no state named {request.part!r}")
+        async with self._copy_lock:
+            if isinstance(part, GaplessPart) and request.term < part.gap_term:
+                raise self._gap_error(requester, part.gap_term)
+            is_newer = epoch_of(request.term) > self._epoch()
+            if is_newer or part.required_entry is not None or part.applied < request.index:
+                raise MissingError(f"this node has not applied entry {request.index}")
+            if not part.has(request.index, request.term):
+                raise RefusedError(f"this node has no entry {request.index} of term {request.term}", code=FOREIGN)
+            for number, outgoing in self._outgoing.items():
+                if (
+                    outgoing.part == request.part
+                    and outgoing.min_index >= request.index
+                    and requester not in outgoing.finished
+                ):
                     return number
-            self._make_room(asker, ask.part)
-            if len(self._given) >= COPIES_MAX:
+            self._make_room(requester, request.part)
+            if len(self._outgoing) >= COPIES_MAX:
                 raise ExhaustedError(
                     "too many state transfers are in progress", hint="try again later, or use another node"
                 )
-            copy = await trio.to_thread.run_sync(part.give(), limiter=self._threads)
+            copy = await trio.to_thread.run_sync(part.copier(), limiter=self._threads)
             number = next(self._numbers)
-            self._given[number] = _OutgoingCopy(ask.part, ask.index, copy)
-            self._nursery.start_soon(self._hold, number, self._given[number])
+            self._outgoing[number] = _OutgoingCopy(request.part, request.index, copy)
+            self._nursery.start_soon(self._hold, number, self._outgoing[number])
             return number
 
-    def _given_up(self, asker: NodeId, gap_term: int) -> FreecloudError:
+    def _gap_error(self, requester: NodeId, gap_term: int) -> FreecloudError:
         """Return the error for a peer that requests a state machine's file that was lost in a forced recovery.
 
         It is retryable at first, so that the peer can get a newer snapshot; a final refusal can make it discard and
         resync all its Raft groups.
         """
         what, now = "the mesh was recovered without that state file", trio.current_time()
-        since = self._before_gap.setdefault((asker, gap_term), now)
+        since = self._before_gap.setdefault((requester, gap_term), now)
         return MissingError(what) if now < since + STALL_S else RefusedError(what, code=FOREIGN)
 
-    def _make_room(self, asker: NodeId, part: str) -> None:
+    def _make_room(self, requester: NodeId, part: str) -> None:
         """Delete temporary file copies that no peer is downloading, before making a new copy for a peer.
 
         Idle copies of the same file are always deleted; copies of other files only if there are too many.
         """
-        for number, given in list(self._given.items()):
-            given.readers.pop(asker, None)  # a peer fetches one copy at a time
-            if given.is_idle and (given.part == part or len(self._given) >= COPIES_MAX):
-                self._let_go(number)
+        for number, outgoing in list(self._outgoing.items()):
+            outgoing.readers.pop(requester, None)  # a peer fetches one copy at a time
+            if outgoing.is_idle and (outgoing.part == part or len(self._outgoing) >= COPIES_MAX):
+                self._release(number)
 
-    def _let_go(self, number: int) -> None:
-        if (given := self._given.pop(number, None)) is not None:
-            given.used.set()
-            given.copy.close()
+    def _release(self, number: int) -> None:
+        if (outgoing := self._outgoing.pop(number, None)) is not None:
+            outgoing.used.set()
+            outgoing.copy.close()
 
-    async def _hold(self, number: int, given: _OutgoingCopy) -> None:
-        while number in self._given:
+    async def _hold(self, number: int, outgoing: _OutgoingCopy) -> None:
+        while number in self._outgoing:
             with trio.move_on_after(KEEP_S) as silence:
-                await given.used.wait()
+                await outgoing.used.wait()
             if silence.cancelled_caught:
                 break
-            given.used = trio.Event()
-        self._let_go(number)
+            outgoing.used = trio.Event()
+        self._release(number)
 
 
 @dataclass(slots=True)
 class _OutgoingCopy:
     part: str
-    has: int  # the copy includes at least this entry
+    min_index: int  # the copy includes at least this entry
     copy: PartCopy
     used: trio.Event = field(default_factory=trio.Event)
     readers: dict[NodeId, float] = field(default_factory=dict)  # peers in mid-transfer → time of their last chunk
-    through: set[NodeId] = field(default_factory=set)  # peers that finished; if one asks again, the copy was bad
+    finished: set[NodeId] = field(default_factory=set)  # peers that finished; if one asks again, the copy was bad
     reading: int = 0  # reads in progress in threads
 
     @property
     def is_idle(self) -> bool:
-        return not self.reading and all(at + PIECE_S <= trio.current_time() for at in self.readers.values())
+        return not self.reading and all(at + CHUNK_S <= trio.current_time() for at in self.readers.values())
 
-    async def read(self, asker: NodeId, offset: int, threads: trio.CapacityLimiter) -> bytes:
+    async def read(self, requester: NodeId, offset: int, threads: trio.CapacityLimiter) -> bytes:
         """Read one chunk of the state machine's file that a peer is downloading; return b"" on a read error."""
         self.reading += 1
         try:
-            payload = await trio.to_thread.run_sync(self.copy.read, offset, PIECE_BYTES, limiter=threads)
+            payload = await trio.to_thread.run_sync(self.copy.read, offset, CHUNK_BYTES, limiter=threads)
         except OSError:
             payload = b""
         finally:
             self.reading -= 1
         if payload and offset + len(payload) < self.copy.size_bytes:
-            self.readers[asker] = trio.current_time()
+            self.readers[requester] = trio.current_time()
         else:
-            self.readers.pop(asker, None)
-            self.through.add(asker)
+            self.readers.pop(requester, None)
+            self.finished.add(requester)
         return payload
 
 

@@ -16,7 +16,7 @@ SLICE_BYTES = 512 * 1024
 """Bytes flushed per call: about 2 ms of disk time."""
 
 _WRITE_AND_WAIT = 7  # SYNC_FILE_RANGE_WAIT_BEFORE | _WRITE | _WAIT_AFTER
-_NOT_KNOWN = frozenset({errno.ENOSYS, errno.EINVAL, errno.EOPNOTSUPP, errno.EPERM})
+_UNSUPPORTED = frozenset({errno.ENOSYS, errno.EINVAL, errno.EOPNOTSUPP, errno.EPERM})
 
 
 def write_out(descriptor: int) -> None:
@@ -31,7 +31,7 @@ def write_out(descriptor: int) -> None:
     for offset in range(0, os.fstat(descriptor).st_size, SLICE_BYTES):
         if write_range(descriptor, ctypes.c_int64(offset), ctypes.c_int64(SLICE_BYTES), _WRITE_AND_WAIT):
             number = ctypes.get_errno()
-            if number in _NOT_KNOWN:
+            if number in _UNSUPPORTED:
                 return
             raise OSError(number, os.strerror(number))
 

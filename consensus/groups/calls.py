@@ -86,14 +86,14 @@ class GroupCalls:
 
         Raises as `Peers.call`, and MissingError if the peer does not host the group.
         """
-        asked = GroupRequest(self._number, method.name, method.codec.encode(request))
-        told = await self._peers.call(node_id, self._envelopes[method.name], asked, deadline=deadline)
-        self.newest_epoch = max(self.newest_epoch, told.epoch)
-        return method.decode_response(told.answer)
+        wrapped = GroupRequest(self._number, method.name, method.codec.encode(request))
+        response = await self._peers.call(node_id, self._envelopes[method.name], wrapped, deadline=deadline)
+        self.newest_epoch = max(self.newest_epoch, response.epoch)
+        return method.decode_response(response.answer)
 
-    def answer(self, method: Method[Any, Any], told: object) -> GroupAnswer:
+    def answer(self, method: Method[Any, Any], response: object) -> GroupAnswer:
         """Encode an RPC response, tagged with the Raft group's epoch (which changes at each forced recovery)."""
-        return GroupAnswer(self._epoch(), method.codec.encode(told))
+        return GroupAnswer(self._epoch(), method.codec.encode(response))
 
 
 class GroupRouter:
@@ -106,24 +106,24 @@ class GroupRouter:
 
     def __init__(self, server: RpcServer, calls_of: Callable[[int], GroupCalls | None]) -> None:
         self._calls_of = calls_of
-        server.register(CALL, lambda caller, asked: self._serve(CALL.name, caller, asked))
-        server.register(BULK, lambda caller, asked: self._serve(BULK.name, caller, asked))
+        server.register(CALL, lambda caller, wrapped: self._serve(CALL.name, caller, wrapped))
+        server.register(BULK, lambda caller, wrapped: self._serve(BULK.name, caller, wrapped))
         server.register_prompt(PROMPT, self._serve_prompt)
 
-    def _find(self, envelope: str, asked: GroupRequest) -> tuple[GroupCalls, Method[Any, Any], Callable[..., Any]]:
-        calls = self._calls_of(asked.group)
+    def _find(self, envelope: str, wrapped: GroupRequest) -> tuple[GroupCalls, Method[Any, Any], Callable[..., Any]]:
+        calls = self._calls_of(wrapped.group)
         if calls is None:
-            raise MissingError(f"this node does not host Raft group {asked.group}")
-        if (envelope, asked.method) not in calls.handlers:
+            raise MissingError(f"this node does not host Raft group {wrapped.group}")
+        if (envelope, wrapped.method) not in calls.handlers:
             raise MissingError(
-                f"unknown Raft group method {asked.method[:100]!r}", why="this node may run an older version"
+                f"unknown Raft group method {wrapped.method[:100]!r}", why="this node may run an older version"
             )
-        return calls, *calls.handlers[envelope, asked.method]
+        return calls, *calls.handlers[envelope, wrapped.method]
 
-    async def _serve(self, envelope: str, caller: Caller, asked: GroupRequest) -> GroupAnswer:
-        calls, method, handler = self._find(envelope, asked)
-        return calls.answer(method, await handler(caller, method.decode_request(asked.request)))
+    async def _serve(self, envelope: str, caller: Caller, wrapped: GroupRequest) -> GroupAnswer:
+        calls, method, handler = self._find(envelope, wrapped)
+        return calls.answer(method, await handler(caller, method.decode_request(wrapped.request)))
 
-    def _serve_prompt(self, caller: Caller, asked: GroupRequest, give: Callable[[GroupAnswer], None]) -> None:
-        calls, method, handler = self._find(PROMPT.name, asked)
-        handler(caller, method.decode_request(asked.request), lambda told: give(calls.answer(method, told)))
+    def _serve_prompt(self, caller: Caller, wrapped: GroupRequest, reply: Callable[[GroupAnswer], None]) -> None:
+        calls, method, handler = self._find(PROMPT.name, wrapped)
+        handler(caller, method.decode_request(wrapped.request), lambda response: reply(calls.answer(method, response)))

@@ -10,7 +10,7 @@ import trio
 from consensus.fsm.state_transfer import StateTransfers
 from consensus.groups.calls import GroupCalls
 from consensus.groups.directory import GroupRecord
-from consensus.groups.placement import wished_voters
+from consensus.groups.placement import desired_voters
 from consensus.groups.reconciler import TOKEN, MembershipReconciler
 from consensus.groups.sleeping import SleepingGroup
 from consensus.ledger.clone_checks import fenced_error
@@ -25,7 +25,7 @@ from mesh.link.mux_events import ANSWERING_S
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
 
-ROUSE_EVERY_S = 1.0
+WAKE_EVERY_S = 1.0
 """How often a waiting caller wakes an observer, so that the group does not go to sleep during the wait."""
 
 
@@ -62,16 +62,16 @@ class HostedGroup:
         self._applied = applied
         self.slot, self.number = record.slot, record.number
         self.group, self.state, self.part = group, group.state, group.state.part
-        self.steward = MembershipReconciler(record.slot, group)
+        self.reconciler = MembershipReconciler(record.slot, group)
         self.calls = calls = GroupCalls(record.number, peers, lambda: group.epoch)
         self._me, self._ledger, self._peers, self._changed = group.mark.node_id, ledger, peers, changed
-        self._moved: trio.Event | None = None  # exists while a task waits for a change
+        self._progress: trio.Event | None = None  # exists while a task waits for a change
         self._seen: tuple[object, ...] = ()
         self._seen_applied = -1
-        self.part.on_damage = ledger.end_with
+        self.part.on_damage = ledger.fail
         parts = {self.part.name: self.part}
-        self.copies = StateTransfers(
-            parts, calls, calls, sources=self._anybody, epoch=lambda: group.epoch, complete=self._resume
+        self.transfers = StateTransfers(
+            parts, calls, calls, sources=self._reachable_peers, epoch=lambda: group.epoch, complete=self._resume
         )
         self._proposals = Proposals(
             self._me,
@@ -80,22 +80,24 @@ class HostedGroup:
             calls,
             rng=rng,
             wall_ms=wall_ms,
-            note_read=self.state.note_read,
+            cache_decoded=self.state.cache_decoded,
             sources=self._voters,
-            wake=self.wake,
+            wake=self.wake_host,
             waiting_max=waiting_max,
         )
-        self._reads = ReadIndexes(group, calls, calls, sources=self._voters, wake=self.wake)
-        told = self._take_output, self._settle, self._reads.tell_lease
-        ledger.host.add(GroupRegistration(record.number, group, *told, self._sources_of_copies, self.copies.settle))
+        self._reads = ReadIndexes(group, calls, calls, sources=self._voters, wake=self.wake_host)
+        callbacks = self._take_output, self._complete_proposals, self._reads.publish_lease
+        ledger.host.add(
+            GroupRegistration(record.number, group, *callbacks, self._pull_sources, self.transfers.checkpoint)
+        )
 
     async def run(self) -> None:
         """Run the group's background tasks until cancelled. Raises as `Ledger.run`."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.copies.run)
+            nursery.start_soon(self.transfers.run)
             nursery.start_soon(self._proposals.run)
 
-    def wake(self) -> None:
+    def wake_host(self) -> None:
         """Wake the node's Raft I/O loop to handle this group's pending messages and log writes."""
         self._ledger.host.wake(self.number)
 
@@ -113,85 +115,85 @@ class HostedGroup:
     @property
     def is_outdated(self) -> bool:
         """Whether this node is known to have missed the Raft group's latest forced recovery from quorum loss."""
-        return self.group.epoch < max(self.group.noted_epoch, self.calls.newest_epoch)
+        return self.group.epoch < max(self.group.recorded_epoch, self.calls.newest_epoch)
 
     def quorum(self) -> Quorum:
         """Return the group's voters, and which of them this node can reach."""
         voters = self.group.configuration.all_voters()
         reached = tuple(each for each in voters if each == self._me or self._peers.silent_s(each) < ANSWERING_S)
-        return Quorum(voters, reached, self.group.leader is not None, self.group.is_hearsay)
+        return Quorum(voters, reached, self.group.leader is not None, self.group.is_leader_indirect)
 
     def _quorum_text(self) -> str:
         return self.quorum().text(self._ledger.state.members)
 
-    def is_newest(self) -> bool:
+    def has_lease(self) -> bool:
         """Return whether this node holds the leader lease, so that local reads need no read barrier."""
-        return self.state.is_whole and not self.is_outdated and self._reads.is_leased()
+        return self.state.is_in_sync and not self.is_outdated and self._reads.is_leased()
 
     async def read_barrier(self, *, deadline: float) -> int:
         """Wait until the local state includes all completed writes, and return its index; see `Ledger.read_barrier`."""
         with trio.move_on_at(deadline):
             while True:
-                self.rouse()
-                if (index := await self._reads.ask(deadline)) is not None:
+                self.wake_up()
+                if (index := await self._reads.read_index(deadline)) is not None:
                     await self._catch_up(index)
                     return self.state.applied
-                await self.wait_moved(RETRY_S)
+                await self.wait_progress(RETRY_S)
         raise unanswered_read(self.quorum(), self._ledger.state.members, is_full=self.group.is_full)
 
     async def propose(self, entry: Entry, *, deadline: float) -> Committed:
         """Commit an entry to this group exactly once; see `Ledger.propose`."""
-        self.rouse()
+        self.wake_up()
         done = committed(await self._proposals.propose(entry, deadline=deadline), self._quorum_text)
         if self.state.applied < done.index:  # so that clients of this node read their own writes
             with trio.move_on_at(min(deadline, trio.current_time() + OWN_WRITE_S)):
                 await self._catch_up(done.index)
         return done
 
-    async def wait_moved(self, seconds: float) -> None:
+    async def wait_progress(self, seconds: float) -> None:
         """Wait up to `seconds` for the group to apply an entry or change its status."""
-        self._moved = trio.Event() if self._moved is None else self._moved
+        self._progress = trio.Event() if self._progress is None else self._progress
         with trio.move_on_after(seconds):
-            await self._moved.wait()
+            await self._progress.wait()
 
     async def _catch_up(self, index: int) -> None:
-        while self.state.applied < index or not self.state.is_whole or self.is_outdated:
-            self.rouse()
-            await self.wait_moved(ROUSE_EVERY_S)
+        while self.state.applied < index or not self.state.is_in_sync or self.is_outdated:
+            self.wake_up()
+            await self.wait_progress(WAKE_EVERY_S)
 
-    def rouse(self) -> None:
+    def wake_up(self) -> None:
         """Wake the group if it is asleep, and reset its idle timer."""
         was_asleep = self.group.is_asleep
-        self.group.rouse(trio.current_time())
+        self.group.wake_up(trio.current_time())
         if was_asleep:
-            self.wake()
+            self.wake_host()
 
     # --- the group's output -------------------------------------------------------------------------------------
 
     def _resume(self) -> None:
         """Resume the group after its state file has been fetched."""
-        self.state.look_at_part()
+        self.state.check_part()
         self._seen_applied = -1  # makes waiting tasks check again
-        self.group.rouse(trio.current_time())
+        self.group.wake_up(trio.current_time())
         self.group.resume(trio.current_time())
-        self.wake()
+        self.wake_host()
 
-    def _settle(self, ends: Sequence[ProposalOutcome]) -> None:
-        self._proposals.settle([end for end in ends if end.token != TOKEN])
+    def _complete_proposals(self, outcomes: Sequence[ProposalOutcome]) -> None:
+        self._proposals.complete([end for end in outcomes if end.token != TOKEN])
 
     def _take_output(self, output: GroupOutput) -> None:
         for event in output.events:
             if isinstance(event, Fenced):
                 raise fenced_error(event)
-        if output.settled:
-            self._settle(output.settled)
+        if output.outcomes:
+            self._complete_proposals(output.outcomes)
         self._reads.take_output(output)
-        self._peers.batch.last(self._look_around)
+        self._peers.batch.last(self._publish_changes)
 
-    def _look_around(self) -> None:
+    def _publish_changes(self) -> None:
         group, state = self.group, self.state
-        if self.part.wanted is not None or self.part.is_grown:
-            self.copies.look()
+        if self.part.required_entry is not None or self.part.needs_checkpoint:
+            self.transfers.check()
         role = group.mode, group.leader, group.is_leader, group.configuration
         seen = (role, group.is_asleep, group.epoch, state.members_at, state.checks)
         if seen == self._seen and state.applied == self._seen_applied:
@@ -199,9 +201,9 @@ class HostedGroup:
         if state.applied != self._seen_applied:
             self._applied(self)
         self._seen_applied = state.applied
-        if self._moved is not None:
-            self._moved.set()
-            self._moved = None
+        if self._progress is not None:
+            self._progress.set()
+            self._progress = None
         if seen != self._seen:
             has_other_role, self._seen = self._seen[:1] != (role,), seen
             if has_other_role:
@@ -210,9 +212,9 @@ class HostedGroup:
 
     # --- choosing peers -----------------------------------------------------------------------------------------
 
-    def _sources_of_copies(self) -> Sequence[NodeId]:
+    def _pull_sources(self) -> Sequence[NodeId]:
         """Return the peers to fetch the Raft log from, preferring voters, because idle non-voters may be behind."""
-        if self.group.asks_in_vain:
+        if self.group.all_sources_failed:
             return self._others()
         voters, linked = self._voters(), self._peers.linked()
         return [node_id for node_id in voters if node_id in linked] or voters
@@ -224,11 +226,11 @@ class HostedGroup:
         """
         voters = {*self.group.configuration.all_voters()}
         if self.group.mode is Mode.OBSERVER:
-            voters |= wished_voters(self.slot, self._ledger.state)
+            voters |= desired_voters(self.slot, self._ledger.state)
         others = self._others()
         return [node_id for node_id in others if node_id in voters] or others
 
-    def _anybody(self) -> Sequence[NodeId]:
+    def _reachable_peers(self) -> Sequence[NodeId]:
         others, linked = self._others(), self._peers.linked()
         return [node_id for node_id in others if node_id in linked] or others
 

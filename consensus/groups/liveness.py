@@ -22,7 +22,7 @@ from mesh.machine import ASLEEP
 from mesh.names import NodeId
 from mesh.versioned import Codec, Limits
 
-TELL_EVERY_S = 1.0
+HEARTBEAT_EVERY_S = 1.0
 SILENT_S = 1.7
 """Silence after which a sleeping leader is presumed dead.
 
@@ -31,7 +31,7 @@ With the default timing its heartbeat is then overdue by an election timeout, an
 
 COMPARE_EVERY_S = 3.0
 
-NUDGE_EVERY_S = 2.0
+WAKE_PART_TIME_EVERY_S = 2.0
 """The least time between two wake-up calls to part-time nodes for one group. An observer stays awake for longer."""
 
 ASLEEP_TOPIC, COMPARE_TOPIC = 1, 2
@@ -41,7 +41,7 @@ LIVENESS = Codec(Limits(total_bytes_max=8192, items_max=256))
 
 
 @dataclass(frozen=True, slots=True)
-class Lull:
+class IdleGroup:
     """A heartbeat item saying that an idle Raft group's leader stopped its timers at this term and commit index."""
 
     group: int
@@ -63,7 +63,7 @@ class Progress:
 class Asleep:
     """One combined heartbeat for all idle Raft groups that the sender leads and the receiver belongs to."""
 
-    lulls: tuple[Lull, ...]
+    idle_groups: tuple[IdleGroup, ...]
 
 
 @LIVENESS.message("groups.compare")
@@ -79,7 +79,7 @@ class Compare:
 
 @LIVENESS.message("groups.rouse")
 @dataclass(frozen=True, slots=True)
-class Rouse:
+class WakeUp:
     """Asks the receiver to wake these idle Raft groups, because the two nodes' log positions in them differ."""
 
     groups: tuple[int, ...]
@@ -88,13 +88,13 @@ class Rouse:
 @LIVENESS.message("groups.notice")
 @dataclass(frozen=True, slots=True)
 class Notice:
-    body: Asleep | Compare | Rouse
+    body: Asleep | Compare | WakeUp
 
 
 @dataclass(frozen=True, slots=True)
 class LivenessOutput:
     send: tuple[tuple[NodeId, Notice], ...]  # may be lost
-    fed: tuple[int, ...]  # groups whose output is to be taken
+    ready: tuple[int, ...]  # groups whose output is to be taken
 
 
 class Liveness:
@@ -106,14 +106,14 @@ class Liveness:
         self._groups: dict[int, SleepingGroup] = {}
         self._neighbours: Sequence[NodeId] = ()
         self._part_time: Sequence[NodeId] = ()
-        self._nudge_at: dict[int, float] = {}  # by group: when part-time nodes may be woken again
-        self._turn = 0
-        self._telling: dict[NodeId, Notice] = {}
+        self._wake_part_time_at: dict[int, float] = {}  # by group: when part-time nodes may be woken again
+        self._next_neighbour = 0
+        self._heartbeats: dict[NodeId, Notice] = {}
         self._heard: dict[NodeId, float] = {}  # last heartbeat from each leader of a locally sleeping group
-        self._level: dict[NodeId, Notice] = {}  # each leader's last message, while all its groups still sleep
-        self._tell_at = self._compare_at = ASLEEP
+        self._unchanged: dict[NodeId, Notice] = {}  # each leader's last message, while all its groups still sleep
+        self._heartbeat_at = self._compare_at = ASLEEP
         self._send: list[tuple[NodeId, Notice]] = []
-        self._fed: dict[int, None] = {}
+        self._ready: dict[int, None] = {}
 
     def add(self, number: int, group: SleepingGroup) -> None:
         self._groups[number] = group
@@ -124,66 +124,67 @@ class Liveness:
 
     def note_applied(self, now: float, number: int) -> bool:
         """Wake the part-time peers' copies of a group that this node leads. Return whether there is output."""
-        if not self._part_time or now < self._nudge_at.get(number, now):
+        if not self._part_time or now < self._wake_part_time_at.get(number, now):
             return False
-        self._nudge_at[number] = now + NUDGE_EVERY_S
-        notice = Notice(Rouse((number,)))
+        self._wake_part_time_at[number] = now + WAKE_PART_TIME_EVERY_S
+        notice = Notice(WakeUp((number,)))
         self._send += [(to, notice) for to in self._part_time]
         return True
 
-    def look(self, now: float) -> None:
+    def refresh(self, now: float) -> None:
         """Recompute the heartbeats and timers after a group went to sleep or woke up."""
-        lulls: dict[NodeId, list[Lull]] = {}
+        idle_groups: dict[NodeId, list[IdleGroup]] = {}
         for number, group in self._groups.items():
-            if (lull := group.lull) is not None:
+            if (idle := group.idle_position) is not None:
                 for node_id in group.configuration.everyone():
-                    lulls.setdefault(node_id, []).append(Lull(number, *lull))
-        before = self._telling
-        notices = {told: Notice(Asleep(told)) for told in map(tuple, lulls.values())}  # equal ones are encoded once
-        self._telling = {to: notices[tuple(told)] for to, told in lulls.items() if to != self._me}
-        self._send += [(to, notice) for to, notice in self._telling.items() if notice != before.get(to)]
-        self._tell_at = min(self._tell_at, _next(now, TELL_EVERY_S)) if self._telling else ASLEEP
+                    idle_groups.setdefault(node_id, []).append(IdleGroup(number, *idle))
+        before = self._heartbeats
+        # Equal ones are encoded once.
+        notices = {listed: Notice(Asleep(listed)) for listed in map(tuple, idle_groups.values())}
+        self._heartbeats = {to: notices[tuple(listed)] for to, listed in idle_groups.items() if to != self._me}
+        self._send += [(to, notice) for to, notice in self._heartbeats.items() if notice != before.get(to)]
+        self._heartbeat_at = min(self._heartbeat_at, _next(now, HEARTBEAT_EVERY_S)) if self._heartbeats else ASLEEP
         self._compare_at = min(self._compare_at, _next(now, COMPARE_EVERY_S)) if self._copies() else ASLEEP
-        under = {group.sleeps_under for group in self._groups.values()}
-        self._heard = {node_id: at for node_id, at in self._heard.items() if node_id in under}
-        self._level.clear()
+        leaders = {group.sleeping_leader for group in self._groups.values()}
+        self._heard = {node_id: at for node_id, at in self._heard.items() if node_id in leaders}
+        self._unchanged.clear()
 
     def receive(self, now: float, sender: NodeId, notice: Notice) -> None:
         """Handle a liveness message. A late, duplicated or reordered one at worst wakes a group needlessly."""
         match notice.body:
-            case Asleep(lulls=lulls):
+            case Asleep(idle_groups=idle_groups):
                 self._heard[sender] = now
-                if self._level.get(sender) is notice:  # the common case: nothing changed
-                    for lull in lulls:
-                        self._groups[lull.group].hear_leader(now)
-                elif self._follow(now, sender, lulls):
-                    self._level[sender] = notice
+                if self._unchanged.get(sender) is notice:  # the common case: nothing changed
+                    for idle in idle_groups:
+                        self._groups[idle.group].hear_leader(now)
+                elif self._follow(now, sender, idle_groups):
+                    self._unchanged[sender] = notice
             case Compare(copies=copies):
                 self._compare(now, sender, copies)
-            case Rouse(groups=numbers):
+            case WakeUp(groups=numbers):
                 for number in numbers:
-                    self._rouse(now, number)
+                    self._wake_up(now, number)
 
-    def _follow(self, now: float, leader: NodeId, lulls: Sequence[Lull]) -> bool:
+    def _follow(self, now: float, leader: NodeId, idle_groups: Sequence[IdleGroup]) -> bool:
         """Handle a leader's list of its idle Raft groups: stop their timers here, and wake groups no longer listed.
 
         Return whether all listed groups are now asleep on this node.
         """
-        told = {lull.group: lull for lull in lulls}
-        unlike, asleep = [], 0
+        listed = {idle.group: idle for idle in idle_groups}
+        mismatched, asleep = [], 0
         for number, group in self._groups.items():
             was = group.is_asleep
-            if (lull := told.get(number)) is not None:
-                if not group.sleep_under(now, leader, lull.term, lull.commit):
-                    unlike.append(number)
-                asleep += group.sleeps_under == leader
-            elif group.sleeps_under == leader:
-                group.rouse(now)
+            if (idle := listed.get(number)) is not None:
+                if not group.sleep_as_follower(now, leader, idle.term, idle.commit):
+                    mismatched.append(number)
+                asleep += group.sleeping_leader == leader
+            elif group.sleeping_leader == leader:
+                group.wake_up(now)
             if group.is_asleep != was:
-                self._fed[number] = None
-        if unlike:
-            self._send.append((leader, Notice(Rouse(tuple(unlike)))))
-        return asleep == len(lulls)
+                self._ready[number] = None
+        if mismatched:
+            self._send.append((leader, Notice(WakeUp(tuple(mismatched)))))
+        return asleep == len(idle_groups)
 
     def _compare(self, now: float, sender: NodeId, copies: Sequence[Progress]) -> None:
         behind = []
@@ -194,14 +195,14 @@ class Liveness:
             if theirs < ours:
                 behind.append(copy.group)
             elif theirs > ours:
-                self._rouse(now, copy.group)
+                self._wake_up(now, copy.group)
         if behind:
-            self._send.append((sender, Notice(Rouse(tuple(behind)))))
+            self._send.append((sender, Notice(WakeUp(tuple(behind)))))
 
-    def _rouse(self, now: float, number: int, *, is_deserted: bool = False) -> None:
+    def _wake_up(self, now: float, number: int, *, is_leader_silent: bool = False) -> None:
         if number in self._groups:
-            self._groups[number].rouse(now, is_deserted=is_deserted)
-            self._fed[number] = None
+            self._groups[number].wake_up(now, is_leader_silent=is_leader_silent)
+            self._ready[number] = None
 
     def _copies(self) -> tuple[Progress, ...]:
         return tuple(
@@ -214,31 +215,31 @@ class Liveness:
         """Return the topic of a message that an idle node sends to a peer again and again, and its interval."""
         if isinstance(notice.body, Compare):
             return COMPARE_TOPIC, COMPARE_EVERY_S * len(self._neighbours)
-        return (ASLEEP_TOPIC, TELL_EVERY_S) if isinstance(notice.body, Asleep) else None
+        return (ASLEEP_TOPIC, HEARTBEAT_EVERY_S) if isinstance(notice.body, Asleep) else None
 
     def next_deadline(self) -> float:
-        return min(self._tell_at, self._compare_at, min(self._heard.values(), default=ASLEEP) + self._silent_s)
+        return min(self._heartbeat_at, self._compare_at, min(self._heard.values(), default=ASLEEP) + self._silent_s)
 
     def tick(self, now: float) -> None:
-        if now >= self._tell_at:
-            self._tell_at = _next(now, TELL_EVERY_S)
-            self._send += self._telling.items()
+        if now >= self._heartbeat_at:
+            self._heartbeat_at = _next(now, HEARTBEAT_EVERY_S)
+            self._send += self._heartbeats.items()
         if now >= self._compare_at:
-            self._compare_at, self._turn = _next(now, COMPARE_EVERY_S), self._turn + 1
+            self._compare_at, self._next_neighbour = _next(now, COMPARE_EVERY_S), self._next_neighbour + 1
             if self._neighbours:
-                to = self._neighbours[self._turn % len(self._neighbours)]
+                to = self._neighbours[self._next_neighbour % len(self._neighbours)]
                 self._send.append((to, Notice(Compare(self._copies()))))
         for silent in [node_id for node_id, at in self._heard.items() if now >= at + self._silent_s]:
             del self._heard[silent]
-            self._level.pop(silent, None)
+            self._unchanged.pop(silent, None)
             for number, group in self._groups.items():
-                if group.sleeps_under == silent:
-                    self._rouse(now, number, is_deserted=True)
+                if group.sleeping_leader == silent:
+                    self._wake_up(now, number, is_leader_silent=True)
 
     def take_output(self) -> LivenessOutput:
-        output = LivenessOutput(tuple(self._send), tuple(self._fed))
+        output = LivenessOutput(tuple(self._send), tuple(self._ready))
         self._send.clear()
-        self._fed.clear()
+        self._ready.clear()
         return output
 
 

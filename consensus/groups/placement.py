@@ -20,7 +20,7 @@ ARC = PARTITIONS // len(SLOTS)
 """The number of partitions between the ring positions of consecutive groups."""
 
 
-def wished_voters(slot: int, ledger: LedgerState, voters: Container[NodeId] = ()) -> frozenset[NodeId]:
+def desired_voters(slot: int, ledger: LedgerState, voters: Container[NodeId] = ()) -> frozenset[NodeId]:
     """Return the nodes that should be a Raft group's voters, according to the local cluster state.
 
     A voter that has been down too long stays if no node can replace it. A voter stopped with `freecloud down` stays if
@@ -54,5 +54,5 @@ def _along_the_ring(slot: int, ledger: LedgerState) -> Iterator[NodeId]:
     if (table := ledger.layout.table) is not None:
         first = SLOTS.index(slot) * ARC
         for partition in range(first, first + ARC):
-            yield from table.heirs(partition) or table.holders(partition)
+            yield from table.incoming(partition) or table.holders(partition)
     yield from sorted(ledger.members)

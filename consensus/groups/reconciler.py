@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from math import inf
 
-from consensus.groups.placement import wished_voters
+from consensus.groups.placement import desired_voters
 from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.state import Enrol, Seals, for_group
 from consensus.ledger.ledger_entries import LEDGER, Proposal
@@ -32,7 +32,7 @@ from mesh.names import NodeId
 TOKEN = 0
 """The proposal token of the reconciler's entries, whose results are ignored. Client tokens start at 1."""
 
-AGAIN_S_MIN, AGAIN_S_MAX = 0.02, 1.0
+POLL_S_MIN, POLL_S_MAX = 0.02, 1.0
 """Polling backoff range, because no event signals that a learner has caught up or a voter is reachable again."""
 
 
@@ -55,7 +55,7 @@ class Wait:
 Step = Enrol | Seals | Change | HandOver | Wait
 
 
-def seals_of(ledger: LedgerState) -> Seals:
+def key_floor_of(ledger: LedgerState) -> Seals:
     """Return the Raft entry that makes a group refuse new data encrypted ("sealed") with an outdated or retired key."""
     newest = ledger.newest_key("data")
     generation = 0 if newest is None else newest.generation + newest.retire
@@ -65,7 +65,7 @@ def seals_of(ledger: LedgerState) -> Seals:
 def next_step(
     me: NodeId,
     configuration: Configuration,
-    wish: frozenset[NodeId],
+    desired: frozenset[NodeId],
     *,
     stores: Mapping[NodeId, bytes],
     enrolled: Mapping[NodeId, bytes],
@@ -77,28 +77,28 @@ def next_step(
     Args:
         me: The leader.
         configuration: The committed configuration.
-        wish: The desired voters. If empty, no node is eligible and the current voters stay.
+        desired: The desired voters. If empty, no node is eligible and the current voters stay.
         stores: Each trusted member's Raft store id according to the cluster state.
         enrolled: The store ids according to the group.
         ready: The nodes that are alive and caught up.
         hands_over: Another voter should lead, even if this one stays a voter.
     """
     voters, learners = configuration.voters, configuration.learners
-    void = {node for node in voters | learners if node != me and stores.get(node) != enrolled.get(node)}
-    if void:
-        return Change(voters - void, learners - void)
-    missing = wish - voters
+    invalid = {node for node in voters | learners if node != me and stores.get(node) != enrolled.get(node)}
+    if invalid:
+        return Change(voters - invalid, learners - invalid)
+    missing = desired - voters
     for node in sorted(missing - learners):
         if enrolled.get(node) != stores[node]:
             return Enrol(node, stores[node])
     if learners != missing:
         return Change(voters, missing)
     chosen = voters | (missing & ready)
-    unwished = sorted(chosen - wish - {me}, key=lambda node: (node in ready, node))  # dead or lagging ones first
-    surplus = unwished[: max(0, len(chosen - ({me} - wish)) - len(wish))] if wish else []
+    undesired = sorted(chosen - desired - {me}, key=lambda node: (node in ready, node))  # dead or lagging ones first
+    surplus = undesired[: max(0, len(chosen - ({me} - desired)) - len(desired))] if desired else []
     if (chosen := chosen.difference(surplus)) != voters:
         return Change(chosen, learners - chosen)
-    if me not in wish and voters != {me} and voters - {me} <= wish:
+    if me not in desired and voters != {me} and voters - {me} <= desired:
         return HandOver()
     if missing:
         return Wait()
@@ -121,11 +121,11 @@ class MembershipReconciler:
         self._slot = slot
         self._group = group
         self._appended = (0, 0)  # term and index of the last entry that it proposed
-        self._pause_s = AGAIN_S_MIN
+        self._pause_s = POLL_S_MIN
         self._hand_over_at, self._hand_over_s = -inf, HAND_OVER_S
         self.again_at = ASLEEP
 
-    def look(self, now: float, ledger: LedgerState, wall_ms: int) -> bool:
+    def reconcile(self, now: float, ledger: LedgerState, wall_ms: int) -> bool:
         """Take the next step towards the desired voters; return whether the Raft group may now have I/O to do.
 
         Call this at `again_at`, and whenever the cluster state or the group's leader or voters change.
@@ -135,10 +135,10 @@ class MembershipReconciler:
             self._hand_over_at, self._hand_over_s = -inf, HAND_OVER_S
         step = None if raft is None else self._step(raft, ledger)
         if raft is None or step is None or (step == Wait() and self._group.is_asleep):  # a returning node wakes it
-            self.again_at, self._pause_s = ASLEEP, AGAIN_S_MIN
+            self.again_at, self._pause_s = ASLEEP, POLL_S_MIN
             return False
-        is_taken = self._take(now, step, raft, wall_ms)
-        self._pause_s = AGAIN_S_MIN if is_taken else min(1.5 * self._pause_s, AGAIN_S_MAX)
+        is_taken = self._execute(now, step, raft, wall_ms)
+        self._pause_s = POLL_S_MIN if is_taken else min(1.5 * self._pause_s, POLL_S_MAX)
         self.again_at = now + self._pause_s
         return True
 
@@ -150,21 +150,21 @@ class MembershipReconciler:
             return Wait()
         if state.stores.get(me.node_id) != me.store_id:  # it has opened an epoch, and is the only voter
             return Enrol(me.node_id, me.store_id)
-        if ((seals := seals_of(ledger)).epoch, seals.generation) > state.seals:
+        if ((seals := key_floor_of(ledger)).epoch, seals.generation) > state.key_floor:
             return seals
         if seals.epoch == 1 and not ledger.members.keys() >= set(configuration.everyone()):
             return None  # the local cluster state is behind; only a recovery can make it forget a member
         return next_step(
             me.node_id,
             configuration,
-            wished_voters(self._slot, ledger, configuration.voters),
+            desired_voters(self._slot, ledger, configuration.voters),
             stores={node: member.boot.store_id for node, member in ledger.active_members().items() if member.trusted},
             enrolled=state.stores,
             ready=frozenset(peer.node_id for peer in raft.progress if peer.may_vote),
             hands_over=should_hand_over(me.node_id, configuration.voters, ledger),
         )
 
-    def _take(self, now: float, step: Step, raft: RaftStatus, wall_ms: int) -> bool:
+    def _execute(self, now: float, step: Step, raft: RaftStatus, wall_ms: int) -> bool:
         group = self._group
         match step:
             case Enrol() | Seals():

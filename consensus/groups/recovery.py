@@ -28,24 +28,24 @@ from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.versioned import Codec
 
-NOTE_S = 5.0
+PROPOSE_S = 5.0
 
 RECOVERY = Codec()
 
 
 @dataclass(frozen=True, slots=True)
-class Remains:
+class GroupPosition:
     """What remains of a Raft group on one node (log position and status), used to plan a recovery from quorum loss."""
 
     node_id: NodeId
     group: int
     epoch: int
-    announced: int  # the highest epoch number reserved for a recovery
+    reserved_epoch: int  # the highest epoch number reserved for a recovery
     is_complete: bool
     term: int  # of its last entry
     index: int
     configuration: Configuration
-    remembers: bool  # its Raft state is the one that the group enrolled, and not a clone
+    is_intact: bool  # its Raft state is the one that the group enrolled, and not a clone
     is_copy: bool  # its state directory is a clone, which is discarded unless the ledger recovers from it
 
     @property
@@ -56,14 +56,14 @@ class Remains:
 
 @RECOVERY.message("groups.remains-request")
 @dataclass(frozen=True, slots=True)
-class RemainsRequest:
+class GroupPositionsRequest:
     """Requests a node's log position and status in each Raft group of the object index, to plan a recovery."""
 
 
 @RECOVERY.message("groups.remains")
 @dataclass(frozen=True, slots=True)
-class AllRemains:
-    groups: tuple[Remains, ...]
+class GroupPositions:
+    groups: tuple[GroupPosition, ...]
 
 
 @RECOVERY.message("groups.next-epoch")
@@ -85,15 +85,15 @@ class InEpoch:
     epoch: int
 
 
-_ASKED = RECOVERY, Role.TRUSTED, Priority.CONTROL, CallType.UNARY
-REMAINS = Method("groups.remains", RemainsRequest, AllRemains, *_ASKED, early=True)
-NEXT_EPOCH = Method("groups.next-epoch", NextEpoch, InEpoch, *_ASKED, early=True)
+_METHOD_OPTIONS = RECOVERY, Role.TRUSTED, Priority.CONTROL, CallType.UNARY
+POSITIONS = Method("groups.remains", GroupPositionsRequest, GroupPositions, *_METHOD_OPTIONS, early=True)
+NEXT_EPOCH = Method("groups.next-epoch", NextEpoch, InEpoch, *_METHOD_OPTIONS, early=True)
 
 
-def is_lost(survivors: Sequence[Remains]) -> bool:
+def is_lost(survivors: Sequence[GroupPosition]) -> bool:
     """Return whether a group has lost its quorum or its state file. `survivors` must be sorted best first."""
     best = survivors[0]
-    counting = [each.node_id for each in survivors if each.remembers and each.epoch == best.epoch]
+    counting = [each.node_id for each in survivors if each.is_intact and each.epoch == best.epoch]
     return not (best.is_complete and quorum.is_quorum(best.configuration, counting))
 
 
@@ -115,7 +115,7 @@ class GroupRecovery:
         self._ledger = ledger
         self._peers = peers
         self._is_copy = is_copy
-        server.register(REMAINS, self._serve_remains)
+        server.register(POSITIONS, self._serve_positions)
         server.register(NEXT_EPOCH, self._serve_next_epoch)
 
     async def run(self) -> None:
@@ -124,35 +124,37 @@ class GroupRecovery:
         This covers for a node that ran a recovery and crashed before recording it.
         """
         while True:
-            news = self._groups.news
+            changed = self._groups.change_event
             try:
-                await self.tell_ledger(deadline=trio.current_time() + NOTE_S)
+                await self.record_epochs(deadline=trio.current_time() + PROPOSE_S)
             except FreecloudError:
                 await trio.sleep(RETRY_S)
             else:
-                await news.wait()
+                await changed.wait()
 
-    async def tell_ledger(self, *, deadline: float) -> None:
+    async def record_epochs(self, *, deadline: float) -> None:
         """Update the cluster state (the ledger) for each local Raft group recovered from quorum loss, if still needed.
 
         Raises as `Ledger.propose`.
         """
         for slot, hosted in tuple(self._groups.hosted.items()):
-            if hosted.group.epoch > hosted.group.noted_epoch:
+            if hosted.group.epoch > hosted.group.recorded_epoch:
                 await self._ledger.propose(for_directory(NoteEpoch(slot, hosted.group.epoch)), deadline=deadline)
 
-    async def lost(self, *, deadline: float) -> dict[int, list[Remains]]:
+    async def lost(self, *, deadline: float) -> dict[int, list[GroupPosition]]:
         """Return the groups that need recovery by number, each with its survivors, best first. Changes nothing."""
-        found: dict[int, list[Remains]] = {}
+        found: dict[int, list[GroupPosition]] = {}
         until = min(deadline, trio.current_time() + ASK_S)
         alive: set[int] = set()
 
         async def ask(node_id: NodeId) -> None:
             with suppress(FreecloudError):  # unreachable, so not counted as a survivor
-                for remains in (await self._peers.call(node_id, REMAINS, RemainsRequest(), deadline=until)).groups:
-                    found.setdefault(remains.group, []).append(remains)
+                for position in (
+                    await self._peers.call(node_id, POSITIONS, GroupPositionsRequest(), deadline=until)
+                ).groups:
+                    found.setdefault(position.group, []).append(position)
 
-        async def try_out(hosted: HostedGroup) -> None:
+        async def probe(hosted: HostedGroup) -> None:
             with suppress(FreecloudError):
                 await hosted.read_barrier(deadline=until)
                 alive.add(hosted.number)  # it has a quorum, even if this node cannot reach all of it
@@ -162,34 +164,39 @@ class GroupRecovery:
                 if member.trusted:
                     nursery.start_soon(ask, member.node_id)
             for hosted in self._groups.hosted.values():
-                nursery.start_soon(try_out, hosted)
+                nursery.start_soon(probe, hosted)
         for survivors in found.values():
-            survivors.sort(key=lambda remains: remains.rank, reverse=True)
-        return {number: them for number, them in sorted(found.items()) if number not in alive and is_lost(them)}
+            survivors.sort(key=lambda position: position.rank, reverse=True)
+        return {number: ranked for number, ranked in sorted(found.items()) if number not in alive and is_lost(ranked)}
 
-    async def recover(self, survivors: Sequence[Remains], *, stays: NodeId | None, deadline: float) -> None:
+    async def recover(
+        self, survivors: Sequence[GroupPosition], *, ledger_source: NodeId | None, deadline: float
+    ) -> None:
         """Restart a Raft group that lost its quorum, with the most up-to-date surviving node as its only voter.
 
         Only an operator may trigger this.
 
         Args:
             survivors: As returned by `lost`.
-            stays: The node from which the cluster state is about to recover. All other cloned state directories are
-                then discarded, so they are chosen last; their peers have already pulled what they applied.
+            ledger_source: The node from which the cluster state is about to recover. All other cloned state directories
+                are then discarded, so they are chosen last; their peers have already pulled what they applied.
             deadline: For the whole operation.
 
         Raises:
             FreecloudError: A survivor has become unreachable, or another recovery started first.
         """
-        survivors = sorted(survivors, key=lambda each: each.is_copy and each.node_id != stays)
+        survivors = sorted(survivors, key=lambda each: each.is_copy and each.node_id != ledger_source)
         best = survivors[0]
-        noted = [each.epoch for each in self._ledger.state.directory.groups.values() if each.number == best.group]
-        known = [*map(epoch_number, noted), *(max(epoch_number(each.epoch), each.announced) for each in survivors)]
+        recorded = [each.epoch for each in self._ledger.state.directory.groups.values() if each.number == best.group]
+        known = [
+            *map(epoch_number, recorded),
+            *(max(epoch_number(each.epoch), each.reserved_epoch) for each in survivors),
+        ]
         for each in reversed(survivors):
-            asked = NextEpoch(best.group, max(known) + 1, opens=each is best)
-            await self._peers.call(each.node_id, NEXT_EPOCH, asked, deadline=deadline)
+            request = NextEpoch(best.group, max(known) + 1, opens=each is best)
+            await self._peers.call(each.node_id, NEXT_EPOCH, request, deadline=deadline)
 
-    async def see_through(self, numbers: Collection[int], *, deadline: float) -> None:
+    async def finish(self, numbers: Collection[int], *, deadline: float) -> None:
         """Wait until these recovered Raft groups serve reads, then record their recoveries in the cluster state.
 
         Raises as `Ledger.propose`.
@@ -197,36 +204,36 @@ class GroupRecovery:
         for hosted in await self._groups.open_all(deadline=deadline):
             if hosted.number in numbers:
                 await hosted.read_barrier(deadline=deadline)
-        await self.tell_ledger(deadline=deadline)
+        await self.record_epochs(deadline=deadline)
 
-    async def _serve_remains(self, caller: Caller, request: RemainsRequest) -> AllRemains:
-        return AllRemains(tuple(map(self._remains_of, await self._groups.open_all(deadline=caller.deadline))))
+    async def _serve_positions(self, caller: Caller, request: GroupPositionsRequest) -> GroupPositions:
+        return GroupPositions(tuple(map(self._position_of, await self._groups.open_all(deadline=caller.deadline))))
 
-    def _remains_of(self, hosted: HostedGroup) -> Remains:
+    def _position_of(self, hosted: HostedGroup) -> GroupPosition:
         group, state, me = hosted.group, hosted.state, hosted.group.mark
-        remembers = group.has_opened_epoch or (state.stores.get(me.node_id) == me.store_id and not self._is_copy())
-        reach = group.epoch, group.status().announced, state.is_complete, *group.log.last_entry()
-        return Remains(me.node_id, hosted.number, *reach, group.configuration, remembers, self._is_copy())
+        is_intact = group.has_opened_epoch or (state.stores.get(me.node_id) == me.store_id and not self._is_copy())
+        position = group.epoch, group.status().reserved_epoch, state.is_complete, *group.log.last_entry()
+        return GroupPosition(me.node_id, hosted.number, *position, group.configuration, is_intact, self._is_copy())
 
-    async def _serve_next_epoch(self, caller: Caller, asked: NextEpoch) -> InEpoch:
-        hosted = next((each for each in self._groups.hosted.values() if each.number == asked.group), None)
+    async def _serve_next_epoch(self, caller: Caller, request: NextEpoch) -> InEpoch:
+        hosted = next((each for each in self._groups.hosted.values() if each.number == request.group), None)
         if hosted is None:
-            raise MissingError(f"this node does not host Raft group {asked.group}")
+            raise MissingError(f"this node does not host Raft group {request.group}")
         group = hosted.group
-        if group.announce(asked.number) >= asked.number:
+        if group.reserve_epoch(request.number) >= request.number:
             raise ConflictError("another recovery is in progress", hint="check `freecloud status`, then try again")
-        await self._written(hosted, caller.deadline)
-        if asked.opens:
+        await self._wait_written(hosted, caller.deadline)
+        if request.opens:
             while isinstance(taken := group.recover(trio.current_time(), epoch_number(group.epoch) + 1), Busy):
-                await self._written(hosted, caller.deadline)
+                await self._wait_written(hosted, caller.deadline)
             assert not isinstance(taken, Refusal), "it was asked for the next one"
-            await self._written(hosted, caller.deadline)
+            await self._wait_written(hosted, caller.deadline)
         return InEpoch(group.epoch)
 
-    async def _written(self, hosted: HostedGroup, deadline: float) -> None:
-        hosted.wake()
+    async def _wait_written(self, hosted: HostedGroup, deadline: float) -> None:
+        hosted.wake_host()
         await trio.lowlevel.checkpoint()
-        while not hosted.group.is_quiet:
+        while not hosted.group.is_flushed:
             if trio.current_time() >= deadline:
                 raise DeadlineError("timed out writing the recovery to disk")
-            await hosted.wait_moved(RETRY_S / 10)
+            await hosted.wait_progress(RETRY_S / 10)

@@ -18,9 +18,9 @@ import trio
 from consensus.fsm.parts import ClosablePart
 from consensus.groups.calls import GroupCalls, GroupRouter
 from consensus.groups.directory import FoundGroup, GroupRecord, for_directory
-from consensus.groups.hosted import ROUSE_EVERY_S, HostedGroup
+from consensus.groups.hosted import WAKE_EVERY_S, HostedGroup
 from consensus.groups.liveness import LIVENESS, Liveness, Notice
-from consensus.groups.reconciler import seals_of
+from consensus.groups.reconciler import key_floor_of
 from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.state import GroupState, for_group
 from consensus.ledger.clone_checks import fenced_error
@@ -44,7 +44,7 @@ NOTICE: Method[Notice, None] = Method(
     "groups.notice", Notice, None, LIVENESS, Role.TRUSTED, Priority.CONSENSUS, CallType.NOTICE
 )
 
-REST_AFTER_S = 10.0
+CLOSE_AFTER_S = 10.0
 """A group that is asleep and unread for at least this long closes its file and compacts its log."""
 
 TAIL_BYTES, AWAITING_TAIL_BYTES = 16 * 1024, 512 * 1024
@@ -90,13 +90,13 @@ class Groups:
         self._unopened: dict[int, Recovered] = {}  # by number, while the disk has no room to open them
         self._liveness = Liveness(me.node_id, config.stall_s)
         self._sleep = Sleep(patient=True)
-        self._unlooked: dict[int, HostedGroup] = {}  # groups with changes that their reconcilers have not seen
-        self._steward_at = self._rest_at = ASLEEP
+        self._unreconciled: dict[int, HostedGroup] = {}  # groups with changes that their reconcilers have not seen
+        self._reconcile_at = self._close_at = ASLEEP
         self._used: set[int] = set()  # slots used since the last sweep for idle files
-        self._unrested: set[int] = set()
-        self._news = trio.Event()
-        self._is_named = False
-        server.register(NOTICE, self._take_notice)
+        self._open_slots: set[int] = set()
+        self._change_event = trio.Event()
+        self._is_registered = False
+        server.register(NOTICE, self._handle_notice)
         GroupRouter(server, self._calls_of)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -104,12 +104,12 @@ class Groups:
         async with trio.open_nursery() as nursery, self._ledger.watch() as changes:
             nursery.start_soon(self._drive)
             nursery.start_soon(self._follow_links)
-            is_whole = await self._follow_ledger(nursery)
+            all_opened = await self._follow_ledger(nursery)
             task_status.started()
             while True:
-                with trio.move_on_after(ASLEEP if is_whole else FULL_RETRY_S):
+                with trio.move_on_after(ASLEEP if all_opened else FULL_RETRY_S):
                     await changes.receive()
-                is_whole = await self._follow_ledger(nursery)
+                all_opened = await self._follow_ledger(nursery)
 
     # --- requests -----------------------------------------------------------------------------------------------
 
@@ -120,15 +120,17 @@ class Groups:
             DeadlineError: Its files were not opened in time.
         """
         while slot not in self._hosted and slot in self._ledger.state.directory.groups:
-            await self.wait_news(deadline, f"timed out opening index group {slot}")
+            await self.wait_change(deadline, f"timed out opening index group {slot}")
         return self._hosted.get(slot)
 
     async def open_all(self, *, deadline: float) -> list[HostedGroup]:
         """Return all groups in the local cluster state, once they are open. Raises as `open`."""
-        found = [await self.open(slot, deadline=deadline) for slot in sorted(self._ledger.state.directory.groups)]
-        return [hosted for hosted in found if hosted is not None]
+        open_or_create = [
+            await self.open(slot, deadline=deadline) for slot in sorted(self._ledger.state.directory.groups)
+        ]
+        return [hosted for hosted in open_or_create if hosted is not None]
 
-    async def found(self, slot: int, *, deadline: float) -> HostedGroup:
+    async def open_or_create(self, slot: int, *, deadline: float) -> HostedGroup:
         """Return the Raft group of a slot (shard) of the object index, creating the group if necessary.
 
         It starts with the cluster-state group's voters, because committing its creation proves that they have a quorum.
@@ -149,9 +151,9 @@ class Groups:
         """Record that a group's file is in use, and schedule closing it once it is idle."""
         if slot not in self._used:
             self._used.add(slot)
-            self._unrested.add(slot)
-            if self._rest_at == ASLEEP:
-                self._rest_at = trio.current_time() + REST_AFTER_S
+            self._open_slots.add(slot)
+            if self._close_at == ASLEEP:
+                self._close_at = trio.current_time() + CLOSE_AFTER_S
                 self._sleep.wake()
 
     async def read_barriers(self, *, deadline: float) -> dict[int, FreecloudError]:
@@ -175,7 +177,7 @@ class Groups:
 
         Its leader also does this by itself, but with an unknown delay. Raises as `Ledger.propose`.
         """
-        done = await hosted.propose(for_group(seals := seals_of(self._ledger.state)), deadline=deadline)
+        done = await hosted.propose(for_group(seals := key_floor_of(self._ledger.state)), deadline=deadline)
         if hosted.state.applied < done.index or hosted.is_outdated:
             await hosted.read_barrier(deadline=deadline)
         return seals.generation
@@ -194,9 +196,9 @@ class Groups:
             for hosted in self._hosted.values():
                 nursery.start_soon(retire, hosted)
 
-    def leaning_on(self, node_id: NodeId, living: Collection[NodeId]) -> list[int]:
+    def groups_needing(self, node_id: NodeId, live: Collection[NodeId]) -> list[int]:
         """Return the Raft groups, by slot number, that would lose their quorum without the node `node_id`."""
-        others = set(living) - {node_id}
+        others = set(live) - {node_id}
         return [
             slot
             for slot, hosted in sorted(self._hosted.items())
@@ -204,57 +206,57 @@ class Groups:
             and not quorum.is_quorum(configuration, [*others])
         ]
 
-    async def until_free_of(
-        self, node_id: NodeId, living: Callable[[], Collection[NodeId]], *, deadline: float
+    async def wait_until_not_needed(
+        self, node_id: NodeId, live: Callable[[], Collection[NodeId]], *, deadline: float
     ) -> list[int]:
         """Wait until no Raft group needs `node_id` for a quorum; on timeout return those that do, by slot number."""
-        while (slots := self.leaning_on(node_id, living())) and trio.current_time() < deadline:
+        while (slots := self.groups_needing(node_id, live())) and trio.current_time() < deadline:
             for slot in slots:
-                self._hosted[slot].rouse()  # a sleeping observer would learn of the change seconds later
+                self._hosted[slot].wake_up()  # a sleeping observer would learn of the change seconds later
             with suppress(DeadlineError):
-                await self.wait_news(min(deadline, trio.current_time() + ROUSE_EVERY_S))
+                await self.wait_change(min(deadline, trio.current_time() + WAKE_EVERY_S))
         return slots
 
-    async def until_others_lead(self, *, deadline: float) -> None:
+    async def wait_for_handovers(self, *, deadline: float) -> None:
         """Wait until this draining node has handed over the group leaderships that it can, or until the deadline."""
         with suppress(DeadlineError):
-            while any(each.is_leader and each.steward.again_at < ASLEEP for each in self._hosted.values()):
-                await self.wait_news(deadline)
+            while any(each.is_leader and each.reconciler.again_at < ASLEEP for each in self._hosted.values()):
+                await self.wait_change(deadline)
 
-    async def wait_news(self, deadline: float, what: str = "timed out waiting for a change") -> None:
+    async def wait_change(self, deadline: float, what: str = "timed out waiting for a change") -> None:
         """Wait for the cluster state or a group's status to change. Raises DeadlineError with the message `what`."""
         with trio.move_on_at(deadline):
-            return await self._news.wait()
+            return await self._change_event.wait()
         raise DeadlineError(what)
 
     @property
-    def news(self) -> trio.Event:
+    def change_event(self) -> trio.Event:
         """An event that is set at the next change of the cluster state or of a group's status."""
-        return self._news
+        return self._change_event
 
     # --- following the ledger ---------------------------------------------------------------------------------
 
     async def _follow_ledger(self, nursery: trio.Nursery) -> bool:
         """Open and update groups to match the cluster state. Return False if a full disk kept any from opening."""
-        is_whole = True
+        all_opened = True
         for slot, record in sorted(self._ledger.state.directory.groups.items()):
             try:
                 if slot not in self._hosted:
                     nursery.start_soon((await self._open(record)).run)
             except NoSpace:
-                is_whole = False
+                all_opened = False
         mine = self._ledger.state.members.get(self._me.node_id)
-        self._is_named = mine is not None and mine.boot.nonce == self._me.boot_nonce
+        self._is_registered = mine is not None and mine.boot.nonce == self._me.boot_nonce
         records = {record.number: record for record in self._ledger.state.directory.groups.values()}
-        held = {*self._by_number, *(self._ledger.host.store.groups() if self._is_named else ())}
-        if strange := held - records.keys() - {LEDGER_GROUP}:
-            raise fenced_error(Fenced(f"group {min(strange)} was created by changes that a recovery discarded"))
+        held = {*self._by_number, *(self._ledger.host.store.groups() if self._is_registered else ())}
+        if unknown := held - records.keys() - {LEDGER_GROUP}:
+            raise fenced_error(Fenced(f"group {min(unknown)} was created by changes that a recovery discarded"))
         self._note_neighbours()
         for number, hosted in self._by_number.items():
-            hosted.group.noted_epoch = records[number].epoch
+            hosted.group.recorded_epoch = records[number].epoch
             hosted.note_members()
             self._changed(hosted)
-        return is_whole
+        return all_opened
 
     async def _open(self, record: GroupRecord) -> HostedGroup:
         host, mesh = self._ledger.host, self._ledger.state.mesh
@@ -263,7 +265,7 @@ class Groups:
         recovered = self._unopened.setdefault(record.number, host.store.recovered(record.number))
         snapshot = await trio.to_thread.run_sync(partial(host.snapshots.newest, record.number, covering=recovered.base))
         if record.slot in self._parts:
-            self._parts[record.slot].rest()  # left open by the previous attempt
+            self._parts[record.slot].close_file()  # left open by the previous attempt
         part = self._parts[record.slot] = await trio.to_thread.run_sync(self._open_part, record)
         group = SleepingGroup(
             self._config,
@@ -294,12 +296,12 @@ class Groups:
         return hosted
 
     def _changed(self, hosted: HostedGroup) -> None:
-        self._unlooked[hosted.slot] = hosted
+        self._unreconciled[hosted.slot] = hosted
         self._sleep.wake()
         if not hosted.group.is_asleep:
             self.note_used(hosted.slot)
-        news, self._news = self._news, trio.Event()
-        news.set()
+        event, self._change_event = self._change_event, trio.Event()
+        event.set()
 
     def _applied(self, hosted: HostedGroup) -> None:
         if hosted.is_leader and self._liveness.note_applied(trio.current_time(), hosted.number):
@@ -322,29 +324,29 @@ class Groups:
         while True:
             await self._sleep.until(self._due())
             now = trio.current_time()
-            if self._unlooked or now >= self._steward_at:
-                self._look_after(now)
+            if self._unreconciled or now >= self._reconcile_at:
+                self._reconcile(now)
             self._liveness.tick(now)
             self._perform()
-            if now >= self._rest_at:
-                self._put_to_rest(now)
+            if now >= self._close_at:
+                self._close_idle(now)
 
     def _due(self) -> float:
-        return min(self._liveness.next_deadline(), self._steward_at, self._rest_at)
+        return min(self._liveness.next_deadline(), self._reconcile_at, self._close_at)
 
-    def _look_after(self, now: float) -> None:
-        ledger, unlooked, self._unlooked = self._ledger.state, self._unlooked, {}
+    def _reconcile(self, now: float) -> None:
+        ledger, unreconciled, self._unreconciled = self._ledger.state, self._unreconciled, {}
         for slot, hosted in self._hosted.items():
-            if slot in unlooked or now >= hosted.steward.again_at:
-                is_news = hosted.group.admit(now, is_admitted=self._is_named and not hosted.is_outdated)
+            if slot in unreconciled or now >= hosted.reconciler.again_at:
+                is_changed = hosted.group.admit(now, is_admitted=self._is_registered and not hosted.is_outdated)
                 if hosted.is_outdated:  # if it must resync, find out before this node votes anywhere again
-                    hosted.rouse()
-                if hosted.steward.look(now, ledger, self._wall_ms()) or is_news:
-                    hosted.wake()
-        self._steward_at = min((hosted.steward.again_at for hosted in self._hosted.values()), default=ASLEEP)
-        self._liveness.look(now)
+                    hosted.wake_up()
+                if hosted.reconciler.reconcile(now, ledger, self._wall_ms()) or is_changed:
+                    hosted.wake_host()
+        self._reconcile_at = min((hosted.reconciler.again_at for hosted in self._hosted.values()), default=ASLEEP)
+        self._liveness.refresh(now)
 
-    def _take_notice(self, caller: Caller, notice: Notice) -> None:
+    def _handle_notice(self, caller: Caller, notice: Notice) -> None:
         self._liveness.receive(trio.current_time(), caller.node_id, notice)
         self._perform()
         self._sleep.move(self._due())
@@ -358,8 +360,8 @@ class Groups:
                     self._peers.repeat(to, NOTICE, notice, topic=repeated[0], every_s=repeated[1])
             else:
                 self._peers.notify_all(recipients, NOTICE, notice)
-        for number in output.fed:
-            self._by_number[number].wake()
+        for number in output.ready:
+            self._by_number[number].wake_host()
 
     def _calls_of(self, number: int) -> GroupCalls | None:
         if (hosted := self._by_number.get(number)) is None:
@@ -367,17 +369,17 @@ class Groups:
         self.note_used(hosted.slot)
         return hosted.calls
 
-    def _put_to_rest(self, now: float) -> None:
-        for slot in self._unrested - self._used:
+    def _close_idle(self, now: float) -> None:
+        for slot in self._open_slots - self._used:
             hosted = self._hosted[slot]
-            if not (hosted.group.is_asleep and hosted.group.is_quiet):
+            if not (hosted.group.is_asleep and hosted.group.is_flushed):
                 continue
             if hosted.group.shrink(AWAITING_TAIL_BYTES if self._ledger.state.outs else TAIL_BYTES):
-                hosted.wake()
+                hosted.wake_host()
             else:
-                self._parts[slot].rest()
-                self._unrested.remove(slot)
+                self._parts[slot].close_file()
+                self._open_slots.remove(slot)
         self._used.clear()
-        self._rest_at = now + REST_AFTER_S if self._unrested else ASLEEP
-        if not self._unrested:
+        self._close_at = now + CLOSE_AFTER_S if self._open_slots else ASLEEP
+        if not self._open_slots:
             give_back()  # return the idle groups' freed pages and entries to the OS

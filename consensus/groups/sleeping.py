@@ -28,13 +28,13 @@ from mesh.names import MeshId, NodeId
 IDLE_ELECTIONS = 2
 """Idle time before a leader sleeps, in maximum election timeouts; by then it knows which followers are alive."""
 
-OBSERVING_S = 6.0
+OBSERVER_IDLE_S = 6.0
 """Time without new entries before an observer sleeps; longer than one long poll."""
 
-PATIENCE_S = 1.2
+WAKE_GRACE_S = 1.2
 """A woken follower starts its election timer this long after its leader's last heartbeat, when the next is due."""
 
-FIRST_STAND_S, FIRST_STANDS = 0.03, 20
+FIRST_CAMPAIGN_S, FIRST_CAMPAIGNS = 0.03, 20
 """Interval and number of a new group's first campaigns, repeated until the other voters have opened the group.
 
 The interval is short because a client is waiting.
@@ -64,15 +64,15 @@ class SleepingGroup(Group):
     ) -> None:
         self.state = state
         self.mark = me
-        self.noted_epoch = record.epoch
+        self.recorded_epoch = record.epoch
         """The group's epoch according to the local cluster state."""
         self.is_asleep = False
-        self.sleeps_under: NodeId | None = None
+        self.sleeping_leader: NodeId | None = None
         """The leader, if this node is a sleeping follower."""
         self._is_admitted = False
         self._used_at, self._used_to = now, 0  # time and applied index at its last use
-        self._stands_left = FIRST_STANDS if record.founder == me.node_id else 0
-        self._stand_at = ASLEEP
+        self._campaigns_left = FIRST_CAMPAIGNS if record.founder == me.node_id else 0
+        self._campaign_at = ASLEEP
         super().__init__(
             config,
             me,
@@ -97,7 +97,7 @@ class SleepingGroup(Group):
         if is_admitted == self._is_admitted:
             return False
         self._is_admitted = is_admitted
-        self.rouse(now)
+        self.wake_up(now)
         return True
 
     @property
@@ -106,16 +106,16 @@ class SleepingGroup(Group):
         return self._core.has_opened_epoch()
 
     @property
-    def is_quiet(self) -> bool:
+    def is_flushed(self) -> bool:
         """Whether no log write or snapshot save is pending."""
-        return self._core.log.is_quiet
+        return self._core.log.is_flushed
 
     def _choose_mode(self) -> None:
         if self.is_asleep:
             return
         if self._is_admitted:
             super()._choose_mode()
-        elif self._core.log.is_quiet:
+        elif self._core.log.is_flushed:
             if self._replica is not None:
                 self._become_observer()
             self._observer.puller.start(self._core.now)
@@ -123,59 +123,59 @@ class SleepingGroup(Group):
     def _become_replica(self) -> None:
         super()._become_replica()
         self._used_at = self._core.now
-        if self._stands_left and not self._core.log.hard_state.term:
-            self._stand_at = self._core.now
+        if self._campaigns_left and not self._core.log.hard_state.term:
+            self._campaign_at = self._core.now
 
-    def _stand(self, now: float) -> None:
+    def _campaign(self, now: float) -> None:
         """Stand for election in a new Raft group without waiting a full timeout. The usual voting rules apply."""
-        self._stands_left -= 1
-        if self._replica is None or self._replica.raft.term or not self._stands_left:
-            self._stand_at = ASLEEP
+        self._campaigns_left -= 1
+        if self._replica is None or self._replica.raft.term or not self._campaigns_left:
+            self._campaign_at = ASLEEP
         else:
-            self._replica.raft.sleep.end(now, patience_s=None)
-            self._stand_at = now + FIRST_STAND_S
+            self._replica.raft.sleep.end(now, grace_s=None)
+            self._campaign_at = now + FIRST_CAMPAIGN_S
 
     def recover(self, now: float, number: int) -> int | Refusal:
         """Force a recovery from quorum loss, with this node as the Raft group's only voter.
 
         The caller has found no quorum, so a leader remembered from before the group went idle is forgotten.
         """
-        self.rouse(now)
-        if self._core.log.is_quiet:
+        self.wake_up(now)
+        if self._core.log.is_flushed:
             self._become_observer()
             self._core.leader, self._left_behind_at = None, -1
         return super().recover(now, number)
 
     # --- sleeping ---------------------------------------------------------------------------------------------
 
-    def rouse(self, now: float, *, is_deserted: bool = False) -> None:
-        """Wake the group and reset its idle timer. `is_deserted` means that its leader's node has gone silent."""
+    def wake_up(self, now: float, *, is_leader_silent: bool = False) -> None:
+        """Wake the group and reset its idle timer. `is_leader_silent` means that its leader's node has gone silent."""
         self._core.now = self._used_at = now
         if not self.is_asleep:
             return
         if self._replica is not None:
-            patience_s = max(0.0, self._core.heard_at + PATIENCE_S - now)
-            self._replica.raft.sleep.end(now, patience_s=None if is_deserted else patience_s)
+            grace_s = max(0.0, self._core.heard_at + WAKE_GRACE_S - now)
+            self._replica.raft.sleep.end(now, grace_s=None if is_leader_silent else grace_s)
             self._replica.raft.tick(now)
             self._replica.started_at = now  # time asleep does not count as time without a leader
-        self.is_asleep, self.sleeps_under = False, None
+        self.is_asleep, self.sleeping_leader = False, None
 
-    def sleep_under(self, now: float, leader: NodeId, term: int, commit: int) -> bool:
+    def sleep_as_follower(self, now: float, leader: NodeId, term: int, commit: int) -> bool:
         """Stop this follower's timers if it is caught up with a leader that went idle at `term` and `commit`.
 
         Return False if that leader must wake up instead.
         """
         if self._replica is None:
             if commit > self.state.applied:
-                self.rouse(now)
+                self.wake_up(now)
             return True
         self._core.now = now
-        if not self._is_admitted or not self._replica.raft.sleep.is_level_with(leader, term, commit):
-            self.rouse(now)
+        if not self._is_admitted or not self._replica.raft.sleep.is_caught_up_with(leader, term, commit):
+            self.wake_up(now)
             return False
         self._observer.puller.stop()
-        self._core.heard_at, self._stand_at = now, ASLEEP
-        self.is_asleep, self.sleeps_under = True, leader
+        self._core.heard_at, self._campaign_at = now, ASLEEP
+        self.is_asleep, self.sleeping_leader = True, leader
         return True
 
     def hear_leader(self, now: float) -> None:
@@ -183,7 +183,7 @@ class SleepingGroup(Group):
         self._core.heard_at = now
 
     @property
-    def lull(self) -> tuple[int, int] | None:
+    def idle_position(self) -> tuple[int, int] | None:
         """The term and commit index if this node is an idle leader that has stopped its timers; otherwise None."""
         if self._replica is None or not (self.is_asleep and self.is_leader):
             return None
@@ -194,21 +194,21 @@ class SleepingGroup(Group):
         log, applied = self.log, self.state.applied
         if not self.state.is_complete or size_of(log.entries(log.base + 1, applied)) <= tail_bytes + tail_bytes // 4:
             return False
-        self.shed(log.cut_before(applied, applied, tail_bytes))
+        self.compact_early(log.cut_before(applied, applied, tail_bytes))
         return True
 
     def _sleep_at(self) -> float:
         if self._replica is None:
-            return self._used_at + OBSERVING_S
+            return self._used_at + OBSERVER_IDLE_S
         return self._used_at + IDLE_ELECTIONS * self._core.config.raft.election_max_s if self.is_leader else ASLEEP
 
     def _try_to_sleep(self, now: float) -> None:
         if self._replica is not None:
-            self.is_asleep = self._is_admitted and self.newest_until < now and self._replica.raft.sleep.may_begin()
+            self.is_asleep = self._is_admitted and self.lease_until < now and self._replica.raft.sleep.may_begin()
         elif self._core.retry_at < ASLEEP:
             pass  # entries wait for disk space, and a sleeping group would not retry them
-        elif self._core.log.is_quiet and self.state.is_whole and not self._observer.puller.is_fetching:
-            self._observer.puller.rest()
+        elif self._core.log.is_flushed and self.state.is_in_sync and not self._observer.puller.is_fetching:
+            self._observer.puller.pause()
             self.is_asleep = True
         self._used_at = now
 
@@ -217,15 +217,15 @@ class SleepingGroup(Group):
     def next_deadline(self) -> float:
         if self.is_asleep:
             return self._other_deadline()
-        return min(super().next_deadline(), self._sleep_at(), self._stand_at)
+        return min(super().next_deadline(), self._sleep_at(), self._campaign_at)
 
     def beat(self, now: float) -> Beat | None:
         return None if self.is_asleep or now >= self._sleep_at() else super().beat(now)
 
     def tick(self, now: float) -> None:
         self._core.now = now
-        if now >= self._stand_at:
-            self._stand(now)
+        if now >= self._campaign_at:
+            self._campaign(now)
         if not self.is_asleep and now >= self._sleep_at():
             self._try_to_sleep(now)
         if self.is_asleep:
@@ -245,47 +245,47 @@ class SleepingGroup(Group):
     # --- inputs that wake the group -----------------------------------------------------------------------------
 
     def propose(self, now: float, proposals: Mapping[int, bytes]) -> dict[int, Refusal]:
-        self.rouse(now)
+        self.wake_up(now)
         return super().propose(now, proposals) if self._is_admitted else dict.fromkeys(proposals, self._not_leader())
 
     def read(self, now: float, token: int) -> None:
-        self.rouse(now)
+        self.wake_up(now)
         if self._is_admitted:
             super().read(now, token)
         else:
             self._core.reads.append(ReadRefused(token, "this node is still catching up"))
 
     def change_membership(self, now: float, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> int | Refusal:
-        self.rouse(now)
+        self.wake_up(now)
         return super().change_membership(now, voters, learners)
 
     def transfer(self, now: float) -> NodeId | Refusal:
-        self.rouse(now)
+        self.wake_up(now)
         return super().transfer(now)
 
     def step_down(self, now: float, why: str) -> None:
         if self.is_leader:
-            self.rouse(now)
+            self.wake_up(now)
         super().step_down(now, why)
 
     def set_read_only(self, now: float, why: str) -> None:
         if why and self.is_leader and len(self.configuration.all_voters()) > 1:
-            self.rouse(now)  # it is about to step down, and a follower needs its timers
+            self.wake_up(now)  # it is about to step down, and a follower needs its timers
         super().set_read_only(now, why)
 
     def catch_up(self, now: float) -> None:
-        self.rouse(now)
+        self.wake_up(now)
         super().catch_up(now)
 
     def receive(self, now: float, envelope: Envelope) -> bool:
         was_asleep = self.is_asleep
         if was_asleep or type(envelope.body) is ReadRequest:
-            self.rouse(now)
+            self.wake_up(now)
         return (self._is_admitted and super().receive(now, envelope)) or was_asleep
 
     def peer_link_closed(self, now: float, node_id: NodeId) -> None:
-        if self.sleeps_under == node_id:
-            self.rouse(now, is_deserted=True)
+        if self.sleeping_leader == node_id:
+            self.wake_up(now, is_leader_silent=True)
         elif not self.is_asleep:
             super().peer_link_closed(now, node_id)
 
@@ -294,12 +294,12 @@ class SleepingGroup(Group):
 
         Raises UnavailableError until this node has caught up with the group's last forced recovery.
         """
-        if self.epoch < self.noted_epoch:
+        if self.epoch < self.recorded_epoch:
             # A peer that pulled these entries would be fenced, resync, and get them back from nodes that it served.
             raise UnavailableError("this node's copy predates the last recovery")
         applied, term = self._core.position()
         if request.epoch < self.epoch and request.after_index > applied and epoch_of(term) < self.epoch:
             raise UnavailableError("this node has not caught up since the last recovery")
         answer = super().serve_pull(now, request)
-        is_out_of_touch = self.is_asleep and self._replica is None  # it may be stale, so send the peer elsewhere
-        return replace(answer, leader=None, heard_ms_ago=NEVER_MS) if is_out_of_touch else answer
+        may_be_stale = self.is_asleep and self._replica is None  # it may be stale, so send the peer elsewhere
+        return replace(answer, leader=None, heard_ms_ago=NEVER_MS) if may_be_stale else answer

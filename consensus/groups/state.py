@@ -12,11 +12,11 @@ from contextlib import AbstractContextManager
 from consensus.fsm.part_batch import PartBatch
 from consensus.fsm.parts import CHECK, StoredPart
 from consensus.groups.directory import GroupRecord, Stores
-from consensus.ledger.apply_credentials import OLD_SEAL
+from consensus.ledger.apply_credentials import OLD_KEY
 from consensus.ledger.ledger_entries import LEDGER, ForPart, OpenSession, Proposal, Result, encode_result
 from consensus.ledger.ledger_facts import Context, done, refused
 from consensus.ledger.records import Session
-from consensus.ledger.sessions import answer_without_running, open_in, remember
+from consensus.ledger.sessions import add_session, cached_result, store_result
 from consensus.raft.messages import LogEntry, ReplicaMark, SnapshotMeta, configuration_of
 from consensus.replica.group_effects import PeerFact, PeerFacts, StateMachine
 from mesh.dataclass import dataclass
@@ -27,7 +27,7 @@ from mesh.versioned import Codec
 OWN = "group"
 """The `ForPart` name of a group's own bookkeeping entries, which are idempotent and need no session."""
 
-SESSIONS_MAX, SESSIONS_OF_ONE_MAX = 1000, 80
+SESSIONS_MAX, SESSIONS_PER_NODE_MAX = 1000, 80
 """Limits on proposal sessions, per group and per node. A node uses up to 64 at once."""
 
 GROUP = Codec()
@@ -60,7 +60,7 @@ class Seals:
 class GroupSnapshot:
     applied: int
     stores: Stores
-    seals: tuple[int, int]
+    key_floor: tuple[int, int]
     sessions: tuple[Session, ...]  # by id
     mark: bytes  # the state file's snapshot marker
 
@@ -101,19 +101,19 @@ class GroupState:
         self.part = part
         self.applied = self.members_at = 0
         self.stores: dict[NodeId, bytes] = {}
-        self.seals = (0, 0)
+        self.key_floor = (0, 0)
         """The cluster-state epoch and the oldest accepted data key generation; see `Seals`."""
-        self.is_whole = False
+        self.is_in_sync = False
         """Whether the state file matches the applied index; it may instead be ahead or missing."""
         self.checks = 0
         """The number of consistency check entries applied since this object was created."""
         self._sessions: dict[bytes, Session] = {}
-        self._read: dict[bytes, Proposal] = {}
+        self._decoded: dict[bytes, Proposal] = {}
         self._batch = PartBatch()
 
-    def note_read(self, proposals: Mapping[bytes, Proposal]) -> None:
+    def cache_decoded(self, proposals: Mapping[bytes, Proposal]) -> None:
         """Cache proposals that this node decoded as leader, so that `apply` need not decode them again."""
-        self._read.update(proposals)
+        self._decoded.update(proposals)
 
     def batch(self) -> AbstractContextManager[None]:
         return self._batch
@@ -121,38 +121,40 @@ class GroupState:
     def apply(self, index: int, term: int, payload: bytes) -> bytes:
         """Apply a committed entry and return its encoded result; see `LedgerState.apply`."""
         assert index > self.applied, f"entry {index} was applied already, up to {self.applied}"
-        if (proposal := self._read.pop(payload, None)) is None:
+        if (proposal := self._decoded.pop(payload, None)) is None:
             proposal = LEDGER.decode(payload, Proposal)
-            self._read.clear()  # another leader's entry, so the cached ones may never commit
+            self._decoded.clear()  # another leader's entry, so the cached ones may never commit
         result = self._apply_once(proposal, Context(index, term, proposal.time_ms, proposal.proposer))
         self.advance(index)
         return result
 
-    def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
+    def boots_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
         """Return an empty mapping: node restarts are recorded in the cluster state's Raft log, never in this log."""
         return {}
 
     def advance(self, index: int) -> None:
         self.applied = max(self.applied, index)
-        if not self.is_whole:
-            self.look_at_part()
+        if not self.is_in_sync:
+            self.check_part()
 
-    def look_at_part(self) -> None:
+    def check_part(self) -> None:
         """Recheck whether the group's SQLite file is exactly at the applied index, neither ahead nor missing."""
-        self.is_whole = self.part.wanted is None and not self.part.is_ahead(self.applied)
+        self.is_in_sync = self.part.required_entry is None and not self.part.is_ahead(self.applied)
 
     def _apply_once(self, proposal: Proposal, context: Context) -> bytes:
         entry, sessions = proposal.entry, self._sessions
         if type(entry) is OpenSession:
-            return encode_result(done(open_in(sessions, context, most=SESSIONS_MAX, most_of_one=SESSIONS_OF_ONE_MAX)))
+            return encode_result(
+                done(add_session(sessions, context, total_max=SESSIONS_MAX, per_node_max=SESSIONS_PER_NODE_MAX))
+            )
         if type(entry) is not ForPart:
             return encode_result(refused("unreadable", f"a {type(entry).__name__} is for the ledger"))
         if entry.part == OWN and not proposal.session_id:
             return encode_result(self._run(entry, context))
-        result = answer_without_running(sessions, proposal)
+        result = cached_result(sessions, proposal)
         if result is None:
             result = encode_result(self._run(entry, context))
-            remember(sessions, proposal, result, context.index)
+            store_result(sessions, proposal, result, context.index)
         return result
 
     def _run(self, entry: ForPart, context: Context) -> Result:
@@ -160,8 +162,8 @@ class GroupState:
             return self._run_own(entry.payload, context)
         if entry.part != self.part.name:
             raise UpgradeNeeded(f"a Raft group contains unknown state {entry.part!r}", hint="upgrade this node")
-        if 0 < entry.sealed_under < self.seals[1]:
-            return OLD_SEAL
+        if 0 < entry.key_generation < self.key_floor[1]:
+            return OLD_KEY
         if entry.payload == CHECK:
             self._batch.end()  # commit first, so that all nodes digest the same state
             self.checks += 1
@@ -178,48 +180,48 @@ class GroupState:
             case Enrol(node_id=node_id, store_id=store_id):
                 self.stores[node_id], self.members_at = store_id, context.index
             case Seals(epoch=epoch, generation=generation):
-                self.seals = max(self.seals, (epoch, generation))
+                self.key_floor = max(self.key_floor, (epoch, generation))
             case _:
                 return refused("unreadable", f"a {type(change).__name__} changes nothing")
         return done()
 
     @property
     def is_complete(self) -> bool:
-        return self.part.wanted is None
+        return self.part.required_entry is None
 
     @property
     def has_files(self) -> bool:
-        return bool(self.part.applied or self.part.wanted)
+        return bool(self.part.applied or self.part.required_entry)
 
     @property
     def gap_term(self) -> int:
         return 0
 
-    def recall_gap(self, terms: Container[int]) -> None:
+    def restore_gap(self, terms: Container[int]) -> None:
         """Do nothing. This startup hook is for state machines, such as SQL, whose entries are invalid after data loss.
 
         The object index's entries stay valid even if a forced recovery lost earlier ones.
         """
 
-    def go_without(self, term: int) -> None:
-        if self.part.wanted is not None:
-            self.part.go_without(term)
+    def accept_data_loss(self, term: int) -> None:
+        if self.part.required_entry is not None:
+            self.part.accept_data_loss(term)
 
     def snapshot(self) -> bytes:
         sessions = tuple(session for _, session in sorted(self._sessions.items()))
         stores, mark = tuple(sorted(self.stores.items())), self.part.snapshot(self.applied)
-        return GROUP.encode(GroupSnapshot(self.applied, stores, self.seals, sessions, mark))
+        return GROUP.encode(GroupSnapshot(self.applied, stores, self.key_floor, sessions, mark))
 
     def check(self, payload: bytes) -> None:
         self.part.check(_read(payload).mark)
 
     def restore(self, payload: bytes) -> None:
-        told = _read(payload)
-        self.part.restore(told.mark)
-        self.applied = self.members_at = told.applied
-        self.stores, self.seals = dict(told.stores), told.seals
-        self._sessions = {session.session_id: session for session in told.sessions}
-        self.look_at_part()
+        snapshot = _read(payload)
+        self.part.restore(snapshot.mark)
+        self.applied = self.members_at = snapshot.applied
+        self.stores, self.key_floor = dict(snapshot.stores), snapshot.key_floor
+        self._sessions = {session.session_id: session for session in snapshot.sessions}
+        self.check_part()
 
 
 def _read(payload: bytes) -> GroupSnapshot:

@@ -30,13 +30,13 @@ class Holder:
         weight: Its capacity, in any common unit such as MiB. A draining node has 0: it gives away all that others can
             take, and keeps the rest until it is removed.
         zone: Its failure zone. All nodes without one ("") count as one zone, because they may fail together.
-        takes: Whether it may receive new partitions; False if it is full or has used up its budget.
+        has_room: Whether it may receive new partitions; False if it is full or has used up its budget.
     """
 
     node_id: NodeId
     weight: int
     zone: str
-    takes: bool = True
+    has_room: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,25 +72,25 @@ def next_layout(previous: Layout | None, members: Sequence[Holder], copies: int)
     `consensus.layout.shares` and `consensus.layout.exchange`.
     """
     members = sorted(members, key=lambda member: member.node_id)
-    made_for = _mark(members, copies)
-    if previous is not None and previous.made_for == made_for and previous.moving():
+    members_hash = _members_hash(members, copies)
+    if previous is not None and previous.members_hash == members_hash and previous.moving():
         return previous  # already moving towards the layout for these members
-    rows = _balanced(_standing(previous, members), members, copies)
+    rows = _balanced(_current_placement(previous, members), members, copies)
     if previous is not None and not all(rows):
         return previous  # no member has room for a partition whose holders are all gone, so they keep it
-    return _table(previous, members, rows, made_for)
+    return _table(previous, members, rows, members_hash)
 
 
-def _mark(members: Sequence[Holder], copies: int) -> bytes:
-    told = [(member.node_id, member.weight, member.zone, member.takes) for member in members]
-    return hashlib.blake2b(repr((copies, told)).encode(), digest_size=8).digest()
+def _members_hash(members: Sequence[Holder], copies: int) -> bytes:
+    inputs = [(member.node_id, member.weight, member.zone, member.has_room) for member in members]
+    return hashlib.blake2b(repr((copies, inputs)).encode(), digest_size=8).digest()
 
 
 def zone_limit(members: Sequence[Holder], copies: int) -> int:
     """Return the lowest feasible limit on copies of one partition per zone; 1 if there are enough zones."""
     nodes_in: dict[str, int] = {}
     for member in members:
-        if member.takes and member.weight:
+        if member.has_room and member.weight:
             nodes_in[member.zone] = nodes_in.get(member.zone, 0) + 1
     for limit in range(1, copies):
         if sum(min(nodes, limit) for nodes in nodes_in.values()) >= copies:
@@ -98,41 +98,45 @@ def zone_limit(members: Sequence[Holder], copies: int) -> int:
     return copies
 
 
-def _standing(previous: Layout | None, members: Sequence[Holder]) -> _CurrentPlacement:
+def _current_placement(previous: Layout | None, members: Sequence[Holder]) -> _CurrentPlacement:
     if previous is None:
         return _CurrentPlacement([()] * PARTITIONS, 0, [()] * PARTITIONS)
     index = {member.node_id: place for place, member in enumerate(members)}
     now = [index.get(node) for node in previous.nodes]
     rows, known, moving = [], [], 0
     for partition, place in enumerate(previous.places):
-        holders = _living(now, place.holders)
-        heirs = _living(now, place.heirs)
-        if heirs and holders and len(heirs) == len(place.heirs):
+        holders = _surviving(now, place.holders)
+        incoming = _surviving(now, place.incoming)
+        if incoming and holders and len(incoming) == len(place.incoming):
             moving |= 1 << partition
-            rows.append(heirs)
+            rows.append(incoming)
         else:
-            rows.append(holders or heirs)
-        known.append(tuple(sorted({*holders, *heirs})))
+            rows.append(holders or incoming)
+        known.append(tuple(sorted({*holders, *incoming})))
     return _CurrentPlacement(rows, moving, known)
 
 
-def _living(now: Sequence[int | None], indexes: Row) -> Row:
+def _surviving(now: Sequence[int | None], indexes: Row) -> Row:
     return tuple(sorted(index for old in indexes if (index := now[old]) is not None))
 
 
-def _balanced(standing: _CurrentPlacement, members: Sequence[Holder], copies: int) -> list[Row]:
+def _balanced(current: _CurrentPlacement, members: Sequence[Holder], copies: int) -> list[Row]:
     """Return the nodes that should hold each partition."""
-    free = ALL & ~standing.moving
+    free = ALL & ~current.moving
     limit = zone_limit(members, copies)
-    bound = _bits(standing.rows, len(members), standing.moving)
-    held = _bits(standing.rows, len(members), free)
+    bound = _bits(current.rows, len(members), current.moving)
+    held = _bits(current.rows, len(members), free)
     wanted = _shares(members, bound, held, free.bit_count(), limit=limit, copies=copies)
-    rows = _thinned(standing, members, held, wanted, limit=limit, copies=copies)
-    if rows == standing.rows and _is_balanced(members, bound, held, wanted) and _is_whole(rows, members, copies):
+    rows = _without_surplus(current, members, held, wanted, limit=limit, copies=copies)
+    if (
+        rows == current.rows
+        and _is_balanced(members, bound, held, wanted)
+        and _is_fully_replicated(rows, members, copies)
+    ):
         return rows
     zones = {zone: number for number, zone in enumerate(sorted({member.zone for member in members}))}
-    takers = [
-        NodeTarget(zones[member.zone], member.takes and member.weight > 0, share)
+    targets = [
+        NodeTarget(zones[member.zone], member.has_room and member.weight > 0, share)
         for member, share in zip(members, wanted, strict=True)
     ]
     gaps = [
@@ -144,29 +148,31 @@ def _balanced(standing: _CurrentPlacement, members: Sequence[Holder], copies: in
         for missing in range(copies)
     ]
     exchange = Exchange(
-        [*takers, *[NodeTarget(NO_ZONE, False, 0)] * copies],
+        [*targets, *[NodeTarget(NO_ZONE, False, 0)] * copies],
         [*_bits(rows, len(members), free), *gaps],
-        [*_bits(standing.known, len(members), free), *[0] * copies],
+        [*_bits(current.known, len(members), free), *[0] * copies],
         limit,
     )
     exchange.run()
     exchange.fill()
-    return _rows(standing, exchange.held[: len(members)])
+    return _rows(current, exchange.held[: len(members)])
 
 
 def _shares(
     members: Sequence[Holder], bound: Sequence[Bits], held: Sequence[Bits], free: int, *, limit: int, copies: int
 ) -> list[int]:
     """Return how many of the non-moving partitions each member should hold."""
-    rooms = []
-    zone_most = {member.zone: limit * free for member in members}
+    bounds = []
+    zone_max = {member.zone: limit * free for member in members}
     for member, moving, staying in zip(members, bound, held, strict=True):
-        least, has = moving.bit_count(), staying.bit_count()
-        most = free if member.takes else has
-        rooms.append(ShareBounds(member.zone, member.weight, least + has, least, least + most * (member.weight > 0)))
-        zone_most[member.zone] += least
-    total = copies * free + sum(room.least for room in rooms)
-    return [share - room.least for share, room in zip(shares(rooms, zone_most, total), rooms, strict=True)]
+        minimum, has = moving.bit_count(), staying.bit_count()
+        maximum = free if member.has_room else has
+        bounds.append(
+            ShareBounds(member.zone, member.weight, minimum + has, minimum, minimum + maximum * (member.weight > 0))
+        )
+        zone_max[member.zone] += minimum
+    total = copies * free + sum(each.minimum for each in bounds)
+    return [share - each.minimum for share, each in zip(shares(bounds, zone_max, total), bounds, strict=True)]
 
 
 def _is_balanced(members: Sequence[Holder], bound: Sequence[Bits], held: Sequence[Bits], wanted: Sequence[int]) -> bool:
@@ -176,13 +182,13 @@ def _is_balanced(members: Sequence[Holder], bound: Sequence[Bits], held: Sequenc
     )
 
 
-def _is_whole(rows: Sequence[Row], members: Sequence[Holder], copies: int) -> bool:
+def _is_fully_replicated(rows: Sequence[Row], members: Sequence[Holder], copies: int) -> bool:
     """Return whether every partition has `copies` copies, or one per member if there are fewer members."""
     return min(map(len, rows)) >= min(copies, len(members))
 
 
-def _thinned(
-    standing: _CurrentPlacement,
+def _without_surplus(
+    current: _CurrentPlacement,
     members: Sequence[Holder],
     held: Sequence[Bits],
     wanted: Sequence[int],
@@ -195,19 +201,19 @@ def _thinned(
     The node that is furthest over its share loses its copy first.
     """
     excess = [bits.bit_count() - share for bits, share in zip(held, wanted, strict=True)]
-    rows = list(standing.rows)
+    rows = list(current.rows)
     for partition, row in enumerate(rows):
-        if standing.moving >> partition & 1:
+        if current.moving >> partition & 1:
             continue
-        while crowd := _crowd(row, members, limit=limit, copies=copies):
-            leaving = max(crowd, key=lambda node: (excess[node], node))
+        while candidates := _surplus_candidates(row, members, limit=limit, copies=copies):
+            leaving = max(candidates, key=lambda node: (excess[node], node))
             excess[leaving] -= 1
             row = tuple(node for node in row if node != leaving)
         rows[partition] = row
     return rows
 
 
-def _crowd(row: Row, members: Sequence[Holder], *, limit: int, copies: int) -> Row:
+def _surplus_candidates(row: Row, members: Sequence[Holder], *, limit: int, copies: int) -> Row:
     """Return the candidate nodes for dropping a partition's surplus copy; empty if it has no surplus.
 
     A copy is surplus if it exceeds the per-zone limit or the replication factor.
@@ -228,7 +234,7 @@ def _bits(rows: Sequence[Row], nodes: int, among: Bits) -> list[Bits]:
     return [bits & among for bits in held]
 
 
-def _rows(standing: _CurrentPlacement, held: Sequence[Bits]) -> list[Row]:
+def _rows(current: _CurrentPlacement, held: Sequence[Bits]) -> list[Row]:
     """Convert each node's bit set of partitions into each partition's nodes, leaving moving partitions unchanged."""
     rows: list[list[int]] = [[] for _ in range(PARTITIONS)]
     for node, bits in enumerate(held):
@@ -237,26 +243,25 @@ def _rows(standing: _CurrentPlacement, held: Sequence[Bits]) -> list[Row]:
             rows[lowest.bit_length() - 1].append(node)
             bits ^= lowest
     return [
-        standing.rows[partition] if standing.moving >> partition & 1 else tuple(row)
-        for partition, row in enumerate(rows)
+        current.rows[partition] if current.moving >> partition & 1 else tuple(row) for partition, row in enumerate(rows)
     ]
 
 
-def _table(previous: Layout | None, members: Sequence[Holder], rows: Sequence[Row], made_for: bytes) -> Layout:
+def _table(previous: Layout | None, members: Sequence[Holder], rows: Sequence[Row], members_hash: bytes) -> Layout:
     """Build the next partition table, starting a move for each partition that is not on its desired nodes."""
     nodes = tuple(member.node_id for member in members)
     if previous is None:
-        return Layout(1, nodes, tuple(Place(row, (), 1) for row in rows), made_for)
+        return Layout(1, nodes, tuple(Place(row, (), 1) for row in rows), members_hash)
     version = previous.version + 1
     index = {node: place for place, node in enumerate(nodes)}
     now = [index.get(node) for node in previous.nodes]
     places = []
     for place, row in zip(previous.places, rows, strict=True):
-        holders = _living(now, place.holders) or row  # if all holders are gone, there is nothing to move
-        heirs = () if row == holders else row
-        before = (len(place.holders), _living(now, place.heirs), len(place.heirs))
-        is_same = before == (len(holders), heirs, len(heirs)) and _living(now, place.holders) == holders
-        places.append(Place(holders, heirs, place.since if is_same else version))
+        holders = _surviving(now, place.holders) or row  # if all holders are gone, there is nothing to move
+        incoming = () if row == holders else row
+        before = (len(place.holders), _surviving(now, place.incoming), len(place.incoming))
+        is_same = before == (len(holders), incoming, len(incoming)) and _surviving(now, place.holders) == holders
+        places.append(Place(holders, incoming, place.since if is_same else version))
     if all(place.since < version for place in places):
         return previous
-    return Layout(version, nodes, tuple(places), made_for)
+    return Layout(version, nodes, tuple(places), members_hash)

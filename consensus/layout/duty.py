@@ -44,70 +44,70 @@ class LayoutDuty:
         self._draining: dict[NodeId, float] = {}  # when each node started draining
         self._members: tuple[Holder, ...] = ()
         self._since = 0.0  # when `_members` last changed
-        self._asked: tuple[Layout | None, tuple[Holder, ...]] = (None, ())  # the cache key of `_answer`
-        self._answer: Layout | None = None
+        self._cache_key: tuple[Layout | None, tuple[Holder, ...]] = (None, ())  # the cache key of `_cached_layout`
+        self._cached_layout: Layout | None = None
 
     def plan(
-        self, now: float, now_ms: int, state: LedgerState, here: Collection[NodeId], again: list[float]
+        self, now: float, now_ms: int, state: LedgerState, alive: Collection[NodeId], wake_times: list[float]
     ) -> list[Entry]:
         """Return the Raft entries to propose now to change which nodes store each partition.
 
         Args:
             now: The monotonic time.
             now_ms: The leader's wall clock, which the cluster state uses to record when a node went down.
-            here: The members that gossip considers alive.
-            again: Times at which to plan again are appended to this list.
+            alive: The members that gossip considers alive.
+            wake_times: Times at which to plan again are appended to this list.
         """
         if state.mesh is None or state.mesh.feature_level < FEATURE_LEVEL:
             return []
-        members = self._holders(now, now_ms, state, here, again)
+        members = self._holders(now, now_ms, state, alive, wake_times)
         if members != self._members:
             self._members, self._since = members, now
         table = state.layout.table
         if table is not None and (stuck := stuck_moves(table, members)):
             return [for_layout(Abandon(stuck))]
         if table is not None and not _is_urgent(table, members) and now < self._since + self._steady_s:
-            again.append(self._since + self._steady_s)
+            wake_times.append(self._since + self._steady_s)
             return []
-        wish = self._next(table, members)
-        return [] if wish is None or wish is table else [for_layout(SetLayout(wish))]
+        desired = self._next(table, members)
+        return [] if desired is None or desired is table else [for_layout(SetLayout(desired))]
 
     def _next(self, table: Layout | None, members: tuple[Holder, ...]) -> Layout | None:
         """Return the next layout, cached because it takes 30 ms and planning runs on every change in the mesh."""
-        known, known_members = self._asked
+        known, known_members = self._cache_key
         if known is not table or known_members != members:
-            self._asked = (table, members)
-            self._answer = next_layout(table, members, COPIES) if members else table
-        return self._answer
+            self._cache_key = (table, members)
+            self._cached_layout = next_layout(table, members, COPIES) if members else table
+        return self._cached_layout
 
     def _holders(
-        self, now: float, now_ms: int, state: LedgerState, here: Collection[NodeId], again: list[float]
+        self, now: float, now_ms: int, state: LedgerState, alive: Collection[NodeId], wake_times: list[float]
     ) -> tuple[Holder, ...]:
         """Return the members that are eligible to hold partitions, with their weights."""
         before, self._draining = self._draining, {}
         found = []
         for node_id, member in sorted(state.active_members().items()):
-            offer, out = state.layout.offers.get(node_id), state.outs.get(node_id)
-            if offer is None or not member.trusted or (member.is_part_time and not is_needed(state, node_id)):
+            capacity, out = state.layout.capacities.get(node_id), state.outs.get(node_id)
+            if capacity is None or not member.trusted or (member.is_part_time and not is_needed(state, node_id)):
                 continue
             if out is not None:
                 left_s = self._moved_after_s - (now_ms - out.since_ms) / 1000
                 if left_s <= 0:
                     continue
-                again.append(now + left_s)
+                wake_times.append(now + left_s)
             if member.is_part_time:
-                found.append(Holder(node_id, 0, member.zone, takes=False))
+                found.append(Holder(node_id, 0, member.zone, has_room=False))
                 continue
-            weight = offer.weight
-            if member.status is MemberStatus.DRAINING and (node_id in before or node_id in here):
+            weight = capacity.weight
+            if member.status is MemberStatus.DRAINING and (node_id in before or node_id in alive):
                 since = self._draining[node_id] = before.get(node_id, now)
                 if now >= since + self._drained_after_s:
                     weight = 0
-                elif node_id in here:
-                    again.append(since + self._drained_after_s)
+                elif node_id in alive:
+                    wake_times.append(since + self._drained_after_s)
                 else:
                     del self._draining[node_id]  # it has stopped, and is expected back
-            found.append(Holder(node_id, weight, member.zone, offer.takes))
+            found.append(Holder(node_id, weight, member.zone, capacity.has_room))
         return tuple(found)
 
 
@@ -123,14 +123,14 @@ def is_needed(state: LedgerState, node_id: NodeId) -> bool:
 
 def stuck_moves(table: Layout, members: Collection[Holder]) -> Moves:
     """Return the partition moves that should be cancelled, because a node that must receive the data is full."""
-    full = {member.node_id for member in members if not member.takes}
+    full = {member.node_id for member in members if not member.has_room}
     indexes = {index for index, node_id in enumerate(table.nodes) if node_id in full}
     if not indexes:
         return ()
     return tuple(
         (partition, place.since)
         for partition, place in enumerate(table.places)
-        if indexes.intersection(place.heirs).difference(place.holders)
+        if indexes.intersection(place.incoming).difference(place.holders)
     )
 
 

@@ -33,12 +33,12 @@ class NodeTarget:
 
     Args:
         zone: Its zone's number; `NO_ZONE` for a virtual node that holds missing copies.
-        takes: Whether it may receive partitions that it did not hold before.
+        has_room: Whether it may receive partitions that it did not hold before.
         share: How many partitions it should hold.
     """
 
     zone: int
-    takes: bool
+    has_room: bool
     share: int
 
 
@@ -46,27 +46,27 @@ class Exchange:
     """Rebalances an assignment of partition copies to nodes.
 
     Args:
-        takers: The nodes in a deterministic order, followed by the virtual nodes that hold missing copies.
+        targets: The nodes in a deterministic order, followed by the virtual nodes that hold missing copies.
         held: The partitions that each node holds.
-        was: The partitions that each node originally held; returning one of them needs no copying.
+        original: The partitions that each node originally held; returning one of them needs no copying.
         zone_limit: How many copies of one partition a zone may hold.
     """
 
     def __init__(
-        self, takers: Sequence[NodeTarget], held: Sequence[Bits], was: Sequence[Bits], zone_limit: int
+        self, targets: Sequence[NodeTarget], held: Sequence[Bits], original: Sequence[Bits], zone_limit: int
     ) -> None:
         self.held = list(held)
-        self._takers = takers
-        self._was = was
-        self._excess = [bits.bit_count() - taker.share for taker, bits in zip(takers, held, strict=True)]
-        self._draw = 0
-        zones = {taker.zone for taker in takers if taker.zone != NO_ZONE}
+        self._targets = targets
+        self._original = original
+        self._excess = [bits.bit_count() - target.share for target, bits in zip(targets, held, strict=True)]
+        self._random = 0
+        zones = {target.zone for target in targets if target.zone != NO_ZONE}
         self._full = zone_limit - 1
-        copies = sum(taker.zone == NO_ZONE for taker in takers)
-        self._crowds = {zone: [0] * copies for zone in zones}  # [i]: partitions with more than i copies there
-        for taker, bits in zip(takers, held, strict=True):
-            if taker.zone != NO_ZONE:
-                _enter(self._crowds[taker.zone], bits)
+        copies = sum(target.zone == NO_ZONE for target in targets)
+        self._zone_copies = {zone: [0] * copies for zone in zones}  # [i]: partitions with more than i copies there
+        for target, bits in zip(targets, held, strict=True):
+            if target.zone != NO_ZONE:
+                _enter(self._zone_copies[target.zone], bits)
 
     def run(self) -> None:
         """Reassign partition copies until no node above its target count can pass one to a node below its target."""
@@ -75,99 +75,99 @@ class Exchange:
             chain = self._chain()
             if not chain:
                 return
-            for giver, taker in chain:
-                partitions = self._could_give(giver, taker)
+            for source, target in chain:
+                partitions = self._movable(source, target)
                 if not partitions:
                     break  # an earlier step moved the partition that this one needs; search again
-                self._give(giver, taker, partitions)
+                self._move(source, target, partitions)
 
     def fill(self) -> None:
         """Assign each partition copy that has no node yet, exceeding nodes' targets or zone limits if necessary.
 
         Such copies remain only when the nodes that should take them are full.
         """
-        for gap, taker in enumerate(self._takers):
-            while taker.zone == NO_ZONE and self._give_anywhere(gap):
+        for gap, target in enumerate(self._targets):
+            while target.zone == NO_ZONE and self._place_anywhere(gap):
                 pass
 
-    def _give_anywhere(self, gap: int) -> bool:
-        for limit in range(self._full, len(next(iter(self._crowds.values()), ()))):
+    def _place_anywhere(self, gap: int) -> bool:
+        for limit in range(self._full, len(next(iter(self._zone_copies.values()), ()))):
             self._full = limit
-            able = [node for node in range(len(self._takers)) if self._could_give(gap, node)]
+            able = [node for node in range(len(self._targets)) if self._movable(gap, node)]
             if able:
-                taker = min(able, key=lambda node: (self._excess[node], node))
-                self._give(gap, taker, self._could_give(gap, taker))
+                target = min(able, key=lambda node: (self._excess[node], node))
+                self._move(gap, target, self._movable(gap, target))
                 return True
         return False
 
     def _directly(self) -> None:
         """Move one partition at a time from the node furthest over its share to the node furthest under it."""
-        open_takers = {node for node, excess in enumerate(self._excess) if excess < 0}
-        while open_takers:
-            taker = min(open_takers, key=lambda node: (self._excess[node], node))
-            for giver in self._givers():
-                partitions = self._could_give(giver, taker)
+        open_targets = {node for node, excess in enumerate(self._excess) if excess < 0}
+        while open_targets:
+            target = min(open_targets, key=lambda node: (self._excess[node], node))
+            for source in self._sources():
+                partitions = self._movable(source, target)
                 if partitions:
-                    self._give(giver, taker, partitions)
+                    self._move(source, target, partitions)
                     break
             else:
-                open_takers.discard(taker)
-            if self._excess[taker] >= 0:
-                open_takers.discard(taker)
+                open_targets.discard(target)
+            if self._excess[target] >= 0:
+                open_targets.discard(target)
 
-    def _givers(self) -> list[int]:
+    def _sources(self) -> list[int]:
         """Return the nodes that hold more partitions than their target.
 
         Placeholder nodes for unassigned copies come first, because a missing copy is worse than an imbalance.
         """
         found = [node for node, excess in enumerate(self._excess) if excess > 0]
-        return sorted(found, key=lambda node: (self._takers[node].zone != NO_ZONE, -self._excess[node], node))
+        return sorted(found, key=lambda node: (self._targets[node].zone != NO_ZONE, -self._excess[node], node))
 
     def _chain(self) -> list[tuple[int, int]]:
         """Return the shortest chain of (from, to) partition moves from an overloaded node to an underloaded one."""
-        givers = self._givers()
-        came_from = dict.fromkeys(givers, -1)
-        waiting = deque(givers)
+        sources = self._sources()
+        came_from = dict.fromkeys(sources, -1)
+        waiting = deque(sources)
         while waiting:
-            giver = waiting.popleft()
-            for taker in range(len(self._takers)):
-                if taker in came_from or not self._could_give(giver, taker):
+            source = waiting.popleft()
+            for target in range(len(self._targets)):
+                if target in came_from or not self._movable(source, target):
                     continue
-                came_from[taker] = giver
-                if self._excess[taker] < 0:
-                    return list(_links(came_from, taker))
-                waiting.append(taker)
+                came_from[target] = source
+                if self._excess[target] < 0:
+                    return list(_links(came_from, target))
+                waiting.append(target)
         return []
 
-    def _could_give(self, giver: int, taker: int) -> Bits:
-        """Return the partitions that `giver` could move to `taker`, narrowed to those that need the least copying."""
-        to = self._takers[taker]
+    def _movable(self, source: int, target: int) -> Bits:
+        """Return the partitions that `source` could move to `target`, narrowed to those that need the least copying."""
+        to = self._targets[target]
         if to.zone == NO_ZONE:
             return 0
-        found = self.held[giver] & ~self.held[taker]
-        if to.zone != self._takers[giver].zone:
-            found &= ~self._crowds[to.zone][self._full]
-        returned = found & self._was[taker]
-        if returned or not to.takes:
+        found = self.held[source] & ~self.held[target]
+        if to.zone != self._targets[source].zone:
+            found &= ~self._zone_copies[to.zone][self._full]
+        returned = found & self._original[target]
+        if returned or not to.has_room:
             return returned
-        return found & ~self._was[giver] or found
+        return found & ~self._original[source] or found
 
-    def _give(self, giver: int, taker: int, partitions: Bits) -> None:
-        """Move one of `partitions` from `giver` to `taker`.
+    def _move(self, source: int, target: int, partitions: Bits) -> None:
+        """Move one of `partitions` from `source` to `target`.
 
         A deterministic linear congruential generator picks which. In any regular order the same few nodes would share
         the same partitions, and would do all the copying when one of them fails.
         """
-        self._draw = (self._draw * 1_664_525 + 1_013_904_223) % (1 << 32)
-        start = self._draw * PARTITIONS >> 32
+        self._random = (self._random * 1_664_525 + 1_013_904_223) % (1 << 32)
+        start = self._random * PARTITIONS >> 32
         partition = _first(partitions >> start << start or partitions)
-        self.held[giver] ^= partition
-        self.held[taker] ^= partition
-        self._excess[giver] -= 1
-        self._excess[taker] += 1
-        if self._takers[giver].zone != NO_ZONE:
-            _leave(self._crowds[self._takers[giver].zone], partition)
-        _enter(self._crowds[self._takers[taker].zone], partition)
+        self.held[source] ^= partition
+        self.held[target] ^= partition
+        self._excess[source] -= 1
+        self._excess[target] += 1
+        if self._targets[source].zone != NO_ZONE:
+            _leave(self._zone_copies[self._targets[source].zone], partition)
+        _enter(self._zone_copies[self._targets[target].zone], partition)
 
 
 def _first(partitions: Bits) -> Bits:
@@ -181,14 +181,14 @@ def _links(came_from: dict[int, int], last: int) -> Iterator[tuple[int, int]]:
         last = came_from[last]
 
 
-def _enter(crowd: list[Bits], partitions: Bits) -> None:
-    for level, bits in enumerate(crowd):
-        crowd[level] = bits | partitions
+def _enter(levels: list[Bits], partitions: Bits) -> None:
+    for level, bits in enumerate(levels):
+        levels[level] = bits | partitions
         partitions &= bits
 
 
-def _leave(crowd: list[Bits], partitions: Bits) -> None:
-    for level in reversed(range(len(crowd))):
-        bits = crowd[level]
-        crowd[level] = bits & ~partitions
+def _leave(levels: list[Bits], partitions: Bits) -> None:
+    for level in reversed(range(len(levels))):
+        bits = levels[level]
+        levels[level] = bits & ~partitions
         partitions &= ~bits

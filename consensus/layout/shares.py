@@ -26,63 +26,63 @@ class ShareBounds:
     Args:
         weight: Its capacity, in any common unit; 0 for a node that should hold nothing.
         has: The number that it holds now.
-        least: The lower bound: the partitions already moving to it.
-        most: The upper bound.
+        minimum: The lower bound: the partitions already moving to it.
+        maximum: The upper bound.
     """
 
     zone: str
     weight: int
     has: int
-    least: int
-    most: int
+    minimum: int
+    maximum: int
 
 
-def shares(rooms: Sequence[ShareBounds], zone_most: Mapping[str, int], total: int) -> tuple[int, ...]:
+def shares(bounds: Sequence[ShareBounds], zone_max: Mapping[str, int], total: int) -> tuple[int, ...]:
     """Return how many partitions each node should hold, within one of its exact share.
 
     Rounding favours nodes that already hold the larger number, so that no partition moves just because of rounding.
 
     Args:
-        rooms: The nodes, in a deterministic order.
-        zone_most: How many copies each zone can hold.
+        bounds: The nodes, in a deterministic order.
+        zone_max: How many copies each zone can hold.
         total: The number of partition copies to assign; fewer are assigned if there is no room.
     """
-    exact = exact_shares(rooms, zone_most, total)
+    exact = exact_shares(bounds, zone_max, total)
     whole = [share // FINE for share in exact]
     left = total - sum(whole)
-    in_zone = dict.fromkeys(zone_most, 0)
-    for room, share in zip(rooms, whole, strict=True):
-        in_zone[room.zone] += share
-    order = sorted(range(len(rooms)), key=lambda node: (rooms[node].has <= whole[node], -(exact[node] % FINE), node))
+    in_zone = dict.fromkeys(zone_max, 0)
+    for bound, share in zip(bounds, whole, strict=True):
+        in_zone[bound.zone] += share
+    order = sorted(range(len(bounds)), key=lambda node: (bounds[node].has <= whole[node], -(exact[node] % FINE), node))
     for node in order:
-        room = rooms[node]
-        if left > 0 and exact[node] % FINE and in_zone[room.zone] < zone_most[room.zone]:
+        bound = bounds[node]
+        if left > 0 and exact[node] % FINE and in_zone[bound.zone] < zone_max[bound.zone]:
             whole[node] += 1
-            in_zone[room.zone] += 1
+            in_zone[bound.zone] += 1
             left -= 1
     return tuple(whole)
 
 
-def exact_shares(rooms: Sequence[ShareBounds], zone_most: Mapping[str, int], total: int) -> tuple[int, ...]:
+def exact_shares(bounds: Sequence[ShareBounds], zone_max: Mapping[str, int], total: int) -> tuple[int, ...]:
     """Return how many partitions each node should hold, unrounded, scaled by `FINE`. Args as for `shares`."""
-    weights = sum(room.weight for room in rooms) or 1
-    zones: dict[str, list[ShareBounds]] = {zone: [] for zone in zone_most}
-    for room in rooms:
-        zones[room.zone].append(room)
+    weights = sum(bound.weight for bound in bounds) or 1
+    zones: dict[str, list[ShareBounds]] = {zone: [] for zone in zone_max}
+    for bound in bounds:
+        zones[bound.zone].append(bound)
 
-    def share(room: ShareBounds, level: int) -> int:
-        return max(room.least * FINE, min(room.most * FINE, room.weight * level // weights))
+    def share(bound: ShareBounds, level: int) -> int:
+        return max(bound.minimum * FINE, min(bound.maximum * FINE, bound.weight * level // weights))
 
     def in_zone(zone: str, level: int) -> int:
-        return sum(share(room, level) for room in zones[zone])
+        return sum(share(bound, level) for bound in zones[zone])
 
     def everywhere(level: int) -> int:
-        return sum(min(most * FINE, in_zone(zone, level)) for zone, most in zone_most.items())
+        return sum(min(maximum * FINE, in_zone(zone, level)) for zone, maximum in zone_max.items())
 
-    highest = weights * FINE * max((room.most for room in rooms), default=0)
+    highest = weights * FINE * max((bound.maximum for bound in bounds), default=0)
     level = _lowest(everywhere, total * FINE, highest)
-    levels = {zone: _lowest(partial(in_zone, zone), most * FINE, level) for zone, most in zone_most.items()}
-    return tuple(share(room, levels[room.zone]) for room in rooms)
+    levels = {zone: _lowest(partial(in_zone, zone), maximum * FINE, level) for zone, maximum in zone_max.items()}
+    return tuple(share(bound, levels[bound.zone]) for bound in bounds)
 
 
 def _lowest(held: Callable[[int], int], wanted: int, highest: int) -> int:

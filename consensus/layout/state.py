@@ -30,7 +30,7 @@ LAYOUT = Codec()
 Moves = tuple[tuple[int, int], ...]
 """Partition moves, each as the partition and the layout version that identifies its move (`Place.since`)."""
 
-OFFERS_MAX = 10_000
+CAPACITIES_MAX = 10_000
 """The most nodes that can advertise capacity; equal to the member limit."""
 
 
@@ -40,7 +40,7 @@ class Offer:
     """Advertises the proposing node's capacity for file storage."""
 
     weight: int  # MiB, including the space that files already use; at least 1
-    takes: bool  # it has room for more
+    has_room: bool  # it has room for more
 
 
 @LAYOUT.message("layout.set")
@@ -85,7 +85,7 @@ Change = Offer | SetLayout | Arrived | Abandon | Mirrored
 @dataclass(frozen=True, slots=True)
 class LayoutSnapshot:
     table: Layout | None
-    offers: tuple[tuple[NodeId, int, bool], ...]  # by node
+    capacities: tuple[tuple[NodeId, int, bool], ...]  # by node
     arrived: tuple[tuple[NodeId, bytes], ...]  # by node; a big-endian bit set in which bit p is partition p
     mirrored: tuple[tuple[NodeId, Mirrored], ...] = ()  # by node
 
@@ -103,15 +103,15 @@ class LayoutState:
     def __init__(self) -> None:
         self.table: Layout | None = None
         """The partition table; None until a node has advertised capacity."""
-        self._offers: dict[NodeId, Offer] = {}
+        self._capacities: dict[NodeId, Offer] = {}
         self._mirrored: dict[NodeId, Mirrored] = {}
         self._arrived: dict[NodeId, int] = {}  # partitions as the bits of a number
         self._awaited: dict[NodeId, dict[int, int]] = {}  # per-node cache of `awaited`, cleared on each change
-        self._written: bytes | None = b""  # cached snapshot, which is requested more often than the layout changes
+        self._encoded: bytes | None = b""  # cached snapshot, which is requested more often than the layout changes
 
     @property
-    def offers(self) -> Mapping[NodeId, Offer]:
-        return MappingProxyType(self._offers)
+    def capacities(self) -> Mapping[NodeId, Offer]:
+        return MappingProxyType(self._capacities)
 
     @property
     def mirrored(self) -> Mapping[NodeId, Mirrored]:
@@ -132,7 +132,7 @@ class LayoutState:
         return {
             partition: place.since
             for partition, place in enumerate(table.places)
-            if me in place.heirs and me not in place.holders and not arrived >> partition & 1
+            if me in place.incoming and me not in place.holders and not arrived >> partition & 1
         }
 
     # --- the `Part` interface -----------------------------------------------------------------------------------
@@ -142,56 +142,58 @@ class LayoutState:
             change: object = LAYOUT.decode(payload)
         except ProtocolError as error:  # deterministic on every node; this version never writes such an entry
             return refused("unreadable", "this entry about the layout cannot be read", str(error))
-        self._written = None
+        self._encoded = None
         self._awaited.clear()
         match change:
             case Offer():
-                return self._offer(context.proposer, change)
+                return self._set_capacity(context.proposer, change)
             case SetLayout(layout=layout):
                 return self._set(layout)
             case Arrived(moves=moves):
                 return self._note_arrived(context.proposer, moves)
             case Abandon(moves=moves):
                 if self.table is not None:
-                    self._become(self.table.abandoned(dict(moves)))
+                    self._set_table(self.table.abandoned(dict(moves)))
                 return done()
             case Mirrored():
                 return self._note_mirrored(context.proposer, change)
         return refused("unreadable", f"a {type(change).__name__} changes nothing")
 
     def snapshot(self, at: int = 0) -> bytes:
-        if self._written is None:
-            offers = tuple((node, offer.weight, offer.takes) for node, offer in sorted(self._offers.items()))
+        if self._encoded is None:
+            capacities = tuple(
+                (node, capacity.weight, capacity.has_room) for node, capacity in sorted(self._capacities.items())
+            )
             arrived = [(node, bits.to_bytes(PARTITIONS // 8, "big")) for node, bits in sorted(self._arrived.items())]
             mirrored = tuple(sorted(self._mirrored.items()))
-            self._written = LAYOUT.encode_oldest(LayoutSnapshot(self.table, offers, tuple(arrived), mirrored))
-        return self._written
+            self._encoded = LAYOUT.encode_oldest(LayoutSnapshot(self.table, capacities, tuple(arrived), mirrored))
+        return self._encoded
 
     def check(self, payload: bytes) -> None:
         _read(payload)
 
     def restore(self, payload: bytes) -> None:
-        told = _read(payload)
-        self.table = told.table
-        self._offers = {node: Offer(weight, takes) for node, weight, takes in told.offers}
-        self._arrived = {node: int.from_bytes(bits, "big") for node, bits in told.arrived}
-        self._mirrored = dict(told.mirrored)
-        self._written = payload
+        snapshot = _read(payload)
+        self.table = snapshot.table
+        self._capacities = {node: Offer(weight, has_room) for node, weight, has_room in snapshot.capacities}
+        self._arrived = {node: int.from_bytes(bits, "big") for node, bits in snapshot.arrived}
+        self._mirrored = dict(snapshot.mirrored)
+        self._encoded = payload
         self._awaited.clear()
 
     # --- changes ----------------------------------------------------------------------------------------------
 
-    def _offer(self, proposer: NodeId, offer: Offer) -> Result:
-        if offer.weight < 1:
-            return refused("offer", "a node cannot offer less than nothing", f"it says {offer.weight} MiB")
-        if proposer not in self._offers and len(self._offers) >= OFFERS_MAX:
+    def _set_capacity(self, proposer: NodeId, capacity: Offer) -> Result:
+        if capacity.weight < 1:
+            return refused("offer", "a node cannot offer less than nothing", f"it says {capacity.weight} MiB")
+        if proposer not in self._capacities and len(self._capacities) >= CAPACITIES_MAX:
             return refused("limit.offers", "too many nodes have offered something")
-        self._offers[proposer] = offer
+        self._capacities[proposer] = capacity
         return done()
 
     def _note_mirrored(self, proposer: NodeId, report: Mirrored) -> Result:
         before = self._mirrored.get(proposer)
-        if before is None and len(self._mirrored) >= OFFERS_MAX:
+        if before is None and len(self._mirrored) >= CAPACITIES_MAX:
             return refused("limit.offers", "too many nodes have reported extra copies")
         synced_ms = report.synced_ms or (before.synced_ms if before else 0)
         self._mirrored[proposer] = replace(report, synced_ms=synced_ms)
@@ -201,7 +203,7 @@ class LayoutState:
         version = 0 if self.table is None else self.table.version
         if layout.version != version + 1:
             return conflict("this is not the next layout", f"the present one has version {version}")
-        self._become(layout)
+        self._set_table(layout)
         self._end(dict(layout.moving()))  # moves that need no copying finish immediately
         return done()
 
@@ -222,23 +224,23 @@ class LayoutState:
         ended = {}
         for partition, since in moves.items():
             place = table.places[partition]
-            coming = [table.nodes[heir] for heir in place.heirs if heir not in place.holders]
+            coming = [table.nodes[newcomer] for newcomer in place.incoming if newcomer not in place.holders]
             if all(self._arrived.get(node, 0) >> partition & 1 for node in coming):
                 ended[partition] = since
-        self._become(table.finished(ended))
+        self._set_table(table.finished(ended))
 
-    def _become(self, table: Layout) -> None:
+    def _set_table(self, table: Layout) -> None:
         """Switch to a new partition table, and forget the progress of any partition move that it ends or changes."""
         before, self.table = self.table, table
         self._awaited.clear()
         if before is None or before is table:
             return
-        going_on = sum(
+        continuing = sum(
             1 << partition
             for partition, (old, new) in enumerate(zip(before.places, table.places, strict=True))
-            if new.heirs and old.since == new.since
+            if new.incoming and old.since == new.since
         )
-        self._arrived = {node: bits & going_on for node, bits in self._arrived.items() if bits & going_on}
+        self._arrived = {node: bits & continuing for node, bits in self._arrived.items() if bits & continuing}
 
 
 def _read(payload: bytes) -> LayoutSnapshot:

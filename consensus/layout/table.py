@@ -55,13 +55,13 @@ class Place:
 
     Args:
         holders: The nodes that hold it now.
-        heirs: The nodes that will hold it after its move, including those that stay; empty unless it is moving.
+        incoming: The nodes that will hold it after its move, including those that stay; empty unless it is moving.
         since: The layout version at which this placement began. Removing a holder during a move changes it, so a node
             rechecks it before reporting the move as complete.
     """
 
     holders: Indexes
-    heirs: Indexes
+    incoming: Indexes
     since: int
 
 
@@ -73,7 +73,7 @@ class Layout:
         version: Incremented whenever any placement changes.
         nodes: The sorted node ids that placements refer to by index.
         places: The placement of each partition.
-        made_for: A hash of the members that the table was computed for; empty once a move was abandoned.
+        members_hash: A hash of the members that the table was computed for; empty once a move was abandoned.
 
     Raises:
         ValueError: A node index is out of range, or the number of placements is wrong.
@@ -82,31 +82,31 @@ class Layout:
     version: int
     nodes: tuple[NodeId, ...]
     places: tuple[Place, ...]
-    made_for: bytes
+    members_hash: bytes
 
     def __post_init__(self) -> None:
         if len(self.places) != PARTITIONS:
             raise ValueError(f"{len(self.places)} partitions and not {PARTITIONS}")
-        named = {index for place in self.places for index in (*place.holders, *place.heirs)}
+        named = {index for place in self.places for index in (*place.holders, *place.incoming)}
         if named and not 0 <= min(named) <= max(named) < len(self.nodes):
             raise ValueError("a partition lies on a node that the layout does not name")
 
     def holders(self, partition: int) -> tuple[NodeId, ...]:
         """Return the nodes that store a partition now; fewer than the replication factor in a small cluster."""
-        return self._named(self.places[partition].holders)
+        return self._node_ids(self.places[partition].holders)
 
-    def heirs(self, partition: int) -> tuple[NodeId, ...]:
+    def incoming(self, partition: int) -> tuple[NodeId, ...]:
         """Return the nodes that will hold a partition after its move; empty unless it is moving."""
-        return self._named(self.places[partition].heirs)
+        return self._node_ids(self.places[partition].incoming)
 
-    def asked(self, partition: int) -> tuple[NodeId, ...]:
+    def all_holders(self, partition: int) -> tuple[NodeId, ...]:
         """Return all nodes that take a partition's writes and may serve its reads, current holders first."""
         place = self.places[partition]
-        return self._named(place.holders + tuple(index for index in place.heirs if index not in place.holders))
+        return self._node_ids(place.holders + tuple(index for index in place.incoming if index not in place.holders))
 
     def moving(self) -> dict[int, int]:
         """Return the moving partitions in ascending order, each with the version at which its move began."""
-        return {partition: place.since for partition, place in enumerate(self.places) if place.heirs}
+        return {partition: place.since for partition, place in enumerate(self.places) if place.incoming}
 
     def accepts(self, partition: int, version: int) -> bool:
         """Return whether a caller with this layout version knows the partition's current placement."""
@@ -117,7 +117,7 @@ class Layout:
 
         While the partition is moving, a majority of its destination nodes is required too.
         """
-        sides = [side for side in (self.holders(partition), self.heirs(partition)) if side]
+        sides = [side for side in (self.holders(partition), self.incoming(partition)) if side]
         return bool(sides) and all(sum(node in acknowledged for node in side) > len(side) // 2 for side in sides)
 
     def finished(self, moves: Mapping[int, int]) -> Layout:
@@ -126,7 +126,7 @@ class Layout:
         Args:
             moves: Maps each partition to the `Place.since` of its move. Superseded moves are ignored.
         """
-        return self._ended({partition: (since, self.places[partition].heirs) for partition, since in moves.items()})
+        return self._ended({partition: (since, self.places[partition].incoming) for partition, since in moves.items()})
 
     def abandoned(self, moves: Mapping[int, int]) -> Layout:
         """Return the layout with these moves cancelled, so that the current holders keep the partitions.
@@ -135,16 +135,16 @@ class Layout:
             moves: As for `finished`.
         """
         ended = self._ended({partition: (since, self.places[partition].holders) for partition, since in moves.items()})
-        return self if ended is self else replace(ended, made_for=b"")
+        return self if ended is self else replace(ended, members_hash=b"")
 
     def _ended(self, moves: Mapping[int, tuple[int, Indexes]]) -> Layout:
         version = self.version + 1
         places = list(self.places)
         for partition, (since, holders) in moves.items():
-            if places[partition].heirs and places[partition].since == since:
+            if places[partition].incoming and places[partition].since == since:
                 places[partition] = Place(holders, (), version)
         ended = tuple(places)
         return self if ended == self.places else replace(self, version=version, places=ended)
 
-    def _named(self, indexes: Indexes) -> tuple[NodeId, ...]:
+    def _node_ids(self, indexes: Indexes) -> tuple[NodeId, ...]:
         return tuple([self.nodes[index] for index in indexes])

@@ -15,13 +15,13 @@ from consensus.ledger.ledger_entries import (
     RevokeApiToken,
 )
 from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused
-from consensus.ledger.sessions import open_in
+from consensus.ledger.sessions import add_session
 from mesh.errors import Kind
 
-BOUNDED_FOR_EACH = 3
+SESSION_LIMIT_LEVEL = 3
 """The first feature level with a per-proposer session limit. Replicas that disagreed on it would diverge."""
 
-OLD_SEAL = Refused(
+OLD_KEY = Refused(
     "key.old",
     Kind.CONFLICT.value,
     "this was sealed under an old key",
@@ -32,8 +32,8 @@ OLD_SEAL = Refused(
 
 def open_session(facts: Facts, entry: OpenSession, context: Context) -> Result:
     limits = facts.limits
-    most_of_one = limits.sessions_of_one if facts.founded.feature_level >= BOUNDED_FOR_EACH else None
-    return done(open_in(facts.sessions, context, most=limits.sessions, most_of_one=most_of_one))
+    per_node_max = limits.sessions_per_node if facts.founded.feature_level >= SESSION_LIMIT_LEVEL else None
+    return done(add_session(facts.sessions, context, total_max=limits.sessions, per_node_max=per_node_max))
 
 
 def put_api_token(facts: Facts, entry: PutApiToken, context: Context) -> Result:
@@ -58,7 +58,7 @@ def revoke_api_token(facts: Facts, entry: RevokeApiToken, context: Context) -> R
 def put_secret(facts: Facts, entry: PutSecret, context: Context) -> Result:
     secret = entry.secret
     known = facts.secrets.get(secret.name)
-    if entry.instead_of and entry.instead_of != (NO_SECRET if known is None else known.mark):
+    if entry.expected_mark and entry.expected_mark != (NO_SECRET if known is None else known.mark):
         return conflict(f"the secret {secret.name} was not sealed anew", "it was set or removed meanwhile")
     if ("data", secret.generation) not in facts.keys:
         return conflict("the data key was rotated meanwhile", f"generation {secret.generation} is gone")
@@ -70,7 +70,7 @@ def put_secret(facts: Facts, entry: PutSecret, context: Context) -> Result:
     return done(secret.name)
 
 
-def old_seal(facts: Facts, generation: int) -> Refused | None:
+def old_key_refusal(facts: Facts, generation: int) -> Refused | None:
     """Return a refusal if data was encrypted ("sealed") with an outdated or retired generation of the data key.
 
     Generation 0 means unencrypted, and always passes.
@@ -78,7 +78,7 @@ def old_seal(facts: Facts, generation: int) -> Refused | None:
     newest = facts.newest_key("data") if generation else None
     if not generation or (newest is not None and newest.generation == generation and not newest.retire):
         return None
-    return OLD_SEAL
+    return OLD_KEY
 
 
 def remove_secret(facts: Facts, entry: RemoveSecret, context: Context) -> Result:

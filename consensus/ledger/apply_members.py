@@ -28,30 +28,30 @@ from consensus.ledger.ledger_entries import (
     VoidInvite,
 )
 from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused, usage
-from consensus.ledger.records import PART_TIME_LEVEL, Invite, KeyShare, Member, MemberStatus, Memory, MeshRecord, Out
+from consensus.ledger.records import PART_TIME_LEVEL, Invite, KeyShare, LogReset, Member, MemberStatus, MeshRecord, Out
 from mesh.names import NodeId, node_id_of
 from mesh.security.validation import NAME_CHARS_MAX
 
 INVITE_USES_MAX = 100
 INVITE_LIFE_MS_MAX = 30 * 24 * 3600 * 1000
 
-RETIRED_IF_KNOWN = 3
+RETIRE_HELD_KEYS_LEVEL = 3
 """The first feature level at which removing a member rotates the mesh keys only if that member held them.
 
 A rotation gives every bucket a new key, and untrusted nodes are removed often.
 """
 
 
-GUESTS_ASIDE = 6
+UNTRUSTED_IGNORED_LEVEL = 6
 """The first feature level at which untrusted members do not hold back upgrades.
 
 They apply no entries, and one that claimed a low level could otherwise block new features for the whole mesh.
 """
 
 
-def has_to_know(member: Member, mesh_level: int) -> bool:
+def must_upgrade(member: Member, mesh_level: int) -> bool:
     """Return whether this member must be upgraded before the cluster can enable newer features."""
-    return member.trusted or mesh_level < GUESTS_ASIDE
+    return member.trusted or mesh_level < UNTRUSTED_IGNORED_LEVEL
 
 
 def create_mesh(facts: Facts, entry: CreateMesh, context: Context) -> Result:
@@ -176,7 +176,7 @@ def remove_member(facts: Facts, entry: RemoveMember, context: Context) -> Result
         return refusal
     facts.members[entry.node_id] = replace(member, status=MemberStatus.REMOVED)
     facts.outs.pop(entry.node_id, None)
-    facts.memories.pop(entry.node_id, None)
+    facts.log_resets.pop(entry.node_id, None)
     for invite in list(facts.invites.values()):
         if invite.issuer == entry.node_id:
             facts.invites[invite.token_id] = replace(invite, voided=True)
@@ -184,7 +184,7 @@ def remove_member(facts: Facts, entry: RemoveMember, context: Context) -> Result
         del facts.sessions[session.session_id]
     for key in list(facts.keys.values()):
         shares = tuple(share for share in key.shares if share.node_id != entry.node_id)
-        if len(shares) < len(key.shares) or facts.founded.feature_level < RETIRED_IF_KNOWN:
+        if len(shares) < len(key.shares) or facts.founded.feature_level < RETIRE_HELD_KEYS_LEVEL:
             facts.keys[key.purpose, key.generation] = replace(key, shares=shares, retire=True)
     return done(member.name)
 
@@ -241,28 +241,28 @@ def register_boot(facts: Facts, entry: RegisterBoot, context: Context) -> Result
             what = "comes back from a copy of its home" if entry.copied else "has another log than the mesh knows"
             return refused("fenced.store", f"{member.name} {what}", "its log was begun anew since")
         facts.members[entry.node_id] = replace(member, boot=new, relearn=True)
-        facts.memories[entry.node_id] = Memory(entry.node_id, context.index)
+        facts.log_resets[entry.node_id] = LogReset(entry.node_id, context.index)
         return done("new-store")
-    reason = _not_continued(member, entry)
+    reason = _stale_boot_refusal(member, entry)
     if reason is not None:
         return reason
     facts.members[entry.node_id] = replace(member, boot=new)
     return done("restarted")
 
 
-def _not_continued(member: Member, entry: RegisterBoot) -> Result | None:
+def _stale_boot_refusal(member: Member, entry: RegisterBoot) -> Result | None:
     """Return a refusal if a starting node's disk state is a clone, or predates its last start known to the cluster.
 
     A higher start counter proves nothing, because an old copy reaches it if it is started often enough.
     """
     known, new = member.boot, entry.boot
-    starts = f"start {new.counter}, known is {known.counter}"
+    boots = f"start {new.counter}, known is {known.counter}"
     if entry.copied:
-        return refused("fenced.old", f"{member.name} comes back from a copy of its home", starts)
+        return refused("fenced.old", f"{member.name} comes back from a copy of its home", boots)
     if known in entry.follows:
         return None
     if entry.follows or new.counter < known.counter:
-        return refused("fenced.old", f"{member.name} comes back with old state", starts)
+        return refused("fenced.old", f"{member.name} comes back with old state", boots)
     if new.counter == known.counter:
         return refused("fenced.clone", f"{member.name} is running already", "another copy of this home started first")
     return None
@@ -301,9 +301,9 @@ def rotate_key(facts: Facts, entry: RotateKey, context: Context) -> Result:
     expected = 1 if newest is None else newest.generation + 1
     if entry.key.generation != expected:
         return conflict(f"the {entry.key.purpose} key was rotated meanwhile", f"next is generation {expected}")
-    strangers = [share.node_id for share in entry.key.shares if not _may_hold_keys(facts.active(share.node_id))]
-    if strangers:
-        return refused("key.share", "a mesh key is shared with trusted members only", strangers[0])
+    untrusted = [share.node_id for share in entry.key.shares if not _may_hold_keys(facts.active(share.node_id))]
+    if untrusted:
+        return refused("key.share", "a mesh key is shared with trusted members only", untrusted[0])
     facts.keys[entry.key.purpose, expected] = replace(entry.key, created_ms=context.time_ms, retire=False)
     return done(str(expected))
 
@@ -321,7 +321,7 @@ def raise_feature_level(facts: Facts, entry: RaiseFeatureLevel, context: Context
         member.name
         for member in facts.members.values()
         if member.status is not MemberStatus.REMOVED
-        and has_to_know(member, facts.founded.feature_level)
+        and must_upgrade(member, facts.founded.feature_level)
         and member.feature_level < entry.level
     ]
     if behind:

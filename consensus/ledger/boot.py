@@ -31,7 +31,7 @@ _CRC = struct.Struct("<I")
 
 
 @dataclass(frozen=True, slots=True)
-class Start:
+class BootRecord:
     """Identifies one start of a node and the earlier starts recorded on its disk, to detect cloned or old state."""
 
     boot: BootMark
@@ -39,44 +39,46 @@ class Start:
     copied: bool  # the state directory is a copy, so it lacks the original's later votes and entries
 
 
-def next_start(disk: Disk, store_id: bytes, random_bytes: Callable[[int], bytes], *, place: int = 0) -> Start:
+def begin_boot(
+    disk: Disk, store_id: bytes, random_bytes: Callable[[int], bytes], *, fingerprint: int = 0
+) -> BootRecord:
     """Durably increment the boot counter and return the identity of this boot.
 
     Args:
         disk: The state directory, not the log's directory.
         store_id: The id of the Raft log store.
         random_bytes: The source of the nonce.
-        place: A fingerprint of the state directory that differs in any copy.
+        fingerprint: A fingerprint of the state directory that differs in any copy.
 
     Raises:
         DamagedError: The counter is unreadable. It is not reset, because a lower one would look like an old copy.
         UpgradeNeeded: A newer version wrote the file.
     """
-    counter, written_at, follows = _load(disk) if BOOT_FILE in disk.list() else (0, place, ())
-    written_at = written_at or place  # older versions did not record it
+    counter, saved_fingerprint, follows = _load(disk) if BOOT_FILE in disk.list() else (0, fingerprint, ())
+    saved_fingerprint = saved_fingerprint or fingerprint  # older versions did not record it
     boot = BootMark(store_id, counter + 1, random_bytes(NONCE_BYTES))
     # Always keep the first, which is known to be registered; the others may or may not be.
     kept = (*follows[:1], *follows[1:][-(FOLLOWS_MAX - 2) :], boot)
-    _save(disk, boot.counter, written_at, kept)
-    return Start(boot, follows, copied=written_at != place)
+    _save(disk, boot.counter, saved_fingerprint, kept)
+    return BootRecord(boot, follows, copied=saved_fingerprint != fingerprint)
 
 
 def boot_counter(disk: Disk) -> int:
-    """Return how many times this node has started, according to its disk. Raises as `next_start` does."""
+    """Return how many times this node has started, according to its disk. Raises as `begin_boot` does."""
     return _load(disk)[0] if BOOT_FILE in disk.list() else 0
 
 
 def next_boot(disk: Disk, store_id: bytes, random_bytes: Callable[[int], bytes]) -> BootMark:
     """Durably count a new start of this node, and return its identity: log store id, start counter and nonce."""
-    return next_start(disk, store_id, random_bytes).boot
+    return begin_boot(disk, store_id, random_bytes).boot
 
 
-def note_registered(disk: Disk, boot: BootMark, *, place: int = 0) -> None:
+def note_registered(disk: Disk, boot: BootMark, *, fingerprint: int = 0) -> None:
     """Record on disk that the cluster has accepted this start of the node, and forget the earlier starts.
 
-    The state directory's fingerprint `place` is saved too, so that only later copies of it count as clones.
+    The state directory's fingerprint `fingerprint` is saved too, so that only later copies of it count as clones.
     """
-    _save(disk, boot.counter, place, (boot,))
+    _save(disk, boot.counter, fingerprint, (boot,))
 
 
 def _load(disk: Disk) -> tuple[int, int, tuple[BootMark, ...]]:
@@ -90,10 +92,10 @@ def _load(disk: Disk) -> tuple[int, int, tuple[BootMark, ...]]:
         if packed[:8] == _MAGIC_1 and len(packed) == _STORED_1.size:
             return _STORED_1.unpack(packed)[1], 0, ()
         if packed[:8] == _MAGIC and len(packed) >= _STORED.size:
-            _, counter, place, count = _STORED.unpack_from(packed)
+            _, counter, fingerprint, count = _STORED.unpack_from(packed)
             if len(packed) == _STORED.size + count * _MARK.size:
                 marks = _MARK.iter_unpack(packed[_STORED.size :])
-                return counter, place, tuple(BootMark(*mark) for mark in marks)
+                return counter, fingerprint, tuple(BootMark(*mark) for mark in marks)
     raise DamagedError(
         "the boot counter is damaged",
         why=f"file {BOOT_FILE}",
@@ -102,7 +104,7 @@ def _load(disk: Disk) -> tuple[int, int, tuple[BootMark, ...]]:
     )
 
 
-def _save(disk: Disk, counter: int, place: int, follows: tuple[BootMark, ...]) -> None:
-    packed = _STORED.pack(_MAGIC, counter, place, len(follows))
+def _save(disk: Disk, counter: int, fingerprint: int, follows: tuple[BootMark, ...]) -> None:
+    packed = _STORED.pack(_MAGIC, counter, fingerprint, len(follows))
     packed += b"".join(_MARK.pack(mark.store_id, mark.counter, mark.nonce) for mark in follows)
     replace_file(disk, BOOT_FILE, packed + _CRC.pack(zlib.crc32(packed)))

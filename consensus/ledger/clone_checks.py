@@ -15,8 +15,8 @@ def mark_of(node_id: NodeId, boot: BootMark, follows: tuple[BootMark, ...] = ())
 
     It also lists the node's earlier starts, from which peers detect a disk that was rolled back.
     """
-    thread = tuple((mark.counter, mark.nonce) for mark in follows if mark.store_id == boot.store_id)
-    return ReplicaMark(node_id, boot.store_id, boot.counter, boot.nonce, thread)
+    chain = tuple((mark.counter, mark.nonce) for mark in follows if mark.store_id == boot.store_id)
+    return ReplicaMark(node_id, boot.store_id, boot.counter, boot.nonce, chain)
 
 
 def peer_facts(machine: StateMachine) -> PeerFacts:
@@ -45,9 +45,9 @@ class CloneGuard:
     resync, or when the operator recovers the mesh from it.
     """
 
-    def __init__(self, me: NodeId, *, doubted: bool) -> None:
+    def __init__(self, me: NodeId, *, is_suspected: bool) -> None:
         self._me = me
-        self.doubted = doubted
+        self.is_suspected = is_suspected
 
     def peer_facts(self, machine: StateMachine) -> PeerFacts:
         """Return the function with which Raft looks up each member's identity and right to vote.
@@ -57,7 +57,7 @@ class CloneGuard:
         known = peer_facts(machine)
 
         def fact_of(node_id: NodeId) -> PeerFact | None:
-            if node_id != self._me or not self.doubted:
+            if node_id != self._me or not self.is_suspected:
                 return known(node_id)
             return PeerFact(ReplicaMark(node_id, b"", 0, b""), may_vote=False)  # matches no real store id
 

@@ -28,7 +28,7 @@ class DutyLoop:
 
     Args:
         keys: Creates keys and re-encrypts secrets for a key rotation.
-        sights: Returns each member's current liveness.
+        observations: Returns each member's current liveness.
         group: Returns the Raft group's configuration and replication progress.
         wait: Returns when the cluster state or gossip has changed since the last call, or at the given time.
         wall_ms: The wall clock.
@@ -42,7 +42,7 @@ class DutyLoop:
         me: NodeId,
         keys: KeyMaker,
         *,
-        sights: Callable[[], Mapping[NodeId, MemberObservation]],
+        observations: Callable[[], Mapping[NodeId, MemberObservation]],
         group: Callable[[], GroupFacts],
         wait: Callable[[float], Awaitable[None]],
         wall_ms: Callable[[], int],
@@ -52,7 +52,7 @@ class DutyLoop:
         self._ledger = ledger
         self._me = me
         self._keys = keys
-        self._sights = sights
+        self._observations = observations
         self._group = group
         self._wait = wait
         self._wall_ms = wall_ms
@@ -66,13 +66,15 @@ class DutyLoop:
     async def _lead(self, term: Term) -> None:
         duties = Duties(self._me, self._keys, moved_after_s=self._moved_after_s, began=trio.current_time())
         while term.is_current():
-            plan = duties.plan(trio.current_time(), self._wall_ms(), self._ledger.state, self._sights(), self._group())
-            if await self._carry_out(plan):
+            plan = duties.plan(
+                trio.current_time(), self._wall_ms(), self._ledger.state, self._observations(), self._group()
+            )
+            if await self._execute(plan):
                 await self._wait(plan.again_at)
             else:
                 await trio.sleep(RETRY_S)
 
-    def _epoch_untold(self) -> tuple[Entry, ...]:
+    def _unrecorded_epoch(self) -> tuple[Entry, ...]:
         """Return the entry that records a forced recovery from quorum loss, if the cluster state still lacks it.
 
         The node that ran the recovery may have stopped before it proposed that entry.
@@ -80,13 +82,13 @@ class DutyLoop:
         mesh, epoch = self._ledger.state.mesh, self._ledger.status().epoch
         return (OpenEpoch(epoch, MAJORITY_LOST),) if mesh is not None and mesh.epoch < epoch else ()
 
-    async def _carry_out(self, plan: Plan) -> bool:
+    async def _execute(self, plan: Plan) -> bool:
         """Propose a plan's entries and voter change. Return False if any failed, which calls for a new plan.
 
         A rejected entry does not block the later ones, because it may be rejected every time.
         """
         is_done = True
-        for entry in (*self._epoch_untold(), *plan.entries):
+        for entry in (*self._unrecorded_epoch(), *plan.entries):
             try:
                 await self._ledger.propose(entry, deadline=trio.current_time() + PROPOSE_S)
             except (UnavailableError, OutcomeUnknown) as error:

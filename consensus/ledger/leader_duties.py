@@ -14,7 +14,7 @@ from enum import Enum
 from math import inf
 
 from consensus.layout.duty import MOVED_AFTER_S, LayoutDuty
-from consensus.ledger.apply_members import has_to_know
+from consensus.ledger.apply_members import must_upgrade
 from consensus.ledger.ledger_entries import (
     ChangeMember,
     DropKey,
@@ -39,16 +39,16 @@ RECONNECT_S = 8.0
 """The time that a node gets to reconnect if it went down while the mesh had no leader, as in a gateway's outage."""
 
 OUT_AFTER_S_MAX = 96.0
-FLAP_MEMORY_S = 300.0
+FLAP_WINDOW_S = 300.0
 REAP_AFTER_S = 600.0
 REAP_HOSTED_AFTER_S = 3600.0
 """A provider may take this long to build and start a new service."""
 
 KEY_KEPT_MS = 24 * 3600 * 1000
-LEARNER_LOOK_S = 0.25
+LEARNER_POLL_S = 0.25
 """Polling interval while a learner catches up, because Raft emits no event when it has."""
 
-LOOK_EVERY_S = 30.0
+POLL_EVERY_S = 30.0
 """Polling interval for expiring old keys and never-seen members, whose limits are minutes or hours."""
 
 
@@ -67,7 +67,7 @@ class GossipStatus(Enum):
 class MemberObservation:
     """A member's gossip status on the leader, and when that status began."""
 
-    sight: GossipStatus
+    status: GossipStatus
     since: float  # monotonic time
 
 
@@ -97,10 +97,10 @@ class KeyMaker:
     def __init__(
         self,
         make: Callable[[str, int, Mapping[NodeId, Member], int], KeyGeneration],
-        reseal: Callable[[SecretRecord], SecretRecord | None],
+        reencrypt: Callable[[SecretRecord], SecretRecord | None],
     ) -> None:
         self.make = make
-        self.reseal = reseal
+        self.reencrypt = reencrypt
 
 
 class Duties:
@@ -124,7 +124,12 @@ class Duties:
         self._layout = LayoutDuty(moved_after_s)
 
     def plan(
-        self, now: float, now_ms: int, state: LedgerState, sights: Mapping[NodeId, MemberObservation], group: GroupFacts
+        self,
+        now: float,
+        now_ms: int,
+        state: LedgerState,
+        observations: Mapping[NodeId, MemberObservation],
+        group: GroupFacts,
     ) -> Plan:
         """Return the housekeeping entries and the voter change that are due now.
 
@@ -132,59 +137,61 @@ class Duties:
             now: The monotonic time, as in `MemberObservation.since`.
             now_ms: The leader's wall clock, for durations of minutes or more.
             state: The locally applied cluster state.
-            sights: Each member's gossip status; this node always counts as alive.
+            observations: Each member's gossip status; this node always counts as alive.
             group: The Raft group's membership.
         """
         members = state.active_members()
-        seen = {node: self._seen(node, sights) for node in members}
-        self._remember(now, seen)
-        again = [now + LOOK_EVERY_S]
+        seen = {node: self._seen(node, observations) for node in members}
+        self._record_downs(now, seen)
+        wake_times = [now + POLL_EVERY_S]
         entries: list[Entry] = []
-        entries += self._first_sights(members, seen)
-        entries += self._outs(now, state, members, seen, again)
+        entries += self._newly_seen(members, seen)
+        entries += self._outs(now, state, members, seen, wake_times)
         entries += self._reap(now, state, members, seen)
         entries += self._key_entries(now_ms, state, members)
         entries += self._relearned(members, seen, group)
-        here = {node for node, one in seen.items() if one.sight in (GossipStatus.ALIVE, GossipStatus.SUSPECT)}
-        entries += self._promotion(now, members, here, group, again)
-        entries += self._layout.plan(now, now_ms, state, here, again)
+        alive_nodes = {node for node, one in seen.items() if one.status in (GossipStatus.ALIVE, GossipStatus.SUSPECT)}
+        entries += self._promotion(now, members, alive_nodes, group, wake_times)
+        entries += self._layout.plan(now, now_ms, state, alive_nodes, wake_times)
         if state.mesh is not None:
             known = state.mesh.feature_level
-            level = min((each.feature_level for each in members.values() if has_to_know(each, known)), default=0)
+            level = min((each.feature_level for each in members.values() if must_upgrade(each, known)), default=0)
             if level > known:
                 entries.append(RaiseFeatureLevel(level))
         if group.changing:
-            return Plan(tuple(entries), None, min(again))
-        candidates = self._candidates(now, members, seen, group, again)
+            return Plan(tuple(entries), None, min(wake_times))
+        candidates = self._candidates(now, members, seen, group, wake_times)
         step = next_step(self._me, candidates, group.voters, group.learners)
         hands_over = step is None and should_hand_over(self._me, candidates, group.voters)
-        return Plan(tuple(entries), step, min(again), hands_over)
+        return Plan(tuple(entries), step, min(wake_times), hands_over)
 
-    def _seen(self, node: NodeId, sights: Mapping[NodeId, MemberObservation]) -> MemberObservation:
+    def _seen(self, node: NodeId, observations: Mapping[NodeId, MemberObservation]) -> MemberObservation:
         return (
             MemberObservation(GossipStatus.ALIVE, -inf)
             if node == self._me
-            else sights.get(node, MemberObservation(GossipStatus.UNKNOWN, inf))
+            else observations.get(node, MemberObservation(GossipStatus.UNKNOWN, inf))
         )
 
-    def _remember(self, now: float, seen: Mapping[NodeId, MemberObservation]) -> None:
+    def _record_downs(self, now: float, seen: Mapping[NodeId, MemberObservation]) -> None:
         """Record when each node went down, keeping five minutes of history to detect flapping."""
         for node, one in seen.items():
-            times = [time for time in self._downs.get(node, []) if now - time < FLAP_MEMORY_S]
-            if one.sight is GossipStatus.DOWN and one.since not in times:
+            times = [time for time in self._downs.get(node, []) if now - time < FLAP_WINDOW_S]
+            if one.status is GossipStatus.DOWN and one.since not in times:
                 times.append(one.since)
             self._downs[node] = times
         for node in [node for node in self._downs if node not in seen]:
             del self._downs[node]
 
-    def _patience_s(self, node: NodeId) -> float:
+    def _out_after_s(self, node: NodeId) -> float:
         flaps = max(0, len(self._downs.get(node, ())) - 1)
         return min(OUT_AFTER_S_MAX, OUT_AFTER_S * 2.0**flaps)
 
     @staticmethod
-    def _first_sights(members: Mapping[NodeId, Member], seen: Mapping[NodeId, MemberObservation]) -> Iterable[Entry]:
+    def _newly_seen(members: Mapping[NodeId, Member], seen: Mapping[NodeId, MemberObservation]) -> Iterable[Entry]:
         new = sorted(
-            node for node, member in members.items() if not member.seen_alive and seen[node].sight is GossipStatus.ALIVE
+            node
+            for node, member in members.items()
+            if not member.seen_alive and seen[node].status is GossipStatus.ALIVE
         )
         return [MarkSeen(tuple(new))] if new else []
 
@@ -194,22 +201,22 @@ class Duties:
         state: LedgerState,
         members: Mapping[NodeId, Member],
         seen: Mapping[NodeId, MemberObservation],
-        again: list[float],
+        wake_times: list[float],
     ) -> Iterable[Entry]:
         for node in sorted(members):
             one = seen[node]
             if node in state.outs:
-                if one.sight is GossipStatus.ALIVE:
+                if one.status is GossipStatus.ALIVE:
                     yield MarkBack(node)
-            elif one.sight is GossipStatus.DOWN:
-                due = one.since + self._patience_s(node)
+            elif one.status is GossipStatus.DOWN:
+                due = one.since + self._out_after_s(node)
                 if due < self._began:
                     due = self._began + RECONNECT_S
                 if now >= due:
                     yield MarkOut(node, f"down for {now - one.since:.1f} s")
                 else:
-                    again.append(due)
-            elif one.sight is GossipStatus.LEFT:
+                    wake_times.append(due)
+            elif one.status is GossipStatus.LEFT:
                 # An AWAY node is not marked out: it announced its return, and gossip reports it down if it is late.
                 yield MarkOut(node, "it left the mesh")
 
@@ -224,7 +231,7 @@ class Duties:
         unseen = {
             node
             for node, member in members.items()
-            if not member.seen_alive and seen[node].sight not in (GossipStatus.ALIVE, GossipStatus.SUSPECT)
+            if not member.seen_alive and seen[node].status not in (GossipStatus.ALIVE, GossipStatus.SUSPECT)
         }
         self._unseen = {node: self._unseen.get(node, now) for node in unseen}
         for node in sorted(unseen):
@@ -244,7 +251,7 @@ class Duties:
             if purpose == "data":
                 stale = [secret for secret in state.secrets.values() if secret.generation < newest.generation]
                 for secret in sorted(stale, key=lambda secret: secret.name):
-                    if (fresh := self._keys.reseal(secret)) is not None:
+                    if (fresh := self._keys.reencrypt(secret)) is not None:
                         yield PutSecret(fresh, secret.mark)
                 if stale:
                     continue
@@ -263,18 +270,23 @@ class Duties:
         for node, member in sorted(members.items()):
             outside = node not in group.voters and node not in group.learners
             outside |= node == self._me and group.voters == {node}
-            if member.relearn and outside and seen[node].sight is GossipStatus.ALIVE and not group.changing:
+            if member.relearn and outside and seen[node].status is GossipStatus.ALIVE and not group.changing:
                 yield MarkRelearned(node)
 
     def _promotion(
-        self, now: float, members: Mapping[NodeId, Member], here: set[NodeId], group: GroupFacts, again: list[float]
+        self,
+        now: float,
+        members: Mapping[NodeId, Member],
+        alive_nodes: set[NodeId],
+        group: GroupFacts,
+        wake_times: list[float],
     ) -> list[Entry]:
         """Make this node always-on if it is the only voter and no always-on node is left, as after a recovery."""
         is_needed = self._me in members and members[self._me].is_part_time and group.voters == {self._me}
-        if not is_needed or group.changing or any(members[node].is_always_on for node in here):
+        if not is_needed or group.changing or any(members[node].is_always_on for node in alive_nodes):
             return []
         if now < self._began + RECONNECT_S:
-            again.append(self._began + RECONNECT_S)
+            wake_times.append(self._began + RECONNECT_S)
             return []
         return [ChangeMember(self._me, None, None, None, None, True, None, None, None)]
 
@@ -284,20 +296,20 @@ class Duties:
         members: Mapping[NodeId, Member],
         seen: Mapping[NodeId, MemberObservation],
         group: GroupFacts,
-        again: list[float],
+        wake_times: list[float],
     ) -> dict[NodeId, Candidate]:
         candidates = {}
         for node, member in members.items():
             one = seen[node]
             down_for = (
                 max(0.0, now - one.since)
-                if one.sight in (GossipStatus.DOWN, GossipStatus.LEFT, GossipStatus.AWAY)
+                if one.status in (GossipStatus.DOWN, GossipStatus.LEFT, GossipStatus.AWAY)
                 else 0.0
             )
-            alive = one.sight in (GossipStatus.ALIVE, GossipStatus.SUSPECT)
+            alive = one.status in (GossipStatus.ALIVE, GossipStatus.SUSPECT)
             candidates[node] = Candidate(member, alive, down_for, node in group.caught_up)
             if node in group.voters and 0.0 < down_for < VOTER_REPLACED_AFTER_S:
-                again.append(one.since + VOTER_REPLACED_AFTER_S)
+                wake_times.append(one.since + VOTER_REPLACED_AFTER_S)
         if group.learners - group.caught_up:
-            again.append(now + LEARNER_LOOK_S)
+            wake_times.append(now + LEARNER_POLL_S)
         return candidates

@@ -19,7 +19,7 @@ from math import inf
 import trio
 
 from consensus.fsm.state_transfer import StateTransfers
-from consensus.ledger.boot import Start
+from consensus.ledger.boot import BootRecord
 from consensus.ledger.clone_checks import CloneGuard, fenced_error, mark_of
 from consensus.ledger.ledger_entries import CreateMesh, Entry, OpenEpoch
 from consensus.ledger.ledger_state import LedgerState
@@ -68,7 +68,7 @@ class Ledger:
         wall_ms: The wall clock, used for displayed times and expiries while this node leads.
         contacts: Members to contact while the state is empty.
         config: The group's settings.
-        doubt: Whether this node's state directory is a suspected copy.
+        clone_guard: Whether this node's state directory is a suspected copy.
         state: A new state machine to apply entries to.
 
     Raises:
@@ -79,7 +79,7 @@ class Ledger:
         self,
         node_id: NodeId,
         mesh_id: MeshId,
-        start: Start,
+        start: BootRecord,
         *,
         log: LogStore,
         snapshots: SnapshotStore,
@@ -90,13 +90,13 @@ class Ledger:
         wall_ms: Callable[[], int],
         contacts: Iterable[NodeId] = (),
         config: GroupConfig | None = None,
-        doubt: CloneGuard | None = None,
+        clone_guard: CloneGuard | None = None,
         state: LedgerState | None = None,
     ) -> None:
         self.state = state or LedgerState()
         self._me, self._peers = node_id, peers
         self._contacts = tuple(contacts)
-        self._doubt = doubt or CloneGuard(node_id, doubted=False)
+        self._clone_guard = clone_guard or CloneGuard(node_id, is_suspected=False)
         self._group = group = Group(
             config := config or GroupConfig(),
             mark_of(node_id, start.boot, start.follows),
@@ -105,27 +105,29 @@ class Ledger:
             recovered=(recovered := recovered_or_founded(log, node_id if founder else None)),
             snapshot=snapshots.newest(LEDGER_GROUP, covering=recovered.base),
             machine=self.state,
-            facts=self._doubt.peer_facts,
+            facts=self._clone_guard.peer_facts,
             rng=rng,
             now=trio.current_time(),
         )
         for part in (parts := self.state.stored_parts).values():
-            part.on_damage = self.end_with
-        self._copies = StateTransfers(
+            part.on_damage = self.fail
+        self._transfers = StateTransfers(
             parts, peers, server, sources=self._sources, epoch=self._epoch, complete=self._resume
         )
         self.host = Host(log, snapshots, peers, server, config.stall_s, self.may_repeat)  # for all groups
         self._make_requests(server, rng, wall_ms, config.pending_max)
-        told = self._take_output, self.proposals.settle, self.read_indexes.tell_lease
-        self.host.add(GroupRegistration(LEDGER_GROUP, group, *told, self._sources_of_copies, self._copies.settle))
-        self._moved: trio.Event | None = None  # exists while a task waits for a change
+        callbacks = self._take_output, self.proposals.complete, self.read_indexes.publish_lease
+        self.host.add(
+            GroupRegistration(LEDGER_GROUP, group, *callbacks, self._pull_sources, self._transfers.checkpoint)
+        )
+        self._progress: trio.Event | None = None  # exists while a task waits for a change
         self._confirmed_at = -inf  # when the last successful read barrier began
         self._watchers = Watchers()
-        self._pace = NotificationLimiter()
-        self._untold = trio.Event()  # set while a notification is delayed by the rate limit
+        self._limiter = NotificationLimiter()
+        self._notify_due = trio.Event()  # set while a notification is delayed by the rate limit
         self._seen: tuple[object, ...] = (None, False, self._group.configuration, self.state.members_at)  # not paced
         self._seen_applied = self.state.applied
-        self._told_news = self.state.news
+        self._notified_count = self.state.change_count
 
     def _make_requests(self, server: RpcServer, rng: random.Random, wall_ms: Callable[[], int], waiting: int) -> None:
         me, group, peers, wake = self._me, self._group, self._peers, self.host.wake
@@ -136,13 +138,15 @@ class Ledger:
             server,
             rng=rng,
             wall_ms=wall_ms,
-            note_read=self.state.note_read,
+            cache_decoded=self.state.cache_decoded,
             sources=self._sources,
             wake=wake,
             waiting_max=waiting,
         )
         self.read_indexes = ReadIndexes(group, peers, server, sources=self._sources, wake=wake)
-        self._recovery = Recovery(me, group, peers, server, doubt=self._doubt, sources=self._others, wake=wake)
+        self._recovery = Recovery(
+            me, group, peers, server, clone_guard=self._clone_guard, sources=self._others, wake=wake
+        )
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run the I/O loop of all local Raft groups, and the cluster state's background tasks, until cancelled.
@@ -153,10 +157,10 @@ class Ledger:
             UpgradeNeeded: The log holds an entry that this version does not know.
         """
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._copies.run)
+            nursery.start_soon(self._transfers.run)
             await nursery.start(self.host.run)
             nursery.start_soon(self.proposals.run)
-            nursery.start_soon(self._tell_later)
+            nursery.start_soon(self._notify_later)
             task_status.started()
 
     # --- reading ----------------------------------------------------------------------------------------------
@@ -206,7 +210,7 @@ class Ledger:
         """Return the voters, and which of them this node can reach."""
         voters = self._group.configuration.all_voters()
         reached = tuple(each for each in voters if each == self._me or self._peers.silent_s(each) < ANSWERING_S)
-        return Quorum(voters, reached, self._group.leader is not None, self._group.is_hearsay)
+        return Quorum(voters, reached, self._group.leader is not None, self._group.is_leader_indirect)
 
     def _quorum_text(self) -> str:
         return self.quorum().text(self.state.members)
@@ -224,9 +228,9 @@ class Ledger:
     def statistics(self) -> HostStatistics:
         return self.host.statistics()
 
-    def is_newest(self) -> bool:
+    def has_lease(self) -> bool:
         """Return whether `state` is current without a read barrier, which only a leader with a lease can know."""
-        return self.read_indexes.is_newest(self.state)
+        return self.read_indexes.has_lease(self.state)
 
     async def read_barrier(self, *, deadline: float) -> int:
         """Wait until `state` includes every write that completed before this call, and return its index.
@@ -237,29 +241,29 @@ class Ledger:
         began = trio.current_time()
         with trio.move_on_at(deadline):
             while True:
-                index = await self.read_indexes.ask(deadline)
+                index = await self.read_indexes.read_index(deadline)
                 if index is not None:
                     await self.wait_index(index, deadline=deadline)
-                    while not self.state.is_whole:
-                        await self._wait_moved(deadline, "timed out waiting for this node to replay its Raft log")
+                    while not self.state.is_in_sync:
+                        await self._wait_progress(deadline, "timed out waiting for this node to replay its Raft log")
                     self._confirmed_at = max(self._confirmed_at, began)
                     return self.state.applied
                 await self._pause(deadline)
         raise unanswered_read(self.quorum(), self.state.members, is_full=self._group.is_full)
 
-    def try_read_barrier(self, tell: Callable[[bool], None]) -> None:
-        """Try a read barrier in one round trip and without a task. If `tell` gets False, use `read_barrier`."""
+    def try_read_barrier(self, on_done: Callable[[bool], None]) -> None:
+        """Try a read barrier in one round trip and without a task. If `on_done` gets False, use `read_barrier`."""
         began = trio.current_time()
 
         def finish(index: int | None) -> None:
-            if is_current := index is not None and self.state.is_whole:
+            if is_current := index is not None and self.state.is_in_sync:
                 self._confirmed_at = max(self._confirmed_at, began)
-            tell(is_current)
+            on_done(is_current)
 
         if self.state.mesh is not None and self.state.mesh.feature_level >= DIRECT_LEVEL:
             self.read_indexes.read_directly(finish)
         else:
-            tell(False)
+            on_done(False)
 
     async def wait_index(self, index: int, *, deadline: float) -> None:
         """Wait until this node has applied the entry at `index`.
@@ -268,7 +272,7 @@ class Ledger:
             DeadlineError: The deadline passed first.
         """
         while self.state.applied < index:
-            await self._wait_moved(deadline, f"timed out waiting for log entry {index} to reach this node")
+            await self._wait_progress(deadline, f"timed out waiting for log entry {index} to reach this node")
 
     @asynccontextmanager
     async def watch(self) -> AsyncIterator[trio.MemoryReceiveChannel[LedgerChanged]]:
@@ -308,17 +312,17 @@ class Ledger:
             RefusedError: The change would leave no live quorum, or adds a voter that has not caught up.
             DeadlineError: The change was appended, but not committed in time.
         """
-        taken = self._group.change_membership(trio.current_time(), voters, learners)
+        result = self._group.change_membership(trio.current_time(), voters, learners)
         self.host.wake()
-        if isinstance(taken, NotLeader | Busy):
-            raise ConflictError("cannot change the voters now", why=taken.reason)
-        if isinstance(taken, Refusal):
-            raise RefusedError("the change of voters was rejected", why=taken.reason, code="ledger.voters")
-        await self.wait_index(taken, deadline=deadline)
+        if isinstance(result, NotLeader | Busy):
+            raise ConflictError("cannot change the voters now", why=result.reason)
+        if isinstance(result, Refusal):
+            raise RefusedError("the change of voters was rejected", why=result.reason, code="ledger.voters")
+        await self.wait_index(result, deadline=deadline)
         while (raft := self._group.status().raft) is not None:
             if not raft.configuration.is_joint and raft.configuration_index <= raft.applied:
                 break
-            await self._wait_moved(deadline, "timed out changing the voters")
+            await self._wait_progress(deadline, "timed out changing the voters")
         return self._group.configuration
 
     async def transfer_leadership(self, *, deadline: float) -> NodeId:
@@ -329,12 +333,12 @@ class Ledger:
             RefusedError: No other voter can take over.
             DeadlineError: No voter took over in time; this node may still lead.
         """
-        taken = self._group.transfer(trio.current_time())
+        result = self._group.transfer(trio.current_time())
         self.host.wake()
-        if isinstance(taken, NotAllowed):
-            raise RefusedError(taken.reason, code="ledger.no-successor")
-        if isinstance(taken, Refusal):
-            raise ConflictError("cannot transfer leadership now", why=taken.reason)
+        if isinstance(result, NotAllowed):
+            raise RefusedError(result.reason, code="ledger.no-successor")
+        if isinstance(result, Refusal):
+            raise ConflictError("cannot transfer leadership now", why=result.reason)
         while self._group.leader in (None, self._me):
             if trio.current_time() >= deadline:
                 raise DeadlineError("timed out transferring leadership")
@@ -384,11 +388,11 @@ class Ledger:
         A replica that hears its leader ignores this. It would keep polling until the leader changed, so any outsider
         could keep all voters busy indefinitely.
         """
-        if self._group.mode is Mode.OBSERVER or self._group.is_hearsay or self._group.leader is None:
+        if self._group.mode is Mode.OBSERVER or self._group.is_leader_indirect or self._group.leader is None:
             self._group.catch_up(trio.current_time())
             self.host.wake()
 
-    async def keep_up_with(self, epoch: int, index: int, *, deadline: float) -> None:
+    async def wait_position(self, epoch: int, index: int, *, deadline: float) -> None:
         """Wait until this node has applied Raft entry `index` of `epoch` (which rises at each forced recovery).
 
         Raises:
@@ -402,20 +406,20 @@ class Ledger:
         if is_behind():
             self.catch_up()
         while is_behind():
-            await self._wait_moved(deadline, f"this node has not caught up with entry {index} in time")
+            await self._wait_progress(deadline, f"this node has not caught up with entry {index} in time")
 
     # --- the group's output -------------------------------------------------------------------------------------
 
     def _epoch(self) -> int:
         return self._group.epoch
 
-    def lacking(self) -> str:
+    def missing_files(self) -> str:
         """Return why a state machine's SQLite file is not yet downloaded from a peer; "" if none is missing."""
-        return "" if self.state.is_complete else self._copies.why or "the download is in progress"
+        return "" if self.state.is_complete else self._transfers.last_error or "the download is in progress"
 
-    def end_with(self, error: FreecloudError) -> None:
+    def fail(self, error: FreecloudError) -> None:
         """Make `run` raise `error`, because the local state is unusable."""
-        self.host.end_with(error)
+        self.host.fail(error)
 
     def _resume(self) -> None:
         """Resume applying Raft entries after all missing state machine files were downloaded from peers."""
@@ -428,54 +432,54 @@ class Ledger:
         for event in output.events:
             if isinstance(event, Fenced):
                 raise fenced_error(event)
-        self.proposals.settle(output.settled)
+        self.proposals.complete(output.outcomes)
         self.read_indexes.take_output(output)
-        self._peers.batch.last(self._look_around)
+        self._peers.batch.last(self._publish_changes)
 
-    def _look_around(self) -> None:
-        if self.state.wants_care:
-            self._copies.look()
+    def _publish_changes(self) -> None:
+        if self.state.needs_maintenance:
+            self._transfers.check()
         self._recovery.take_output()
         seen = (self._group.leader, self._group.is_leader, self._group.configuration, self.state.members_at)
         if self.state.applied == self._seen_applied and seen == self._seen:
             return
         self._seen_applied = self.state.applied
-        if self._moved is not None:
-            self._moved.set()
-            self._moved = None
-        if seen == self._seen and self.state.news == self._told_news:
+        if self._progress is not None:
+            self._progress.set()
+            self._progress = None
+        if seen == self._seen and self.state.change_count == self._notified_count:
             return  # only a state file changed, which no watcher acts on; do not wake a dozen tasks
-        if seen != self._seen or self._pace.next_at() <= trio.current_time():
+        if seen != self._seen or self._limiter.next_at() <= trio.current_time():
             self._seen = seen
-            self._tell()
+            self._notify()
         else:
-            self._untold.set()
+            self._notify_due.set()
 
-    async def _tell_later(self) -> None:
+    async def _notify_later(self) -> None:
         """Send the watcher notifications that the rate limit delayed."""
         while True:
-            await self._untold.wait()
-            await trio.sleep_until(self._pace.next_at())
-            if self._untold.is_set():  # else it was sent in the meantime
-                self._tell()
+            await self._notify_due.wait()
+            await trio.sleep_until(self._limiter.next_at())
+            if self._notify_due.is_set():  # else it was sent in the meantime
+                self._notify()
 
-    def _tell(self) -> None:
-        self._pace.note(trio.current_time(), self.state.news - self._told_news)
-        self._told_news = self.state.news
-        if self._untold.is_set():
-            self._untold = trio.Event()
+    def _notify(self) -> None:
+        self._limiter.note(trio.current_time(), self.state.change_count - self._notified_count)
+        self._notified_count = self.state.change_count
+        if self._notify_due.is_set():
+            self._notify_due = trio.Event()
         if (mesh := self.state.mesh) is not None:
             self._group.set_mesh(mesh.mesh_id)
-        self._watchers.tell(LedgerChanged(self.state.applied))
+        self._watchers.notify(LedgerChanged(self.state.applied))
         self.proposals.note_change()
         self.host.refresh_sources()
 
-    def _sources_of_copies(self) -> Sequence[NodeId]:
+    def _pull_sources(self) -> Sequence[NodeId]:
         """Return the peers to pull the log from: the linked ones, or all if those are stale or unreachable.
 
         Without the fallback, two nodes linked only to each other would never catch up.
         """
-        return self._others() if self._group.asks_in_vain else self._sources()
+        return self._others() if self._group.all_sources_failed else self._sources()
 
     def _sources(self) -> Sequence[NodeId]:
         """Return the trusted peers to send requests to: the connected ones, or all if none is connected.
@@ -493,13 +497,13 @@ class Ledger:
 
     # --- waiting ----------------------------------------------------------------------------------------------
 
-    async def _wait_moved(self, deadline: float, what: str) -> None:
-        self._moved = trio.Event() if self._moved is None else self._moved
+    async def _wait_progress(self, deadline: float, what: str) -> None:
+        self._progress = trio.Event() if self._progress is None else self._progress
         with trio.move_on_at(deadline):
-            return await self._moved.wait()
+            return await self._progress.wait()
         raise DeadlineError(what)
 
     async def _pause(self, deadline: float) -> None:
         """Wait before a retry, until the state changes or `RETRY_S` has passed."""
         with suppress(DeadlineError):
-            await self._wait_moved(min(deadline, trio.current_time() + RETRY_S), "timed out waiting for a change")
+            await self._wait_progress(min(deadline, trio.current_time() + RETRY_S), "timed out waiting for a change")

@@ -285,14 +285,14 @@ class RevokeApiToken:
 
 
 NO_SECRET = b"absent"
-"""As `PutSecret.instead_of`: store the secret only if it does not exist. It needs feature level 13."""
+"""As `PutSecret.expected_mark`: store the secret only if it does not exist. It needs feature level 13."""
 
 
 @LEDGER.message("ledger.put-secret", version=2, upgrades={1: lambda fields: [*fields, b""]})
 @dataclass(frozen=True, slots=True)
 class PutSecret:
     secret: SecretRecord
-    instead_of: bytes = b""  # when re-encrypting, the `mark` of the record to replace (compare-and-set)
+    expected_mark: bytes = b""  # when re-encrypting, the `mark` of the record to replace (compare-and-set)
 
 
 @LEDGER.message("ledger.remove-secret")
@@ -315,7 +315,7 @@ class ForPart:
 
     part: str
     payload: bytes
-    sealed_under: int = 0  # the data key generation used; 0 if the entry refers to no encrypted data
+    key_generation: int = 0  # the data key generation used; 0 if the entry refers to no encrypted data
 
 
 # --- the envelope and its results -----------------------------------------------------------------------------

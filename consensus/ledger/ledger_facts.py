@@ -15,9 +15,9 @@ from consensus.ledger.records import (
     Assignment,
     Invite,
     KeyGeneration,
+    LogReset,
     Member,
     MemberStatus,
-    Memory,
     MeshRecord,
     Out,
     Release,
@@ -43,7 +43,7 @@ class LedgerLimits:
     Args:
         members: Includes removed members, whose tombstones stay.
         sessions: Across all proposers. The least recently used session is evicted.
-        sessions_of_one: Per proposer. A node uses up to 64 at once, and each restart leaves some behind.
+        sessions_per_node: Per proposer. A node uses up to 64 at once, and each restart leaves some behind.
         secret_bytes: The size of one secret's ciphertext.
         releases_kept: Per app, for rollbacks. Older, unreferenced releases are deleted at the next deploy.
         invite_kept_ms: How long an expired invite is kept, to report "expired" or "used up" instead of "unknown".
@@ -54,7 +54,7 @@ class LedgerLimits:
     tokens: int = 1_000
     secrets: int = 1_000
     sessions: int = 10_000
-    sessions_of_one: int = 128
+    sessions_per_node: int = 128
     secret_bytes: int = 64 * 1024
     releases_kept: int = 10
     invite_kept_ms: int = 7 * 24 * 3600 * 1000
@@ -79,7 +79,7 @@ class Facts:
     tokens: dict[str, ApiToken] = field(default_factory=dict)
     secrets: dict[str, SecretRecord] = field(default_factory=dict)
     sessions: dict[bytes, Session] = field(default_factory=dict)
-    memories: dict[NodeId, Memory] = field(default_factory=dict)
+    log_resets: dict[NodeId, LogReset] = field(default_factory=dict)
 
     @property
     def founded(self) -> MeshRecord:
@@ -115,7 +115,7 @@ class Snapshot:
     tokens: tuple[ApiToken, ...]
     secrets: tuple[SecretRecord, ...]
     sessions: tuple[Session, ...]
-    memories: tuple[Memory, ...]
+    log_resets: tuple[LogReset, ...]
 
 
 @SNAPSHOT.message("ledger.part")
@@ -155,7 +155,7 @@ def to_snapshot(facts: Facts, applied: int) -> Snapshot:
                 facts.tokens,
                 facts.secrets,
                 facts.sessions,
-                facts.memories,
+                facts.log_resets,
             )
         ),  # type: ignore[arg-type]  # the order is the message's
     )
@@ -176,7 +176,7 @@ def from_snapshot(snapshot: Snapshot, limits: LedgerLimits) -> Facts:
         tokens={token.token_id: token for token in snapshot.tokens},
         secrets={secret.name: secret for secret in snapshot.secrets},
         sessions={session.session_id: session for session in snapshot.sessions},
-        memories={memory.node_id: memory for memory in snapshot.memories},
+        log_resets={memory.node_id: memory for memory in snapshot.log_resets},
     )
 
 

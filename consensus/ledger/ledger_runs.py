@@ -325,8 +325,8 @@ class Runs:
             return
         orphans = tuple(replace(run, orphaned=True) for run in known.runs if run.is_active)
         self._store(AppRuns(app, orphans, slots=known.slots))
-        living = self._facts().apps
-        removed = [each for name, each in self._apps.items() if name not in living and not each.runs]
+        existing = self._facts().apps
+        removed = [each for name, each in self._apps.items() if name not in existing and not each.runs]
         removed.sort(key=lambda each: (each.slots[-1][1][-1], each.app))
         for each in removed[:-REMOVED_APPS_KEPT]:
             del self._apps[each.app]

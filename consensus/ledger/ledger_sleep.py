@@ -193,8 +193,8 @@ class SleepState:
 
         Members that failed to wake are included. Other nodes do not connect to any of them.
         """
-        resting = (Phase.ASLEEP, Phase.FAILED)
-        return {node_id: record.since_ms for node_id, record in self.nodes.items() if record.phase in resting}
+        asleep_phases = (Phase.ASLEEP, Phase.FAILED)
+        return {node_id: record.since_ms for node_id, record in self.nodes.items() if record.phase in asleep_phases}
 
     def run(self, payload: bytes, context: Context) -> Result:
         try:
@@ -224,8 +224,8 @@ class SleepState:
             ((record.awake_ms_in_month(now_ms), node_id) for node_id, record in self._records.items()), reverse=True
         )
         removed = [each for each in removed if each[1] not in self._hosted]
-        for place, (awake_ms, node_id) in enumerate(removed):
-            if place >= REMOVED_MAX or not awake_ms:
+        for rank, (awake_ms, node_id) in enumerate(removed):
+            if rank >= REMOVED_MAX or not awake_ms:
                 del self._records[node_id]
 
     def snapshot(self, at: int) -> bytes:

@@ -69,15 +69,15 @@ from consensus.ledger.records import (
     Assignment,
     Invite,
     KeyGeneration,
+    LogReset,
     Member,
-    Memory,
     MeshRecord,
     Out,
     Release,
     SecretRecord,
     Session,
 )
-from consensus.ledger.sessions import answer_without_running, remember
+from consensus.ledger.sessions import cached_result, store_result
 from consensus.raft.messages import EntryKind, LogEntry, ReplicaMark
 from consensus.replica.group_effects import Unfinished
 from mesh.errors import DamagedError, ProtocolError, UpgradeNeeded
@@ -127,11 +127,11 @@ class LedgerState:
         """The index of the last applied entry; 0 before the first."""
         self.members_at = 0
         """The last index at which the members may have changed."""
-        self.news = 0
+        self.change_count = 0
         """A local counter of changes to anything other than the file-backed sub-state-machines."""
         self.members = MappingProxyType(self._facts.members)
         """All members, including removed ones, which stay as tombstones."""
-        self._read: dict[bytes, Proposal] = {}  # decoded proposals that are not yet applied, by payload
+        self._decoded: dict[bytes, Proposal] = {}  # decoded proposals that are not yet applied, by payload
         self.stored_parts = {name: part for name, part in self._parts.items() if isinstance(part, StoredPart)}
         """The file-backed sub-state-machines, by name."""
         self._gapless = [part for part in self._parts.values() if isinstance(part, GaplessPart)]
@@ -160,9 +160,9 @@ class LedgerState:
             self.moves,
         )
 
-    def note_read(self, proposals: Mapping[bytes, Proposal]) -> None:
+    def cache_decoded(self, proposals: Mapping[bytes, Proposal]) -> None:
         """Cache proposals that this node decoded as leader, so that `apply` need not decode them again."""
-        self._read.update(proposals)
+        self._decoded.update(proposals)
 
     def batch(self) -> AbstractContextManager[None]:
         """Return a context in which applied Raft entries share one transaction per SQLite file that they change."""
@@ -183,36 +183,36 @@ class LedgerState:
         """
         assert index > self.applied, f"entry {index} was applied already, up to {self.applied}"
         proposal: Proposal | None
-        if not self._read:
+        if not self._decoded:
             proposal = LEDGER.decode(payload, Proposal)
-        elif (proposal := self._read.pop(payload, None)) is None:
+        elif (proposal := self._decoded.pop(payload, None)) is None:
             proposal = LEDGER.decode(payload, Proposal)
-            self._read.clear()  # another leader's entry, so the cached ones may never commit
+            self._decoded.clear()  # another leader's entry, so the cached ones may never commit
         try:
             result = self._apply_once(proposal, Context(index, term, proposal.time_ms, proposal.proposer))
         except Unfinished:
-            self._read[payload] = proposal
+            self._decoded[payload] = proposal
             raise
         self.applied = index
         if self._ahead:
-            self._look_ahead()
+            self._check_parts()
         return result
 
     def advance(self, index: int) -> None:
         """Advance the applied index past a Raft-internal entry, such as a no-op or a configuration."""
-        self.news += 1  # a new leader or new voters: rare, and a watcher may be waiting for it
+        self.change_count += 1  # a new leader or new voters: rare, and a watcher may be waiting for it
         self.applied = max(self.applied, index)
         if self._ahead:
-            self._look_ahead()
+            self._check_parts()
 
-    def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
+    def boots_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
         """Find the node startups recorded in these unapplied Raft entries, so Raft can already reject stale peers.
 
         Startups that applying would refuse are left out. Raises as `apply`.
         """
         trial = Facts(self._facts.limits)
         trial.members.update(self.members)
-        starts = {}
+        boots = {}
         for logged in entries:
             if logged.kind is not EntryKind.NORMAL:
                 continue
@@ -221,46 +221,46 @@ class LedgerState:
                 context = Context(logged.index, logged.term, proposal.time_ms, proposal.proposer)
                 if is_done(apply_members.register_boot(trial, entry, context)):
                     boot = entry.boot
-                    starts[logged] = ReplicaMark(entry.node_id, boot.store_id, boot.counter, boot.nonce)
-        return starts
+                    boots[logged] = ReplicaMark(entry.node_id, boot.store_id, boot.counter, boot.nonce)
+        return boots
 
     @property
     def is_complete(self) -> bool:
         """Whether entries can be applied: False while a state machine's SQLite file must be fetched from a peer."""
-        return all(part.wanted is None for part in self.stored_parts.values())
+        return all(part.required_entry is None for part in self.stored_parts.values())
 
     @property
     def has_files(self) -> bool:
         """Whether any sub-state-machine has data in a SQLite file, which a snapshot's recipient must also fetch."""
-        return any(part.applied or part.wanted for part in self.stored_parts.values())
+        return any(part.applied or part.required_entry for part in self.stored_parts.values())
 
-    def go_without(self, term: int) -> None:
+    def accept_data_loss(self, term: int) -> None:
         """Accept data loss in a forced recovery: stop waiting for peers' copies of missing SQLite files.
 
-        Applying continues from Raft term `term` with the local data; see `StoredPart.go_without`.
+        Applying continues from Raft term `term` with the local data; see `StoredPart.accept_data_loss`.
         """
         for part in self.stored_parts.values():
-            if part.wanted is not None:
-                part.go_without(term)
+            if part.required_entry is not None:
+                part.accept_data_loss(term)
 
     @property
     def gap_term(self) -> int:
         return max([part.gap_term for part in self._gapless], default=0)
 
-    def recall_gap(self, terms: Container[int]) -> None:
+    def restore_gap(self, terms: Container[int]) -> None:
         for part in self._gapless:
-            part.recall_gap(terms)
+            part.restore_gap(terms)
 
     @property
-    def wants_care(self) -> bool:
+    def needs_maintenance(self) -> bool:
         """Whether any sub-state-machine's SQLite file must be fetched from a peer or needs a WAL checkpoint."""
         for part in self.stored_parts.values():  # noqa: SIM110 (asked after each change)
-            if part.wanted is not None or part.is_grown:
+            if part.required_entry is not None or part.needs_checkpoint:
                 return True
         return False
 
     @property
-    def is_whole(self) -> bool:
+    def is_in_sync(self) -> bool:
         """Whether each sub-state-machine's SQLite file is at the applied Raft index, neither ahead nor missing."""
         return not self._ahead
 
@@ -269,19 +269,19 @@ class LedgerState:
 
         Applying an entry also rechecks this, but an idle cluster applies none.
         """
-        self._look_ahead()
+        self._check_parts()
 
-    def _look_ahead(self) -> None:
-        self._ahead = [part for part in self._ahead if part.wanted or part.is_ahead(self.applied)]
+    def _check_parts(self) -> None:
+        self._ahead = [part for part in self._ahead if part.required_entry or part.is_ahead(self.applied)]
 
     def _apply_once(self, proposal: Proposal, context: Context) -> bytes:
         if type(proposal.entry) in WITHOUT_SESSION:
             return encode_result(self.run(proposal.entry, context))
         sessions = self._facts.sessions
-        result = answer_without_running(sessions, proposal)
+        result = cached_result(sessions, proposal)
         if result is None:
             result = encode_result(self.run(proposal.entry, context))
-            remember(sessions, proposal, result, context.index)
+            store_result(sessions, proposal, result, context.index)
         return result
 
     def run(self, entry: Entry, context: Context) -> Result:
@@ -300,7 +300,7 @@ class LedgerState:
         if isinstance(entry, ForPart):
             if entry.part not in self._parts:
                 raise UpgradeNeeded(f"the cluster state contains unknown data {entry.part!r}", hint="upgrade this node")
-            if old := apply_credentials.old_seal(self._facts, entry.sealed_under):
+            if old := apply_credentials.old_key_refusal(self._facts, entry.key_generation):
                 return old
             if entry.payload == CHECK:
                 self._batch.end()  # commit first, so that all nodes digest the same state
@@ -310,9 +310,9 @@ class LedgerState:
                 return self._parts[entry.part].run(entry.payload, context)
             elif entry.part in (self.hosted_part.name, self.services.name):
                 self.members_at = context.index
-            self.news += 1
+            self.change_count += 1
             return self._parts[entry.part].run(entry.payload, context)
-        self.news += 1
+        self.change_count += 1
         result = self._apply[kind](self._facts, entry, context)
         if isinstance(entry, RemoveApp) and is_done(result):
             self.runs.remove_app(entry.name)
@@ -354,23 +354,23 @@ class LedgerState:
         """
         message, held = self._read_snapshot(payload)
         for name, part in self._parts.items():
-            said = held.get(name, b"")
-            part.restore(part.move_in(said, message.applied) if isinstance(part, MigratedPart) else said)
+            section = held.get(name, b"")
+            part.restore(part.migrate_snapshot(section, message.applied) if isinstance(part, MigratedPart) else section)
         self._facts = from_snapshot(message, self._facts.limits)
         self.members = MappingProxyType(self._facts.members)
         self.applied = self.members_at = message.applied
-        self.news += 1
+        self.change_count += 1
         self._ahead = list(self.stored_parts.values())
-        self._look_ahead()
+        self._check_parts()
 
     def _read_snapshot(self, payload: bytes) -> tuple[Snapshot, Mapping[str, bytes]]:
         """Decode a snapshot into the core tables and each sub-state-machine's payload."""
         try:
-            told: object = SNAPSHOT.decode(payload)
+            decoded: object = SNAPSHOT.decode(payload)
         except ProtocolError as error:
             raise DamagedError("invalid snapshot of the cluster state", why=str(error)) from error
-        parts = told.parts if isinstance(told, SnapshotWithParts) else ()
-        message = told.ledger if isinstance(told, SnapshotWithParts) else told
+        parts = decoded.parts if isinstance(decoded, SnapshotWithParts) else ()
+        message = decoded.ledger if isinstance(decoded, SnapshotWithParts) else decoded
         if not isinstance(message, Snapshot):
             raise DamagedError("invalid snapshot of the cluster state", why=f"it is a {type(message).__name__}")
         held = {part.name: part.payload for part in parts}
@@ -411,8 +411,8 @@ class LedgerState:
         return MappingProxyType(self._facts.outs)
 
     @property
-    def memories(self) -> MappingProxyType[NodeId, Memory]:
-        return MappingProxyType(self._facts.memories)
+    def log_resets(self) -> MappingProxyType[NodeId, LogReset]:
+        return MappingProxyType(self._facts.log_resets)
 
     @property
     def tokens(self) -> MappingProxyType[str, ApiToken]:

@@ -129,8 +129,8 @@ class TrafficState:
 
     def _prune(self, now_ms: int) -> None:
         removed = [(one.sent_in_month(now_ms), key) for key, one in self._records.items() if key not in self._hosted]
-        for place, (sent_bytes, node_id) in enumerate(sorted(removed, reverse=True)):
-            if place >= REMOVED_MAX or not sent_bytes:
+        for rank, (sent_bytes, node_id) in enumerate(sorted(removed, reverse=True)):
+            if rank >= REMOVED_MAX or not sent_bytes:
                 del self._records[node_id]
 
     def snapshot(self, at: int) -> bytes:

@@ -197,7 +197,7 @@ class Out:
 
 
 @dataclass(frozen=True, slots=True)
-class Memory:
+class LogReset:
     """Records the log index at which a node came back without its old Raft state (its "memory").
 
     The scheduler needs it because a clone of the node may still run the app replicas assigned before that index.

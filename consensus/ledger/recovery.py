@@ -99,7 +99,7 @@ class Recovery:
         group: The cluster-state group.
         peers: Sends requests to the survivors.
         server: Where the RPC methods are registered.
-        doubt: Cleared when this node opens an epoch, because the operator has then accepted its state.
+        clone_guard: Cleared when this node opens an epoch, because the operator has then accepted its state.
         sources: Returns the other trusted members, reachable or not.
         wake: Makes the host process the group's output.
     """
@@ -111,17 +111,17 @@ class Recovery:
         peers: Peers,
         server: RpcServer,
         *,
-        doubt: CloneGuard,
+        clone_guard: CloneGuard,
         sources: Callable[[], Sequence[NodeId]],
         wake: Callable[[], None],
     ) -> None:
         self._me = me
         self._group = group
-        self._doubt = doubt
+        self._clone_guard = clone_guard
         self._peers = peers
         self._sources = sources
         self._wake = wake
-        self._moved: trio.Event | None = None  # exists while a request waits for a reservation to be durable
+        self._progress: trio.Event | None = None  # exists while a request waits for a reservation to be durable
         server.register(POSITION, self._serve_position)
         server.register(ANNOUNCE, self._serve_announcement)
         server.register(OPEN, self._serve_open)
@@ -144,9 +144,9 @@ class Recovery:
 
     def take_output(self) -> None:
         """Wake the disaster-recovery RPC handlers that wait for a Raft log write; called after each Raft step."""
-        if self._moved is not None:
-            self._moved.set()
-            self._moved = None
+        if self._progress is not None:
+            self._progress.set()
+            self._progress = None
 
     async def open_epoch(self, number: int, *, deadline: float) -> tuple[NodeId, int]:
         """Make the node with the best log the sole voter of the Raft group's next epoch (generation), `number`.
@@ -159,33 +159,33 @@ class Recovery:
         """
         survivors = await self.survivors(deadline=deadline)
         best = survivors[0]
-        hearing = next((survivor for survivor in survivors if survivor.leader is not None), None)
-        if hearing is not None:
+        follower = next((survivor for survivor in survivors if survivor.leader is not None), None)
+        if follower is not None:
             raise RefusedError(
                 "the mesh has a leader, so there is nothing to recover",
-                why=f"node {hearing.node_id} follows leader {hearing.leader}",
+                why=f"node {follower.node_id} follows leader {follower.leader}",
                 hint="run `freecloud status` on that node",
                 code="recover.not-needed",
             )
-        await self._announce(number, survivors, deadline)
+        await self._reserve_epoch(number, survivors, deadline)
         if best.node_id == self._me:
             return self._me, self._open(number)
         opened = await self._peers.call(best.node_id, OPEN, OpenRequest(number), deadline=deadline)
         return best.node_id, opened.epoch
 
-    async def _announce(self, number: int, survivors: Sequence[Survivor], deadline: float) -> None:
+    async def _reserve_epoch(self, number: int, survivors: Sequence[Survivor], deadline: float) -> None:
         """Reserve a unique number for this recovery on every reachable node: `number`, or higher if it is taken."""
         while True:
-            heard = 0
+            highest = 0
             for survivor in survivors:
                 try:
                     answer = await self._peers.call(survivor.node_id, ANNOUNCE, Announcement(number), deadline=deadline)
                 except FreecloudError:
                     continue  # now unreachable, or an older version without reservations
-                heard = max(heard, answer.before)
-            if heard < number:
+                highest = max(highest, answer.before)
+            if highest < number:
                 return
-            number = heard + 1
+            number = highest + 1
 
     def _position(self) -> Survivor:
         status = self._group.status()
@@ -193,12 +193,12 @@ class Recovery:
         return Survivor(self._me, status.epoch, term, index, status.leader, self._group.machine.is_complete)
 
     def _open(self, number: int) -> int:
-        taken = self._group.recover(trio.current_time(), number)
-        if isinstance(taken, Refusal):
-            raise ConflictError("cannot recover the mesh from this node now", why=taken.reason)
-        self._doubt.doubted = False
+        result = self._group.recover(trio.current_time(), number)
+        if isinstance(result, Refusal):
+            raise ConflictError("cannot recover the mesh from this node now", why=result.reason)
+        self._clone_guard.is_suspected = False
         self._wake()
-        return taken
+        return result
 
     async def _serve_position(self, caller: Caller, request: PositionRequest) -> Survivor:
         return self._position()
@@ -207,9 +207,9 @@ class Recovery:
         return Opened(self._open(request.epoch))
 
     async def _serve_announcement(self, caller: Caller, request: Announcement) -> Announced:
-        before = self._group.announce(request.number)
+        before = self._group.reserve_epoch(request.number)
         self._wake()
-        while self._group.status().announced < request.number:
-            self._moved = trio.Event() if self._moved is None else self._moved
-            await self._moved.wait()
+        while self._group.status().reserved_epoch < request.number:
+            self._progress = trio.Event() if self._progress is None else self._progress
+            await self._progress.wait()
         return Announced(before)

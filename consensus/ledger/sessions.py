@@ -10,24 +10,24 @@ from consensus.ledger.records import Session
 from mesh.errors import Kind
 
 
-def open_in(sessions: dict[bytes, Session], context: Context, *, most: int, most_of_one: int | None) -> str:
+def add_session(sessions: dict[bytes, Session], context: Context, *, total_max: int, per_node_max: int | None) -> str:
     """Open a session that deduplicates a node's Raft proposals, and return its id in hex.
 
     At the total or per-proposer limit, evict the least recently used session.
     """
-    crowded = list(sessions.values())
-    own = [session for session in crowded if session.node_id == context.proposer]
-    if most_of_one is not None and len(own) >= most_of_one:
-        crowded, most = own, most_of_one
-    if (surplus := len(crowded) - most + 1) > 0:
-        for old in sorted(crowded, key=lambda session: (session.last_index, session.session_id))[:surplus]:
+    candidates = list(sessions.values())
+    own = [session for session in candidates if session.node_id == context.proposer]
+    if per_node_max is not None and len(own) >= per_node_max:
+        candidates, total_max = own, per_node_max
+    if (surplus := len(candidates) - total_max + 1) > 0:
+        for old in sorted(candidates, key=lambda session: (session.last_index, session.session_id))[:surplus]:
             del sessions[old.session_id]
     session_id = context.index.to_bytes(8, "big") + context.term.to_bytes(8, "big")
     sessions[session_id] = Session(session_id, context.proposer, 0, b"", context.index)
     return session_id.hex()
 
 
-def answer_without_running(sessions: Mapping[bytes, Session], proposal: Proposal) -> bytes | None:
+def cached_result(sessions: Mapping[bytes, Session], proposal: Proposal) -> bytes | None:
     """Return the stored result of a duplicate request, a refusal for an invalid one, or None if it should run."""
     session = sessions.get(proposal.session_id)
     if session is None or session.node_id != proposal.proposer:
@@ -40,7 +40,7 @@ def answer_without_running(sessions: Mapping[bytes, Session], proposal: Proposal
     return _out_of_session("sequence", what, f"the last one was {session.sequence}")
 
 
-def remember(sessions: dict[bytes, Session], proposal: Proposal, result: bytes, index: int) -> None:
+def store_result(sessions: dict[bytes, Session], proposal: Proposal, result: bytes, index: int) -> None:
     """Store a request's sequence number and result in its session."""
     session_id = proposal.session_id
     if session_id in sessions:  # not if the entry removed its own proposer

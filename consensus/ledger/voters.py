@@ -70,7 +70,7 @@ def next_step(
         fresh = frozenset(missing) - learners
         if fresh:
             return VoterStep(
-                voters, (learners | fresh) - stale, _told(candidates, {"catching up to become a voter": fresh})
+                voters, (learners | fresh) - stale, _describe(candidates, {"catching up to become a voter": fresh})
             )
     new_voters = (wanted & voters) | frozenset(ready)
     if len(new_voters) < len(voters) and not gone and len(wanted) >= len(voters):
@@ -79,17 +79,17 @@ def next_step(
         new_voters |= {me}  # the leader cannot remove itself, but must still add others: it may be the only voter
     if me not in new_voters:
         return None
-    if not _lives(new_voters, candidates):
+    if not _has_live_majority(new_voters, candidates):
         # The unwanted voters stay for now. A node that lost its log must still leave before it can return.
         new_voters = voters.difference(gone) | {me}
-    if not _lives(new_voters, candidates) or (new_voters == voters and not stale):
+    if not _has_live_majority(new_voters, candidates) or (new_voters == voters and not stale):
         return None
     changes = {
         "added as voter": new_voters - voters,
         "removed as voter": voters - new_voters,
         "promotion to voter cancelled": stale,
     }
-    return VoterStep(new_voters, (learners - new_voters) - stale, _told(candidates, changes))
+    return VoterStep(new_voters, (learners - new_voters) - stale, _describe(candidates, changes))
 
 
 def should_hand_over(me: NodeId, candidates: Mapping[NodeId, Candidate], voters: frozenset[NodeId]) -> bool:
@@ -100,7 +100,7 @@ def should_hand_over(me: NodeId, candidates: Mapping[NodeId, Candidate], voters:
     is_clean = all(node in candidates and candidates[node].member.is_always_on for node in others)
     if not candidates[me].member.is_part_time:  # another drained node, if it runs, would hand the leadership back
         is_clean = is_clean and all(is_eligible(candidates[node].member) for node in others if candidates[node].alive)
-    return is_clean and _lives(others, candidates)
+    return is_clean and _has_live_majority(others, candidates)
 
 
 def _is_retiring(one: Candidate | None) -> bool:
@@ -157,8 +157,8 @@ def _without_zone_majority(
     others = [node for node, number in voters_beside.items() if number + 1 < zones[crowded]]
     if not others:
         return chosen
-    crowd = [node for node in chosen if eligible[node].member.zone == crowded and node != me]
-    leaving = max(crowd, key=lambda node: (not eligible[node].alive, node))
+    in_zone = [node for node in chosen if eligible[node].member.zone == crowded and node != me]
+    leaving = max(in_zone, key=lambda node: (not eligible[node].alive, node))
     return [node for node in chosen if node != leaving] + [min(others, key=lambda node: (voters_beside[node], node))]
 
 
@@ -192,12 +192,12 @@ def _must_leave(one: Candidate | None) -> bool:
     return one is None or not one.member.trusted or one.member.relearn
 
 
-def _lives(voters: frozenset[NodeId], candidates: Mapping[NodeId, Candidate]) -> bool:
+def _has_live_majority(voters: frozenset[NodeId], candidates: Mapping[NodeId, Candidate]) -> bool:
     alive = sum(candidates[node].alive for node in voters if node in candidates)
     return alive >= len(voters) // 2 + 1
 
 
-def _told(candidates: Mapping[NodeId, Candidate], changes: Mapping[str, frozenset[NodeId]]) -> str:
+def _describe(candidates: Mapping[NodeId, Candidate], changes: Mapping[str, frozenset[NodeId]]) -> str:
     """Describe a membership change for users, such as "added as voter: b, c; removed as voter: a"."""
     return "; ".join(f"{what}: {_names(candidates, nodes)}" for what, nodes in changes.items() if nodes)
 

@@ -13,14 +13,14 @@ import trio
 
 from mesh.dataclass import dataclass
 
-TELL_EVERY_S = 0.25
+NOTIFY_EVERY_S = 0.25
 BURST = 40
 """Changes notified before rate limiting starts, so that a deploy or a join is acted on immediately."""
 
 CHARGED_MAX = 8
 """The most changes that one notification counts against the burst, so that catching up does not exhaust it."""
 
-APART_S = 0.01
+INTERVAL_S_MIN = 0.01
 """Minimum interval between notifications. Faster changes are coalesced, or watchers would do nothing else."""
 
 
@@ -32,15 +32,15 @@ class NotificationLimiter:
 
     def next_at(self) -> float:
         """Return the earliest time for the next notification."""
-        return max(self._used_until - BURST * TELL_EVERY_S, self._done_at + APART_S)
+        return max(self._used_until - BURST * NOTIFY_EVERY_S, self._done_at + INTERVAL_S_MIN)
 
     def note(self, now: float, changes: int) -> None:
         """Count a notification of `changes` state changes against the rate limit.
 
         It delays the next notification by at most one interval of the steady rate.
         """
-        used_until = max(self._used_until, now) + min(max(1, changes), CHARGED_MAX) * TELL_EVERY_S
-        self._used_until, self._done_at = min(used_until, now + (BURST + 1) * TELL_EVERY_S), now
+        used_until = max(self._used_until, now) + min(max(1, changes), CHARGED_MAX) * NOTIFY_EVERY_S
+        self._used_until, self._done_at = min(used_until, now + (BURST + 1) * NOTIFY_EVERY_S), now
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ class _Watcher:
     sender: trio.MemorySendChannel[LedgerChanged]
     receiver: trio.MemoryReceiveChannel[LedgerChanged]
 
-    def tell(self, change: LedgerChanged) -> None:
+    def notify(self, change: LedgerChanged) -> None:
         if self.sender.statistics().current_buffer_used:
             self.receiver.receive_nowait()
         self.sender.send_nowait(change)
@@ -82,6 +82,6 @@ class Watchers:
             sender.close()
             receiver.close()
 
-    def tell(self, change: LedgerChanged) -> None:
+    def notify(self, change: LedgerChanged) -> None:
         for watcher in self._open:
-            watcher.tell(change)
+            watcher.notify(change)

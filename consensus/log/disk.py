@@ -34,17 +34,17 @@ ZEROES = bytes(256 * 1024)
 SYNCED: int | None = getattr(os, "RWF_DSYNC", None)
 """The pwritev2(2) flag that makes a write durable before it returns. Linux only; some sandboxes reject it."""
 
-AT_ONCE: int | None = getattr(os, "RWF_NOWAIT", None)
+NOWAIT: int | None = getattr(os, "RWF_NOWAIT", None)
 """The preadv2(2) flag that reads only from the page cache and never blocks."""
 
-FORGOTTEN: int | None = getattr(os, "POSIX_FADV_DONTNEED", None)
+DONTNEED: int | None = getattr(os, "POSIX_FADV_DONTNEED", None)
 """The posix_fadvise(2) advice that evicts a file from the page cache, so that its pages can be reused.
 
 A virtual machine often has to fault unused memory in from its host, page by page. That takes four times as long as
 writing a chunk into recently freed pages.
 """
 
-_NOT_KNOWN = frozenset({errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL})
+_UNSUPPORTED = frozenset({errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL})
 
 
 class NoSpace(ExhaustedError):
@@ -75,7 +75,7 @@ class Disk(Protocol):
     def read(self, file: File, offset: int, size_bytes: int) -> bytes:
         """Read `size_bytes` at `offset`. The result is shorter only at the end of the file."""
 
-    def read_at_once(self, file: File, offset: int, size_bytes: int) -> bytes | bytearray | None:
+    def read_cached(self, file: File, offset: int, size_bytes: int) -> bytes | bytearray | None:
         """Read from the page cache without blocking. Return None if the data is not cached or this is unsupported."""
 
     def pwrite(self, file: File, offset: int, payload: bytes) -> None:
@@ -84,7 +84,7 @@ class Disk(Protocol):
     def fsync(self, file: File) -> None:
         """Return when everything written to the file, and its length, is durable. Never raises `NoSpace`."""
 
-    def let_go(self, file: File) -> None:
+    def evict(self, file: File) -> None:
         """Advise the kernel to evict the file's clean pages from the page cache and to start writing the dirty ones."""
 
     def pwrite_synced(self, file: File, offset: int, payload: bytes) -> None:
@@ -114,14 +114,14 @@ class RealDisk:
 
     Args:
         folder: The directory. It is created if missing, and its parent is fsynced.
-        is_there: Skip that step, because the directory is known to exist durably.
+        exists: Skip that step, because the directory is known to exist durably.
     """
 
-    def __init__(self, folder: Path, *, is_there: bool = False) -> None:
+    def __init__(self, folder: Path, *, exists: bool = False) -> None:
         self._folder = folder
         self._within = f"{folder}/"  # `Path` joins cost a tenth of the Python time per chunk
         self._synced = SYNCED
-        if is_there:
+        if exists:
             return
         try:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -164,12 +164,12 @@ class RealDisk:
             size_bytes -= len(part)
         return b"".join(parts)
 
-    def read_at_once(self, file: File, offset: int, size_bytes: int) -> bytes | bytearray | None:
-        if AT_ONCE is None:
+    def read_cached(self, file: File, offset: int, size_bytes: int) -> bytes | bytearray | None:
+        if NOWAIT is None:
             return None
         found = bytearray(size_bytes)
         try:
-            is_whole = os.preadv(file, (found,), offset, AT_ONCE) == size_bytes
+            is_whole = os.preadv(file, (found,), offset, NOWAIT) == size_bytes
         except OSError:  # would block, or unsupported; a real error is reported by the caller's blocking read
             return None
         return found if is_whole else None
@@ -191,10 +191,10 @@ class RealDisk:
         except OSError as error:
             raise self._not_durable(error) from error
 
-    def let_go(self, file: File) -> None:
-        if FORGOTTEN is not None:
+    def evict(self, file: File) -> None:
+        if DONTNEED is not None:
             with suppress(OSError):  # only a hint
-                os.posix_fadvise(file, 0, 0, FORGOTTEN)
+                os.posix_fadvise(file, 0, 0, DONTNEED)
 
     def pwrite_synced(self, file: File, offset: int, payload: bytes) -> None:
         rest = memoryview(payload)
@@ -206,7 +206,7 @@ class RealDisk:
             try:
                 written = os.pwritev(file, (rest,), offset, self._synced)
             except OSError as error:
-                if error.errno in _NOT_KNOWN:
+                if error.errno in _UNSUPPORTED:
                     self._synced = None
                     continue
                 failure = disk_failure(error, "write", str(self._folder))
@@ -280,7 +280,7 @@ def write_file(disk: Disk, name: str, payload: bytes) -> None:
     try:
         disk.pwrite(file, 0, payload)
         disk.fsync(file)
-        disk.let_go(file)
+        disk.evict(file)
     finally:
         disk.close(file)
 

@@ -24,9 +24,9 @@ def find_flipped(difference: int, size_bytes: int) -> list[tuple[int, int]]:
     masks = {_STEPS[1 << bit]: 1 << bit for bit in range(8)}
     by_top = {step >> 24: (step, value) for value, step in enumerate(_STEPS)}
     found = []
-    for place in reversed(range(size_bytes)):
+    for position in reversed(range(size_bytes)):
         if difference in masks:
-            found.append((place, masks[difference]))
+            found.append((position, masks[difference]))
         step, value = by_top[difference >> 24]  # run the CRC backwards over one zero byte
         difference = (difference ^ step) << 8 | value
     return found

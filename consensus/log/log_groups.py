@@ -25,17 +25,17 @@ class GroupLogs(dict[int, GroupLog]):
         log = self[group] = GroupLog(group)
         return log
 
-    def needless(self, segments: Sequence[int], bases: Mapping[int, int]) -> list[int]:
+    def obsolete(self, segments: Sequence[int], bases: Mapping[int, int]) -> list[int]:
         """Return the oldest log segments that no Raft group needs once each is compacted to its index in `bases`.
 
         The last segment is never included.
         """
-        needless: list[int] = []
+        obsolete: list[int] = []
         for segment in segments[:-1]:
             if any(log.needs(segment, bases.get(group, log.base)) for group, log in self.items()):
                 break
-            needless.append(segment)
-        return needless
+            obsolete.append(segment)
+        return obsolete
 
     def stragglers(self, segments: Sequence[int], segments_max: int) -> dict[int, int]:
         """Return the Raft groups whose entries prevent deleting old segments, if the shared log has too many.
@@ -48,7 +48,7 @@ class GroupLogs(dict[int, GroupLog]):
         highest = {group: max(log.highest.get(each, 0) for each in old) for group, log in self.items()}
         return {group: index for group, index in highest.items() if index > self[group].base}
 
-    def stuck(self, segments: Sequence[int], segments_max: int, *, but: int) -> dict[int, list[int]]:
+    def stuck(self, segments: Sequence[int], segments_max: int, *, excluding: int) -> dict[int, list[int]]:
         """Return the Raft groups whose entries should be copied to the log's end so that old segments can be deleted.
 
         These groups still need the oldest segment when the shared log has reached twice `segments_max`. Each maps to
@@ -59,6 +59,6 @@ class GroupLogs(dict[int, GroupLog]):
         needed = {
             group: [each for each in segments if log.needs(each, log.base)]
             for group, log in self.items()
-            if group != but and log.needs(segments[0], log.base)
+            if group != excluding and log.needs(segments[0], log.base)
         }
         return {group: its for group, its in needed.items() if len(its) <= STUCK_SHARE * len(segments)}

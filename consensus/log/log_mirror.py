@@ -90,7 +90,7 @@ class LogMirror:
         return index - tail_within(self.entries(first + 1, index), keep_bytes)
 
     @property
-    def acting(self) -> Configuration:
+    def latest_configuration(self) -> Configuration:
         """The newest configuration, committed or not."""
         return self._configurations[-1][1]
 

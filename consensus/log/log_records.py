@@ -1,6 +1,6 @@
 """Converts a Raft group's writes into log records, and replays records into the group's state.
 
-`GroupLog` handles both directions: `note` after a write is durable, and `replay` when the log is opened. It holds
+`GroupLog` handles both directions: `metadata` after a write is durable, and `replay` when the log is opened. It holds
 entries only during recovery; afterwards it tracks only which segments contain them.
 """
 
@@ -59,9 +59,9 @@ class GroupWrite:
     reset_to: int = 0  # restart the log after this index, which a durable snapshot covers; 0: no reset
     commit: int = 0  # lets a restarted node apply entries before a leader is elected; 0: unchanged
     epoch: int = 0  # 0: unchanged
-    announced: int = 0  # the epoch number that a pending recovery has announced; written only with `epoch`
+    reserved_epoch: int = 0  # the epoch number that a pending recovery has announced; written only with `epoch`
 
-    def noting(self, commit: int) -> GroupWrite:
+    def with_commit(self, commit: int) -> GroupWrite:
         """Return a copy with a new commit index. `dataclasses.replace` is ten times slower, and this is a hot path."""
         return GroupWrite(
             self.group,
@@ -71,7 +71,7 @@ class GroupWrite:
             self.reset_to,
             commit,
             self.epoch,
-            self.announced,
+            self.reserved_epoch,
         )
 
     def is_empty(self) -> bool:
@@ -83,7 +83,7 @@ class GroupWrite:
         group = self.group
         records: list[Record] = []
         if self.epoch:
-            records.append(Record(RecordKind.EPOCH, group, self.epoch, self.announced, b""))
+            records.append(Record(RecordKind.EPOCH, group, self.epoch, self.reserved_epoch, b""))
         if self.hard_state is not None:
             records.append(_hard_state_record(group, self.hard_state))
         if self.reset_to:
@@ -108,7 +108,7 @@ class Recovered:
     entries: tuple[LogEntry, ...]
     commit: int
     epoch: int
-    announced: int = 0
+    reserved_epoch: int = 0
 
 
 def recovered_from(first: GroupWrite) -> Recovered:
@@ -125,8 +125,8 @@ class GroupLog:
     base: int = 0  # the last compacted index
     commit: int = 0
     epoch: int = 0
-    announced: int = 0  # the highest epoch number announced by any recovery
-    small_in: int = 0  # the oldest segment that may hold a current metadata record; 0: none written
+    reserved_epoch: int = 0  # the highest epoch number announced by any recovery
+    metadata_segment: int = 0  # the oldest segment that may hold a current metadata record; 0: none written
     last: int = 0  # during recovery, 0 also means that no entry has been read yet
     highest: dict[int, int] = field(default_factory=dict)  # segment → highest live entry in it
     entries: list[LogEntry] = field(default_factory=list)  # only while opening
@@ -135,11 +135,11 @@ class GroupLog:
         """Return whether the segment holds an entry of this group after `base_index`."""
         return self.highest.get(segment, 0) > base_index
 
-    def small_records(self) -> list[Record]:
+    def metadata_records(self) -> list[Record]:
         """Return log records of the group's term, vote and other metadata, to rewrite before a segment is deleted."""
         records = [_hard_state_record(self.group, self.hard_state)]
         if self.epoch:
-            records.append(Record(RecordKind.EPOCH, self.group, self.epoch, self.announced, b""))
+            records.append(Record(RecordKind.EPOCH, self.group, self.epoch, self.reserved_epoch, b""))
         if self.base:
             records.append(Record(RecordKind.COMPACT, self.group, self.base, 0, b""))
         if self.commit:
@@ -168,10 +168,10 @@ class GroupLog:
     def note(self, write: GroupWrite, segment: int) -> None:
         """Update the group's metadata after `write` became durable in `segment`."""
         if write.epoch or write.commit or write.hard_state is not None or write.reset_to:
-            self.small_in = self.small_in or segment
+            self.metadata_segment = self.metadata_segment or segment
         self.hard_state = write.hard_state or self.hard_state
         self.epoch = write.epoch or self.epoch
-        self.announced = max(self.announced, write.announced)
+        self.reserved_epoch = max(self.reserved_epoch, write.reserved_epoch)
         self.commit = max(self.commit, write.commit)
         if write.reset_to:
             self.base = self.last = write.reset_to
@@ -215,8 +215,8 @@ class GroupLog:
                 self.commit = max(self.commit, record.index)
             case RecordKind.EPOCH:
                 self.epoch = record.index
-                self.announced = max(self.announced, record.term)
-        self.small_in = self.small_in or segment
+                self.reserved_epoch = max(self.reserved_epoch, record.term)
+        self.metadata_segment = self.metadata_segment or segment
 
     def finish(self) -> None:
         """Complete recovery after the last record: drop compacted entries and check for a gap at the start.
@@ -232,7 +232,7 @@ class GroupLog:
     def recovered(self) -> Recovered:
         """Return the group's state as read from the log at startup. Only the first call includes the entries."""
         entries, self.entries = tuple(self.entries), []
-        return Recovered(self.hard_state, self.base, entries, self.commit, self.epoch, self.announced)
+        return Recovered(self.hard_state, self.base, entries, self.commit, self.epoch, self.reserved_epoch)
 
     def _replay_entry(self, entry: LogEntry, segment: int) -> None:
         if self.last and entry.index != self.last + 1:
@@ -281,12 +281,12 @@ def _runs(entries: Sequence[LogEntry]) -> Iterator[Sequence[LogEntry]]:
     """Split entries into runs that each share one record, because encrypting a record costs more than writing it."""
     normal = EntryKind.NORMAL
     start = size = 0
-    for place, entry in enumerate(entries):
+    for position, entry in enumerate(entries):
         size += len(entry.payload)
         first = entries[start]
-        if place and not (entry.kind is first.kind is normal and entry.term == first.term and size <= RUN_BYTES_MAX):
-            yield entries[start:place]
-            start, size = place, len(entry.payload)
+        if position and not (entry.kind is first.kind is normal and entry.term == first.term and size <= RUN_BYTES_MAX):
+            yield entries[start:position]
+            start, size = position, len(entry.payload)
     if entries:
         yield entries[start:]
 

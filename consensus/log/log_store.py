@@ -21,11 +21,11 @@ from consensus.log.disk import Disk, File, NoSpace, read_file
 from consensus.log.log_groups import GroupLogs
 from consensus.log.log_health import Health
 from consensus.log.log_records import GroupLog, GroupWrite, Recovered
-from consensus.log.preallocate import begin_zeroed, make_zeroed, size_of_file, zero_again
+from consensus.log.preallocate import begin_zeroed, make_zeroed, overwrite_with_zeroes, size_of_file
 from consensus.log.segments import (
     HEADER_BYTES,
     MARK_BYTES,
-    OPENING_BYTES,
+    NONCE_PREFIX_BYTES,
     SALT_BYTES,
     STORE_ID_BYTES,
     Record,
@@ -74,11 +74,11 @@ class LogStatistics:
 
 
 @dataclass(frozen=True, slots=True)
-class Unit:
+class EncryptedBatch:
     """A batch of log records that share one write and fsync, already encrypted for their offset in the segment file."""
 
     records: Sequence[Record]
-    sealed: bytes
+    encrypted: bytes
     chain: int  # the CRC of its last record
 
 
@@ -90,11 +90,11 @@ class LogStore:
         self._key = key
         self._random_bytes = random_bytes
         self._options = options
-        self._opening = random_bytes(OPENING_BYTES)
+        self._nonce_prefix = random_bytes(NONCE_PREFIX_BYTES)
         self._groups = GroupLogs()
         self._segments: list[int] = []
         self._health = Health()
-        self._batches, self._asked_at = 0, (0, 0)
+        self._batches, self._checked_range = 0, (0, 0)
         self._low_space = False
         self._has_spare = False
         self._lacked_room = False  # creating a spare failed for lack of space during the current segment
@@ -102,7 +102,7 @@ class LogStore:
         self._file: File | None = None
         self._cipher: SegmentCipher
         self._end = HEADER_BYTES
-        self._remains_to = 0  # the end offset of possible leftovers from writes that failed with `NoSpace`
+        self._garbage_end = 0  # the end offset of possible leftovers from writes that failed with `NoSpace`
         self._chain = 0
         self._capacity = 0
         self.store_id = b""
@@ -158,36 +158,36 @@ class LogStore:
         """Return the group's state as recovered when the log was opened. Only the first call includes the entries."""
         return self._groups.get(group, GroupLog(group)).recovered()
 
-    def seal(self, batch: Sequence[GroupWrite]) -> Unit:
+    def encrypt(self, batch: Sequence[GroupWrite]) -> EncryptedBatch:
         """Encode and encrypt a batch of Raft writes for appending at the log's current end, without writing it."""
-        return self._seal([record for write in batch for record in write.records()])
+        return self._encrypt([record for write in batch for record in write.records()])
 
-    def write(self, batch: Sequence[GroupWrite], unit: Unit | None = None) -> None:
+    def write(self, batch: Sequence[GroupWrite], unit: EncryptedBatch | None = None) -> None:
         """Make a batch durable with one write and one fsync.
 
         Args:
             batch: The groups' writes.
-            unit: The result of `seal(batch)`, valid only if nothing has been written since.
+            unit: The result of `encrypt(batch)`, valid only if nothing has been written since.
 
         Raises:
             NoSpace: No part of the batch counts as written. It may be retried later.
             DiskError: The process must end; every later call raises too.
         """
-        unit = unit or self.seal(batch)
+        unit = unit or self.encrypt(batch)
         if not unit.records:
             return
         with self._health:
             self._append(unit)
             # Entries need no mark: their COMMIT record soon follows and also proves that they were synced.
-            if self._remains_to > self._end or not any(write.entries for write in batch):
+            if self._garbage_end > self._end or not any(write.entries for write in batch):
                 self._mark()
         for write in batch:
             self._groups[write.group].note(write, self._segments[-1])
         # Free segments now, because no compaction follows a received snapshot that resets a group's log.
-        if any(write.reset_to for write in batch) and (needless := self._groups.needless(self._segments, {})):
+        if any(write.reset_to for write in batch) and (obsolete := self._groups.obsolete(self._segments, {})):
             with suppress(NoSpace), self._health:
-                self._write_beyond(needless, [])
-                self._remove_segments(needless)
+                self._append_with_metadata(obsolete, [])
+                self._remove_segments(obsolete)
 
     def compact(self, group: int, index: int) -> None:
         """Record that the group's entries up to `index` are obsolete, and delete the segments that no group needs.
@@ -199,13 +199,13 @@ class LogStore:
             return
         if index > log.last:
             raise AssertionError(f"compaction up to {index} of a log that ends at {log.last}")
-        self._carry_stuck(but=group)
-        needless = self._groups.needless(self._segments, {group: index})
+        self._carry_stuck(excluding=group)
+        obsolete = self._groups.obsolete(self._segments, {group: index})
         with self._health:
-            self._write_beyond(needless, [Record(RecordKind.COMPACT, group, index, 0, b"")])
+            self._append_with_metadata(obsolete, [Record(RecordKind.COMPACT, group, index, 0, b"")])
             log.base = index
-            log.small_in = log.small_in or self._segments[-1]
-            self._remove_segments(needless)
+            log.metadata_segment = log.metadata_segment or self._segments[-1]
+            self._remove_segments(obsolete)
 
     def stragglers(self) -> dict[int, int]:
         """Return the Raft groups that must compact so an overlong log can shrink, each with the index to compact to."""
@@ -213,8 +213,8 @@ class LogStore:
 
     def new_stragglers(self) -> dict[int, int]:
         """Return the Raft groups that must compact to free old segments, if segments changed since the last call."""
-        before, self._asked_at = self._asked_at, (self._segments[0], self._segments[-1])
-        return {} if before == self._asked_at else self.stragglers()
+        before, self._checked_range = self._checked_range, (self._segments[0], self._segments[-1])
+        return {} if before == self._checked_range else self.stragglers()
 
     def restore_space(self) -> bool:
         """Recreate the file that reserves space for a full disk, if there is room. Return whether writes may resume."""
@@ -254,7 +254,7 @@ class LogStore:
             try:
                 if self._used:
                     name = self._used.popleft()
-                    zero_again(self._disk, name, self._options.segment_bytes)
+                    overwrite_with_zeroes(self._disk, name, self._options.segment_bytes)
                     self._disk.rename(name, SPARE)
                 else:
                     make_zeroed(self._disk, SPARE, self._options.segment_bytes)
@@ -271,29 +271,29 @@ class LogStore:
 
     # --- writing ----------------------------------------------------------------------------------------------
 
-    def _seal(self, records: Sequence[Record]) -> Unit:
-        return Unit(records, *self._cipher.seal_unit(records, self._end, self._chain))
+    def _encrypt(self, records: Sequence[Record]) -> EncryptedBatch:
+        return EncryptedBatch(records, *self._cipher.encrypt_unit(records, self._end, self._chain))
 
-    def _append(self, unit: Unit) -> None:
+    def _append(self, unit: EncryptedBatch) -> None:
         """Write and fsync a batch of records in the current segment, or in a new one if it does not all fit."""
-        needed_bytes = len(unit.sealed) + MARK_BYTES
+        needed_bytes = len(unit.encrypted) + MARK_BYTES
         if self._end + needed_bytes > self._capacity:
             self._add_segment(self._segments[-1] + 1, HEADER_BYTES + needed_bytes)
-            unit = self._seal(unit.records)
+            unit = self._encrypt(unit.records)
         try:
             self._write_unit(unit)
         except NoSpace:  # possible despite preallocation on a copy-on-write file system
-            self._give_up_ballast()
+            self._release_ballast()
             self._write_unit(unit)
         self._batches += 1
 
-    def _write_unit(self, unit: Unit) -> None:
+    def _write_unit(self, unit: EncryptedBatch) -> None:
         assert self._file is not None
-        end = self._end + len(unit.sealed)
+        end = self._end + len(unit.encrypted)
         try:
-            self._disk.pwrite_synced(self._file, self._end, unit.sealed)
+            self._disk.pwrite_synced(self._file, self._end, unit.encrypted)
         except NoSpace:
-            self._remains_to = max(self._remains_to, end)
+            self._garbage_end = max(self._garbage_end, end)
             raise
         self._end = end
         self._chain = unit.chain
@@ -304,7 +304,7 @@ class LogStore:
         The marker is outside the records' CRC chain, and the next write overwrites it.
         """
         assert self._file is not None
-        mark, _ = self._cipher.seal_unit([Record(RecordKind.MARK, 0, 0, 0, b"")], self._end, self._chain)
+        mark, _ = self._cipher.encrypt_unit([Record(RecordKind.MARK, 0, 0, 0, b"")], self._end, self._chain)
         try:
             self._disk.pwrite(self._file, self._end, mark)
         except NoSpace:
@@ -317,7 +317,7 @@ class LogStore:
         try:
             self._make_segment(header, size_bytes)
         except NoSpace:
-            self._give_up_ballast()
+            self._release_ballast()
             self._make_segment(header, size_bytes)
         self._segments.append(number)
         self._use(header, size_bytes, HEADER_BYTES, header.crc)
@@ -340,53 +340,55 @@ class LogStore:
         file = self._disk.open(_name(header.number))
         self.close()
         self._file = file
-        self._cipher = SegmentCipher(self._key, header, self._opening)
+        self._cipher = SegmentCipher(self._key, header, self._nonce_prefix)
         self._capacity, self._end, self._chain = capacity, end, chain
         self._lacked_room = False
-        self._remains_to = 0
+        self._garbage_end = 0
 
     # --- compaction and space ---------------------------------------------------------------------------------
 
-    def _write_beyond(self, needless: Sequence[int], records: list[Record]) -> None:
+    def _append_with_metadata(self, obsolete: Sequence[int], records: list[Record]) -> None:
         """Append `records`, preceded by copies of any group metadata stored in the segments about to be deleted."""
-        moved = [log for log in self._groups.values() if needless and 0 < log.small_in <= needless[-1]]
-        if records := [record for log in reversed(moved) for record in log.small_records()] + records:
-            self._append(self._seal(records))
+        moved = [log for log in self._groups.values() if obsolete and 0 < log.metadata_segment <= obsolete[-1]]
+        if records := [record for log in reversed(moved) for record in log.metadata_records()] + records:
+            self._append(self._encrypt(records))
             self._mark()
         for log in moved:
-            log.small_in = self._segments[-1]
+            log.metadata_segment = self._segments[-1]
 
-    def _carry_stuck(self, *, but: int) -> None:
+    def _carry_stuck(self, *, excluding: int) -> None:
         """Copy the entries that prevent deleting old segments to the end of the log, if space allows."""
-        for group, segments in self._groups.stuck(self._segments, self._options.segments_max, but=but).items():
+        for group, segments in self._groups.stuck(
+            self._segments, self._options.segments_max, excluding=excluding
+        ).items():
             log = self._groups[group]
             records = log.carried(record for number in segments for record in self._records_in(number))
             with self._health, suppress(NoSpace):
-                self._append(self._seal(records))
+                self._append(self._encrypt(records))
                 log.highest = {self._segments[-1]: log.last}
 
     def _records_in(self, number: int) -> Sequence[Record]:
         raw = read_file(self._disk, _name(number))
-        return SegmentCipher(self._key, decode_header(raw[:HEADER_BYTES], number), self._opening).scan(raw).records
+        return SegmentCipher(self._key, decode_header(raw[:HEADER_BYTES], number), self._nonce_prefix).scan(raw).records
 
     def _remove_segments(self, segments: Sequence[int]) -> None:
         for segment in segments:
             # Sync after each removal. If a crash reordered two, the gap between segments would look like corruption.
             name = _name(segment)
-            is_of_use = not self._used and not self._low_space
-            is_of_use = is_of_use and size_of_file(self._disk, name) == self._options.segment_bytes
-            if is_of_use:
+            is_reusable = not self._used and not self._low_space
+            is_reusable = is_reusable and size_of_file(self._disk, name) == self._options.segment_bytes
+            if is_reusable:
                 self._disk.rename(name, name + USED)
             else:
                 self._disk.remove(name)
             self._disk.sync_folder()
-            if is_of_use:
+            if is_reusable:
                 self._used.append(name + USED)  # only once the rename is durable, because the file will be zeroed
             self._segments.remove(segment)
             for log in self._groups.values():
                 log.highest.pop(segment, None)
 
-    def _give_up_ballast(self) -> None:
+    def _release_ballast(self) -> None:
         """Free space on a full disk by deleting the segments kept for reuse and the emergency reserve file.
 
         Raises:
@@ -423,14 +425,14 @@ class LogStore:
             raw = read_file(self._disk, _name(number))
             header = decode_header(raw[:HEADER_BYTES], number)
             self._check_follows(header)
-            scan = SegmentCipher(self._key, header, self._opening).scan(raw)
+            scan = SegmentCipher(self._key, header, self._nonce_prefix).scan(raw)
             for record in scan.records:
                 self._groups[record.group].replay(record, number)
             self._chain = scan.chain
         for log in self._groups.values():
             log.finish()
         self._use(header, len(raw), scan.end, scan.chain)
-        self._settle_tail(scan)
+        self._repair_tail(scan)
 
     def _check_follows(self, header: SegmentHeader) -> None:
         if self._chain == -1:
@@ -440,7 +442,7 @@ class LogStore:
                 f"segment {header.number} of the log does not follow the one before it", code="damaged.log"
             )
 
-    def _settle_tail(self, scan: Scan) -> None:
+    def _repair_tail(self, scan: Scan) -> None:
         """Make the recovered end of the log durable, and zero the remains of a torn write after it.
 
         The last write may exist only in the page cache: the process was killed before its fsync, or the fsync failed

@@ -24,15 +24,15 @@ from mesh.loop.dedicated_thread import DedicatedThread
 FULL_RETRY_S = 1.0
 """The retry interval while the disk is full. Polling is needed because no event signals free space."""
 
-PATIENCE_S = 0.001
-IMPATIENT_S = 0.01
-"""How long the event loop stops blocking for log writes after one took longer than `PATIENCE_S`.
+BLOCKING_WAIT_S = 0.001
+BLOCKING_BACKOFF_S = 0.01
+"""How long the event loop stops blocking for log writes after one took longer than `BLOCKING_WAIT_S`.
 
-Blocking for up to `PATIENCE_S` is cheaper than an asynchronous wake-up on most disks. This back-off limits the cost of
-a slow disk to a tenth of the loop's time.
+Blocking for up to `BLOCKING_WAIT_S` is cheaper than an asynchronous wake-up on most disks. This back-off limits the
+cost of a slow disk to a tenth of the loop's time.
 """
 
-FORGIVEN_S = 0.1
+BACKOFF_CREDIT_S = 0.1
 """Back-off credit that accrues while log writes are fast, so that one slow write does not disable blocking waits."""
 
 
@@ -42,7 +42,7 @@ class LogUser(Protocol):
     def written(self, groups: Iterable[int]) -> None:
         """Report that the latest writes of these groups are durable."""
 
-    def crowded(self, stragglers: Mapping[int, int]) -> None:
+    def request_compaction(self, stragglers: Mapping[int, int]) -> None:
         """Ask these Raft groups to snapshot and compact up to the given indexes, so old log segments can be deleted."""
 
     def set_read_only(self, why: str) -> None:
@@ -69,17 +69,17 @@ class LogWriter:
         self._batch: dict[int, GroupWrite] = {}  # the batch being written
         self._is_idle = False  # the task is waiting and no write is in progress
         self._now = reader()
-        self._impatient_until = 0.0
+        self._backoff_until = 0.0
         self._spare_wanted = trio.Event()
         self._threads = trio.CapacityLimiter(1)  # for the spare file
         self.read_only = False
         self.batches = self.written = 0
 
-    def want(self, group: int, write: GroupWrite) -> None:
+    def queue(self, group: int, write: GroupWrite) -> None:
         """Queue a group's write for the next batch, which `begin` starts."""
         self._writes[group] = write
 
-    def want_compaction(self, group: int, index: int) -> None:
+    def queue_compaction(self, group: int, index: int) -> None:
         """Queue a compaction of the group's log up to `index`."""
         self._compactions[group] = index
 
@@ -87,7 +87,7 @@ class LogWriter:
         """Start the queued writes. If a batch is in progress, they start automatically after it.
 
         Args:
-            may_wait: Allow blocking for up to `PATIENCE_S`, within which a fast disk completes the write.
+            may_wait: Allow blocking for up to `BLOCKING_WAIT_S`, within which a fast disk completes the write.
 
         Returns:
             The groups whose writes became durable during this call.
@@ -95,13 +95,13 @@ class LogWriter:
         if not self._is_idle or not (self._writes or self._compactions):
             return ()
         now = self._now()
-        if not may_wait or now < self._impatient_until or not self._is_routine():
+        if not may_wait or now < self._backoff_until or not self._is_routine():
             self._is_idle = False
             self._begin()
             return ()
-        if not self._thread.do_within(PATIENCE_S, self._next()):
+        if not self._thread.do_within(BLOCKING_WAIT_S, self._next()):
             self._is_idle = False
-            self._impatient_until = max(self._impatient_until, now - FORGIVEN_S) + IMPATIENT_S
+            self._backoff_until = max(self._backoff_until, now - BACKOFF_CREDIT_S) + BLOCKING_BACKOFF_S
             return ()
         return self._note_written()
 
@@ -114,9 +114,9 @@ class LogWriter:
         async with self._thread:
             try:
                 while True:
-                    await self._see_through()
+                    await self._write_batches()
                     await self._compact()
-                    await self._mind_space()
+                    await self._check_space()
             except DiskError:
                 self._user.disk_failed()
                 raise
@@ -142,15 +142,15 @@ class LogWriter:
         """Return the writer thread's job for the queued writes, encrypting them first on the event loop for speed."""
         self._batch, self._writes = self._writes, {}
         batch = list(self._batch.values())
-        return partial(self._store.write, batch, self._store.seal(batch))
+        return partial(self._store.write, batch, self._store.encrypt(batch))
 
-    async def _see_through(self) -> None:
+    async def _write_batches(self) -> None:
         """Keep writing batches to the log, and return when the caller must compact it or handle low disk space.
 
         While the disk is full, return periodically.
         """
         await trio.lowlevel.checkpoint_if_cancelled()  # writes may follow each other indefinitely
-        self._go_on()
+        self._start_next()
         if not self.read_only:
             await self._thread.pass_on(self._is_routine, self._ended)
         try:
@@ -161,11 +161,11 @@ class LogWriter:
             else:
                 await self._thread.finished()
         except NoSpace:
-            await self._insist()
+            await self._retry_until_written()
         if self._batch:
             self._user.written(self._note_written())
 
-    def _go_on(self) -> None:
+    def _start_next(self) -> None:
         if self._writes or self._compactions:
             self._begin()
         else:
@@ -177,7 +177,7 @@ class LogWriter:
 
     def _ended(self) -> None:
         self._user.written(self._note_written())
-        self._go_on()
+        self._start_next()
 
     def _note_written(self) -> Iterable[int]:
         self.batches += 1
@@ -185,14 +185,14 @@ class LogWriter:
         batch, self._batch = self._batch, {}
         if self._store.wants_spare:
             self._spare_wanted.set()
-        self._mind_length()
+        self._check_length()
         return batch
 
-    def _mind_length(self) -> None:
+    def _check_length(self) -> None:
         if stragglers := self._store.new_stragglers():
-            self._user.crowded(stragglers)
+            self._user.request_compaction(stragglers)
 
-    async def _insist(self) -> None:
+    async def _retry_until_written(self) -> None:
         """Retry the current batch until the full disk accepts it. The node is read-only and acknowledges none of it."""
         while True:
             self._set_read_only(True)
@@ -211,9 +211,9 @@ class LogWriter:
                 await self._thread.run(partial(self._store.compact, group, index))
             except NoSpace:
                 return  # the next compaction includes this one
-            self._mind_length()
+            self._check_length()
 
-    async def _mind_space(self) -> None:
+    async def _check_space(self) -> None:
         """Try to restore the log's emergency reserve of disk space, and refuse proposals until that succeeds."""
         is_low = self._store.low_space and not await self._thread.run(self._store.restore_space)
         self._set_read_only(is_low)

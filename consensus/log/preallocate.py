@@ -20,7 +20,7 @@ def make_zeroed(disk: Disk, name: str, size_bytes: int, start: bytes = b"") -> N
         disk.close(file)
 
 
-def zero_again(disk: Disk, name: str, size_bytes: int) -> None:
+def overwrite_with_zeroes(disk: Disk, name: str, size_bytes: int) -> None:
     """Overwrite a file with zeroes, syncing in small steps so that other writes to the disk are not delayed."""
     file = disk.open(name)
     try:

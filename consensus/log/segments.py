@@ -43,7 +43,7 @@ HEADER_BYTES = 4096
 
 STORE_ID_BYTES = 16
 SALT_BYTES = 16
-OPENING_BYTES = 8
+NONCE_PREFIX_BYTES = 8
 TAG_BYTES = 16
 BODY_BYTES_MAX = 64 * 1024 * 1024
 """Size limit of a record body, far above any entry (1 MiB). A larger length is corruption and is never allocated."""
@@ -54,7 +54,7 @@ _SEGMENT = struct.Struct("<8sHH4xQ16s16sI")  # magic, format, 0, number, store i
 _CRC = struct.Struct("<I")
 _RECORD_MAGIC = b"\xf5rec"
 _FRAME = struct.Struct("<4sIIIBBHIQQ12s")
-_PLACE = struct.Struct("<QQ")  # segment number, offset
+_POSITION = struct.Struct("<QQ")  # segment number, offset
 FRAME_BYTES = _FRAME.size + _CRC.size
 MARK_BYTES = FRAME_BYTES + TAG_BYTES
 _ALIGNMENT = 8
@@ -155,20 +155,20 @@ class SegmentCipher:
     Args:
         master_key: 32 bytes, the node's key for data at rest.
         header: The segment's header.
-        opening: The nonce prefix: random bytes chosen each time the log is opened.
+        nonce_prefix: The nonce prefix: random bytes chosen each time the log is opened.
     """
 
-    def __init__(self, master_key: bytes, header: SegmentHeader, opening: bytes) -> None:
-        assert len(master_key) == 32 and len(opening) == OPENING_BYTES, "a key has 32 bytes, an opening 8"
+    def __init__(self, master_key: bytes, header: SegmentHeader, nonce_prefix: bytes) -> None:
+        assert len(master_key) == 32 and len(nonce_prefix) == NONCE_PREFIX_BYTES, "a key has 32 bytes, an opening 8"
         self.header = header
-        self._opening = opening
+        self._nonce_prefix = nonce_prefix
         self._counter = 0
         key = hashlib.blake2b(
             header.store_id + header.salt, key=master_key, digest_size=32, person=b"freecloud-log-1"
         ).digest()
         self._cipher = AESGCM(key)
 
-    def seal_unit(self, records: Sequence[Record], offset: int, chain: int) -> tuple[bytes, int]:
+    def encrypt_unit(self, records: Sequence[Record], offset: int, chain: int) -> tuple[bytes, int]:
         """Frame and encrypt the records of one write at `offset`. Return the bytes and the last record's CRC.
 
         This is on the commit path, so the helpers are inlined: calls would cost as much as the work itself.
@@ -177,9 +177,9 @@ class SegmentCipher:
         header = self.header
         parts: list[bytes] = []
         for record in records:
-            nonce = self._opening + self._counter.to_bytes(4, "big")
+            nonce = self._nonce_prefix + self._counter.to_bytes(4, "big")
             self._counter += 1
-            placed = _PLACE.pack(header.number, offset) + _FRAME.pack(
+            placed = _POSITION.pack(header.number, offset) + _FRAME.pack(
                 _RECORD_MAGIC,
                 len(record.body) + TAG_BYTES,
                 unit_start,
@@ -195,7 +195,7 @@ class SegmentCipher:
             body = self._cipher.encrypt(nonce, record.body, header.store_id + placed)
             chain = zlib.crc32(body, zlib.crc32(placed))
             padding = bytes(-(FRAME_BYTES + len(body)) % _ALIGNMENT)
-            parts += (placed[_PLACE.size :], _CRC.pack(chain), body, padding)
+            parts += (placed[_POSITION.size :], _CRC.pack(chain), body, padding)
             offset += FRAME_BYTES + len(body) + len(padding)
         return b"".join(parts), chain
 
@@ -212,16 +212,16 @@ class SegmentCipher:
         while True:
             frame = self._frame_at(raw, offset)
             if frame is None:
-                self._refuse_rot(raw, offset)
-                raw = self._mended(raw, offset)
+                self._check_not_corrupt(raw, offset)
+                raw = self._repaired(raw, offset)
                 frame = self._frame_at(raw, offset)
             if frame is None:
                 break
             if frame.previous_crc != chain:
                 raise self._damaged(offset, "its record does not follow the one before it")
-            record = self._open(raw, frame)
+            record = self._decrypt(raw, frame)
             if record.kind is RecordKind.MARK:
-                self._refuse_rot(raw, offset)
+                self._check_not_corrupt(raw, offset)
                 break
             records.append(record)
             chain = frame.crc
@@ -231,37 +231,37 @@ class SegmentCipher:
         torn_until = offset if frame is not None and used <= frame.end else max(offset, used)
         return Scan(tuple(records), unit_start, offset, chain, raw[unit_start:offset], torn_until)
 
-    def _mended(self, raw: bytes, offset: int) -> bytes:
+    def _repaired(self, raw: bytes, offset: int) -> bytes:
         """Return the segment with the record at `offset` repaired if exactly one bit is flipped, or else unchanged."""
         head = raw[offset : offset + FRAME_BYTES]
         if len(head) < FRAME_BYTES or not any(head):
             return raw
-        places = [(at, 1 << bit) for at in range(offset + 4, offset + 8) for bit in range(8)]  # the length
+        flips = [(at, 1 << bit) for at in range(offset + 4, offset + 8) for bit in range(8)]  # the length
         length = _FRAME.unpack_from(head)[1]
         body = raw[offset + FRAME_BYTES : offset + FRAME_BYTES + min(length, BODY_BYTES_MAX)]
         if len(body) == length:
             difference = self._crc(head[: _FRAME.size], body, offset) ^ _CRC.unpack_from(head, _FRAME.size)[0]
-            places += [(offset + _FRAME.size + at, mask) for at, mask in enumerate(_CRC.pack(difference)) if mask]
+            flips += [(offset + _FRAME.size + at, mask) for at, mask in enumerate(_CRC.pack(difference)) if mask]
             for at, mask in find_flipped(difference, _FRAME.size + length):
-                places.append((offset + at + (_CRC.size if at >= _FRAME.size else 0), mask))
+                flips.append((offset + at + (_CRC.size if at >= _FRAME.size else 0), mask))
         tried = bytearray(raw)
-        for at, mask in places:
+        for at, mask in flips:
             tried[at] ^= mask
             frame = self._frame_at(tried, offset) if mask.bit_count() == 1 else None
-            if frame is not None and self._opens(frame):
+            if frame is not None and self._decrypts(frame):
                 return bytes(tried)
             tried[at] ^= mask
         return raw
 
-    def _opens(self, frame: _Frame) -> bool:
+    def _decrypts(self, frame: _Frame) -> bool:
         """Return whether a log record decrypts. This confirms a one-bit repair, because a CRC can match by chance."""
         try:
-            self._cipher.decrypt(frame.nonce, frame.body, self._bound(frame.packed, frame.offset))
+            self._cipher.decrypt(frame.nonce, frame.body, self._associated_data(frame.packed, frame.offset))
         except InvalidTag:
             return False
         return True
 
-    def _refuse_rot(self, raw: bytes, hole: int) -> None:
+    def _check_not_corrupt(self, raw: bytes, hole: int) -> None:
         """Raise `DamagedError` if a later write follows the invalid record at offset `hole`.
 
         That record must then have been synced, so it is corruption and not a torn final write.
@@ -291,13 +291,13 @@ class SegmentCipher:
             kind, version, group, index, term, nonce,
         )  # fmt: skip
 
-    def _open(self, raw: bytes, frame: _Frame) -> Record:
+    def _decrypt(self, raw: bytes, frame: _Frame) -> Record:
         if frame.version > _FORMAT or frame.kind not in _KINDS:
             raise UpgradeNeeded(
                 "the Raft log contains a record that this version does not support", hint="upgrade this node"
             )
         try:
-            body = self._cipher.decrypt(frame.nonce, frame.body, self._bound(frame.packed, frame.offset))
+            body = self._cipher.decrypt(frame.nonce, frame.body, self._associated_data(frame.packed, frame.offset))
         except InvalidTag as error:
             # The CRC is valid, so the key is wrong. The log is intact and must not be discarded as corrupt.
             raise DamagedError(
@@ -308,11 +308,11 @@ class SegmentCipher:
             ) from error
         return Record(RecordKind(frame.kind), frame.group, frame.index, frame.term, body)
 
-    def _bound(self, frame: bytes, offset: int) -> bytes:
-        return self.header.store_id + _PLACE.pack(self.header.number, offset) + frame
+    def _associated_data(self, frame: bytes, offset: int) -> bytes:
+        return self.header.store_id + _POSITION.pack(self.header.number, offset) + frame
 
     def _crc(self, frame: bytes, body: bytes, offset: int) -> int:
-        return zlib.crc32(body, zlib.crc32(frame, zlib.crc32(_PLACE.pack(self.header.number, offset))))
+        return zlib.crc32(body, zlib.crc32(frame, zlib.crc32(_POSITION.pack(self.header.number, offset))))
 
     def _damaged(self, offset: int, why: str) -> DamagedError:
         return DamagedError(

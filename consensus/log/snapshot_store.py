@@ -30,7 +30,7 @@ from mesh.errors import DamagedError, ProtocolError, UpgradeNeeded
 
 SUFFIX = ".snapshot"
 TEMPORARY = ".new"
-PIECE_BYTES = 1024 * 1024
+CHUNK_BYTES = 1024 * 1024
 PAYLOAD_BYTES_MAX = 1024 * 1024 * 1024
 """Size limit of a snapshot. The cluster state may not grow beyond this, so a larger length means corruption."""
 
@@ -92,7 +92,7 @@ class SnapshotStore:
         file = self._disk.create(temporary)
         try:
             offset = 0
-            for part in self._sealed(group, meta, payload):
+            for part in self._encrypt(group, meta, payload):
                 self._disk.pwrite(file, offset, part)
                 offset += len(part)
             self._disk.fsync(file)
@@ -115,7 +115,7 @@ class SnapshotStore:
         """
         file = self._disk.open(name.file())
         try:
-            return self._opened(name, lambda offset, size_bytes: self._disk.read(file, offset, size_bytes))
+            return self._decrypt(name, lambda offset, size_bytes: self._disk.read(file, offset, size_bytes))
         finally:
             self._disk.close(file)
 
@@ -152,7 +152,7 @@ class SnapshotStore:
         for name in self.names(group)[KEPT:]:
             self._disk.remove(name.file())
 
-    def _sealed(self, group: int, meta: SnapshotMeta, payload: bytes) -> Iterator[bytes]:
+    def _encrypt(self, group: int, meta: SnapshotMeta, payload: bytes) -> Iterator[bytes]:
         salt = self._random_bytes(16)
         configuration = RAFT.encode(meta.configuration)
         header = _HEADER.pack(
@@ -160,11 +160,11 @@ class SnapshotStore:
         )
         cipher = self._cipher(salt)
         yield header + _CRC.pack(zlib.crc32(header))
-        yield cipher.encrypt(_nonce(0), configuration, _bound(header, 0))
-        for number, start in enumerate(range(0, len(payload), PIECE_BYTES), 1):
-            yield cipher.encrypt(_nonce(number), payload[start : start + PIECE_BYTES], _bound(header, number))
+        yield cipher.encrypt(_nonce(0), configuration, _associated_data(header, 0))
+        for number, start in enumerate(range(0, len(payload), CHUNK_BYTES), 1):
+            yield cipher.encrypt(_nonce(number), payload[start : start + CHUNK_BYTES], _associated_data(header, number))
 
-    def _opened(self, name: SnapshotName, read: Callable[[int, int], bytes]) -> tuple[SnapshotMeta, bytes]:
+    def _decrypt(self, name: SnapshotName, read: Callable[[int, int], bytes]) -> tuple[SnapshotMeta, bytes]:
         page = read(0, _HEADER.size + _CRC.size)
         header = page[: _HEADER.size]
         if len(page) != _HEADER.size + _CRC.size or page[_HEADER.size :] != _CRC.pack(zlib.crc32(header)):
@@ -177,17 +177,19 @@ class SnapshotStore:
         cipher = self._cipher(salt)
         offset = len(page)
         try:
-            sealed = read(offset, configuration_bytes)
-            configuration = RAFT.decode(cipher.decrypt(_nonce(0), sealed, _bound(header, 0)), Configuration)
+            encrypted = read(offset, configuration_bytes)
+            configuration = RAFT.decode(
+                cipher.decrypt(_nonce(0), encrypted, _associated_data(header, 0)), Configuration
+            )
             offset += configuration_bytes
-            pieces: list[bytes] = []
-            for number, start in enumerate(range(0, length, PIECE_BYTES), 1):
-                sealed = read(offset, min(PIECE_BYTES, length - start) + _TAG_BYTES)
-                pieces.append(cipher.decrypt(_nonce(number), sealed, _bound(header, number)))
-                offset += len(sealed)
+            chunks: list[bytes] = []
+            for number, start in enumerate(range(0, length, CHUNK_BYTES), 1):
+                encrypted = read(offset, min(CHUNK_BYTES, length - start) + _TAG_BYTES)
+                chunks.append(cipher.decrypt(_nonce(number), encrypted, _associated_data(header, number)))
+                offset += len(encrypted)
         except (InvalidTag, ProtocolError, ValueError) as error:
             raise _damaged(name, f"decryption failed at byte {offset}") from error
-        return SnapshotMeta(index, term, configuration), b"".join(pieces)
+        return SnapshotMeta(index, term, configuration), b"".join(chunks)
 
     def _cipher(self, salt: bytes) -> AESGCM:
         return AESGCM(hashlib.blake2b(salt, key=self._key, digest_size=32, person=b"freecloud-snap-1").digest())
@@ -208,7 +210,7 @@ def _nonce(number: int) -> bytes:
     return number.to_bytes(12, "big")
 
 
-def _bound(header: bytes, number: int) -> bytes:
+def _associated_data(header: bytes, number: int) -> bytes:
     """Return a chunk's AAD. The header includes the payload length, so a missing last chunk is detected too."""
     return header + number.to_bytes(8, "big")
 

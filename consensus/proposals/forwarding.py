@@ -13,7 +13,7 @@ from consensus.replica.group import Group
 from consensus.replica.group_effects import Mode
 from mesh.names import NodeId
 
-REMEMBERED = 8
+FAILURES_KEPT = 8
 
 
 class RelaySelector:
@@ -22,17 +22,17 @@ class RelaySelector:
     Args:
         group: The cluster state's Raft group.
         sources: Returns the other trusted members.
-        answers: Returns whether the connection to a node is alive.
+        is_alive: Returns whether the connection to a node is alive.
     """
 
     def __init__(
-        self, group: Group, *, sources: Callable[[], Sequence[NodeId]], answers: Callable[[NodeId], bool]
+        self, group: Group, *, sources: Callable[[], Sequence[NodeId]], is_alive: Callable[[NodeId], bool]
     ) -> None:
         self._group = group
         self._sources = sources
-        self._answers = answers
+        self._is_alive = is_alive
         self._failed: list[NodeId] = []  # nodes that recently failed or refused a request, oldest first
-        self._out_of_reach: set[NodeId] = set()  # those among them whose connection was also silent
+        self._unreachable: set[NodeId] = set()  # those among them whose connection was also silent
 
     def note(self, via: NodeId, answers: Sequence[Answer]) -> None:
         """Record whether sending proposals through node `via` worked, so that a relay is reused until it fails.
@@ -40,15 +40,15 @@ class RelaySelector:
         Empty `answers` means failure.
         """
         if not answers or isinstance(answers[0], NotTaken):
-            self._failed = [*(each for each in self._failed[-REMEMBERED:] if each != via), via]
-            if not answers and not self._answers(via):
-                self._out_of_reach = {via, *self._out_of_reach.intersection(self._failed)}
+            self._failed = [*(each for each in self._failed[-FAILURES_KEPT:] if each != via), via]
+            if not answers and not self._is_alive(via):
+                self._unreachable = {via, *self._unreachable.intersection(self._failed)}
 
-    def way_to(self, to: NodeId, *, but_for: NodeId | None = None) -> NodeId:
+    def next_hop(self, to: NodeId, *, excluding: NodeId | None = None) -> NodeId:
         """Return the next hop: `to` itself, or a responsive relay if `to` is not directly reachable."""
-        if self._group.is_hearsay or (to in self._out_of_reach and not self._answers(to)):
-            helpers = [each for each in self._sources() if each not in (to, but_for) and self._answers(each)]
-            return min(helpers, key=lambda each: self._failed.index(each) if each in self._failed else -1, default=to)
+        if self._group.is_leader_indirect or (to in self._unreachable and not self._is_alive(to)):
+            relays = [each for each in self._sources() if each not in (to, excluding) and self._is_alive(each)]
+            return min(relays, key=lambda each: self._failed.index(each) if each in self._failed else -1, default=to)
         return to
 
     def onward(self, proposer: NodeId, caller: NodeId) -> NodeId | None:
@@ -61,6 +61,6 @@ class RelaySelector:
         if group.is_leader or leader is None or leader in (caller, proposer):
             return None
         if caller == proposer:
-            onward = self.way_to(leader, but_for=caller)
-            return None if onward == leader and group.is_hearsay and not self._answers(leader) else onward
-        return leader if group.mode is Mode.REPLICA and not group.is_hearsay else None
+            onward = self.next_hop(leader, excluding=caller)
+            return None if onward == leader and group.is_leader_indirect and not self._is_alive(leader) else onward
+        return leader if group.mode is Mode.REPLICA and not group.is_leader_indirect else None

@@ -35,7 +35,7 @@ class ProposeRequest:
 
     session_id: bytes
     sequence: int
-    entry: bytes  # encoded once by the proposer with `written`, and never re-encoded
+    entry: bytes  # encoded once by the proposer with `encode_entry`, and never re-encoded
 
 
 @LEDGER.message("propose.requests")
@@ -65,11 +65,11 @@ class Applied:
 @LEDGER.message("propose.not-taken")
 @dataclass(frozen=True, slots=True)
 class NotTaken:
-    """The request was not appended. `leader` is the node to try instead; `for_good` means that no retry can succeed."""
+    """The request was not appended. `leader` is the node to try instead; if `is_permanent`, no retry can succeed."""
 
     leader: NodeId | None
     reason: str
-    for_good: bool
+    is_permanent: bool
 
 
 @LEDGER.message("propose.lost")
@@ -117,7 +117,7 @@ def proposal_of(proposer: NodeId, request: ProposeRequest, time_ms: int) -> tupl
     return payload, Proposal(proposer, session_id, sequence, time_ms, entry)
 
 
-def written(entry: Entry) -> bytes:
+def encode_entry(entry: Entry) -> bytes:
     """Encode an entry for proposing, and check that it decodes, because an undecodable one would stop every replica.
 
     Raises:
@@ -138,6 +138,6 @@ def not_taken(refusal: Refusal) -> NotTaken:
     return NotTaken(refusal.leader, refusal.reason, isinstance(refusal, NotAllowed))
 
 
-def settled_answer(index: int, result: bytes | None) -> Answer:
+def outcome_answer(index: int, result: bytes | None) -> Answer:
     """Convert a proposal's result into its wire message: `Applied`, or `Lost` if the result is unknown."""
     return Lost() if result is None else Applied(index, decode_result(result))

@@ -28,7 +28,7 @@ class Quorum:
     voters: tuple[NodeId, ...]
     reached: tuple[NodeId, ...]  # those that answer this node directly, itself included
     has_leader: bool
-    by_hearsay: bool  # the leader is known only through other nodes, and is not directly reachable
+    leader_known_indirectly: bool  # the leader is known only through other nodes, and is not directly reachable
 
     @property
     def needed(self) -> int:

@@ -21,8 +21,8 @@ from consensus.proposals.messages import (
     ProposeRequests,
     RelayedRequests,
     not_taken,
+    outcome_answer,
     proposal_of,
-    settled_answer,
 )
 from consensus.proposals.proposer import MARGIN_S, Attempt, Outcome, Proposer, ProposerOutput
 from consensus.replica.group import Group
@@ -59,7 +59,7 @@ RELAY = Method(
     "ledger.relay", RelayedRequests, ProposeAnswers, LEDGER, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
 )
 
-Give = Callable[[Sequence[Answer]], None]
+OnAnswers = Callable[[Sequence[Answer]], None]
 
 NEVER_ARRIVED = (UnreachableError, RefusedError, MissingError, ExhaustedError)
 """RPC errors that guarantee that the leader did not accept the request.
@@ -77,18 +77,18 @@ class ProposalStatistics:
     retries: int
 
 
-def parcels(attempts: Sequence[Attempt]) -> Iterator[list[Attempt]]:
+def batches(attempts: Sequence[Attempt]) -> Iterator[list[Attempt]]:
     """Split proposal attempts into batches, one per RPC, limited in count and size and with similar deadlines."""
-    parcel: list[Attempt] = []
+    batch: list[Attempt] = []
     size = 0
     for attempt in sorted(attempts, key=lambda attempt: attempt.deadline):
         size += len(attempt.request.entry)
-        is_full = len(parcel) == REQUESTS_MAX or size > REQUESTS_BYTES_MAX
-        if parcel and (is_full or attempt.deadline > parcel[0].deadline + MARGIN_S):
-            yield parcel
-            parcel, size = [], len(attempt.request.entry)
-        parcel.append(attempt)
-    yield parcel
+        is_full = len(batch) == REQUESTS_MAX or size > REQUESTS_BYTES_MAX
+        if batch and (is_full or attempt.deadline > batch[0].deadline + MARGIN_S):
+            yield batch
+            batch, size = [], len(attempt.request.entry)
+        batch.append(attempt)
+    yield batch
 
 
 class Proposals:
@@ -101,7 +101,7 @@ class Proposals:
         server: The RPC server on which the handlers are registered.
         rng: For the jitter of retries.
         wall_ms: Returns the wall time that is stamped on entries appended here.
-        note_read: `LedgerState.note_read`, which receives the proposals already decoded here.
+        cache_decoded: `LedgerState.cache_decoded`, which receives the proposals already decoded here.
         sources: Returns the nodes to use as relays, and for a non-replica to try while it knows no leader.
         wake: Makes the host process the group's output.
     """
@@ -115,7 +115,7 @@ class Proposals:
         *,
         rng: random.Random,
         wall_ms: Callable[[], int],
-        note_read: Callable[[Mapping[bytes, Proposal]], None],
+        cache_decoded: Callable[[Mapping[bytes, Proposal]], None],
         sources: Callable[[], Sequence[NodeId]],
         wake: Callable[[], None],
         waiting_max: int,
@@ -124,18 +124,18 @@ class Proposals:
         self._group = group
         self._peers = peers
         self._wall_ms = wall_ms
-        self._note_read = note_read
+        self._cache_decoded = cache_decoded
         self._sources = sources
         self._wake = wake
         self._now = reader()
         self._proposer = Proposer(rng, waiting_max=waiting_max)
-        self._detours = RelaySelector(group, sources=sources, answers=lambda to: peers.silent_s(to) < ANSWERING_S)
+        self._relays = RelaySelector(group, sources=sources, is_alive=lambda to: peers.silent_s(to) < ANSWERING_S)
         self._driver = Driver(self._proposer, self._perform)
         self._nursery: trio.Nursery | None = None
         self._tokens = itertools.count(1)
-        self._settled: dict[int, tuple[_ReplyBatch, int]] = {}  # token → its batch, and its position in it
+        self._pending: dict[int, tuple[_ReplyBatch, int]] = {}  # token → its batch, and its position in it
         self._arrived: dict[int, bytes] = {}  # payloads to append at the end of the batch, by token
-        self._read: dict[bytes, Proposal] = {}  # the decoded form of each payload
+        self._decoded: dict[bytes, Proposal] = {}  # the decoded form of each payload
         self._waiting: dict[NodeId, None] = {}  # their proposers, which wait to apply them locally
         self._finished: dict[int, Callable[[Outcome], None]] = {}
         self._is_alone = False  # no other request was pending when the last one was submitted
@@ -171,13 +171,13 @@ class Proposals:
         finally:
             del self._finished[token]
 
-    def propose_soon(self, entry: Entry, *, deadline: float, give: Callable[[Outcome], None]) -> None:
-        """Propose an entry without waiting. `give` is called with the outcome, possibly before this returns."""
+    def propose_soon(self, entry: Entry, *, deadline: float, on_done: Callable[[Outcome], None]) -> None:
+        """Propose an entry without waiting. `on_done` is called with the outcome, possibly before this returns."""
         token = next(self._tokens)
 
         def finish(outcome: Outcome) -> None:
             del self._finished[token]
-            give(outcome)
+            on_done(outcome)
 
         with self._peers.batch:
             self._proposer.submit(self._now(), token, entry, deadline)
@@ -187,11 +187,11 @@ class Proposals:
     def statistics(self) -> ProposalStatistics:
         return ProposalStatistics(self._proposer.proposals, self._proposer.retries)
 
-    def settle(self, ends: Sequence[ProposalOutcome]) -> None:
+    def complete(self, outcomes: Sequence[ProposalOutcome]) -> None:
         """Reply to the proposals appended on this node, now that they have been applied or lost."""
-        for settled in ends:
-            parcel, place = self._settled.pop(settled.token)
-            parcel.answer(place, settled_answer(settled.index, settled.result))
+        for outcome in outcomes:
+            batch, position = self._pending.pop(outcome.token)
+            batch.answer(position, outcome_answer(outcome.index, outcome.result))
 
     def note_change(self) -> None:
         """Update the proposer after a possible change of leader or of this node's role in the group."""
@@ -207,18 +207,18 @@ class Proposals:
             if finished.token in self._finished:
                 self._finished[finished.token](finished.outcome)
         if len(output.attempts) == 1 and (only := output.attempts[0]).to == self._me:  # one client at the leader
-            self._take(only.to, (only.request,), partial(self._answered, (only.number,)))
+            self._accept(only.to, (only.request,), partial(self._answered, (only.number,)))
             return
         by_node: dict[NodeId, list[Attempt]] = {}
         for attempt in output.attempts:
             by_node.setdefault(attempt.to, []).append(attempt)
         for to, attempts in by_node.items():
-            for together in parcels(attempts):
+            for together in batches(attempts):
                 if to == self._me:
                     numbers = [attempt.number for attempt in together]
-                    self._take(to, [attempt.request for attempt in together], partial(self._answered, numbers))
+                    self._accept(to, [attempt.request for attempt in together], partial(self._answered, numbers))
                 else:
-                    self._nursery.start_soon(self._try, to, together)
+                    self._nursery.start_soon(self._send, to, together)
 
     def _answered(self, numbers: Sequence[int], answers: Sequence[Answer]) -> None:
         now = self._now()
@@ -226,12 +226,12 @@ class Proposals:
             self._proposer.answered(now, number, answer)
         self._driver.hurry()
 
-    async def _try(self, to: NodeId, attempts: Sequence[Attempt]) -> None:
+    async def _send(self, to: NodeId, attempts: Sequence[Attempt]) -> None:
         """Send a batch of proposals to another node in one RPC, through a relay if necessary."""
         numbers = [attempt.number for attempt in attempts]
         requests = tuple(attempt.request for attempt in attempts)
         deadline = attempts[0].deadline
-        via = self._detours.way_to(to)
+        via = self._relays.next_hop(to)
         try:
             if via == to:
                 answered = await self._peers.call(to, PROPOSE, ProposeRequests(requests), deadline=deadline)
@@ -242,86 +242,86 @@ class Proposals:
         except FreecloudError as error:
             # An undecodable reply may come from a newer version that has applied the request.
             arrived = isinstance(error, UpgradeNeeded) or not isinstance(error, NEVER_ARRIVED)
-            self._detours.note(via, ())
+            self._relays.note(via, ())
             for number in numbers:
                 self._proposer.failed(trio.current_time(), number, arrived=arrived, reason=str(error))
             self._driver.wake()
         else:
-            self._detours.note(via, answered.answers)
+            self._relays.note(via, answered.answers)
             self._answered(numbers, answered.answers)
 
     async def _serve_relayed(self, caller: Caller, relayed: RelayedRequests) -> ProposeAnswers:
         """Handle relayed proposals: accept or refuse them here, or forward them towards the leader."""
-        onward = self._detours.onward(relayed.proposer, caller.node_id)
+        onward = self._relays.onward(relayed.proposer, caller.node_id)
         if onward is None or onward == self._me:
             waiting = OneShotFuture[Sequence[Answer]]()
-            self._take(relayed.proposer, relayed.requests, waiting.give)
+            self._accept(relayed.proposer, relayed.requests, waiting.give)
             return ProposeAnswers(tuple(await waiting.wait()))
         answered = ProposeAnswers(())
         try:
             answered = await self._peers.call(onward, RELAY, relayed, deadline=caller.deadline)
         finally:
-            self._detours.note(onward, answered.answers)
+            self._relays.note(onward, answered.answers)
         return answered
 
-    def _serve(self, caller: Caller, asked: ProposeRequests, give: Callable[[ProposeAnswers], None]) -> None:
+    def _serve(self, caller: Caller, request: ProposeRequests, on_done: Callable[[ProposeAnswers], None]) -> None:
         self._waiting[caller.node_id] = None
-        self._take(caller.node_id, asked.requests, lambda answers: give(ProposeAnswers(tuple(answers))))
+        self._accept(caller.node_id, request.requests, lambda answers: on_done(ProposeAnswers(tuple(answers))))
 
-    def _take(self, proposer: NodeId, requests: Sequence[ProposeRequest], give: Give) -> None:
-        """Append the requests if this node leads, or else refuse them. Call `give` once all have a result.
+    def _accept(self, proposer: NodeId, requests: Sequence[ProposeRequest], on_done: OnAnswers) -> None:
+        """Append the requests if this node leads, or else refuse them. Call `on_done` once all have a result.
 
-        They are written together, so they usually finish together. `give` is always called eventually, because a leader
-        that cannot commit soon steps down.
+        They are written together, so they usually finish together. `on_done` is always called eventually, because a
+        leader that cannot commit soon steps down.
         """
         if not requests:
             raise ProtocolError("a call without a request")
         if not self._group.is_leader:
             leader = self._group.leader
-            give(
-                [NotTaken(leader if leader != self._me else None, "this node is not the leader", for_good=False)]
+            on_done(
+                [NotTaken(leader if leader != self._me else None, "this node is not the leader", is_permanent=False)]
                 * len(requests)
             )
             return
-        parcel = _ReplyBatch(len(requests), give)
+        batch = _ReplyBatch(len(requests), on_done)
         wall_ms = self._wall_ms()
-        for place, request in enumerate(requests):
+        for position, request in enumerate(requests):
             try:
                 payload, proposal = proposal_of(proposer, request, wall_ms)
             except FreecloudError as error:
-                parcel.answer(place, NotTaken(None, str(error), for_good=True))
+                batch.answer(position, NotTaken(None, str(error), is_permanent=True))
                 continue
             token = next(self._tokens)
             self._arrived[token] = payload
-            self._read[payload] = proposal
-            self._settled[token] = parcel, place
+            self._decoded[payload] = proposal
+            self._pending[token] = batch, position
         self._peers.batch.last(self._append)
 
     def _append(self) -> None:
         """Propose all requests from one network read to Raft as one batch, even if they came in several RPCs."""
-        arrived, read, waiting = self._arrived, self._read, self._waiting
-        self._arrived, self._read, self._waiting = {}, {}, {}
+        arrived, decoded, waiting = self._arrived, self._decoded, self._waiting
+        self._arrived, self._decoded, self._waiting = {}, {}, {}
         refused = self._group.propose(self._now(), arrived) if arrived else {}
         for token, refusal in refused.items():
-            parcel, place = self._settled.pop(token)
-            parcel.answer(place, not_taken(refusal))
-            read.pop(arrived[token], None)
+            batch, position = self._pending.pop(token)
+            batch.answer(position, not_taken(refusal))
+            decoded.pop(arrived[token], None)
         for node_id in waiting:
-            self._group.tell_soon(node_id)
-        self._note_read(read)
+            self._group.send_commit_soon(node_id)
+        self._cache_decoded(decoded)
         self._wake()
 
 
 class _ReplyBatch:
     """Collects the replies to one batch of proposals, and invokes a callback when all are present."""
 
-    def __init__(self, count: int, give: Give) -> None:
+    def __init__(self, count: int, on_done: OnAnswers) -> None:
         self._answers: list[Answer | None] = [None] * count
         self._missing = count
-        self._give = give
+        self._on_done = on_done
 
-    def answer(self, place: int, answer: Answer) -> None:
-        self._answers[place] = answer
+    def answer(self, position: int, answer: Answer) -> None:
+        self._answers[position] = answer
         self._missing -= 1
         if not self._missing:
-            self._give([answer for answer in self._answers if answer is not None])
+            self._on_done([answer for answer in self._answers if answer is not None])

@@ -15,7 +15,7 @@ import random
 from collections.abc import Sequence
 
 from consensus.ledger.ledger_entries import CreateMesh, Done, Entry, Noop, OpenSession, Refused, Result
-from consensus.proposals.messages import NO_SESSION, Answer, Applied, Lost, NotTaken, ProposeRequest, written
+from consensus.proposals.messages import NO_SESSION, Answer, Applied, Lost, NotTaken, ProposeRequest, encode_entry
 from consensus.proposals.request_queue import OwnSession, Request, RequestQueue
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError
@@ -115,9 +115,9 @@ class Proposer:
         self._opening = 0
         self._numbers = 0
         self._leader: NodeId | None = None  # the node to try first; follows redirects
-        self._told: NodeId | None = None  # the leader given to `set_leader`, regardless of redirects
+        self._known_leader: NodeId | None = None  # the leader given to `set_leader`, regardless of redirects
         self._candidates: tuple[NodeId, ...] = ()
-        self._turn = 0
+        self._next_candidate = 0
         self._attempts: list[Attempt] = []
         self._finished: list[Finished] = []
         self.proposals = 0
@@ -138,7 +138,7 @@ class Proposer:
             why = f"the limit is {self._waiting_max} per node"
             raise ExhaustedError("too many changes are waiting to be committed", why=why, code="limit.proposals")
         needs_session = not isinstance(entry, OpenSession | CreateMesh | Noop)
-        job = Request(token, written(entry), needs_session, deadline, next_at=now)
+        job = Request(token, encode_entry(entry), needs_session, deadline, next_at=now)
         self.proposals += 1
         if job.needs_session:
             self._waiting.insert(len(self._waiting), job)
@@ -148,15 +148,15 @@ class Proposer:
 
     def set_leader(self, now: float, leader: NodeId | None) -> None:
         """Set the known leader. Pending requests go to a new one immediately, because the old one may never reply."""
-        self._told = leader
+        self._known_leader = leader
         if leader == self._leader:
             return
         self._leader = leader
         if leader is None:
             return
         for job in self._jobs:
-            if job.attempt is not None and job.asked != leader:
-                self._give_up_attempt(job, arrived=True)
+            if job.attempt is not None and job.target != leader:
+                self._abandon_attempt(job, arrived=True)
             if job.attempt is None:
                 job.next_at = now
                 job.tries = 0
@@ -174,17 +174,17 @@ class Proposer:
             return
         match answer:
             case Applied(index=index, result=result):
-                self._take_result(now, job, index, result)
+                self._handle_result(now, job, index, result)
             case Lost():
-                self._give_up_attempt(job, arrived=True)
+                self._abandon_attempt(job, arrived=True)
                 job.reason = "the leader stepped down"
                 self._retry_later(now, job)
-            case NotTaken(for_good=True) if job.may_have_arrived:  # an earlier leader may have accepted it
+            case NotTaken(is_permanent=True) if job.may_have_arrived:  # an earlier leader may have accepted it
                 self._end(job, Unknown(answer.reason))
-            case NotTaken(for_good=True):
+            case NotTaken(is_permanent=True):
                 self._end(job, Rejected(answer.reason))
             case _:
-                self._pass_on(now, job, answer.leader, answer.reason)
+                self._redirect(now, job, answer.leader, answer.reason)
         self._pump(now)
 
     def failed(self, now: float, number: int, *, arrived: bool, reason: str) -> None:
@@ -192,10 +192,10 @@ class Proposer:
         job = self._job_of(number)
         if job is None:
             return
-        asked = job.asked
-        self._give_up_attempt(job, arrived=arrived)
+        target = job.target
+        self._abandon_attempt(job, arrived=arrived)
         job.reason = reason
-        if asked == self._leader:
+        if target == self._leader:
             self._leader = None
         self._retry_later(now, job)
         self._pump(now)
@@ -205,7 +205,7 @@ class Proposer:
             if now >= job.deadline:
                 self._expire(job)
             elif now >= job.attempt_until:
-                self._give_up_attempt(job, arrived=True)
+                self._abandon_attempt(job, arrived=True)
                 job.reason = "the leader is not responding"
                 self._retry_later(now, job)
         self._pump(now)
@@ -241,7 +241,7 @@ class Proposer:
         while self._opening < len(self._waiting) and self._sessions + self._opening < SESSIONS_MAX:
             # Use the latest deadline of the waiting requests; after it, none of them needs the session.
             deadline = max(job.deadline for job in self._waiting)
-            self._jobs.append(Request(None, written(OpenSession()), False, deadline, next_at=now))
+            self._jobs.append(Request(None, encode_entry(OpenSession()), False, deadline, next_at=now))
             self._opening += 1
         for job in self._jobs:
             if job.attempt is None and now >= job.next_at:
@@ -254,25 +254,25 @@ class Proposer:
             return
         to = self._leader
         if to is None and self._candidates:
-            to = self._candidates[self._turn % len(self._candidates)]
-            self._turn += 1
+            to = self._candidates[self._next_candidate % len(self._candidates)]
+            self._next_candidate += 1
         # A new leader refuses requests until its first entry commits, and is not announced again then. So retry it.
-        to = to or self._told
+        to = to or self._known_leader
         if to is None:
             job.next_at = now + RETRY_S_MAX
             return
         self._numbers += 1
         self.retries += job.was_sent
-        job.attempt, job.asked, job.was_sent = self._numbers, to, True
+        job.attempt, job.target, job.was_sent = self._numbers, to, True
         job.attempt_until = until + MARGIN_S
         session_id = job.session.session_id if job.session is not None else NO_SESSION
         sequence = job.session.sequence if job.session is not None else 0
         request = ProposeRequest(session_id, sequence, job.entry)
         self._attempts.append(Attempt(self._numbers, to, request, until))
 
-    def _give_up_attempt(self, job: Request, *, arrived: bool) -> None:
+    def _abandon_attempt(self, job: Request, *, arrived: bool) -> None:
         job.may_have_arrived = job.may_have_arrived or arrived
-        job.attempt, job.asked = None, None
+        job.attempt, job.target = None, None
         job.attempt_until = ASLEEP
 
     def _retry_later(self, now: float, job: Request) -> None:
@@ -280,26 +280,26 @@ class Proposer:
         job.tries += 1
         job.next_at = now + pause_s * (0.5 + self._rng.random())
 
-    def _pass_on(self, now: float, job: Request, leader: NodeId | None, reason: str) -> None:
+    def _redirect(self, now: float, job: Request, leader: NodeId | None, reason: str) -> None:
         """Handle a retryable refusal: follow the redirect to another leader, or back off."""
-        asked = job.asked
-        self._give_up_attempt(job, arrived=False)
+        target = job.target
+        self._abandon_attempt(job, arrived=False)
         job.reason = reason
-        if leader is not None and leader != asked:
+        if leader is not None and leader != target:
             self._leader = leader
             if job.tries < 3:  # stop immediate retries if two nodes redirect to each other
                 job.tries += 1
                 job.next_at = now
                 return
-        elif leader is None and asked == self._leader:
+        elif leader is None and target == self._leader:
             self._leader = None
         self._retry_later(now, job)
 
     # --- completion ---------------------------------------------------------------------------------------------
 
-    def _take_result(self, now: float, job: Request, index: int, result: Result) -> None:
+    def _handle_result(self, now: float, job: Request, index: int, result: Result) -> None:
         if job.token is None:
-            self._take_session(now, job, result)
+            self._handle_session(now, job, result)
             return
         if isinstance(result, Refused) and result.code in (SESSION_UNKNOWN, SESSION_SEQUENCE):
             self._drop_session(job)
@@ -307,12 +307,12 @@ class Proposer:
                 self._end(job, Unknown("the request's session has expired"))
                 return
             self._jobs.remove(job)
-            self._give_up_attempt(job, arrived=False)
+            self._abandon_attempt(job, arrived=False)
             self._waiting.insert(0, job)
             return
         self._end(job, Decided(index, result))
 
-    def _take_session(self, now: float, job: Request, result: Result) -> None:
+    def _handle_session(self, now: float, job: Request, result: Result) -> None:
         if isinstance(result, Done):
             self._jobs.remove(job)
             self._opening -= 1
@@ -320,7 +320,7 @@ class Proposer:
             self._free.append(OwnSession(bytes.fromhex(result.detail)))
             return
         # Only a trusted member may open a session. Retry, because this node may become one.
-        self._give_up_attempt(job, arrived=False)
+        self._abandon_attempt(job, arrived=False)
         job.reason = result.what
         for waiting in self._waiting:
             waiting.reason = result.what

@@ -21,14 +21,14 @@ from mesh.loop.future import OneShotFuture
 from mesh.names import NodeId, Role
 from mesh.rpc.server import Caller, CallType, Method, Priority
 
-GIVEN_UP = -1
+ABANDONED = -1
 """Sentinel for a shared read-index request whose owner was cancelled. One of the other waiters then repeats it."""
 
-ASK_S = 2.0
+REQUEST_S = 2.0
 """Timeout of a read-index RPC before the next node is tried. Confirming leadership normally takes milliseconds."""
 
 
-PROMISING = 8
+LEASE_LEVEL = 8
 """The first feature level at which read leases are safe, because all voters withhold their votes during a lease."""
 
 DIRECT_LEVEL = 28
@@ -90,69 +90,71 @@ class ReadIndexes:
         self._wake = wake
         self._tokens = itertools.count(1)
         self._reads: dict[int, Callable[[int | None], None]] = {}
-        self._under_way: OneShotFuture[int | None] | None = None  # the ReadIndex request in progress
+        self._in_progress: OneShotFuture[int | None] | None = None  # the ReadIndex request in progress
         self._next: OneShotFuture[int | None] | None = None
-        self._out_of_reach: NodeId | None = None  # the leader that most recently failed to reply
-        self._newest_until = -inf
+        self._unreachable: NodeId | None = None  # the leader that most recently failed to reply
+        self._lease_until = -inf
         self._renew_at = -inf
         self.on_lease: Callable[[float], None] = lambda until: None
         """Called with the read lease's new expiry, before any message can reveal the cause of the change to peers."""
         server.register(READ_INDEX, self._serve)
 
-    async def ask(self, deadline: float) -> int | None:
+    async def read_index(self, deadline: float) -> int | None:
         """Return a read index, or None if no node can provide one now."""
-        if self._group.mode is Mode.REPLICA and not self._group.is_hearsay:
-            return await self._ask_raft()
-        for target in self._whom_to_ask():
-            until = min(deadline, trio.current_time() + ASK_S)
+        if self._group.mode is Mode.REPLICA and not self._group.is_leader_indirect:
+            return await self._read_from_raft()
+        for target in self._targets():
+            until = min(deadline, trio.current_time() + REQUEST_S)
             try:
                 answer = await self._peers.call(target, READ_INDEX, ReadIndexRequest(), deadline=until)
             except FreecloudError:
                 if target == self._group.leader:
-                    self._out_of_reach = target
+                    self._unreachable = target
                 continue  # try the next node
             return answer.index
         return None
 
-    def read_directly(self, tell: Callable[[int | None], None]) -> None:
-        """Try a read in one round trip. `tell` gets its index once that is applied, or None if `ask` is needed."""
+    def read_directly(self, on_done: Callable[[int | None], None]) -> None:
+        """Try a read in one round trip. `on_done` gets its index once applied, or None if `read_index` is needed."""
         token = next(self._tokens)
-        self._reads[token] = tell
+        self._reads[token] = on_done
         with self._peers.batch:  # sends the probes without waiting for the event loop
             self._group.read_directly(trio.current_time(), token)
             self._wake()
 
-    def _whom_to_ask(self) -> Sequence[NodeId]:
+    def _targets(self) -> Sequence[NodeId]:
         """Return the nodes to ask for a read index, in order: the leader first, unless it is unreachable."""
         leader = self._group.leader
         others = [each for each in self._sources() if each != leader]
         if self._group.mode is Mode.OBSERVER:  # its connected peers may all be observers too
             others += [each for each in self._group.configuration.all_voters() if each not in (leader, *others)]
         others.sort(key=lambda each: self._peers.silent_s(each) >= ANSWERING_S)
-        if leader is None or self._group.is_hearsay:
+        if leader is None or self._group.is_leader_indirect:
             return others
-        if self._out_of_reach == leader and self._peers.silent_s(leader) >= ANSWERING_S:
+        if self._unreachable == leader and self._peers.silent_s(leader) >= ANSWERING_S:
             return [*others, leader]
         return [leader, *others]
 
-    def tell_lease(self) -> None:
+    def publish_lease(self) -> None:
         """Report a change in the leader's read lease to `on_lease`, so that SQL knows when it may read locally.
 
         Call this before sending Raft messages, because one may invalidate the lease: it may transfer leadership, or
         reveal a commit that is not yet applied locally.
         """
-        if (until := self._group.newest_until) != self._newest_until:
-            self._newest_until = until
+        if (until := self._group.lease_until) != self._lease_until:
+            self._lease_until = until
             self.on_lease(until)
 
-    def is_newest(self, state: LedgerState) -> bool:
+    def has_lease(self, state: LedgerState) -> bool:
         """Return whether a read lease allows a linearizable read of the local cluster state without a round trip."""
-        return state.mesh is not None and state.mesh.feature_level >= PROMISING and state.is_whole and self.is_leased()
+        return (
+            state.mesh is not None and state.mesh.feature_level >= LEASE_LEVEL and state.is_in_sync and self.is_leased()
+        )
 
     def is_leased(self) -> bool:
         """Return whether this node holds a valid read lease, and start renewing it if it is about to expire."""
         now = trio.current_time()
-        left_s = self._newest_until - now
+        left_s = self._lease_until - now
         if 0 < left_s < RENEWED_S and now >= self._renew_at:
             self._renew_at = now + RENEW_EVERY_S
             self._group.read(now, next(self._tokens))  # only renews the lease; the result is ignored
@@ -162,33 +164,33 @@ class ReadIndexes:
     def take_output(self, output: GroupOutput) -> None:
         """Deliver the read results in the group's output to the waiting callers."""
         for read in output.reads:
-            if (tell := self._reads.pop(read.token, None)) is not None:
-                tell(read.index if isinstance(read, ReadReady) else None)
+            if (on_done := self._reads.pop(read.token, None)) is not None:
+                on_done(read.index if isinstance(read, ReadReady) else None)
 
-    async def _ask_raft(self) -> int | None:
+    async def _read_from_raft(self) -> int | None:
         """Get a read index from the local Raft replica, batching concurrent callers.
 
         Callers that arrive during a request share the next one, because the current result may be too old for them.
         """
         while self._next is not None:
-            if (shared := await self._next.wait()) != GIVEN_UP:
+            if (shared := await self._next.wait()) != ABANDONED:
                 return shared
         answer = self._next = OneShotFuture[int | None]()
         try:
-            if self._under_way is not None:
-                await self._under_way.wait()
-            self._next, self._under_way = None, answer
-            index = await self._ask_raft_now()
+            if self._in_progress is not None:
+                await self._in_progress.wait()
+            self._next, self._in_progress = None, answer
+            index = await self._read_from_raft_now()
             answer.give(index)
             return index
         finally:
-            answer.give(GIVEN_UP)
+            answer.give(ABANDONED)
             if self._next is answer:
                 self._next = None
-            if self._under_way is answer:
-                self._under_way = None
+            if self._in_progress is answer:
+                self._in_progress = None
 
-    async def _ask_raft_now(self) -> int | None:
+    async def _read_from_raft_now(self) -> int | None:
         token = next(self._tokens)
         waiting = OneShotFuture[int | None]()
         self._reads[token] = waiting.give
@@ -202,9 +204,9 @@ class ReadIndexes:
     async def _serve(self, caller: Caller, request: ReadIndexRequest) -> ReadIndexAnswer:
         index = None
         with trio.move_on_at(caller.deadline):
-            index = await self._ask_raft() if self._group.mode is Mode.REPLICA else None
+            index = await self._read_from_raft() if self._group.mode is Mode.REPLICA else None
         if index is None:
             raise NoQuorumError("this node cannot reach a confirmed leader")
-        self._group.tell_soon(None)
-        self._wake()  # `tell_soon` may have moved the group's deadline forward
+        self._group.send_commit_soon(None)
+        self._wake()  # `send_commit_soon` may have moved the group's deadline forward
         return ReadIndexAnswer(index)

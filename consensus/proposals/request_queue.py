@@ -27,7 +27,7 @@ class Request:
     deadline: float
     session: OwnSession | None = None
     attempt: int | None = None
-    asked: NodeId | None = None
+    target: NodeId | None = None
     attempt_until: float = ASLEEP
     next_at: float = 0.0
     tries: int = 0
@@ -57,9 +57,9 @@ class RequestQueue:
     def __iter__(self) -> Iterator[Request]:
         return iter(self._requests)
 
-    def insert(self, place: int, request: Request) -> None:
+    def insert(self, position: int, request: Request) -> None:
         request.is_queued = True
-        self._requests.insert(place, request)
+        self._requests.insert(position, request)
         heapq.heappush(self._by_deadline, request)
 
     def remove(self, request: Request) -> None:

@@ -29,7 +29,7 @@ class RaftConfig:
         reads_max: Limit on pending linearizable reads at one replica.
         log_keep_entries, log_keep_bytes: Log retained in memory and on disk before the newest snapshot, so that a
         briefly absent follower needs no snapshot (hashicorp 10,240; etcd 10,000 entries).
-        snapshots_at_once: Concurrent snapshot transfers per leader; more would only share its bandwidth.
+        snapshots_max: Concurrent snapshot transfers per leader; more would only share its bandwidth.
         snapshot_resend_s: An unacknowledged snapshot chunk is resent after this time.
         snapshot_stall_s: A transfer without progress for this long is abandoned, and the follower is probed again.
     """
@@ -52,7 +52,7 @@ class RaftConfig:
     reads_max: int = 4096
     log_keep_entries: int = 10_000
     log_keep_bytes: int = 4 * 1024 * 1024
-    snapshots_at_once: int = 2
+    snapshots_max: int = 2
     snapshot_resend_s: float = 2.0
     snapshot_stall_s: float = 30.0
 
@@ -68,7 +68,7 @@ class RaftConfig:
             self.uncommitted_bytes_max,
             self.entry_bytes_max,
             self.reads_max,
-            self.snapshots_at_once,
+            self.snapshots_max,
         )
         assert min(limits) >= 1, "every limit must leave room for one"
 

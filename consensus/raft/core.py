@@ -30,7 +30,7 @@ SEND_MAX = 65_536
 """Limit on queued outgoing messages. It is asserted, to catch a driver that never takes the output."""
 
 
-ASKED_AFTER = 1 / 2
+REPLY_AFTER = 1 / 2
 """The fraction of the CheckQuorum timeout after which an idle leader asks a silent follower for a heartbeat reply.
 
 Replies are most of an idle leader's work. With the defaults it gets one per four heartbeats, and has time to ask twice
@@ -60,7 +60,7 @@ class Core:
         self.epoch = epoch
         self.rng = rng
         self.now = now
-        self.pace = 1.0  # election timeout multiplier, raised for slow round trips
+        self.timeout_factor = 1.0  # election timeout multiplier, raised for slow round trips
         self._slower_s, self._slower_until = 0.0, 0.0  # the previous, longer timeout, and until when it applies
         self.term = hard_state.term
         self.verified = 0  # the highest index matched against this term's leader since this boot
@@ -69,8 +69,8 @@ class Core:
         self.leader: NodeId | None = None
         self.log = log
         self.members = Membership(log)
-        self.is_held = False  # the state machine can apply nothing for now
-        self.is_news = True  # whether the last message received was more than a keep-alive
+        self.is_paused = False  # the state machine can apply nothing for now
+        self.has_output = True  # whether the last message received was more than a keep-alive
         self.to_send: list[Outgoing] = []
         self.after_persist: list[Outgoing] = []
         self.read_at: dict[NodeId, int] = {}  # read indexes just sent to followers
@@ -78,7 +78,7 @@ class Core:
         self.needs: list[NeedSnapshot] = []
         self.chunks: list[ReceivedChunk] = []
         self.events: list[Event] = []
-        self.reached: Counter[str] = Counter()  # how often each limit was hit, by setting name
+        self.limit_hits: Counter[str] = Counter()  # how often each limit was hit, by setting name
 
     @property
     def is_leader(self) -> bool:
@@ -90,11 +90,11 @@ class Core:
 
     @property
     def election_min_s(self) -> float:
-        return self.config.election_min_s * self.pace
+        return self.config.election_min_s * self.timeout_factor
 
     @property
     def election_max_s(self) -> float:
-        return self.config.election_max_s * self.pace
+        return self.config.election_max_s * self.timeout_factor
 
     @property
     def silence_s_max(self) -> float:
@@ -105,9 +105,9 @@ class Core:
         """
         return max(self.election_max_s, self._slower_s if self.now < self._slower_until else 0.0)
 
-    def set_pace(self, pace: float) -> None:
-        """Scale the configured election timeouts by `pace`."""
-        before_s, self.pace = self.silence_s_max, pace
+    def set_timeout_factor(self, timeout_factor: float) -> None:
+        """Scale the configured election timeouts by `timeout_factor`."""
+        before_s, self.timeout_factor = self.silence_s_max, timeout_factor
         if before_s > self.election_max_s:
             self._slower_s, self._slower_until = before_s, self.now + self.election_max_s
 
@@ -117,9 +117,9 @@ class Core:
         return self.config.heartbeat_s
 
     @property
-    def asked_after_s(self) -> float:
+    def reply_after_s(self) -> float:
         """How long the leader lets an idle follower stay silent before asking for a heartbeat reply."""
-        return ASKED_AFTER * self.election_max_s
+        return REPLY_AFTER * self.election_max_s
 
     # --- output -------------------------------------------------------------------------------------------------
 
@@ -140,7 +140,7 @@ class Core:
 
     def acknowledge(self, leader: NodeId, match: int) -> None:
         """Queue an `Appended` acknowledgement, to be sent once the log is durable."""
-        self.send_after_persist(leader, Appended(-match if self.is_held else match))
+        self.send_after_persist(leader, Appended(-match if self.is_paused else match))
 
     def envelope(self, body: Body) -> Envelope:
         return Envelope(self.group, self.epoch, self.term, self.mark, body)
@@ -173,13 +173,13 @@ class Core:
         """Append entries to the log. A CONFIG entry takes effect immediately."""
         self.log.append(entries)
         if self.members.note_appended(entries):
-            self._tell_configuration()
+            self._emit_configuration()
 
     def truncate_from(self, index: int) -> None:
         """Delete the entries from `index` on, and revert any configuration changes among them."""
         self.log.truncate_from(index)
         if self.members.note_truncated(index):
-            self._tell_configuration()
+            self._emit_configuration()
 
-    def _tell_configuration(self) -> None:
+    def _emit_configuration(self) -> None:
         self.emit(ConfigurationChanged(self.members.current_index, self.members.current))

@@ -46,17 +46,17 @@ class Election:
         self.is_reluctant = False
         self._skipped = 0  # timeouts since a leader was last heard
         self.deadline = inf
-        self.shortcut_at = inf
+        self.early_deadline = inf
         self._leader_heard_at = -inf
         self._leader_link_closed = False
         self._votes: dict[NodeId, bool] = {}
         self._round_heard = (0, 0)  # (term, read round)
-        self.bound_until = core.now + core.config.promise_s
+        self.promised_until = core.now + core.config.promise_s
         """Until this time the replica does not vote or campaign, because the leader may hold a read lease."""
         self.reset_timer()
 
     def next_deadline(self) -> float:
-        return min(self.deadline, self.shortcut_at)
+        return min(self.deadline, self.early_deadline)
 
     # --- timers -----------------------------------------------------------------------------------------------
 
@@ -64,7 +64,7 @@ class Election:
         """Restart the election timer with a new random timeout."""
         core = self._core
         self.deadline = core.now + core.rng.uniform(core.election_min_s, core.election_max_s)
-        self.shortcut_at = inf
+        self.early_deadline = inf
 
     def hear_leader(self) -> None:
         """Record a message from the current leader and reset the election timer. A granted pre-vote does not count."""
@@ -81,11 +81,11 @@ class Election:
         """
         if round_number > 0 and self._round_heard != (self._core.term, round_number):
             self._round_heard = self._core.term, round_number
-            self.bound_until = self._core.now + self._core.config.promise_s
+            self.promised_until = self._core.now + self._core.config.promise_s
 
     @property
-    def is_bound(self) -> bool:
-        return self._core.now < self.bound_until
+    def has_promised(self) -> bool:
+        return self._core.now < self.promised_until
 
     def leader_link_closed(self) -> None:
         """Schedule an early election, because the leader's kernel closed the connection and it has probably crashed.
@@ -94,13 +94,13 @@ class Election:
         """
         core = self._core
         self._leader_link_closed = True
-        begins_at = max(core.now, self.bound_until)
-        self.shortcut_at = min(self.shortcut_at, begins_at + core.rng.uniform(0, core.heartbeat_s / 2))
+        begins_at = max(core.now, self.promised_until)
+        self.early_deadline = min(self.early_deadline, begins_at + core.rng.uniform(0, core.heartbeat_s / 2))
 
-    def shields_leader(self) -> bool:
+    def ignores_votes(self) -> bool:
         """Return whether to ignore vote requests, because this replica leads or recently heard from a leader."""
         core = self._core
-        if core.is_leader or self.is_bound:
+        if core.is_leader or self.has_promised:
             return True
         if core.leader is None or self._leader_link_closed:
             return False
@@ -108,7 +108,7 @@ class Election:
 
     # --- campaigning --------------------------------------------------------------------------------------------
 
-    def may_stand(self) -> bool:
+    def may_campaign(self) -> bool:
         return self.may_vote and self._core.members.may_campaign(self._core.me)
 
     def skips_timeout(self) -> bool:
@@ -176,7 +176,7 @@ class Election:
         leader is active. Otherwise even a rejection is sent, so that a stale candidate learns the current term.
         """
         core = self._core
-        if self.shields_leader():
+        if self.ignores_votes():
             return
         granted = (
             self.may_vote
@@ -184,16 +184,16 @@ class Election:
             and core.log.is_up_to_date(request.last_index, request.last_term)
         )
         core.send(sender, PreVoteReply(request.for_term, granted))
-        if granted and self.shortcut_at != inf:
+        if granted and self.early_deadline != inf:
             # Delay the early election, so that this candidate can go first. The regular timer keeps running.
-            self.shortcut_at = core.now + core.rng.uniform(core.heartbeat_s / 2, core.heartbeat_s)
+            self.early_deadline = core.now + core.rng.uniform(core.heartbeat_s / 2, core.heartbeat_s)
 
     def answer_vote(self, sender: NodeId, request: VoteRequest) -> None:
         """Grant at most one vote per term, to an up-to-date candidate, and send it once durable (thesis §3.6.1)."""
         core = self._core
         granted = (
             self.may_vote
-            and (request.transfer or not self.is_bound)
+            and (request.transfer or not self.has_promised)
             and core.vote in (None, sender)
             and (core.leader is None or core.leader == sender)
             and core.log.is_up_to_date(request.last_index, request.last_term)

@@ -22,7 +22,7 @@ from consensus.raft.messages import REPLIES, Envelope, EpochOver, ReplicaMark
 from consensus.raft.outputs import MessageFenced, NewerEpochSeen
 from mesh.names import NodeId
 
-_START = attrgetter("store_id", "boot_counter", "boot_nonce")
+_BOOT = attrgetter("store_id", "boot_counter", "boot_nonce")
 
 
 class Fences:
@@ -36,14 +36,14 @@ class Fences:
         self._known: dict[NodeId, ReplicaMark] = {}
         self._known_at = 0
         self._newest: dict[NodeId, ReplicaMark] = {}
-        self._told: dict[NodeId, str] = {}
-        self._epoch_told = core.epoch
+        self._reported: dict[NodeId, str] = {}
+        self._reported_epoch = core.epoch
 
     def set_known(self, known: Mapping[NodeId, ReplicaMark]) -> None:
         """Set the log id and latest process run expected of each sender, from the applied cluster state."""
         self._known = dict(known)
         self._known_at = self._core.log.applied
-        self._told.clear()
+        self._reported.clear()
 
     def admits(self, envelope: Envelope) -> bool:
         """Return whether to process a Raft message, or drop it because its sender is stale, wiped or cloned.
@@ -60,9 +60,9 @@ class Fences:
         if is_reply and self.is_foreign(sender):
             why: str | None = "its Raft log is not the registered one"
         else:
-            why = self._refuse_start(sender)
-        if why is not None and self._told.get(sender.node_id) != why:
-            self._told[sender.node_id] = why
+            why = self._stale_boot_reason(sender)
+        if why is not None and self._reported.get(sender.node_id) != why:
+            self._reported[sender.node_id] = why
             self._core.emit(MessageFenced(sender.node_id, why))
         return why is None
 
@@ -90,14 +90,14 @@ class Fences:
         sender = envelope.sender.node_id
         if envelope.epoch < self._core.epoch:
             self._core.send(sender, EpochOver())
-        elif envelope.epoch > self._epoch_told:
-            self._epoch_told = envelope.epoch
+        elif envelope.epoch > self._reported_epoch:
+            self._reported_epoch = envelope.epoch
             self._core.emit(NewerEpochSeen(envelope.epoch, sender))
 
-    def _refuse_start(self, mark: ReplicaMark) -> str | None:
+    def _stale_boot_reason(self, mark: ReplicaMark) -> str | None:
         known = self._known.get(mark.node_id)
         newest = self._newest.get(mark.node_id)
-        if known is not None and known is newest and _START(known) == _START(mark):
+        if known is not None and known is newest and _BOOT(known) == _BOOT(mark):
             return None  # the common case
         if known is not None and known.store_id == mark.store_id and known.boot_counter >= mark.boot_counter:
             if known.boot_counter > mark.boot_counter:
@@ -106,7 +106,7 @@ class Fences:
                 return "another copy of the sender registered this boot first"
             if newest is None or newest.boot_counter <= known.boot_counter:
                 newest = self._newest[mark.node_id] = known  # the registered boot wins, whichever copy was heard first
-        elif known is not None and known.store_id == mark.store_id and not mark.remembers(known):
+        elif known is not None and known.store_id == mark.store_id and not mark.descends_from(known):
             return "its state does not follow from its registered boot"
         if newest is None or newest.store_id != mark.store_id or newest.boot_counter < mark.boot_counter:
             self._newest[mark.node_id] = mark

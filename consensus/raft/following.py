@@ -6,7 +6,7 @@ Source: thesis §3.5, figure 3.1 "AppendEntries RPC".
 from __future__ import annotations
 
 from consensus.raft.core import Core
-from consensus.raft.messages import UNASKED, Append, AppendRefused, Heartbeat, HeartbeatReply
+from consensus.raft.messages import NO_REPLY, Append, AppendRefused, Heartbeat, HeartbeatReply
 from mesh.names import NodeId
 
 
@@ -45,14 +45,14 @@ def receive_heartbeat(core: Core, leader: NodeId, heartbeat: Heartbeat) -> None:
     The leader sends an index that this node acknowledged. But the node may since have been restored from an old copy of
     its state directory, which holds different entries there.
     """
-    rises = core.log.commit_to(min(heartbeat.commit, core.verified))
+    advanced = core.log.commit_to(min(heartbeat.commit, core.verified))
     answer_heartbeat(core, leader, heartbeat)
-    core.is_news = rises or bool(core.to_send or core.events)
+    core.has_output = advanced or bool(core.to_send or core.events)
 
 
 def answer_heartbeat(core: Core, leader: NodeId, heartbeat: Heartbeat) -> None:
     """Reply to a heartbeat if the leader asked for a reply. Most heartbeats of an idle group do not ask."""
-    if heartbeat.round != UNASKED:
+    if heartbeat.round != NO_REPLY:
         core.send(leader, HeartbeatReply(heartbeat.round))
 
 

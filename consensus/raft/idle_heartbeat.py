@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from consensus.raft.core import Core
 from consensus.raft.leadership import Leadership
-from consensus.raft.messages import UNASKED, Heartbeat
+from consensus.raft.messages import NO_REPLY, Heartbeat
 from consensus.raft.outputs import Beat
 
 
@@ -21,8 +21,8 @@ class IdleHeartbeat:
     def __init__(self, core: Core, leadership: Leadership, read_round: int) -> None:
         self._core = core
         self._leadership = leadership
-        self._telling = self._beat_of(UNASKED)
-        self._asking = self._beat_of(read_round)
+        self._without_reply = self._beat_of(NO_REPLY)
+        self._with_reply = self._beat_of(read_round)
         self._heard_at = 0.0  # the oldest of the followers' last reply times, as last computed
 
     def _beat_of(self, read_round: int) -> Beat:
@@ -41,13 +41,13 @@ class IdleHeartbeat:
         core, leadership = self._core, self._leadership
         if now < leadership.heartbeat_at:
             return None
-        said = self._telling
-        if now - self._heard_at > core.asked_after_s:
-            self._heard_at, newest = leadership.replication.last_words()
-            if now - self._heard_at > core.asked_after_s:
-                if now - newest <= core.asked_after_s or now - self._heard_at >= core.election_max_s:
+        beat = self._without_reply
+        if now - self._heard_at > core.reply_after_s:
+            self._heard_at, newest = leadership.replication.last_reply_times()
+            if now - self._heard_at > core.reply_after_s:
+                if now - newest <= core.reply_after_s or now - self._heard_at >= core.election_max_s:
                     return None
-                said = self._asking
+                beat = self._with_reply
         core.now = now
         leadership.heartbeat_at = now + core.heartbeat_s
-        return said
+        return beat

@@ -1,7 +1,7 @@
 """The leader's state for one term: its initial no-op, heartbeats, proposals and reasons to step down.
 
 A `Leadership` exists from election to step-down and holds all leader-only state. When the leader must step down, it
-sets `over` to the reason, and `Roles` performs the transition.
+sets `step_down_reason` to the reason, and `Roles` performs the transition.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class Leadership:
         self.transfer = Transfer(core)
         self._snapshots = SnapshotSender(core)
         self.ready = False
-        self.over: str | None = None
+        self.step_down_reason: str | None = None
         self.heartbeat_at = core.now
         (noop,) = core.append_own(EntryKind.NOOP, [b""])
         self._noop_index = noop.index
@@ -57,7 +57,7 @@ class Leadership:
         """Return when `tick` is next due. A leader with no followers and no pending write needs no heartbeat timer."""
         if not self.replication.peers and not writing:
             return self.transfer.deadline
-        return min(self.heartbeat_at, self.transfer.deadline, self.replication.tell_at)
+        return min(self.heartbeat_at, self.transfer.deadline, self.replication.deferred_send_at)
 
     def tick(self, *, is_stalled: bool) -> None:
         """Send heartbeats when due, or request a step-down if the quorum is lost or the disk is stalled."""
@@ -67,20 +67,20 @@ class Leadership:
             return
         self.heartbeat_at = core.now + core.heartbeat_s
         if not self.replication.has_live_quorum():
-            self.over = "a quorum did not respond within the election timeout"
+            self.step_down_reason = "a quorum did not respond within the election timeout"
         elif is_stalled:
-            self.over = "the disk has not finished a write for two election timeouts"
+            self.step_down_reason = "the disk has not finished a write for two election timeouts"
         else:
-            self.replication.broadcast_heartbeat(self._reads.round, asks=self._reads.is_proving)
+            self.replication.broadcast_heartbeat(self._reads.round, wants_reply=self._reads.is_confirming)
 
-    def is_at_rest(self) -> bool:
+    def is_idle(self) -> bool:
         """Return whether the group is idle: all followers are up to date, and no read or transfer is pending."""
         if not self.replication.peers:
             return False  # no followers, so no idle heartbeats
         log = self._core.log
         is_done = self.ready and log.last_index == log.commit == log.stable == log.applied
-        is_idle = self.transfer.target is None and not len(self._reads)
-        return is_done and is_idle and self.replication.has_told_all()
+        is_unused = self.transfer.target is None and not len(self._reads)
+        return is_done and is_unused and self.replication.has_sent_commit_to_all()
 
     # --- requests ---------------------------------------------------------------------------------------------
 
@@ -93,7 +93,7 @@ class Leadership:
         size = sum(map(len, payloads)) + ENTRY_OVERHEAD_BYTES * len(payloads)
         waiting = self.replication.uncommitted_bytes
         if waiting and waiting + size > core.config.uncommitted_bytes_max:
-            core.reached["raft_uncommitted_mib"] += 1
+            core.limit_hits["raft_uncommitted_mib"] += 1
             return Busy(core.me, f"more than {core.config.uncommitted_bytes_max} bytes are not committed yet")
         entries = core.append_own(EntryKind.NORMAL, payloads)
         self._count(size)
@@ -113,7 +113,7 @@ class Leadership:
             voters,
             learners,
             is_caught_up=self._is_caught_up,
-            is_alive=self.replication.answers,
+            is_alive=self.replication.is_responsive,
         )
         if isinstance(wanted, str):
             return NotAllowed(core.me, wanted)
@@ -166,38 +166,38 @@ class Leadership:
 
     def receive(self, sender: ReplicaMark, body: Body) -> None:
         """Handle a follower's reply from the current term."""
-        peer = self.replication.hear(sender)
+        peer = self.replication.record_reply(sender)
         match body:
             case Appended():
-                rises = self.replication.receive_appended(peer, body)
-                if rises:
+                advanced = self.replication.receive_appended(peer, body)
+                if advanced:
                     self.check_progress()
                 if peer.node_id == self.transfer.target:
                     self.transfer.check(peer)
                 else:
-                    self._core.is_news = rises or not self.replication.has_enough(peer)
+                    self._core.has_output = advanced or not self.replication.has_enough(peer)
             case AppendRefused():
                 self.replication.receive_refused(peer, body)
             case HeartbeatReply():
                 self.replication.receive_heartbeat_reply(peer)
                 self._reads.acknowledge(sender.node_id, body.round)
                 core = self._core
-                is_done = not (core.to_send or core.answers or self._reads.has_next or self.replication.is_telling)
-                core.is_news = not (is_done and self.replication.is_at_rest())
+                is_done = not (core.to_send or core.answers or self._reads.has_next or self.replication.is_deferred_due)
+                core.has_output = not (is_done and self.replication.is_idle())
             case SnapshotReply():
                 self._snapshots.receive_reply(peer, body)
             case _:
                 pass  # a vote or pre-vote that came after the decision
 
-    def give_chunk(self, to: NodeId, chunk: SnapshotChunk) -> None:
-        self._snapshots.give_chunk(self.replication.peers[to], chunk)
+    def send_chunk(self, to: NodeId, chunk: SnapshotChunk) -> None:
+        self._snapshots.send_chunk(self.replication.peers[to], chunk)
 
     def check_commit(self) -> bool:
         """Recompute the commit index after a local write or a configuration change, and return whether it advanced."""
-        rises = self.replication.advance_commit()
-        if rises:
+        advanced = self.replication.advance_commit()
+        if advanced:
             self.check_progress()
-        return rises
+        return advanced
 
     def check_progress(self) -> None:
         """Handle a new commit index: become ready once the no-op commits, and step down once no longer a voter."""
@@ -207,17 +207,17 @@ class Leadership:
             core.emit(LeaderReady(core.term, self._noop_index))
             self.leave_joint()
         if not core.members.is_pending and not core.members.current.is_voter(core.me):
-            self.over = "the configuration without this replica is committed"
+            self.step_down_reason = "the configuration without this replica is committed"
 
     # --- output -------------------------------------------------------------------------------------------------
 
     def flush(self) -> None:
         """Queue the leader's pending output: ReadIndex heartbeats, entries for followers, and snapshot chunk reads."""
         if self._reads.start_round(ready=self.ready):
-            self.replication.broadcast_heartbeat(self._reads.round, asks=True)
+            self.replication.broadcast_heartbeat(self._reads.round, wants_reply=True)
         if self.replication.flush(self._reads.round):
             peers = self.replication.peers.values()
-            self._snapshots.ask(peers, is_alive_after=self._core.now - self._core.silence_s_max)
+            self._snapshots.request_chunks(peers, is_alive_after=self._core.now - self._core.silence_s_max)
 
     def statuses(self) -> tuple[PeerStatus, ...]:
         core = self._core
@@ -231,7 +231,7 @@ class Leadership:
                 peer.window.size_bytes,
                 core.now - peer.heard_at,
                 not core.members.current.is_voter(peer.node_id),
-                self.replication.answers(peer.node_id) and self._is_caught_up(peer.node_id),
+                self.replication.is_responsive(peer.node_id) and self._is_caught_up(peer.node_id),
             )
             for peer in self.replication.peers.values()
         )

@@ -18,7 +18,7 @@ from math import inf
 
 from consensus.raft.messages import LogEntry, SnapshotMeta, size_of, tail_within
 
-APPLIED_AT_ONCE = 512
+APPLY_BATCH_MAX = 512
 """Maximum entries applied in one batch, so that a long backlog does not block the event loop."""
 
 
@@ -137,7 +137,7 @@ class LogView:
 
     def take_committed(self) -> tuple[LogEntry, ...]:
         """Return the next entries to apply: committed and locally durable, so the state is never ahead of the log."""
-        ready = min(self.commit, self.stable, self.handed + APPLIED_AT_ONCE)
+        ready = min(self.commit, self.stable, self.handed + APPLY_BATCH_MAX)
         if ready <= self.handed:
             return ()
         entries = self.entries(self.handed + 1, ready)
@@ -178,14 +178,14 @@ class LogView:
 
     # --- snapshots --------------------------------------------------------------------------------------------
 
-    def compact(self, snapshot: SnapshotMeta, *, keep_entries: int, keep_bytes: int, held_back: float = inf) -> int:
+    def compact(self, snapshot: SnapshotMeta, *, keep_entries: int, keep_bytes: int, retain_after: float = inf) -> int:
         """Discard the entries covered by a durable local snapshot, keeping a tail for slow followers.
 
         Args:
             snapshot: The new snapshot.
             keep_entries: The number of entries to keep before the snapshot's index.
             keep_bytes: The size limit of those entries.
-            held_back: Also keep all entries after this index.
+            retain_after: Also keep all entries after this index.
 
         Returns:
             The last discarded index.
@@ -194,7 +194,7 @@ class LogView:
         self.snapshot = snapshot
         cut = min(snapshot.index, self.stable)
         kept = self.entries(max(self._base, cut - keep_entries) + 1, cut)
-        cut = int(min(cut - tail_within(kept, keep_bytes), held_back))
+        cut = int(min(cut - tail_within(kept, keep_bytes), retain_after))
         if cut > self._base:
             self._base_term = self.term_at(cut)
             del self._entries[: cut - self._base]

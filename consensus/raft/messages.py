@@ -129,15 +129,15 @@ class ReplicaMark:
     The first is known to be registered in the cluster state, unless it is the store's first boot. The others may be.
     """
 
-    def remembers(self, known: ReplicaMark) -> bool:
+    def descends_from(self, known: ReplicaMark) -> bool:
         """Return whether the sender's history of startups includes `known`, the latest one that the cluster recorded.
 
         If not, the sender runs on an old copy of its disk. Boot counters alone cannot show this: a stale copy that is
         restarted often enough overtakes the recorded counter. If `known` predates that whole history (`follows`),
         return True, because the local cluster state may be lagging.
         """
-        start = (known.boot_counter, known.boot_nonce)
-        return not self.follows or known.boot_counter < self.follows[0][0] or start in self.follows
+        boot = (known.boot_counter, known.boot_nonce)
+        return not self.follows or known.boot_counter < self.follows[0][0] or boot in self.follows
 
 
 # --- elections ------------------------------------------------------------------------------------------------
@@ -231,7 +231,7 @@ class AppendRefused:
     hint_term: int  # 0: unknown
 
 
-UNASKED = -1
+NO_REPLY = -1
 """The value of `Heartbeat.round` that means that no reply is needed."""
 
 
@@ -347,12 +347,14 @@ REPLIES = (PreVoteReply, VoteReply, Appended, AppendRefused, HeartbeatReply, Sna
 """The message types that are ignored unless the sender is in the receiver's configuration."""
 
 
-def _sender_without_thread(fields: list[Any]) -> list[Any]:
+def _sender_without_boot_chain(fields: list[Any]) -> list[Any]:
     """Upgrade a version 1 Raft message, which lacks the sender's history ("thread") of startups, with an empty one."""
-    return [[*field, []] if place == 3 and isinstance(field, list) else field for place, field in enumerate(fields)]
+    return [
+        [*field, []] if position == 3 and isinstance(field, list) else field for position, field in enumerate(fields)
+    ]
 
 
-@RAFT.message("raft.envelope", version=2, upgrades={1: _sender_without_thread})
+@RAFT.message("raft.envelope", version=2, upgrades={1: _sender_without_boot_chain})
 @dataclass(frozen=True, slots=True)
 class Envelope:
     group: int

@@ -229,7 +229,7 @@ class Output:
     events: tuple[Event, ...]
 
 
-AT_REST = Output(None, (), (), (), (), (), (), None, 0, ())
+NO_OUTPUT = Output(None, (), (), (), (), (), (), None, 0, ())
 """The empty output. It is the most common result, so it is a singleton that callers can test with `is`."""
 
 

@@ -121,12 +121,12 @@ class Progress:
         self.window.clear()
         self.transfer = SnapshotTransfer(now)
 
-    def start_again(self) -> None:
+    def note_restart(self) -> None:
         """Handle a follower's restart: in-flight messages are lost, and its match index must be confirmed again."""
         self.is_proven = False
         self.probe()
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         """Reset the follower's match index to zero, because its on-disk log was replaced, as after a disk wipe."""
         self.store_id = None
         self.match = self.counted = self.commit_sent = 0

@@ -43,7 +43,7 @@ class CommitCadence:
         self._in_a_row = self._in_a_row + 1 if pause_s <= self._pause_s_max else 0
         return min(2 * pause_s, self._pause_s_max) if self._in_a_row >= STEADY else 0.0
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         self._in_a_row = 0
 
 
@@ -55,7 +55,7 @@ class QuorumFirst:
         self._needed = 0  # followers needed for a majority with the leader; 0: defer none
         self._race_from = 0  # the race is won by acknowledging this index or a later one
         self._arrived: list[Progress] = []
-        self.first: tuple[Progress, ...] = ()
+        self.preferred: tuple[Progress, ...] = ()
         """The followers that get entries immediately. While this is empty, all of them do."""
 
     def start_race(self) -> None:
@@ -68,15 +68,15 @@ class QuorumFirst:
         self._needed = len(members.voters) // 2 if is_plain else 0
         self._race_from = self._core.log.last_index + 1
         self._arrived = []
-        self.first = ()
+        self.preferred = ()
 
     def acknowledged(self, peer: Progress) -> None:
         """Record a follower's ack. The first voters to complete a quorum will get later entries without delay."""
-        is_there = peer.counted >= self._race_from and peer not in self._arrived
-        if is_there and self._core.members.current.is_voter(peer.node_id):
+        has_arrived = peer.counted >= self._race_from and peer not in self._arrived
+        if has_arrived and self._core.members.current.is_voter(peer.node_id):
             self._arrived.append(peer)
             if len(self._arrived) == self._needed:
-                self.first = tuple(self._arrived)
+                self.preferred = tuple(self._arrived)
 
     def prefer(self, peer: Progress) -> None:
         """Send this follower new entries immediately, because a client is waiting there.
@@ -84,12 +84,17 @@ class QuorumFirst:
         Only enough followers for a quorum get entries immediately, so another one is moved to delayed batches.
         """
         counts = peer.counted == peer.match
-        if counts and self.first and peer not in self.first and self._core.members.current.is_voter(peer.node_id):
-            self.first = (peer, *self.first[:-1])
+        if (
+            counts
+            and self.preferred
+            and peer not in self.preferred
+            and self._core.members.current.is_voter(peer.node_id)
+        ):
+            self.preferred = (peer, *self.preferred[:-1])
 
     def can_wait(self, peer: Progress, uncommitted_bytes: int) -> bool:
         """Return whether a follower's missing entries can wait for a later batch, as faster followers form a quorum."""
-        if not self.first or peer in self.first or peer.awaited >= peer.next_index:
+        if not self.preferred or peer in self.preferred or peer.awaited >= peer.next_index:
             return False
         if peer.node_id in self._core.members.current.learners:
             return False  # a learner must stay caught up to be promoted

@@ -28,7 +28,7 @@ from consensus.raft.messages import (
     SnapshotReply,
 )
 from consensus.raft.outputs import (
-    AT_REST,
+    NO_OUTPUT,
     Beat,
     ConfigurationChanged,
     NotLeader,
@@ -64,7 +64,7 @@ class Raft:
         rng: Randomizes election timeouts.
         now: The current monotonic time.
         may_vote: False if the log store is new and the cluster state has not re-admitted it; see `allow_votes`.
-        reached: Counts how often each limit is hit, by setting name. It may outlive this replica.
+        limit_hits: Counts how often each limit is hit, by setting name. It may outlive this replica.
     """
 
     def __init__(
@@ -82,24 +82,24 @@ class Raft:
         now: float,
         base_term: int | None = None,
         may_vote: bool = True,
-        reached: Counter[str] | None = None,
+        limit_hits: Counter[str] | None = None,
     ) -> None:
         log = LogView(snapshot, entries, applied, base_term)
         self._core = Core(config, me, group=group, epoch=epoch, hard_state=hard_state, log=log, rng=rng, now=now)
-        if reached is not None:
-            self._core.reached = reached
+        if limit_hits is not None:
+            self._core.limit_hits = limit_hits
         self._roles = Roles(self._core, may_vote=may_vote)
         self._reads, self._receiver, self._writes = self._roles.reads, self._roles.receiver, self._roles.writes
         self.sleep = Sleep(self._core, self._roles)
         self._compact_to = 0
-        self._pulse: IdleHeartbeat | None = None
+        self._idle_heartbeat: IdleHeartbeat | None = None
         self._is_flushed = False  # whether the leader has queued all messages that result from the inputs so far
 
     # --- time -------------------------------------------------------------------------------------------------
 
     def next_deadline(self) -> float:
-        if self._pulse is not None:
-            return self._pulse.next_deadline()
+        if self._idle_heartbeat is not None:
+            return self._idle_heartbeat.next_deadline()
         if self._writes.failed:
             return ASLEEP
         if self.can_apply:
@@ -111,15 +111,15 @@ class Raft:
         """Whether committed entries are ready to apply. `take_output` returns them, after starting any due write."""
         log = self._core.log  # hot path: `log.ready` is inlined
         is_ready = log.handed < log.commit and log.handed < log.stable
-        return is_ready and self._receiver.installing is None and not self._core.is_held
+        return is_ready and self._receiver.installing is None and not self._core.is_paused
 
     def tick(self, now: float) -> None:
         self._at(now)
         if not self._writes.failed:
             self._roles.tick()
             leadership = self._roles.leadership
-            if leadership is not None and self._writes.since is None and leadership.is_at_rest():
-                self._pulse = IdleHeartbeat(self._core, leadership, self._reads.round)
+            if leadership is not None and self._writes.since is None and leadership.is_idle():
+                self._idle_heartbeat = IdleHeartbeat(self._core, leadership, self._reads.round)
 
     def beat(self, now: float) -> Beat | None:
         """Return an idle leader's due heartbeat, as a fast path for `tick` followed by `take_output`.
@@ -127,12 +127,12 @@ class Raft:
         Returns:
             None if the fast path does not apply. Nothing has changed then, and the driver must call `tick`.
         """
-        return None if self._pulse is None else self._pulse.beat(now)
+        return None if self._idle_heartbeat is None else self._idle_heartbeat.beat(now)
 
     def _at(self, now: float) -> None:
         assert now >= self._core.now, "time runs backwards"
         self._core.now = now
-        self._pulse = None
+        self._idle_heartbeat = None
         self._is_flushed = False
 
     # --- requests ---------------------------------------------------------------------------------------------
@@ -159,7 +159,7 @@ class Raft:
         if self._roles.leadership is None:
             return self._not_leader()
         index = self._roles.leadership.change_membership(voters, learners)
-        self._roles.end_if_over()
+        self._roles.step_down_if_due()
         return index
 
     def transfer(self, now: float) -> NodeId | Refusal:
@@ -172,7 +172,7 @@ class Raft:
     def read_index(self, now: float, token: int) -> None:
         """Ask for a linearizable read; `ReadReady` or `ReadRefused` with this token answers it."""
         self._at(now)
-        self._reads.ask(token)
+        self._reads.request(token)
 
     def offer_index(self, now: float, reader: NodeId) -> tuple[int, tuple[bytes, ...]] | None:
         """Let a node read at the commit index, if it confirms this term itself. A follower is sent that index at once.
@@ -216,11 +216,11 @@ class Raft:
         """Record that the state machine has applied up to `index`, and return whether there may be new output."""
         self._at(now)
         self._core.log.applied_to(index)
-        is_news = self._reads.applied_to(self._core.log.applied)
+        has_output = self._reads.applied_to(self._core.log.applied)
         if self._roles.leadership is not None and self._roles.leadership.leave_joint():
-            self._roles.end_if_over()
-            is_news = True
-        return is_news
+            self._roles.step_down_if_due()
+            has_output = True
+        return has_output
 
     def snapshot_meta(self, index: int) -> SnapshotMeta:
         """Return the metadata for a snapshot taken at `index`, which must be applied."""
@@ -230,13 +230,13 @@ class Raft:
         return SnapshotMeta(index, term, self._core.members.at(index))
 
     def snapshot_taken(
-        self, now: float, meta: SnapshotMeta, *, keep_entries: int | None = None, held_back: float = inf
+        self, now: float, meta: SnapshotMeta, *, keep_entries: int | None = None, retain_after: float = inf
     ) -> None:
         """Compact the log after a local snapshot became durable. `Output.compact_to` reports what may be deleted.
 
         Args:
             keep_entries: Entries to keep for slow followers; None means `RaftConfig.log_keep_entries`.
-            held_back: Also keep all entries after this index.
+            retain_after: Also keep all entries after this index.
         """
         self._at(now)
         config = self._core.config
@@ -244,7 +244,7 @@ class Raft:
             meta,
             keep_entries=config.log_keep_entries if keep_entries is None else keep_entries,
             keep_bytes=config.log_keep_bytes,
-            held_back=held_back,
+            retain_after=retain_after,
         )
         self._core.members.note_compacted(self._core.log.snapshot)
 
@@ -254,7 +254,7 @@ class Raft:
         """Supply the snapshot chunk requested by `NeedSnapshot`. Call this before any other input."""
         self._at(now)
         assert self._roles.leadership is not None, "only a leader needs bytes for others"
-        self._roles.leadership.give_chunk(to, SnapshotChunk(meta, offset, payload, done))
+        self._roles.leadership.send_chunk(to, SnapshotChunk(meta, offset, payload, done))
 
     def snapshot_installed(self, now: float, meta: SnapshotMeta) -> None:
         """Record that the snapshot of `Output.install` is durable and the state machine is restored from it."""
@@ -282,11 +282,11 @@ class Raft:
         self.step_down(now, "a durable write failed")
         self._writes.fail()
 
-    def tell_soon(self, node_id: NodeId | None) -> None:
-        """Stop delaying replication to a node where a client is waiting. See `Replication.hurry`."""
+    def send_commit_soon(self, node_id: NodeId | None) -> None:
+        """Stop delaying replication to a node where a client is waiting. See `Replication.expedite`."""
         self._is_flushed = False
         if self._roles.leadership is not None:
-            self._roles.leadership.replication.hurry(node_id)
+            self._roles.leadership.replication.expedite(node_id)
 
     def peer_link_closed(self, now: float, node_id: NodeId) -> None:
         """Handle a connection closed by the peer's kernel (FIN or RST), which suggests that its process has died.
@@ -305,24 +305,24 @@ class Raft:
 
         Replies that do not match, such as those from a wiped or cloned node, are ignored.
         """
-        self._pulse = None
+        self._idle_heartbeat = None
         self._is_flushed = False
         self._roles.fences.set_known(known)
         if self._roles.leadership is not None:
             for peer in self._roles.leadership.replication.peers.values():
                 mark = known.get(peer.node_id)
                 if peer.store_id is not None and mark is not None and peer.store_id != mark.store_id:
-                    peer.forget()
+                    peer.reset()
 
     def allow_votes(self, now: float) -> None:
         """Let a replica that started with a new, empty log vote and campaign, once the cluster has re-admitted it."""
         self._at(now)
         self._roles.election.may_vote = True
 
-    def hold(self, now: float, *, is_held: bool) -> None:
+    def set_paused(self, now: float, *, is_paused: bool) -> None:
         """Pause or resume applying entries. While paused, this replica neither campaigns nor counts towards commits."""
         self._at(now)
-        self._core.is_held = is_held
+        self._core.is_paused = is_paused
 
     def set_reluctant(self, *, is_reluctant: bool) -> None:
         """Set whether this replica lets other voters campaign first. It still votes and counts towards commits."""
@@ -331,7 +331,7 @@ class Raft:
     def set_round_trip(self, round_trip_s: float) -> None:
         """Scale the election timeouts for slow links, given the measured round trip to the farthest voter."""
         wanted = ROUND_TRIPS_PER_ELECTION * round_trip_s / self._core.config.election_min_s
-        self._core.set_pace(max(1.0, wanted))
+        self._core.set_timeout_factor(max(1.0, wanted))
 
     # --- messages ---------------------------------------------------------------------------------------------
 
@@ -342,14 +342,14 @@ class Raft:
             Whether there may be new output. Idle heartbeats and their replies usually produce none, provided that the
             output was taken after the previous input.
         """
-        pulse = self._pulse
+        idle_heartbeat = self._idle_heartbeat
         self._at(now)
-        self._core.is_news = True
+        self._core.has_output = True
         if not self._writes.failed:
             self._roles.receive(envelope)
-        if not self._core.is_news:
-            self._pulse = pulse
-        return self._core.is_news
+        if not self._core.has_output:
+            self._idle_heartbeat = idle_heartbeat
+        return self._core.has_output
 
     # --- output -------------------------------------------------------------------------------------------------
 
@@ -365,13 +365,13 @@ class Raft:
         self._flush()
         if not core.to_send:
             return ()
-        said, core.to_send = core.to_send, []
-        return said
+        messages, core.to_send = core.to_send, []
+        return messages
 
     def take_committed(self) -> tuple[LogEntry, ...]:
         """Take the entries to apply ahead of `take_output`, to cut latency; () if other output must come first."""
         core, writes = self._core, self._writes
-        if core.events or core.is_held or writes.failed or (writes.since is None and core.log.is_dirty):
+        if core.events or core.is_paused or writes.failed or (writes.since is None and core.log.is_dirty):
             return ()
         return core.log.take_committed() if self._receiver.installing is None else ()
 
@@ -397,11 +397,11 @@ class Raft:
         core = self._core
         self._flush()
         persist, after = self._writes.take()
-        waits = self._receiver.installing is not None or self._writes.failed or core.is_held
+        waits = self._receiver.installing is not None or self._writes.failed or core.is_paused
         committed = () if waits or persist is not None else core.log.take_committed()
-        said = core.to_send or core.answers or core.needs or core.chunks or core.events
-        if persist is None and not (after or committed or said or waits or self._compact_to):
-            return AT_REST
+        queued = core.to_send or core.answers or core.needs or core.chunks or core.events
+        if persist is None and not (after or committed or queued or waits or self._compact_to):
+            return NO_OUTPUT
         output = Output(
             persist=persist,
             send=tuple(core.to_send),
@@ -437,13 +437,18 @@ class Raft:
     @property
     def is_confirming(self) -> bool:
         """Whether a ReadIndex round is in progress, so that a new read would have to wait for the next one."""
-        return self._reads.is_proving
+        return self._reads.is_confirming
 
     @property
-    def newest_until(self) -> float:
+    def lease_until(self) -> float:
         """The time until which this leader's lease allows linearizable local reads; -inf if `read_index` is needed."""
         leadership, log = self._roles.leadership, self._core.log
-        if leadership is None or not leadership.ready or leadership.transfer.gives_leave or log.applied < log.commit:
+        if (
+            leadership is None
+            or not leadership.ready
+            or leadership.transfer.has_sent_timeout_now
+            or log.applied < log.commit
+        ):
             return -inf
         return self._reads.lease_until()
 
@@ -453,7 +458,7 @@ class Raft:
         return self._core.members.current
 
     @property
-    def is_let_go(self) -> bool:
+    def is_being_removed(self) -> bool:
         """Whether this replica is being removed: it is in the committed configuration, but the newest drops it."""
         core = self._core
         return not core.members.current.keeps(core.me) and core.members.committed().includes(core.me)

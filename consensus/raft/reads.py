@@ -31,8 +31,8 @@ class _Read:
     """A linearizable read that waits at the leader, requested by a local caller or forwarded by another replica."""
 
     token: int
-    asker: ReplicaMark | None
-    is_proved: bool = False  # the requester and the leader form a quorum, so no round is needed
+    requester: ReplicaMark | None
+    is_confirmed: bool = False  # the requester and the leader form a quorum, so no round is needed
 
 
 class Reads:
@@ -63,7 +63,7 @@ class Reads:
         return min([deadline for _, deadline in self._forwarded.values()]) if self._forwarded else inf
 
     @property
-    def is_proving(self) -> bool:
+    def is_confirming(self) -> bool:
         """Whether a heartbeat round is confirming leadership for pending reads, so heartbeats must request replies."""
         return bool(self._in_round)
 
@@ -74,7 +74,7 @@ class Reads:
 
     # --- requests -----------------------------------------------------------------------------------------------
 
-    def ask(self, token: int) -> None:
+    def request(self, token: int) -> None:
         """Start a linearizable read for a local caller. A later output has its `ReadReady` or `ReadRefused`."""
         core = self._core
         if len(self) >= core.config.reads_max:
@@ -88,7 +88,7 @@ class Reads:
             self._forwarded[self._number] = (token, core.now + 2 * core.election_max_s)
             core.send(core.leader, ReadRequest(self._number))
 
-    def receive_request(self, asker: ReplicaMark, request: ReadRequest, *, is_vote: bool) -> None:
+    def receive_request(self, requester: ReplicaMark, request: ReadRequest, *, is_vote: bool) -> None:
         """Handle a ReadIndex request forwarded by another replica.
 
         Args:
@@ -96,10 +96,10 @@ class Reads:
         """
         core = self._core
         if not core.is_leader or len(self) >= core.config.reads_max:
-            self._answer(_Read(request.number, asker), REFUSED)
+            self._answer(_Read(request.number, requester), REFUSED)
         else:
-            is_proved = is_vote and quorum.is_quorum(core.members.current, (core.me, asker.node_id))
-            self._waiting.append(_Read(request.number, asker, is_proved))
+            is_confirmed = is_vote and quorum.is_quorum(core.members.current, (core.me, requester.node_id))
+            self._waiting.append(_Read(request.number, requester, is_confirmed))
 
     def receive_reply(self, reply: ReadReply) -> None:
         """Handle the leader's ReadIndex reply, ignoring one that is meant for an earlier boot of this node."""
@@ -121,7 +121,7 @@ class Reads:
         """
         if not ready or not self._waiting:
             return False
-        self._answer_proved()
+        self._answer_confirmed()
         if self._in_round or not self._waiting:
             return False
         self._in_round, self._waiting = self._waiting, []
@@ -132,10 +132,10 @@ class Reads:
         self.check_round()
         return bool(self._in_round)
 
-    def _answer_proved(self) -> None:
+    def _answer_confirmed(self) -> None:
         waiting, self._waiting = self._waiting, []
         for read in waiting:
-            if read.is_proved:
+            if read.is_confirmed:
                 self._answer(read, self._core.log.commit)
             else:
                 self._waiting.append(read)
@@ -210,10 +210,10 @@ class Reads:
             self._refuse(token, "the leader did not answer in time")
 
     def _answer(self, read: _Read, index: int) -> None:
-        if read.asker is not None:
-            self._core.send(read.asker.node_id, ReadReply(read.token, read.asker.boot_nonce, index))
+        if read.requester is not None:
+            self._core.send(read.requester.node_id, ReadReply(read.token, read.requester.boot_nonce, index))
             if index != REFUSED:
-                self._core.read_at[read.asker.node_id] = index
+                self._core.read_at[read.requester.node_id] = index
         elif index == REFUSED:
             self._refuse(read.token, "leadership ended")
         else:

@@ -13,7 +13,7 @@ from math import inf
 
 from consensus.raft import quorum
 from consensus.raft.core import Core
-from consensus.raft.messages import UNASKED, Append, Appended, AppendRefused, Envelope, Heartbeat, ReplicaMark
+from consensus.raft.messages import NO_REPLY, Append, Appended, AppendRefused, Envelope, Heartbeat, ReplicaMark
 from consensus.raft.progress import Progress, ProgressState, Window
 from consensus.raft.quorum_first import CommitCadence, QuorumFirst
 from mesh.dataclass import dataclass
@@ -38,14 +38,14 @@ class Replication:
         self._core = core
         self.peers: dict[NodeId, Progress] = {}
         self.uncommitted_bytes = core.log.size_bytes(core.log.commit + 1, core.log.last_index)
-        self.tell_at = ASLEEP  # when deferred entries and commit indexes are sent
-        self._tell_by = ASLEEP  # the latest time to which `tell_at` may be postponed
+        self.deferred_send_at = ASLEEP  # when deferred entries and commit indexes are sent
+        self._deferred_send_limit = ASLEEP  # the latest time to which `deferred_send_at` may be postponed
         self._waiting_since = ASLEEP  # when the deferral began
         self._commit_then = 0  # the commit index at that time
         self._flushed_to = core.log.last_index
         self._observers: dict[NodeId, int] = {}  # the last index that each non-member waits to pull from a follower
-        self._thrift = QuorumFirst(core)
-        self._rhythm = CommitCadence(core.config.steady_wait_s)
+        self._quorum_first = QuorumFirst(core)
+        self._cadence = CommitCadence(core.config.steady_wait_s)
         self._batch: _Batch | None = None  # the most recent batch of this flush
         self.woken_at = -inf
         """When the group last left quiescence. CheckQuorum allows a full election timeout from this time."""
@@ -60,10 +60,10 @@ class Replication:
         core = self._core
         wanted = [node_id for node_id in core.members.everyone if node_id != core.me]
         self._batch = None
-        self._thrift.start_race()
+        self._quorum_first.start_race()
         for peer in self.peers.values():
             if peer.node_id not in wanted:
-                self._feed(peer, UNASKED, is_telling=self.is_telling)
+                self._send_entries(peer, NO_REPLY, is_deferred_due=self.is_deferred_due)
         self.peers = {node_id: self.peers.get(node_id) or self._new_peer(node_id) for node_id in wanted}
 
     def _new_peer(self, node_id: NodeId) -> Progress:
@@ -77,53 +77,57 @@ class Replication:
         """Send each follower its missing entries, up to its in-flight limit. Return whether any needs a snapshot."""
         log = self._core.log
         if self._flushed_to <= log.commit and self._flushed_to < log.last_index:
-            self._put_off_telling(log.commit)  # new entries, and those before them were committed in time
-            self._wait_no_longer()
+            self._extend_deferral(log.commit)  # new entries, and those before them were committed in time
+            self._shorten_deferral()
         self._flushed_to = log.last_index
-        is_telling, self._batch = self.is_telling, None
+        is_deferred_due, self._batch = self.is_deferred_due, None
         is_waiting = False
         while self._core.read_at:
             node_id, index = self._core.read_at.popitem()
             if (reader := self.peers.get(node_id)) is not None:
                 reader.awaited, reader.read_index = max(reader.awaited, index), index
         for peer in self.peers.values():
-            self._feed(peer, read_round, is_telling=is_telling)
+            self._send_entries(peer, read_round, is_deferred_due=is_deferred_due)
             is_waiting = is_waiting or peer.transfer is not None
-        if is_telling:
-            self.tell_at = ASLEEP
+        if is_deferred_due:
+            self.deferred_send_at = ASLEEP
             self._observers = {node_id: index for node_id, index in self._observers.items() if index > log.commit}
         return is_waiting
 
-    def _feed(self, peer: Progress, read_round: int, *, is_telling: bool) -> None:
+    def _send_entries(self, peer: Progress, read_round: int, *, is_deferred_due: bool) -> None:
         if peer.state is not ProgressState.REPLICATE:
             if peer.state is ProgressState.PROBE and not peer.probe_sent:
                 peer.probe_sent = self._send_append(peer)
             return
         last_index = self._core.log.last_index
-        if peer.next_index <= last_index and not is_telling and self._thrift.can_wait(peer, self.uncommitted_bytes):
-            self._tell_later()
+        if (
+            peer.next_index <= last_index
+            and not is_deferred_due
+            and self._quorum_first.can_wait(peer, self.uncommitted_bytes)
+        ):
+            self._defer_send()
             return
         while peer.next_index <= last_index and not peer.window.is_full:
             if not self._send_append(peer):
                 return
         if peer.next_index <= last_index:
-            self._core.reached[peer.window.limit] += 1
+            self._core.limit_hits[peer.window.limit] += 1
         if peer.commit_sent >= self._core.log.commit:
             return
-        untold = self._untold(peer)
+        commit_lag = self._commit_lag(peer)
         if max(peer.commit_sent, peer.match) < peer.read_index < peer.next_index:
             # A heartbeat can only commit what the follower has acknowledged, and that may take another round trip.
-            self._ask_where(peer)
+            self._send_empty_append(peer)
             peer.commit_sent = peer.read_index
-        elif untold > 0 and (is_telling or peer.commit_sent < peer.awaited):
-            self._send_heartbeat(peer, read_round, asks=False)
-        elif untold > 0:
-            self._tell_later()
+        elif commit_lag > 0 and (is_deferred_due or peer.commit_sent < peer.awaited):
+            self._send_heartbeat(peer, read_round, wants_reply=False)
+        elif commit_lag > 0:
+            self._defer_send()
 
-    def _tell_later(self) -> None:
-        if self.tell_at == ASLEEP:
-            self.tell_at = self._core.now + self._core.config.commit_wait_s
-            self._tell_by = self._core.now + self._core.config.catch_up_s
+    def _defer_send(self) -> None:
+        if self.deferred_send_at == ASLEEP:
+            self.deferred_send_at = self._core.now + self._core.config.commit_wait_s
+            self._deferred_send_limit = self._core.now + self._core.config.catch_up_s
             self._waiting_since, self._commit_then = self._core.now, self._core.log.commit
 
     def _wait_for_next(self, wait_s: float) -> None:
@@ -131,27 +135,27 @@ class Replication:
         core = self._core
         is_idle = core.log.commit == core.log.last_index and not self._observers
         if wait_s > core.config.commit_wait_s and is_idle and self.peers:
-            self._tell_later()
-            self._tell_by = self._waiting_since + core.config.steady_catch_up_s
-            self.tell_at = min(core.now + wait_s, self._tell_by)
+            self._defer_send()
+            self._deferred_send_limit = self._waiting_since + core.config.steady_catch_up_s
+            self.deferred_send_at = min(core.now + wait_s, self._deferred_send_limit)
 
-    def _wait_no_longer(self) -> None:
+    def _shorten_deferral(self) -> None:
         """Shorten the batching delay for slower followers to `commit_wait_s`, because they may be needed now."""
-        if self.tell_at < ASLEEP:
-            self.tell_at = min(self.tell_at, self._core.now + self._core.config.commit_wait_s)
+        if self.deferred_send_at < ASLEEP:
+            self.deferred_send_at = min(self.deferred_send_at, self._core.now + self._core.config.commit_wait_s)
 
-    def _put_off_telling(self, commit_before: int) -> None:
+    def _extend_deferral(self, commit_before: int) -> None:
         """Extend the batching delay for slower followers, as long as the faster followers keep commits flowing.
 
         Do not extend it if a node outside the Raft configuration waits for its committed proposal. That node is blocked
         until it fetches the entry, and it may fetch from any follower.
         """
         core = self._core
-        is_brisk = core.now < self.tell_at < ASLEEP and commit_before > self._commit_then
-        if is_brisk and min(self._observers.values(), default=inf) > commit_before:
-            self.tell_at = min(core.now + core.config.commit_wait_s, self._tell_by)
+        is_progressing = core.now < self.deferred_send_at < ASLEEP and commit_before > self._commit_then
+        if is_progressing and min(self._observers.values(), default=inf) > commit_before:
+            self.deferred_send_at = min(core.now + core.config.commit_wait_s, self._deferred_send_limit)
 
-    def _untold(self, peer: Progress) -> int:
+    def _commit_lag(self, peer: Progress) -> int:
         """Return how many of the follower's entries are committed but not yet announced to it as committed."""
         return min(self._core.log.commit, peer.match) - peer.commit_sent
 
@@ -162,7 +166,7 @@ class Replication:
         if batch is None or batch.first_index != peer.next_index:
             batch = self._batch = self._batch_from(peer.next_index)
         if batch is None:
-            core.reached["raft_kept_entries"] += 1
+            core.limit_hits["raft_kept_entries"] += 1
             peer.need_snapshot(core.now)
             return False
         core.send_again(peer.node_id, batch.envelope)
@@ -184,47 +188,47 @@ class Replication:
             first_index, entries_max=config.batch_entries_max, bytes_max=config.batch_bytes_max
         )
         if previous + len(entries) < core.log.last_index:
-            core.reached["raft_batch"] += 1
+            core.limit_hits["raft_batch"] += 1
         append = Append(previous, previous_term, core.log.commit, entries)
         return _Batch(first_index, previous + len(entries), size_bytes, core.envelope(append))
 
-    def broadcast_heartbeat(self, read_round: int, *, asks: bool) -> None:
-        """Send a heartbeat to all followers, even learners and snapshot recipients. With `asks`, all must reply."""
-        self._thrift.start_race()
+    def broadcast_heartbeat(self, read_round: int, *, wants_reply: bool) -> None:
+        """Send a heartbeat to all followers, even learners and snapshot recipients. With `wants_reply`, all reply."""
+        self._quorum_first.start_race()
         for peer in self.peers.values():
-            self._send_heartbeat(peer, read_round, asks=asks)
+            self._send_heartbeat(peer, read_round, wants_reply=wants_reply)
 
-    def _send_heartbeat(self, peer: Progress, read_round: int, *, asks: bool) -> None:
+    def _send_heartbeat(self, peer: Progress, read_round: int, *, wants_reply: bool) -> None:
         """Send a heartbeat with the commit index capped at the follower's match index, so no log check is needed."""
         commit = min(self._core.log.commit, peer.match)
         peer.commit_sent = max(peer.commit_sent, commit)
-        self._core.send(peer.node_id, Heartbeat(commit, read_round if asks or self._is_due(peer) else UNASKED))
+        self._core.send(peer.node_id, Heartbeat(commit, read_round if wants_reply or self._is_due(peer) else NO_REPLY))
 
     def _is_due(self, peer: Progress) -> bool:
         """Return whether to request a heartbeat reply, because the follower is behind or has been silent too long."""
         core = self._core
-        return not self._has_all(peer) or core.now - peer.heard_at > core.asked_after_s
+        return not self._has_all(peer) or core.now - peer.heard_at > core.reply_after_s
 
     def _has_all(self, peer: Progress) -> bool:
         return peer.state is ProgressState.REPLICATE and peer.counted == self._core.log.last_index
 
     def has_enough(self, peer: Progress) -> bool:
         """Return whether the follower needs no message until the next proposal or the next delayed batch is due."""
-        untold = self._untold(peer)
+        commit_lag = self._commit_lag(peer)
         is_awaited = peer.commit_sent < peer.awaited
-        is_told = untold <= 0 or (self.tell_at < ASLEEP and not is_awaited)
-        if not is_told or self.is_telling or not self.is_feeding_all:
+        is_sent = commit_lag <= 0 or (self.deferred_send_at < ASLEEP and not is_awaited)
+        if not is_sent or self.is_deferred_due or not self.is_replicating_to_all:
             return False
         has_all = peer.next_index > self._core.log.last_index
-        return has_all or (self.tell_at < ASLEEP and self._thrift.can_wait(peer, self.uncommitted_bytes))
+        return has_all or (self.deferred_send_at < ASLEEP and self._quorum_first.can_wait(peer, self.uncommitted_bytes))
 
     @property
-    def is_telling(self) -> bool:
+    def is_deferred_due(self) -> bool:
         """Whether the batching delay is over, so that followers must be sent the delayed entries and commit index."""
-        return self.tell_at <= self._core.now
+        return self.deferred_send_at <= self._core.now
 
     @property
-    def is_feeding_all(self) -> bool:
+    def is_replicating_to_all(self) -> bool:
         """Whether all followers are in the REPLICATE state, so that no probe or snapshot chunk needs a retry."""
         replicate = ProgressState.REPLICATE
         for peer in self.peers.values():  # noqa: SIM110 (asked after each write)
@@ -232,16 +236,16 @@ class Replication:
                 return False
         return True
 
-    def is_at_rest(self) -> bool:
+    def is_idle(self) -> bool:
         """Return whether every follower has acknowledged the whole log."""
         return all(map(self._has_all, self.peers.values()))
 
-    def has_told_all(self) -> bool:
+    def has_sent_commit_to_all(self) -> bool:
         """Return whether every follower has the whole log and was sent its last index as the commit index."""
         last_index = self._core.log.last_index
-        return self.is_at_rest() and all(peer.commit_sent == last_index for peer in self.peers.values())
+        return self.is_idle() and all(peer.commit_sent == last_index for peer in self.peers.values())
 
-    def last_words(self) -> tuple[float, float]:
+    def last_reply_times(self) -> tuple[float, float]:
         """Return the earliest and the latest of the times at which each follower last replied.
 
         An idle leader uses them to decide whether its next heartbeat must ask for replies.
@@ -251,13 +255,13 @@ class Replication:
 
     # --- replies ------------------------------------------------------------------------------------------------
 
-    def hear(self, sender: ReplicaMark) -> Progress:
+    def record_reply(self, sender: ReplicaMark) -> Progress:
         """Record a reply from a follower and return its progress, reset if it has restarted or lost its log."""
         peer = self.peers[sender.node_id]
         if peer.store_id not in (None, sender.store_id):
-            peer.forget()
+            peer.reset()
         elif peer.boot_nonce not in (None, sender.boot_nonce):
-            peer.start_again()
+            peer.note_restart()
         peer.store_id = sender.store_id
         peer.boot_nonce = sender.boot_nonce
         peer.heard_at = self._core.now
@@ -268,27 +272,27 @@ class Replication:
         log, match = self._core.log, abs(reply.match)
         if match > log.last_index:
             return False  # beyond this leader's log, so not a reply to anything that it sent
-        news = peer.acknowledge(match)
+        advanced = peer.acknowledge(match)
         counts = reply.match > peer.counted
         if counts:
             peer.counted = match
-        if not self._thrift.first:
-            self._thrift.acknowledged(peer)
+        if not self._quorum_first.preferred:
+            self._quorum_first.acknowledged(peer)
         if peer.state is not ProgressState.REPLICATE:
-            self._feed_again(peer, is_news=news, is_all=match == peer.match)
+            self._resume_replication(peer, advanced=advanced, is_exact=match == peer.match)
         return counts and match > log.commit and self.advance_commit()
 
-    def _feed_again(self, peer: Progress, *, is_news: bool, is_all: bool) -> None:
+    def _resume_replication(self, peer: Progress, *, advanced: bool, is_exact: bool) -> None:
         """Update a follower in the PROBE or SNAPSHOT state after an ack, resuming replication if possible.
 
-        `is_news`: the ack advanced its match index. `is_all`: the ack equals its match index.
+        `advanced`: the ack advanced its match index. `is_exact`: the ack equals its match index.
         """
-        if peer.state is ProgressState.PROBE and (is_news or is_all):
+        if peer.state is ProgressState.PROBE and (advanced or is_exact):
             peer.replicate()
         elif peer.state is ProgressState.SNAPSHOT and peer.match + 1 >= self._core.log.first_index:
             # The log has the entries that it needs next, whichever snapshot it installed.
             peer.replicate()
-        elif is_news and peer.transfer is not None and peer.transfer.index <= peer.match:
+        elif advanced and peer.transfer is not None and peer.transfer.index <= peer.match:
             # The log was compacted past the snapshot that it has just installed, so it needs a newer one.
             peer.need_snapshot(self._core.now)
 
@@ -301,9 +305,9 @@ class Replication:
         if peer.state is ProgressState.PROBE:
             peer.probe_sent = False
         elif peer.state is ProgressState.REPLICATE and peer.next_index > peer.counted + 1:
-            self._ask_where(peer)
+            self._send_empty_append(peer)
 
-    def _ask_where(self, peer: Progress) -> None:
+    def _send_empty_append(self, peer: Progress) -> None:
         """Send an empty Append after the last entry sent. The follower rejects it if an earlier Append was lost."""
         core = self._core
         previous_term = core.log.term_at(peer.next_index - 1)
@@ -317,23 +321,23 @@ class Replication:
         peer = self.peers.get(node_id)
         if peer is not None and peer.state is ProgressState.REPLICATE:
             peer.probe()
-            self._thrift.start_race()
+            self._quorum_first.start_race()
 
-    def hurry(self, node_id: NodeId | None) -> None:
+    def expedite(self, node_id: NodeId | None) -> None:
         """Send the current entries and their commit index to a follower without delay, because a client waits there.
 
         If `node_id` is outside the Raft configuration, it may fetch from any follower, so their batching delay is not
         extended once its entry has committed. Pass None when such a node is reading, to stop extending the delay now.
         """
         if node_id is None:
-            self._rhythm.forget()
-            self._wait_no_longer()
-            self._tell_by = self.tell_at
+            self._cadence.reset()
+            self._shorten_deferral()
+            self._deferred_send_limit = self.deferred_send_at
         elif (peer := self.peers.get(node_id)) is None:
             self._observers[node_id] = self._core.log.last_index
         else:
             peer.awaited = self._core.log.last_index
-            self._thrift.prefer(peer)
+            self._quorum_first.prefer(peer)
 
     # --- commit -----------------------------------------------------------------------------------------------
 
@@ -353,8 +357,8 @@ class Replication:
             return False
         core.log.commit_to(index)
         self.uncommitted_bytes -= core.log.size_bytes(before + 1, index)
-        self._put_off_telling(before)
-        self._wait_for_next(self._rhythm.note_commit(core.now))
+        self._extend_deferral(before)
+        self._wait_for_next(self._cadence.note_commit(core.now))
         return True
 
     # --- liveness -----------------------------------------------------------------------------------------------
@@ -368,7 +372,7 @@ class Replication:
     def is_alive(self, node_id: NodeId) -> bool:
         return self.heard_at(node_id) > self._core.now - self._core.silence_s_max
 
-    def answers(self, node_id: NodeId) -> bool:
+    def is_responsive(self, node_id: NodeId) -> bool:
         """Return whether the replica is alive and has replied to this leader in this term.
 
         This is stricter than `is_alive`, which presumes all followers alive just after an election. Removing voters on
@@ -388,9 +392,9 @@ class Replication:
         Unreachable followers are ignored, because they announce themselves when they return.
         """
         core = self._core
-        living = [peer for peer in self.peers.values() if self.answers(peer.node_id)]
-        has_quorum = quorum.is_quorum(core.members.current, [core.me, *(peer.node_id for peer in living)])
-        return has_quorum and all(self._has_all(peer) and peer.commit_sent == core.log.commit for peer in living)
+        live = [peer for peer in self.peers.values() if self.is_responsive(peer.node_id)]
+        has_quorum = quorum.is_quorum(core.members.current, [core.me, *(peer.node_id for peer in live)])
+        return has_quorum and all(self._has_all(peer) and peer.commit_sent == core.log.commit for peer in live)
 
     def is_caught_up(self, node_id: NodeId, behind_max: int) -> bool:
         peer = self.peers[node_id]

@@ -53,7 +53,7 @@ class Roles:
         self.leadership: Leadership | None = None
         if core.members.current.everyone() == (core.me,):
             # The only replica can campaign immediately: no other leader or lease can exist.
-            self.election.deadline = self.election.bound_until = core.now
+            self.election.deadline = self.election.promised_until = core.now
 
     # --- time and disk ----------------------------------------------------------------------------------------
 
@@ -68,7 +68,7 @@ class Roles:
         self.reads.tick()
         if self.leadership is not None:
             self.leadership.tick(is_stalled=self.writes.is_stalled)
-            self.end_if_over()
+            self.step_down_if_due()
         elif self.election.next_deadline() <= self._core.now:
             self._campaign()
 
@@ -81,10 +81,10 @@ class Roles:
         core = self._core
         if self.leadership is not None:
             replication = self.leadership.replication
-            rises = core.log.stable > core.log.commit and self.leadership.check_commit()
-            self.end_if_over()
+            advanced = core.log.stable > core.log.commit and self.leadership.check_commit()
+            self.step_down_if_due()
             has_more = core.log.is_dirty or core.log.ready > 0
-            return rises or has_more or replication.is_telling or not replication.is_feeding_all
+            return advanced or has_more or replication.is_deferred_due or not replication.is_replicating_to_all
         if core.role is RaftRole.CANDIDATE and self.writes.durable == core.hard_state:
             self._decide(self.election.count_own_vote())
         return True
@@ -99,7 +99,7 @@ class Roles:
         body = envelope.body
         if envelope.term == core.term and self.leadership is not None and type(body) is Appended:
             self.leadership.receive(sender, body)  # fast path: the most frequent message, and on the commit path
-            self.end_if_over()
+            self.step_down_if_due()
             return
         if isinstance(body, PreVoteRequest):
             self.election.answer_pre_vote(sender.node_id, body)
@@ -111,7 +111,7 @@ class Roles:
             self._answer_old_term(sender.node_id, body)
             return
         if envelope.term > core.term:
-            if isinstance(body, VoteRequest) and not body.transfer and self.election.shields_leader():
+            if isinstance(body, VoteRequest) and not body.transfer and self.election.ignores_votes():
                 return
             self._become_follower(envelope.term, None)
         if isinstance(body, FROM_LEADER):
@@ -155,7 +155,7 @@ class Roles:
             case SnapshotChunk():
                 self.receiver.receive_chunk(sender.node_id, sender.boot_nonce, body)
             case TimeoutNow():
-                if self._may_stand() and not self.election.is_reluctant:
+                if self._may_campaign() and not self.election.is_reluctant:
                     self._start_vote(transfer=True)
             case VoteRequest():
                 self.election.answer_vote(sender.node_id, body)
@@ -168,20 +168,20 @@ class Roles:
             case _:
                 if self.leadership is not None:
                     self.leadership.receive(sender, body)
-                    self.end_if_over()
+                    self.step_down_if_due()
 
     # --- roles ------------------------------------------------------------------------------------------------
 
-    def _may_stand(self) -> bool:
+    def _may_campaign(self) -> bool:
         """Return whether this replica may campaign for leadership.
 
         It may not while installing a snapshot, with applying paused, with a stalled disk, or if its log id differs from
         the one that the cluster state records for this node, as after a disk wipe.
         """
         return (
-            self.election.may_stand()
+            self.election.may_campaign()
             and self.receiver.installing is None
-            and not self._core.is_held
+            and not self._core.is_paused
             and not self.writes.is_stalled
             and not self.fences.is_foreign(self._core.mark)
         )
@@ -190,7 +190,7 @@ class Roles:
         """Handle an election timeout: forget the leader, and start a pre-vote if this replica may campaign."""
         core = self._core
         had_leader = core.leader is not None
-        if self._may_stand() and not self.election.is_bound and not self.election.skips_timeout():
+        if self._may_campaign() and not self.election.has_promised and not self.election.skips_timeout():
             result = self.election.start_pre_vote()
         else:
             core.role = RaftRole.FOLLOWER
@@ -246,9 +246,9 @@ class Roles:
             self.reads.leader_changed()
             core.emit(BecameFollower(term, leader))
 
-    def end_if_over(self) -> None:
-        if self.leadership is not None and self.leadership.over is not None:
-            self.end_leadership(self.leadership.over)
+    def step_down_if_due(self) -> None:
+        if self.leadership is not None and self.leadership.step_down_reason is not None:
+            self.end_leadership(self.leadership.step_down_reason)
 
     def end_leadership(self, why: str) -> None:
         """Step down to follower, keeping the current term and vote."""

@@ -27,7 +27,7 @@ class Sleep:
             return False
         return self._is_done() and not self._core.members.current.is_joint and leadership.replication.may_sleep()
 
-    def is_level_with(self, leader: NodeId, term: int, commit: int) -> bool:
+    def is_caught_up_with(self, leader: NodeId, term: int, commit: int) -> bool:
         """Return whether this follower may quiesce: it is idle and caught up with `leader` at `term` and `commit`."""
         core = self._core
         return core.leader == leader and core.term == term and core.log.commit == commit and self._is_done()
@@ -37,21 +37,21 @@ class Sleep:
         is_busy = len(roles.reads) or roles.receiver.installing is not None or roles.writes.since is not None
         return not is_busy and log.last_index == log.commit == log.stable == log.applied
 
-    def end(self, now: float, *, patience_s: float | None) -> None:
+    def end(self, now: float, *, grace_s: float | None) -> None:
         """Leave quiescence and restart the timers.
 
         Args:
             now: The current monotonic time.
-            patience_s: Extra time that a follower waits for a leader that is alive but may still be quiescent. None if
+            grace_s: Extra time that a follower waits for a leader that is alive but may still be quiescent. None if
                 the leader's node has gone silent, which triggers an early election as a closed connection does.
         """
         self._core.now = now
         election = self._roles.election
         if self._roles.leadership is not None:
             self._roles.leadership.replication.woken_at = now
-        elif patience_s is None:
+        elif grace_s is None:
             election.reset_timer()
             election.leader_link_closed()
         else:
             election.hear_leader()
-            election.deadline += patience_s
+            election.deadline += grace_s

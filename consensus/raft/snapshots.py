@@ -25,7 +25,7 @@ class SnapshotSender:
     def __init__(self, core: Core) -> None:
         self._core = core
 
-    def ask(self, peers: Iterable[Progress], *, is_alive_after: float) -> None:
+    def request_chunks(self, peers: Iterable[Progress], *, is_alive_after: float) -> None:
         """Request the snapshot chunks that are due from the driver.
 
         Unresponsive followers are skipped, and do not count towards the limit on concurrent transfers.
@@ -35,13 +35,13 @@ class SnapshotSender:
         for peer in waiting:
             transfer = peer.transfer
             assert transfer is not None, "only followers with a transfer wait"
-            if not transfer.is_active and active >= self._core.config.snapshots_at_once:
-                self._core.reached["raft_snapshots"] += 1
+            if not transfer.is_active and active >= self._core.config.snapshots_max:
+                self._core.limit_hits["raft_snapshots"] += 1
                 continue
             active += 0 if transfer.is_active else 1
-            self._ask_one(peer, transfer)
+            self._request_chunk(peer, transfer)
 
-    def _ask_one(self, peer: Progress, transfer: SnapshotTransfer) -> None:
+    def _request_chunk(self, peer: Progress, transfer: SnapshotTransfer) -> None:
         core = self._core
         if transfer.is_active and core.now - transfer.progressed_at > core.config.snapshot_stall_s:
             peer.probe()
@@ -56,7 +56,7 @@ class SnapshotSender:
         transfer.asked_at = core.now
         core.needs.append(NeedSnapshot(peer.node_id, transfer.index, transfer.offset))
 
-    def give_chunk(self, peer: Progress, chunk: SnapshotChunk) -> None:
+    def send_chunk(self, peer: Progress, chunk: SnapshotChunk) -> None:
         """Send a chunk supplied by the driver: the requested bytes, or the first chunk of a newer snapshot."""
         transfer = peer.transfer
         assert transfer is not None, "only followers with a transfer need bytes"
@@ -90,7 +90,7 @@ class SnapshotReceiver:
         self._from: tuple[NodeId, bytes, SnapshotMeta] | None = None
         self._offset = 0
         self.installing: SnapshotMeta | None = None
-        self._install_told = False
+        self._install_requested = False
 
     def receive_chunk(self, sender: NodeId, boot_nonce: bytes, chunk: SnapshotChunk) -> None:
         """Accept the next snapshot chunk, or only acknowledge it if the local log already covers the snapshot."""
@@ -120,14 +120,14 @@ class SnapshotReceiver:
         self._offset += len(chunk.payload)
         if chunk.done:
             self.installing = meta
-            self._install_told = False
+            self._install_requested = False
         core.send(sender, SnapshotReply(meta.index, self._offset))
 
     def take_install(self) -> InstallSnapshot | None:
         """Return the request to install a fully received snapshot, only once; otherwise None."""
-        if self.installing is None or self._install_told:
+        if self.installing is None or self._install_requested:
             return None
-        self._install_told = True
+        self._install_requested = True
         return InstallSnapshot(self.installing)
 
     def finish(self) -> None:

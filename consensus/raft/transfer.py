@@ -24,19 +24,19 @@ class Transfer:
         self.failed: NodeId | None = None
         """The last target that did not take over; its disk may be full."""
         self.deadline = inf
-        self._told = False
-        self.gives_leave = False
+        self._is_sent = False
+        self.has_sent_timeout_now = False
         """Whether `TimeoutNow` was sent in this term. If so, the target may win at any time and leases are unsafe."""
 
     def start(self, target: NodeId) -> None:
         self.target = target
         self.deadline = self._core.now + self._core.election_max_s
-        self._told = False
+        self._is_sent = False
 
     def check(self, peer: Progress) -> None:
         """Send `TimeoutNow` once the target has the whole log. Send it only once, to avoid a second election."""
-        if peer.counted == self._core.log.last_index and not self._told:
-            self._told = self.gives_leave = True
+        if peer.counted == self._core.log.last_index and not self._is_sent:
+            self._is_sent = self.has_sent_timeout_now = True
             self._core.send(peer.node_id, TimeoutNow())
 
     def tick(self) -> None:

@@ -21,7 +21,7 @@ class Writes:
     @property
     def is_stalled(self) -> bool:
         """Whether the outstanding disk write has taken so long that this replica must not lead."""
-        limit = self._core.config.disk_stall_s * self._core.pace
+        limit = self._core.config.disk_stall_s * self._core.timeout_factor
         return self.since is not None and self._core.now - self.since > limit
 
     def take(self) -> tuple[Persist | None, tuple[Outgoing, ...]]:

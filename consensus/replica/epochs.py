@@ -18,12 +18,12 @@ EPOCH_MARK_BITS = 20
 """Random bits in a recovered epoch's id, because both sides of a partition may recover to the same epoch number."""
 
 
-def new_epoch(number: int, chance: random.Random) -> int:
+def new_epoch(number: int, rng: random.Random) -> int:
     """Return an id for a new epoch (the period after a recovery from quorum loss): `number`, then random bits.
 
     If two recoveries use the same number, the greater id wins.
     """
-    return number << EPOCH_MARK_BITS | chance.getrandbits(EPOCH_MARK_BITS)
+    return number << EPOCH_MARK_BITS | rng.getrandbits(EPOCH_MARK_BITS)
 
 
 def epoch_number(epoch: int) -> int:

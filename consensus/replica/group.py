@@ -42,7 +42,7 @@ from consensus.replica.group_effects import (
 )
 from consensus.replica.group_observer import Observer
 from consensus.replica.group_replica import Replica
-from consensus.replica.pull import Piece, PieceRequest, PullAnswer, PullRequest
+from consensus.replica.pull import PullAnswer, PulledChunk, PullRequest, SnapshotChunkRequest
 from mesh.machine import ASLEEP
 from mesh.names import MeshId, NodeId
 
@@ -130,7 +130,7 @@ class Group:
             self._replica.raft.tick(now)
             if now >= self._lost_at():
                 self._lost_since = now
-                self._observer.puller.start(now, patient=False)
+                self._observer.puller.start(now, long_poll=False)
             if now >= core.retry_at:
                 self._replica.apply(())
         elif now >= core.retry_at:
@@ -154,10 +154,10 @@ class Group:
         self._core.now = now
         return self._replica.propose(proposals) if self._replica else dict.fromkeys(proposals, self._not_leader())
 
-    def tell_soon(self, node_id: NodeId | None) -> None:
-        """Have the leader send its commit index to a waiting node without delay; see `Raft.tell_soon`."""
+    def send_commit_soon(self, node_id: NodeId | None) -> None:
+        """Have the leader send its commit index to a waiting node without delay; see `Raft.send_commit_soon`."""
         if self._replica is not None:
-            self._replica.raft.tell_soon(node_id)
+            self._replica.raft.send_commit_soon(node_id)
 
     def read(self, now: float, token: int) -> None:
         """Request a linearizable read. The outcome is a `ReadReady` or `ReadRefused` with the same token."""
@@ -173,7 +173,7 @@ class Group:
         if self._replica is not None and self._core.is_leader and not self._replica.raft.is_confirming:
             self._replica.read(token)  # takes no longer, and renews the lease
         else:
-            self._direct_reads().ask(token)
+            self._direct_reads().request(token)
 
     def _direct_reads(self) -> DirectReads:
         if self._direct is None:
@@ -214,16 +214,16 @@ class Group:
         if self._replica is not None:
             self._replica.check_room()
 
-    def shed(self, index: int) -> None:
-        """Request early compaction of the log up to `index`; see `GroupCore.shed_to`."""
-        self._core.shed_to = index
+    def compact_early(self, index: int) -> None:
+        """Request early compaction of the log up to `index`; see `GroupCore.compact_early_to`."""
+        self._core.compact_early_to = index
 
-    def announce(self, number: int) -> int:
+    def reserve_epoch(self, number: int) -> int:
         """Reserve `number` for a planned recovery from quorum loss, so that no later recovery reuses that number.
 
         Return the highest number that was reserved before.
         """
-        return self._core.log.announce(number)
+        return self._core.log.reserve_epoch(number)
 
     def recover(self, now: float, number: int) -> int | Refusal:
         """Recover from quorum loss by making this node the only voter. Only an operator may trigger this.
@@ -234,7 +234,7 @@ class Group:
         core.now = now
         if number != epoch_number(core.log.epoch) + 1:
             return NotAllowed(None, f"this node is in epoch {epoch_number(core.log.epoch)}")
-        if self.leader is not None or not core.log.is_quiet:
+        if self.leader is not None or not core.log.is_flushed:
             return Busy(self.leader, "there is a leader" if self.leader is not None else "a write is under way")
         self._become_observer()
         self._observer.puller.stop()
@@ -265,7 +265,7 @@ class Group:
         """Resume applying entries and campaigning, now that the state machine's missing data files have arrived."""
         self._core.now = now
         if self._replica is not None:
-            self._replica.raft.hold(now, is_held=False)
+            self._replica.raft.set_paused(now, is_paused=False)
 
     def peer_link_closed(self, now: float, node_id: NodeId) -> None:
         """Record that a peer's kernel closed the link, which means that the peer's process has exited."""
@@ -287,18 +287,18 @@ class Group:
         """Request committed entries from a peer immediately, because this node appears to be behind."""
         self._core.now = now
         if not self._core.is_leader:
-            self._observer.puller.start(now, patient=self._replica is None)
-            self._observer.puller.hurry(now)
+            self._observer.puller.start(now, long_poll=self._replica is None)
+            self._observer.puller.expedite(now)
 
     def set_mesh(self, mesh_id: MeshId) -> None:
         """Set the cluster's id once the applied state contains it. Log requests from other clusters are refused."""
         self._core.mesh_id = self._observer.puller.mesh_id = mesh_id
 
-    def pull_answered(self, now: float, number: int, answer: PullAnswer | Piece) -> None:
+    def pull_answered(self, now: float, number: int, answer: PullAnswer | PulledChunk) -> None:
         """Handle a peer's response to this node's request for committed entries or a snapshot chunk."""
         self._core.now = now
-        is_news = self._observer.answered(number, answer, observing=self._replica is None)
-        if is_news and isinstance(answer, PullAnswer):
+        has_output = self._observer.answered(number, answer, observing=self._replica is None)
+        if has_output and isinstance(answer, PullAnswer):
             # The group committed entries without this replica, and only an observer can accept pulled entries.
             self._become_observer()
             self._left_behind_at = self._core.machine.applied
@@ -317,10 +317,10 @@ class Group:
         self._core.now = now
         return self._core.serve_pull(request, leader=self.leader)
 
-    def serve_piece(self, now: float, request: PieceRequest) -> Piece:
+    def serve_chunk(self, now: float, request: SnapshotChunkRequest) -> PulledChunk:
         """Return a snapshot chunk to a peer that is too far behind to catch up from the log."""
         self._core.now = now
-        return self._core.serve_piece(request)
+        return self._core.serve_chunk(request)
 
     # --- disk completions ---------------------------------------------------------------------------------------
 
@@ -337,8 +337,8 @@ class Group:
         core = self._core
         core.now = now
         done = core.log.written()
-        is_news = self._replica is None or done.ticket is None or self._replica.persisted(done.ticket)
-        return is_news or core.log.is_writing or bool(core.send) or not core.is_leader
+        has_output = self._replica is None or done.ticket is None or self._replica.persisted(done.ticket)
+        return has_output or core.log.is_writing or bool(core.send) or not core.is_leader
 
     def disk_failed(self, now: float) -> None:
         """Silence this replica after a failed durable write; the process is about to exit."""
@@ -386,24 +386,24 @@ class Group:
         return self._core.known_leader(observing=self._replica is None)
 
     @property
-    def newest_until(self) -> float:
-        """The time until which the leader lease allows local reads; see `Raft.newest_until`."""
-        return -inf if self._replica is None else self._replica.raft.newest_until
+    def lease_until(self) -> float:
+        """The time until which the leader lease allows local reads; see `Raft.lease_until`."""
+        return -inf if self._replica is None else self._replica.raft.lease_until
 
     @property
-    def is_hearsay(self) -> bool:
+    def is_leader_indirect(self) -> bool:
         """Whether this replica knows its leader only indirectly, from peers' reports."""
         return self._replica is not None and self._core.leader is None and self.leader is not None
 
     @property
-    def asks_in_vain(self) -> bool:
+    def all_sources_failed(self) -> bool:
         """Whether every peer that could supply committed entries is unreachable or has lost contact with the leader."""
-        return self._observer.puller.in_vain
+        return self._observer.puller.all_failed
 
     @property
     def configuration(self) -> Configuration:
         """The newest membership configuration in the log, committed or not."""
-        return self._core.log.mirror.acting if self._replica is None else self._replica.raft.configuration
+        return self._core.log.mirror.latest_configuration if self._replica is None else self._replica.raft.configuration
 
     @property
     def epoch(self) -> int:
@@ -429,13 +429,13 @@ class Group:
         """Return the messages that are ready now, so that the driver can send them before calling `take_output`."""
         core = self._core
         if core.send:
-            said, core.send = core.send, []
-            return said
+            messages, core.send = core.send, []
+            return messages
         return () if self._replica is None else self._replica.raft.take_messages()
 
-    def take_settled(self) -> Sequence[ProposalOutcome]:
+    def take_outcomes(self) -> Sequence[ProposalOutcome]:
         """Return finished proposals early, ahead of the slower `take_output`. Calling this is optional."""
-        return () if self._replica is None else self._replica.take_settled()
+        return () if self._replica is None else self._replica.take_outcomes()
 
     def take_write(self) -> GroupWrite | None:
         """Return a follower's pending log write ahead of `take_output`, because the leader is waiting for it."""
@@ -446,7 +446,7 @@ class Group:
         core, replica = self._core, self._replica
         if replica is not None:
             self._drain(replica)
-        elif core.log.is_quiet:
+        elif core.log.is_flushed:
             self._observer.advance()
         core.save_if_due()
         if replica is None or core.leader is None:
@@ -466,8 +466,8 @@ class Group:
             follows = core.leader is not None and any(isinstance(e, BecameFollower | LeaderReady) for e in events)
         if self._newest_epoch > core.log.epoch:
             # The mesh was recovered without this replica, even if it still hears a leader of the old epoch.
-            self._observer.puller.start(core.now, patient=False)
-        elif (follows or core.heard_at > self._lost_since) and not core.is_stranger():
+            self._observer.puller.start(core.now, long_poll=False)
+        elif (follows or core.heard_at > self._lost_since) and not core.is_unregistered():
             self._lost_since = ASLEEP
             self._observer.puller.stop()
 
@@ -479,9 +479,11 @@ class Group:
         The mode does not change while a disk write is pending.
         """
         core = self._core
-        if not core.log.is_quiet:
+        if not core.log.is_flushed:
             return
-        included = core.log.mirror.acting.includes(core.me) and not (self._replica is None and core.keeps_still())
+        included = core.log.mirror.latest_configuration.includes(core.me) and not (
+            self._replica is None and core.must_not_replicate()
+        )
         if self._replica is None and included and core.machine.applied != self._left_behind_at:
             self._become_replica()
         elif self._replica is not None and not included and core.leader is None:
@@ -497,7 +499,7 @@ class Group:
         self._replica = Replica(self._core, self._rng)
 
     def _become_observer(self) -> None:
-        assert self._core.log.is_quiet, "nothing may be on its way to the disk"
+        assert self._core.log.is_flushed, "nothing may be on its way to the disk"
         if self._replica is not None:
             self._replica.end()
         self._replica = None

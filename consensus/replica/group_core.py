@@ -35,8 +35,8 @@ from consensus.replica.group_effects import (
     Unfinished,
 )
 from consensus.replica.group_log import GroupLog
-from consensus.replica.group_serving import OutgoingSnapshot, check_asker, pull_answer
-from consensus.replica.pull import STALE_S, Piece, PieceRequest, Pull, PullAnswer, PullRequest
+from consensus.replica.group_serving import OutgoingSnapshot, check_request, pull_answer
+from consensus.replica.pull import STALE_S, Pull, PullAnswer, PulledChunk, PullRequest, SnapshotChunkRequest
 from mesh.errors import DamagedError
 from mesh.machine import ASLEEP
 from mesh.names import MeshId, NodeId
@@ -53,14 +53,14 @@ FULL_RETRY_S = 1.0
 
 DISK_FULL = "the leader's disk is full; writes resume when it has free space"
 
-REST_S = 0.005
+STEP_PAUSE_S = 0.005
 """Pause between the steps of a long-running entry, so that other tasks can use the event loop."""
 
-HELD_BACK_BYTES_MAX = 64 * 1024 * 1024
+RETAINED_BYTES_MAX = 64 * 1024 * 1024
 """Most log bytes retained for a peer that is fetching a snapshot. Beyond this, its transfer must restart."""
 
 
-def at_rest(applied: int) -> GroupOutput:
+def empty_output(applied: int) -> GroupOutput:
     """Return the output of an idle Raft group: nothing to send, write or report."""
     return GroupOutput((), None, None, 0, None, (), (), (), applied)
 
@@ -93,24 +93,24 @@ class GroupCore:
         self.facts = facts(self.machine)
         meta = None if snapshot is None else snapshot[0]
         self.log = GroupLog(group, recovered, meta, commit_note_s=config.commit_note_s)
-        self.outgoing = OutgoingSnapshot(self.take_snapshot, config.piece_bytes)
+        self.outgoing = OutgoingSnapshot(self.take_snapshot, config.chunk_bytes)
         self.leader: NodeId | None = None
         self.is_leader = False
         self.term_seen = recovered.hard_state.term
         self.heard_at = -inf  # when this node was last known to be in sync with a live leader
-        self._told_leader: NodeId | None = None
-        self._told_at = -inf  # when the peer that reported the leader last heard from it
+        self._reported_leader: NodeId | None = None
+        self._reported_at = -inf  # when the peer that reported the leader last heard from it
         self.read_only = ""
         self._blocked_at = 0  # the last entry that could not be applied because the disk was full
         self._hand_over_at = 0.0
         self._hand_over_s = HAND_OVER_S
-        self.reached: Counter[str] = Counter()  # how often each Raft limit was hit; see `Raft`
+        self.limit_hits: Counter[str] = Counter()  # how often each Raft limit was hit; see `Raft`
         self.send: list[Outgoing] = []
-        self.settled: list[ProposalOutcome] = []
+        self.outcomes: list[ProposalOutcome] = []
         self.reads: list[ReadReady | ReadRefused] = []
         self.events: list[Event | Fenced] = []
         self.compact_to = 0
-        self._at_rest = at_rest(0)  # cached empty output, which most calls of `drain` return
+        self._empty_output = empty_output(0)  # cached empty output, which most calls of `drain` return
         self._drained_at = 0  # the applied index at the last `drain`
         self._was_known = False
         self._grown_bytes = 0  # size of the entries applied since the last snapshot
@@ -118,25 +118,26 @@ class GroupCore:
         self._snapshot_entries = max(1, round(config.snapshot_entries * (1 - STAGGER * me.boot_nonce[0] / 256)))
         self._saved_bytes = 0 if snapshot is None else len(snapshot[1])
         self._saved_at, self._saved_index = now, 0 if meta is None else meta.index
-        self._left: Sequence[LogEntry] = ()  # committed, but waiting for disk space or for a long entry
-        self._is_under_way = False  # the first entry of `_left` is partly applied
+        self._unapplied: Sequence[LogEntry] = ()  # committed, but waiting for disk space or for a long entry
+        self._is_partly_applied = False  # the first entry of `_unapplied` is partly applied
         self.retry_at = ASLEEP
         """When to retry the committed entries that could not be applied yet."""
-        self.shed_to = 0
+        self.compact_early_to = 0
         """Compact the log up to this index soon, ignoring retention, to free log segments shared with other groups."""
         self.tail_entries = 0
         """Entries retained for lagging peers: those since the previous snapshot, or few if a snapshot is cheaper."""
         if snapshot is not None:
             self.machine.restore(snapshot[1])
-        self._apply_again(recovered.commit)
+        self._replay(recovered.commit)
 
-    def _apply_again(self, commit: int) -> None:
+    def _replay(self, commit: int) -> None:
         mirror = self.log.mirror
         if not self.machine.is_complete:
-            self.machine.recall_gap({entry.term for entry in mirror.entries(mirror.snapshot.index + 1, mirror.last)})
+            self.machine.restore_gap({entry.term for entry in mirror.entries(mirror.snapshot.index + 1, mirror.last)})
         if self.machine.is_complete:
             self.apply(mirror.entries(mirror.snapshot.index + 1, min(commit, mirror.last)))
-        if self.is_blocked and len(self._left) > 1:  # the state is too far behind to start from; the caller tries again
+        # The state is too far behind to start from; the caller tries again.
+        if self.is_blocked and len(self._unapplied) > 1:
             raise NoSpace("the disk is full", why="cannot replay the Raft log", hint="free some disk space")
 
     # --- applying ---------------------------------------------------------------------------------------------
@@ -147,14 +148,14 @@ class GroupCore:
         An entry that hits a full disk or needs more time is deferred, with all entries after it. Deferred entries are
         applied by the next call, at `retry_at` at the latest.
         """
-        was_full = bool(self._left) and not self._is_under_way
-        entries = waiting = [*self._left, *entries] if self._left else entries
+        was_full = bool(self._unapplied) and not self._is_partly_applied
+        entries = waiting = [*self._unapplied, *entries] if self._unapplied else entries
         results: list[tuple[LogEntry, bytes]] = []
-        if self._is_under_way and entries:
-            self._is_under_way = False
+        if self._is_partly_applied and entries:
+            self._is_partly_applied = False
             results = self._apply_each(entries[:1])
-            if self._left:
-                self._left = entries
+            if self._unapplied:
+                self._unapplied = entries
                 return results
             waiting = entries[1:]
         if len(waiting) > 1 and not was_full:
@@ -163,13 +164,13 @@ class GroupCore:
         elif waiting:
             results += self._apply_each(waiting)
         if entries:
-            self._grown_bytes += size_of(entries[: len(entries) - len(self._left)])
+            self._grown_bytes += size_of(entries[: len(entries) - len(self._unapplied)])
             self.note_applied()
         return results
 
-    def hand_back(self) -> None:
+    def drop_unapplied(self) -> None:
         """Drop the entries waiting to be applied when Raft restarts on this node, because Raft delivers them again."""
-        self._left, self.retry_at = (), ASLEEP
+        self._unapplied, self.retry_at = (), ASLEEP
 
     def _apply_each(self, entries: Sequence[LogEntry]) -> list[tuple[LogEntry, bytes]]:
         """Apply committed entries until one hits a full disk or needs more time, and keep the rest for a retry.
@@ -179,9 +180,9 @@ class GroupCore:
         dropped.
         """
         results: list[tuple[LogEntry, bytes]] = []
-        self._left, self.retry_at = (), ASLEEP
+        self._unapplied, self.retry_at = (), ASLEEP
         machine, normal = self.machine, EntryKind.NORMAL
-        for place, entry in enumerate(entries):
+        for position, entry in enumerate(entries):
             if entry.index <= machine.applied:
                 continue  # already covered by a snapshot
             try:
@@ -190,11 +191,15 @@ class GroupCore:
                 else:
                     machine.advance(entry.index)
             except Unfinished:
-                self._left, self.retry_at, self._is_under_way = entries[place:], self.now + REST_S, True
+                self._unapplied, self.retry_at, self._is_partly_applied = (
+                    entries[position:],
+                    self.now + STEP_PAUSE_S,
+                    True,
+                )
                 break
             except NoSpace:
                 self._blocked_at = entry.index
-                self._left, self.retry_at = entries[place:], self.now + FULL_RETRY_S
+                self._unapplied, self.retry_at = entries[position:], self.now + FULL_RETRY_S
                 break
         return results
 
@@ -224,7 +229,7 @@ class GroupCore:
         mine = self.facts(self.me)
         return mine is not None and mine.store_id == self.mark.store_id
 
-    def is_stranger(self) -> bool:
+    def is_unregistered(self) -> bool:
         """Return whether leaders ignore this replica, because the cluster does not know its current on-disk log.
 
         That is assumed if nothing is applied yet, or the cluster state records another log id for this node. The
@@ -233,7 +238,7 @@ class GroupCore:
         mine = self.facts(self.me)
         return self.machine.applied == 0 if mine is None else mine.store_id != self.mark.store_id
 
-    def keeps_still(self) -> bool:
+    def must_not_replicate(self) -> bool:
         """Return whether this node must stay out of Raft, because its log is not the one registered with the cluster.
 
         That happens after a disk is cloned or wiped. Entries that it acknowledged could be lost unnoticed: the original
@@ -251,7 +256,7 @@ class GroupCore:
         return (
             log.epoch > 1
             and log.hard_state.term >= opening_term(log.epoch)
-            and log.mirror.acting.all_voters() == (self.me,)
+            and log.mirror.latest_configuration.all_voters() == (self.me,)
         )
 
     def position(self) -> tuple[int, int]:
@@ -274,14 +279,14 @@ class GroupCore:
     def save_if_due(self) -> None:
         """Schedule a snapshot if enough has been applied since the last one."""
         config, enough, age_s = self.config, self._snapshot_entries, self.now - self._saved_at
-        if self.shed_to and self._can_shed():
+        if self.compact_early_to and self._can_compact_early():
             enough = 0
         elif self._grown_bytes >= max(config.snapshot_bytes, self._saved_bytes):
             enough = 1
-        elif age_s >= config.calm_s or (
+        elif age_s >= config.idle_s or (
             age_s >= config.cheap_s and self._grown_bytes >= self._saved_bytes and not self.machine.has_files
         ):
-            enough = min(enough, config.calm_entries)
+            enough = min(enough, config.idle_entries)
         if self.log.wants_snapshot(self.machine.applied, enough, self.now) and not self._is_in_gap():
             self.log.save(*self.take_snapshot())
 
@@ -293,13 +298,17 @@ class GroupCore:
         gap_term = self.machine.gap_term
         return gap_term > 0 and self.position()[1] < gap_term
 
-    def _can_shed(self) -> bool:
+    def _can_compact_early(self) -> bool:
         """Return whether a requested early log compaction can run now; not while a snapshot transfer needs the log."""
         log, fetched = self.log.mirror, self.outgoing.index
-        if fetched is not None and log.base <= fetched <= self.shed_to:
+        if fetched is not None and log.base <= fetched <= self.compact_early_to:
             return False
         # Right after a snapshot install, the whole log is about to be discarded anyway.
-        return log.base < self.shed_to <= self.machine.applied and self.machine.is_complete and log.reaches_snapshot
+        return (
+            log.base < self.compact_early_to <= self.machine.applied
+            and self.machine.is_complete
+            and log.reaches_snapshot
+        )
 
     def note_saved(self, save: SaveSnapshot) -> None:
         """Update log retention after a snapshot became durable, and restore the state from it if a peer sent it."""
@@ -309,9 +318,12 @@ class GroupCore:
             first = max(self._saved_index, self.log.mirror.base) + 1
             worth = tail_within(self.log.mirror.entries(first, save.meta.index), self._saved_bytes)
         self._saved_at, self._saved_index = self.now, save.meta.index
-        self.tail_entries = min(self.config.raft.log_keep_entries, max(self.config.calm_entries, worth))
-        if 0 < self.shed_to <= min(save.meta.index, self.held_back()):
-            self.tail_entries, self.shed_to = min(self.tail_entries, save.meta.index - self.shed_to), 0
+        self.tail_entries = min(self.config.raft.log_keep_entries, max(self.config.idle_entries, worth))
+        if 0 < self.compact_early_to <= min(save.meta.index, self.retain_after()):
+            self.tail_entries, self.compact_early_to = (
+                min(self.tail_entries, save.meta.index - self.compact_early_to),
+                0,
+            )
         if save.is_install:
             self.machine.restore(save.payload)
             self.note_applied()
@@ -322,9 +334,9 @@ class GroupCore:
         On a node that runs Raft, the Raft algorithm decides this.
         """
         cut = self.log.mirror.cut_before(meta.index, self.tail_entries, self.config.raft.log_keep_bytes)
-        self.compact_to = int(max(0, min(cut, self.held_back())))
+        self.compact_to = int(max(0, min(cut, self.retain_after())))
 
-    def held_back(self) -> float:
+    def retain_after(self) -> float:
         """Return the highest index that may be compacted while a peer fetches a snapshot; inf if there is no limit.
 
         The snapshot is useless without the entries after it, so over a slow link compaction would restart the transfer
@@ -334,7 +346,7 @@ class GroupCore:
         if index is None or index < mirror.base:
             return inf
         size = size_of(mirror.entries(index + 1, mirror.last))
-        return inf if size > HELD_BACK_BYTES_MAX else index - 1  # keep that entry too: its term is compared
+        return inf if size > RETAINED_BYTES_MAX else index - 1  # keep that entry too: its term is compared
 
     def install(self, meta: SnapshotMeta, payload: bytes) -> bool:
         """Schedule a peer's snapshot to be saved and then installed. Return False if it is unreadable."""
@@ -349,28 +361,28 @@ class GroupCore:
 
     def age(self, now: float) -> float:
         """Return the seconds since this node was last known to be in sync with a live leader."""
-        return 0.0 if self.is_leader else now - max(self.heard_at, self._told_at)
+        return 0.0 if self.is_leader else now - max(self.heard_at, self._reported_at)
 
-    def hear_tell(self, leader: NodeId | None, heard_s_ago: float) -> None:
+    def note_reported_leader(self, leader: NodeId | None, heard_s_ago: float) -> None:
         """Record the leader that a peer reported, for a replica that hears no leader itself.
 
         Raft never sees this, so it neither starts nor suppresses elections. It lets a node that is cut off from only
         the leader keep reading, writing and running apps through other nodes.
         """
         if leader != self.me:
-            self._told_leader = leader
-            self._told_at = max(self._told_at, self.now - heard_s_ago)
+            self._reported_leader = leader
+            self._reported_at = max(self._reported_at, self.now - heard_s_ago)
 
     @property
-    def told_leader(self) -> NodeId | None:
+    def reported_leader(self) -> NodeId | None:
         """The leader that a peer reported, or None if the report is stale."""
-        return self._told_leader if self.now - self._told_at <= STALE_S else None
+        return self._reported_leader if self.now - self._reported_at <= STALE_S else None
 
     def known_leader(self, *, observing: bool) -> NodeId | None:
         """Return the leader that this node hears directly, or else the one that a peer recently reported."""
         if observing:
             return self.leader if self.age(self.now) <= STALE_S else None
-        return self.leader or self.told_leader
+        return self.leader or self.reported_leader
 
     def hands_over(self) -> bool:
         """Return whether a leader with a full disk should now try to transfer leadership to another voter.
@@ -381,7 +393,11 @@ class GroupCore:
         if not self.no_room:
             self._hand_over_at, self._hand_over_s = self.now, HAND_OVER_S
             return False
-        if not self.is_leader or self.now < self._hand_over_at or len(self.log.mirror.acting.all_voters()) == 1:
+        if (
+            not self.is_leader
+            or self.now < self._hand_over_at
+            or len(self.log.mirror.latest_configuration.all_voters()) == 1
+        ):
             return False
         self._hand_over_at = self.now + self._hand_over_s
         self._hand_over_s = min(2 * self._hand_over_s, HAND_OVER_S_MAX)
@@ -399,7 +415,7 @@ class GroupCore:
         return GroupStatus(
             mesh_id=self.mesh_id,
             epoch=self.log.epoch,
-            announced=self.log.announced,
+            reserved_epoch=self.log.reserved_epoch,
             mode=Mode.OBSERVER if raft is None else Mode.REPLICA,
             leader=leader,
             is_leader=self.is_leader,
@@ -411,14 +427,14 @@ class GroupCore:
             configuration=configuration,
             heard_at=self.now if self.is_leader else self.heard_at,
             raft=raft,
-            reached=dict(self.reached),
+            limit_hits=dict(self.limit_hits),
         )
 
     # --- serving peers ------------------------------------------------------------------------------------------
 
     def serve_pull(self, request: PullRequest, *, leader: NodeId | None) -> PullAnswer:
         """Return committed entries to a pulling peer; see `Group.serve_pull`."""
-        check_asker(request, self.mesh_id, self.log.epoch)
+        check_request(request, self.mesh_id, self.log.epoch)
         is_stuck = self.is_blocked or not self.machine.is_complete
         return pull_answer(
             request,
@@ -431,13 +447,13 @@ class GroupCore:
             gap_term=self.machine.gap_term,
         )
 
-    def serve_piece(self, request: PieceRequest) -> Piece:
+    def serve_chunk(self, request: SnapshotChunkRequest) -> PulledChunk:
         """Return a snapshot chunk to a peer, or an empty chunk if this node cannot make a usable snapshot."""
-        check_asker(request, self.mesh_id, self.log.epoch)
+        check_request(request, self.mesh_id, self.log.epoch)
         if not self.machine.is_complete or self._is_in_gap():
-            return Piece(self._applied_meta(), 0, b"", done=True)
+            return PulledChunk(self._applied_meta(), 0, b"", done=True)
         self.outgoing.drop_before(self.machine.gap_term)
-        return self.outgoing.piece(request.index, request.offset, at_least=self.log.mirror.base, now=self.now)
+        return self.outgoing.chunk(request.index, request.offset, at_least=self.log.mirror.base, now=self.now)
 
     # --- output -------------------------------------------------------------------------------------------------
 
@@ -449,25 +465,25 @@ class GroupCore:
         if self.compact_to:
             self.log.mirror.note_compacted(self.compact_to)
         write, save = self.log.take_write(), self.log.take_save()
-        said = self.send or self.settled or self.reads or self.events
-        if not (said or write or save or pull or self.compact_to):
-            if self._at_rest.applied_to != applied:
-                self._at_rest = at_rest(applied)
-            return self._at_rest
+        queued = self.send or self.outcomes or self.reads or self.events
+        if not (queued or write or save or pull or self.compact_to):
+            if self._empty_output.applied_to != applied:
+                self._empty_output = empty_output(applied)
+            return self._empty_output
         output = GroupOutput(
             send=tuple(self.send),
             write=write,
             save=save,
             compact_to=self.compact_to,
             pull=pull,
-            settled=tuple(self.settled),
+            outcomes=tuple(self.outcomes),
             reads=tuple(self.reads),
             events=tuple(self.events),
             applied_to=applied,
             has_more=has_more,
         )
         self.compact_to = 0
-        for drained in (self.send, self.settled, self.reads, self.events):
+        for drained in (self.send, self.outcomes, self.reads, self.events):
             if drained:  # usually only one is non-empty
                 drained.clear()
         return output

@@ -16,7 +16,7 @@ from consensus.log.log_records import GroupWrite
 from consensus.raft.config import RaftConfig
 from consensus.raft.messages import Configuration, LogEntry, ReplicaMark, SnapshotMeta
 from consensus.raft.outputs import Event, Outgoing, RaftStatus, ReadReady, ReadRefused
-from consensus.replica.pull import PIECE_BYTES, Pull
+from consensus.replica.pull import CHUNK_BYTES, Pull
 from mesh.dataclass import dataclass
 from mesh.names import MeshId, NodeId
 
@@ -50,7 +50,7 @@ class StateMachine(Protocol):
     def has_files(self) -> bool:
         """Whether some state lives in files, which a snapshot's recipient must fetch separately."""
 
-    def go_without(self, term: int) -> None:
+    def accept_data_loss(self, term: int) -> None:
         """Stop waiting for data files that are missing, and continue from `term` with the local data.
 
         An operator decides this, in a recovery from quorum loss.
@@ -63,7 +63,7 @@ class StateMachine(Protocol):
         Replaying entries of earlier terms does not reproduce this state; see `consensus.fsm.parts.GaplessPart`.
         """
 
-    def recall_gap(self, terms: Container[int]) -> None:
+    def restore_gap(self, terms: Container[int]) -> None:
         """At startup, stop waiting for missing data files that an earlier disaster recovery declared lost.
 
         The recovery counts only if its Raft term is among `terms`, the terms in the local log.
@@ -78,7 +78,7 @@ class StateMachine(Protocol):
     def advance(self, index: int) -> None:
         """Advance the applied index past a Raft-internal entry, such as a no-op or a configuration."""
 
-    def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
+    def boots_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
         """Preview the node startups that these unapplied entries record, so that Raft can reject stale peers."""
 
     def snapshot(self) -> bytes:
@@ -120,28 +120,28 @@ class GroupConfig:
         snapshot_entries: Snapshot after this many applied entries (etcd: 10,000).
         snapshot_bytes: Also snapshot when the entries since the last snapshot reach both this size and that snapshot's
             size, because they are all held in memory.
-        calm_entries: A lower entry threshold, which keeps the log of a rarely written group small.
-        calm_s: Use `calm_entries` once the last snapshot is this old.
-        cheap_s: Use `calm_entries` from this age if the state is smaller than the new entries, so a snapshot is cheap.
+        idle_entries: A lower entry threshold, which keeps the log of a rarely written group small.
+        idle_s: Use `idle_entries` once the last snapshot is this old.
+        cheap_s: Use `idle_entries` from this age if the state is smaller than the new entries, so a snapshot is cheap.
         commit_note_s: The commit index is persisted with a later write, or alone after this delay, so that a restarted
             node knows which members to trust before there is a leader.
         pending_max: The most proposals that may wait for their results on this node.
         lost_s: A replica that hears no leader for this long asks its peers whether it was left behind.
         stall_s: A leader whose event loop stalls for this long steps down, and a follower allows its leader as much.
-        piece_bytes: The chunk size of snapshot transfers.
+        chunk_bytes: The chunk size of snapshot transfers.
     """
 
     raft: RaftConfig = field(default_factory=RaftConfig)
     snapshot_entries: int = 10_000
     snapshot_bytes: int = 8 * 1024 * 1024
-    calm_entries: int = 1000
-    calm_s: float = 300.0
+    idle_entries: int = 1000
+    idle_s: float = 300.0
     cheap_s: float = 30.0
     commit_note_s: float = 0.5
     pending_max: int = 1024
     lost_s: float = 3.0
     stall_s: float = STALL_S
-    piece_bytes: int = PIECE_BYTES
+    chunk_bytes: int = CHUNK_BYTES
 
 
 class Mode(Enum):
@@ -193,7 +193,7 @@ class GroupOutput:
     4. `compact_to`: call `LogStore.compact`, unless 0.
     5. `pull`: send the request, then call `Group.pull_answered` or `Group.pull_failed`.
 
-    Effects already taken with `Group.take_settled` or `Group.take_write` are left out. Take an output after either.
+    Effects already taken with `Group.take_outcomes` or `Group.take_write` are left out. Take an output after either.
     """
 
     send: tuple[Outgoing, ...]
@@ -201,7 +201,7 @@ class GroupOutput:
     save: SaveSnapshot | None
     compact_to: int
     pull: Pull | None
-    settled: tuple[ProposalOutcome, ...]
+    outcomes: tuple[ProposalOutcome, ...]
     reads: tuple[ReadReady | ReadRefused, ...]
     events: tuple[Event | Fenced, ...]
     applied_to: int  # the state machine's applied index
@@ -212,7 +212,7 @@ class GroupOutput:
 class GroupStatus:
     mesh_id: MeshId
     epoch: int
-    announced: int  # the highest epoch number reserved for a recovery
+    reserved_epoch: int  # the highest epoch number reserved for a recovery
     mode: Mode
     leader: NodeId | None
     is_leader: bool  # leads, and its no-op entry is committed
@@ -224,4 +224,4 @@ class GroupStatus:
     configuration: Configuration
     heard_at: float  # when this node was last known to be in sync with a live leader; -inf if never
     raft: RaftStatus | None
-    reached: Mapping[str, int]  # how often each Raft limit was hit, by setting name
+    limit_hits: Mapping[str, int]  # how often each Raft limit was hit, by setting name

@@ -60,16 +60,16 @@ class GroupLog:
         self._commit_note_s = commit_note_s
         self.hard_state: HardState = recovered.hard_state
         self.epoch = max(1, recovered.epoch)
-        self.announced = recovered.announced  # the highest epoch number reserved for a recovery
+        self.reserved_epoch = recovered.reserved_epoch  # the highest epoch number reserved for a recovery
         self._noted_commit = recovered.commit
         self._commit = recovered.commit
         self.note_at = ASLEEP
         self._noted_from = -inf  # earliest time to piggyback the commit index on entries again
-        self._told_at = -inf  # time of the last `note_commit`
+        self._commit_at = -inf  # time of the last `note_commit`
         self._queue: deque[PendingWrite] = deque()
-        self._given = False
+        self._is_write_taken = False
         self._save: SaveSnapshot | None = None
-        self._save_given = False
+        self._is_save_taken = False
         self._save_after = 0.0
         meta = snapshot or NOTHING
         if recovered.base > meta.index:
@@ -81,12 +81,12 @@ class GroupLog:
         self.mirror = LogMirror(recovered.base, recovered.entries, meta)
         if not self.mirror.reaches_snapshot:
             self.mirror = LogMirror(meta.index, (), meta)
-            self.begin_behind(meta)
+            self.reset_after(meta)
 
     # --- writes -----------------------------------------------------------------------------------------------
 
     @property
-    def is_quiet(self) -> bool:
+    def is_flushed(self) -> bool:
         """Whether no log write or snapshot save is pending."""
         return not self._queue and self._save is None
 
@@ -98,13 +98,13 @@ class GroupLog:
         self, write: GroupWrite, *, ticket: PersistTicket | None = None, then_send: Sequence[Outgoing] = ()
     ) -> None:
         """Queue a log write, and piggyback the newest commit index on it unless one was written very recently."""
-        if self._commit > self._noted_commit and (self._told_at >= self._noted_from or not write.entries):
-            write = write.noting(self._commit)
+        if self._commit > self._noted_commit and (self._commit_at >= self._noted_from or not write.entries):
+            write = write.with_commit(self._commit)
             self._noted_commit, self.note_at = self._commit, ASLEEP
-            self._noted_from = self._told_at + NOTED_AFTER * self._commit_note_s
+            self._noted_from = self._commit_at + NOTED_AFTER * self._commit_note_s
         self._queue.append(PendingWrite(write, ticket, then_send))
 
-    def begin_behind(self, meta: SnapshotMeta) -> None:
+    def reset_after(self, meta: SnapshotMeta) -> None:
         """Reset the log to start after a peer's snapshot.
 
         If the snapshot's term shows that this node missed a recovery from quorum loss, record that recovery too.
@@ -112,7 +112,7 @@ class GroupLog:
         epoch = epoch_of(meta.term)
         self.queue(GroupWrite(self._group, reset_to=meta.index, epoch=epoch if epoch > self.epoch else 0))
 
-    def announce(self, number: int) -> int:
+    def reserve_epoch(self, number: int) -> int:
         """Durably reserve the sequence (epoch) number of a recovery from quorum loss, whether or not it succeeds.
 
         Otherwise the number could be reused if the only disk with the new epoch is lost before any peer hears of it. If
@@ -123,12 +123,12 @@ class GroupLog:
         """
         # The record also holds the epoch, and must not revert a newer one that is still queued.
         epoch = max(self.epoch, *(pending.write.epoch for pending in self._queue), 0)
-        self.queue(GroupWrite(self._group, epoch=epoch, announced=number))
-        return self.announced
+        self.queue(GroupWrite(self._group, epoch=epoch, reserved_epoch=number))
+        return self.reserved_epoch
 
     def note_commit(self, index: int, now: float) -> None:
         """Record that the durable log is committed up to `index`, and schedule persisting that index."""
-        self._commit, self._told_at = max(self._commit, index), now
+        self._commit, self._commit_at = max(self._commit, index), now
         if self._commit > self._noted_commit and self.note_at == ASLEEP:
             self.note_at = now + self._commit_note_s
 
@@ -141,27 +141,27 @@ class GroupLog:
 
     def take_write(self) -> GroupWrite | None:
         """Return the next write for the driver; None if there is none or one is in progress."""
-        if self._given or not self._queue:
+        if self._is_write_taken or not self._queue:
             return None
-        self._given = True
+        self._is_write_taken = True
         return self._queue[0].write
 
     def take_waiting(self) -> Sequence[Outgoing]:
         """Return the messages that waited for the current write. Call this once the write is durable."""
         pending = self._queue[0]
-        said, pending.then_send = pending.then_send, ()
-        return said
+        messages, pending.then_send = pending.then_send, ()
+        return messages
 
     def written(self) -> PendingWrite:
         """Mark the current write as durable, apply it to the in-memory mirror and return it."""
-        assert self._given, "no write was under way"
-        self._given = False
+        assert self._is_write_taken, "no write was under way"
+        self._is_write_taken = False
         done = self._queue.popleft()
         assert not done.then_send, "what waited for this write was not taken"
         self.mirror.note_written(done.write)
         self.hard_state = done.write.hard_state or self.hard_state
         self.epoch = done.write.epoch or self.epoch
-        self.announced = max(self.announced, done.write.announced)
+        self.reserved_epoch = max(self.reserved_epoch, done.write.reserved_epoch)
         return done
 
     # --- snapshots --------------------------------------------------------------------------------------------
@@ -174,13 +174,13 @@ class GroupLog:
         """Schedule saving a snapshot: either of the local state, or one from a peer that is to be installed."""
         assert self._save is None or is_install, "one snapshot at a time"
         self._save = SaveSnapshot(meta, payload, is_install)
-        self._save_given = False
+        self._is_save_taken = False
 
     def take_save(self) -> SaveSnapshot | None:
         """Return the snapshot that the driver should save, at most once."""
-        if self._save is None or self._save_given:
+        if self._save is None or self._is_save_taken:
             return None
-        self._save_given = True
+        self._is_save_taken = True
         return self._save
 
     def saved(self, meta: SnapshotMeta) -> SaveSnapshot | None:

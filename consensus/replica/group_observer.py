@@ -19,7 +19,7 @@ from consensus.raft.messages import (
 from consensus.replica.epochs import LEDGER_GROUP, epoch_number, epoch_of, new_epoch, opening_term, recovering_write
 from consensus.replica.group_core import GroupCore
 from consensus.replica.group_effects import Fenced
-from consensus.replica.pull import GAP, NEVER_MS, Piece, PullAnswer, PulledSnapshot, Puller
+from consensus.replica.pull import GAP, NEVER_MS, PullAnswer, PulledChunk, PulledSnapshot, Puller
 from mesh.machine import ASLEEP
 
 UNWRITTEN_BYTES_MAX = 512 * 1024
@@ -43,25 +43,26 @@ class Observer:
         self._carried: tuple[LogEntry, ...] = ()  # consecutive committed entries that came with read indexes
         self.puller = Puller(core.mesh_id, core.group, epoch=lambda: core.log.epoch, position=core.position, rng=rng)
 
-    def answered(self, number: int, answer: PullAnswer | Piece, *, observing: bool) -> bool:
+    def answered(self, number: int, answer: PullAnswer | PulledChunk, *, observing: bool) -> bool:
         """Handle a peer's response to this node's request for committed entries or a snapshot chunk.
 
         Returns:
             True if this node runs Raft but was left behind. It must then stop running Raft, become an observer that
             only pulls entries, and pass the response to `take`.
         """
-        taken = self.puller.answered(self._core.now, number, answer)
-        if isinstance(taken, PullAnswer):
-            return self._take(taken, observing=observing)
-        if isinstance(taken, PulledSnapshot):
-            self._take_snapshot(taken, observing=observing)
+        result = self.puller.answered(self._core.now, number, answer)
+        if isinstance(result, PullAnswer):
+            return self._take(result, observing=observing)
+        if isinstance(result, PulledSnapshot):
+            self._take_snapshot(result, observing=observing)
         return False
 
     def failed(self, number: int, code: str) -> None:
         """Handle a request for a peer's committed entries that timed out or was refused with error `code`."""
         core = self._core
         if code == GAP and not core.machine.is_complete:
-            self.puller.ask_for_all(core.now, number)  # it lacks the data too, and fencing would reset all local groups
+            # It lacks the data too, and fencing would reset all local groups.
+            self.puller.request_from_start(core.now, number)
             return
         if code in (GAP, "fenced.diverged"):
             core.events.append(Fenced("it contains changes that a recovery discarded"))
@@ -80,7 +81,7 @@ class Observer:
         log = core.log.mirror
         if self._committed > core.machine.applied:
             core.apply(log.entries(core.machine.applied + 1, min(self._committed, log.last)))
-        self.puller.go_on(core.now)
+        self.puller.schedule_next(core.now)
 
     def take_carried(self, entries: tuple[LogEntry, ...]) -> None:
         """Keep committed entries that the leader sent with a read index, until `copy_carried` can write them."""
@@ -96,7 +97,7 @@ class Observer:
         Anything else, such as a conflicting tail or a new epoch, is left to the next pull.
         """
         core, log = self._core, self._core.log.mirror
-        if not self._carried or not core.log.is_quiet or self._carried[0].index > log.last + 1:
+        if not self._carried or not core.log.is_flushed or self._carried[0].index > log.last + 1:
             return
         entries, self._carried = tuple(entry for entry in self._carried if entry.index > log.last), ()
         if not entries or self.puller.is_fetching or not core.machine.is_complete or core.machine.applied != log.last:
@@ -116,13 +117,13 @@ class Observer:
         if self.puller.is_fetching and type(envelope.body) is Heartbeat and not envelope.body.commit:
             return False
         calls = isinstance(envelope.body, (*FROM_LEADER, VoteRequest, PreVoteRequest))
-        return calls and envelope.epoch == core.log.epoch and core.log.is_quiet and core.is_known()
+        return calls and envelope.epoch == core.log.epoch and core.log.is_flushed and core.is_known()
 
     def open_epoch(self, number: int) -> int:
         """Recover from quorum loss by making this node the only voter, and return the recovery's id (its epoch)."""
         core = self._core
-        epoch = new_epoch(max(number, core.log.announced), self._rng)
-        core.machine.go_without(opening_term(epoch))
+        epoch = new_epoch(max(number, core.log.reserved_epoch), self._rng)
+        core.machine.accept_data_loss(opening_term(epoch))
         core.log.queue(recovering_write(core.me, epoch, core.log.mirror.last, group=core.group))
         return epoch
 
@@ -131,27 +132,27 @@ class Observer:
         if not is_install:
             self._core.compact_behind(meta)
         elif not self._core.log.mirror.reaches_snapshot:
-            self._core.log.begin_behind(meta)
+            self._core.log.reset_after(meta)
 
     def _take(self, answer: PullAnswer, *, observing: bool) -> bool:
         core = self._core
-        news = answer.commit > core.machine.applied and bool(answer.entries or answer.use_snapshot)
+        has_entries = answer.commit > core.machine.applied and bool(answer.entries or answer.use_snapshot)
         heard_s_ago = answer.heard_ms_ago / 1000 if answer.heard_ms_ago < NEVER_MS else inf
         if not observing:
-            core.hear_tell(answer.leader, heard_s_ago)
+            core.note_reported_leader(answer.leader, heard_s_ago)
             if core.leader is None:  # this replica passes the reported leader and its term on to other peers
                 core.term_seen = max(core.term_seen, answer.term)
-            if news and core.log.is_quiet:
+            if has_entries and core.log.is_flushed:
                 return True
-            self.puller.go_on(core.now)
+            self.puller.schedule_next(core.now)
             return False
         core.heard_at = max(core.heard_at, core.now - heard_s_ago)
         if answer.leader is None or core.leader is None or answer.term >= core.term_seen:
             core.leader, core.term_seen = answer.leader, answer.term  # take both from one peer, so that they match
-        if answer.entries and core.log.is_quiet and answer.entries[0].index <= core.machine.applied + 1:
+        if answer.entries and core.log.is_flushed and answer.entries[0].index <= core.machine.applied + 1:
             self._copy(answer)
         elif not answer.use_snapshot:
-            self.puller.go_on(core.now)
+            self.puller.schedule_next(core.now)
         return False
 
     def _copy(self, answer: PullAnswer) -> None:
@@ -168,7 +169,7 @@ class Observer:
         first = missing[0] if missing else log.last + 1
         # A node that took part in the recovery has only an uncommitted tail, or its log would have been chosen.
         # Quarantining that tail would reset all local groups.
-        has_survived = core.group != LEDGER_GROUP and core.log.announced >= epoch_number(newer_epoch)
+        has_survived = core.group != LEDGER_GROUP and core.log.reserved_epoch >= epoch_number(newer_epoch)
         if newer_epoch and first <= log.last and not has_survived:
             # Fencing quarantines the whole log, so no entry of the old epoch is destroyed.
             number = epoch_number(newer_epoch)
@@ -187,9 +188,9 @@ class Observer:
 
     def _take_snapshot(self, pulled: PulledSnapshot, *, observing: bool) -> None:
         core = self._core
-        wanted = observing and core.log.is_quiet and pulled.meta.index > core.machine.applied
+        wanted = observing and core.log.is_flushed and pulled.meta.index > core.machine.applied
         if wanted and core.machine.is_complete and core.log.mirror.term_at(pulled.meta.index) == pulled.meta.term:
             # Replay the local log instead: a snapshot lacks the state files, and the peers that have them may fail.
             self._committed = max(self._committed, pulled.meta.index)
         elif not (wanted and pulled.payload and core.install(pulled.meta, pulled.payload)):
-            self.puller.go_on(core.now)
+            self.puller.schedule_next(core.now)

@@ -49,25 +49,25 @@ class DirectReads:
     def __init__(self, core: GroupCore) -> None:
         self._core = core
         self._number = int.from_bytes(core.mark.boot_nonce[:6], "big")  # so that no reply to another boot matches
-        self._asked: list[int] = []  # tokens for the next round
+        self._queued: list[int] = []  # tokens for the next round
         self._rounds: deque[_Round] = deque()
         self._confirmed: deque[tuple[int, _Round]] = deque()  # waiting for this index to be applied
         self._pending = 0
         self._terms: dict[NodeId, tuple[int, int, bytes]] = {}  # each voter's latest round, term and boot nonce
-        self._under: tuple[int, NodeId | None] = (0, None)  # the epoch and leader of all pending rounds
+        self._epoch_and_leader: tuple[int, NodeId | None] = (0, None)  # the epoch and leader of all pending rounds
         self._works = False  # whether the last round under this leader succeeded
         self._nearest: list[NodeId] = []
         self._race_at = self._took_s = 0.0
         self._repeated = 0  # the number of the last round that repeated a late one
         self._carried: dict[NodeId, int] = {}  # the last index that was sent to each observer
 
-    def ask(self, token: int) -> None:
+    def request(self, token: int) -> None:
         """Start a read. A later output has its `ReadReady` or `ReadRefused`."""
         self._pending += 1
         if self._pending > self._core.config.raft.reads_max:
             self._refuse([token], "too many reads are waiting")
         else:
-            self._asked.append(token)
+            self._queued.append(token)
 
     def next_deadline(self) -> float:
         return min(self._expires_at(), self._late_at()) if self._rounds or self._confirmed else ASLEEP
@@ -86,7 +86,7 @@ class DirectReads:
         if self._core.now < self.next_deadline():
             return
         if self._core.now >= self._expires_at():
-            self._give_up("the read was not confirmed in time")
+            self._refuse_all("the read was not confirmed in time")
         else:
             self._begin_round(raft, [], is_race=True)
             self._repeated = self._number
@@ -96,10 +96,10 @@ class DirectReads:
         if not (self._pending or self._rounds):
             return
         core = self._core
-        if (under := (core.log.epoch, core.leader)) != self._under:
-            self._give_up("the leader changed")
-            self._under = under
-        if self._asked:
+        if (epoch_and_leader := (core.log.epoch, core.leader)) != self._epoch_and_leader:
+            self._refuse_all("the leader changed")
+            self._epoch_and_leader = epoch_and_leader
+        if self._queued:
             self._start(raft)
         self._confirm()
         while self._confirmed and self._confirmed[0][0] <= core.machine.applied:
@@ -109,7 +109,7 @@ class DirectReads:
 
     def _start(self, raft: Raft | None) -> None:
         """Start a round. Until one has succeeded no read waits for it, because this node may not reach a quorum."""
-        tokens, self._asked = self._asked, []
+        tokens, self._queued = self._queued, []
         if self._works:
             self._begin_round(raft, tokens, is_race=bool(self._nearest) and self._core.now >= self._race_at)
             return
@@ -118,19 +118,19 @@ class DirectReads:
             self._begin_round(raft, [], is_race=True)
 
     def _begin_round(self, raft: Raft | None, tokens: list[int], *, is_race: bool) -> None:
-        core, leader = self._core, self._under[1]
+        core, leader = self._core, self._epoch_and_leader[1]
         if leader is None:
             return
         self._number += 1
         self._rounds.append(_Round(self._number, core.now, tokens))
         if is_race:
             self._race_at = core.now + RACE_EVERY_S
-        voters = core.log.mirror.acting.all_voters() if is_race else self._nearest
+        voters = core.log.mirror.latest_configuration.all_voters() if is_race else self._nearest
         probe = ReadProbe(self._number, core.machine.applied)
         envelope = self._envelope(raft, probe)
         core.send += [Outgoing(to, envelope) for to in dict.fromkeys((leader, *voters)) if to != core.me]
         if raft is not None:
-            self._take_reply(core.me, raft.term, core.mark.boot_nonce, self._reply(raft, core.me, probe))
+            self._handle_reply(core.me, raft.term, core.mark.boot_nonce, self._reply(raft, core.me, probe))
 
     def _confirm(self) -> None:
         """Confirm the rounds in which a quorum of the voters that the leader vouches for were in the leader's term."""
@@ -145,11 +145,11 @@ class DirectReads:
             self._rounds.popleft()
             if first.tokens:
                 self._confirmed.append((reply.index, first))
-            others = [voter for voter in agreeing if voter not in (self._core.me, self._under[1])]
+            others = [voter for voter in agreeing if voter not in (self._core.me, self._epoch_and_leader[1])]
             self._nearest = others[: max(0, len(others) - (len(agreeing) - reply.quorum))]
             self._works, self._took_s = True, self._core.now - first.began_at
 
-    def _give_up(self, why: str) -> None:
+    def _refuse_all(self, why: str) -> None:
         for each in (*(each for _, each in self._confirmed), *self._rounds):
             self._refuse(each.tokens, why)
         self._confirmed.clear()
@@ -168,31 +168,31 @@ class DirectReads:
         """Answer a probe or count a reply. Neither changes this replica's term or its timers."""
         sender, body = envelope.sender, envelope.body
         if isinstance(body, TermReply | IndexReply):
-            self._take_reply(sender.node_id, envelope.term, sender.boot_nonce, body)
+            self._handle_reply(sender.node_id, envelope.term, sender.boot_nonce, body)
         elif isinstance(body, ReadProbe) and raft is not None:
             reply = self._reply(raft, sender.node_id, body)
             self._core.send.append(Outgoing(sender.node_id, self._envelope(raft, reply)))
 
-    def _take_reply(self, sender: NodeId, term: int, boot: bytes, reply: TermReply | IndexReply) -> None:
+    def _handle_reply(self, sender: NodeId, term: int, boot: bytes, reply: TermReply | IndexReply) -> None:
         if not self._rounds or not self._rounds[0].number <= reply.number <= self._number:
             return
         if sender not in self._terms or self._terms[sender][0] < reply.number:
             self._terms.pop(sender, None)  # keeps the voters in the order of their replies
             self._terms[sender] = reply.number, term, boot
-        if sender != self._under[1]:
+        if sender != self._epoch_and_leader[1]:
             return
         if isinstance(reply, TermReply):
-            self._give_up("the leader gave no read index")
+            self._refuse_all("the leader gave no read index")
             return
         for each in self._rounds:
             if each.reply is None and each.number <= reply.number:
                 each.reply, each.term = reply, term
 
-    def _reply(self, raft: Raft, asker: NodeId, probe: ReadProbe) -> TermReply | IndexReply:
-        if (offer := raft.offer_index(self._core.now, asker)) is None:
+    def _reply(self, raft: Raft, requester: NodeId, probe: ReadProbe) -> TermReply | IndexReply:
+        if (offer := raft.offer_index(self._core.now, requester)) is None:
             return TermReply(probe.number)
-        is_observer = not raft.configuration.includes(asker)
-        entries = self._entries_for(raft, asker, probe.applied) if is_observer else ()
+        is_observer = not raft.configuration.includes(requester)
+        entries = self._entries_for(raft, requester, probe.applied) if is_observer else ()
         return IndexReply(probe.number, raft.commit, *offer, entries)
 
     def _entries_for(self, raft: Raft, observer: NodeId, applied: int) -> tuple[LogEntry, ...]:
@@ -202,7 +202,7 @@ class DirectReads:
             return ()
         entries = raft.committed_after(after) if raft.commit - after <= CARRIED_ENTRIES_MAX else ()
         if not entries or size_of(entries) > CARRIED_BYTES_MAX:
-            raft.tell_soon(None)  # it may pull from any follower
+            raft.send_commit_soon(None)  # it may pull from any follower
             return ()
         if len(self._carried) >= OBSERVERS_MAX:
             self._carried.clear()

@@ -9,7 +9,7 @@ from math import inf
 from consensus.log.log_records import GroupWrite
 from consensus.raft.messages import FROM_LEADER, Configuration, Envelope, Heartbeat, LogEntry, ReplicaMark, SnapshotMeta
 from consensus.raft.outputs import (
-    AT_REST,
+    NO_OUTPUT,
     Beat,
     BecameFollower,
     BecameLeader,
@@ -29,7 +29,7 @@ from consensus.raft.outputs import (
 from consensus.raft.raft import Raft
 from consensus.replica.group_core import GroupCore
 from consensus.replica.group_effects import ProposalOutcome
-from consensus.replica.pull import LOOK_AROUND_S, STALE_S
+from consensus.replica.pull import POLL_PEERS_S, STALE_S
 from mesh.machine import ASLEEP
 from mesh.names import NodeId
 
@@ -50,13 +50,13 @@ class Replica:
         self._received = bytearray()
         self._known: dict[NodeId, ReplicaMark] | None = None
         self._known_for: Configuration | None = None
-        self._settled_at = -1  # the `members_at` index whose facts Raft fully knows; else -1
+        self._synced_at = -1  # the `members_at` index whose facts Raft fully knows; else -1
         log = core.log.mirror
-        self._starts_ahead = core.machine.starts_in(log.entries(core.machine.applied + 1, log.last))
+        self._unapplied_boots = core.machine.boots_in(log.entries(core.machine.applied + 1, log.last))
         # Treat the observer's leader as indirectly known until that leader contacts this replica.
-        core.hear_tell(core.leader, max(core.now - core.heard_at, STALE_S - LOOK_AROUND_S))
+        core.note_reported_leader(core.leader, max(core.now - core.heard_at, STALE_S - POLL_PEERS_S))
         core.leader = None
-        core.hand_back()
+        core.drop_unapplied()
         self.raft = Raft(
             core.config.raft,
             core.mark,
@@ -70,11 +70,11 @@ class Replica:
             rng=rng,
             now=core.now,
             may_vote=self._may_vote(),
-            reached=core.reached,
+            limit_hits=core.limit_hits,
         )
         if not core.machine.is_complete:
-            self.raft.hold(core.now, is_held=True)
-        self._tell_facts()
+            self.raft.set_paused(core.now, is_paused=True)
+        self._sync_peer_facts()
         self.check_room()
 
     def check_room(self) -> bool:
@@ -93,16 +93,16 @@ class Replica:
         core = self._core
         if core.is_leader:
             return ASLEEP
-        is_known = self._settled_at == core.machine.members_at
-        heard_at = core.heard_at if is_known or not core.is_stranger() else -inf
-        patience_s = core.config.lost_s if core.told_leader is None else LOOK_AROUND_S
-        if self.raft.is_let_go:
-            patience_s = core.config.raft.election_min_s / 2  # a removed replica is sent no further entries
-        return max(heard_at, self.started_at) + patience_s
+        is_known = self._synced_at == core.machine.members_at
+        heard_at = core.heard_at if is_known or not core.is_unregistered() else -inf
+        timeout_s = core.config.lost_s if core.reported_leader is None else POLL_PEERS_S
+        if self.raft.is_being_removed:
+            timeout_s = core.config.raft.election_min_s / 2  # a removed replica is sent no further entries
+        return max(heard_at, self.started_at) + timeout_s
 
     def end(self) -> None:
         """Stop running Raft on this node. Pending proposals and reads are released, so that callers retry elsewhere."""
-        self._settle_all()
+        self._fail_pending()
         self._core.reads += [ReadRefused(token, "this node has become an observer") for token in self._reading]
         self._reading.clear()
         self._core.end_leading()
@@ -110,28 +110,28 @@ class Replica:
 
     def beat(self, now: float) -> Beat | None:
         """Return the idle heartbeat to send, if nothing else is due; see `Raft.beat`."""
-        said = self.raft.beat(now)
-        if said is not None:
+        heartbeat = self.raft.beat(now)
+        if heartbeat is not None:
             self._core.now = now
-        return said
+        return heartbeat
 
     # --- inputs -----------------------------------------------------------------------------------------------
 
     def propose(self, proposals: Mapping[int, bytes]) -> dict[int, Refusal]:
         core = self._core
-        taken: tuple[int, int] | Refusal
+        result: tuple[int, int] | Refusal
         if why := core.no_room:
-            taken = Busy(core.me, why)
+            result = Busy(core.me, why)
         elif len(self._pending) >= core.config.pending_max:
-            taken = Busy(core.me, f"{core.config.pending_max} changes are already waiting on the leader")
+            result = Busy(core.me, f"{core.config.pending_max} changes are already waiting on the leader")
         else:
-            taken = self.raft.propose(core.now, list(proposals.values()))
-        if isinstance(taken, NotAllowed) and len(proposals) > 1:
+            result = self.raft.propose(core.now, list(proposals.values()))
+        if isinstance(result, NotAllowed) and len(proposals) > 1:
             alone = [self.propose({token: payload}) for token, payload in proposals.items()]  # one of them is too large
             return {token: refusal for refused in alone for token, refusal in refused.items()}
-        if isinstance(taken, Refusal):
-            return dict.fromkeys(proposals, taken)
-        index, term = taken
+        if isinstance(result, Refusal):
+            return dict.fromkeys(proposals, result)
+        index, term = result
         for at, token in enumerate(proposals, index):
             self._pending[at] = term, token
         return {}
@@ -151,14 +151,14 @@ class Replica:
           matches the leader's, which it would only learn at the next write.
         """
         core = self._core
-        is_news = self.raft.receive(core.now, envelope)
+        has_output = self.raft.receive(core.now, envelope)
         body = envelope.body
         if type(body) not in FROM_LEADER or self.raft.leader != envelope.sender.node_id:
-            return is_news
+            return has_output
         if type(body) is not Heartbeat or core.machine.applied <= body.commit <= self.raft.commit:
             core.heard_at = core.now
             core.term_seen = max(core.term_seen, envelope.term)
-        return is_news
+        return has_output
 
     def persisted(self, ticket: PersistTicket) -> bool:
         return self.raft.persisted(self._core.now, ticket)
@@ -166,25 +166,25 @@ class Replica:
     def snapshot_saved(self, meta: SnapshotMeta, *, is_install: bool) -> None:
         """Notify Raft that a snapshot is durable. If a peer sent it, the state machine is already restored from it."""
         if is_install:
-            self.raft.hold(self._core.now, is_held=not self._core.machine.is_complete)
+            self.raft.set_paused(self._core.now, is_paused=not self._core.machine.is_complete)
             self.raft.snapshot_installed(self._core.now, meta)
-            self._tell_facts()
+            self._sync_peer_facts()
             self.check_room()
         else:
             core = self._core
-            self.raft.snapshot_taken(core.now, meta, keep_entries=core.tail_entries, held_back=core.held_back())
+            self.raft.snapshot_taken(core.now, meta, keep_entries=core.tail_entries, retain_after=core.retain_after())
 
     def install_failed(self, meta: SnapshotMeta) -> None:
         self.raft.snapshot_failed(self._core.now, meta)
 
     # --- outputs ----------------------------------------------------------------------------------------------
 
-    def take_settled(self) -> Sequence[ProposalOutcome]:
+    def take_outcomes(self) -> Sequence[ProposalOutcome]:
         """Apply committed entries if any proposal is pending here, and return the finished proposals."""
         if self._pending and (committed := self.raft.take_committed()):
             self.apply(committed)
-        settled, self._core.settled = self._core.settled, []
-        return settled
+        outcomes, self._core.outcomes = self._core.outcomes, []
+        return outcomes
 
     def take_write(self) -> GroupWrite | None:
         """Return a follower's pending log write ahead of the other output; see `Group.take_write`."""
@@ -198,7 +198,7 @@ class Replica:
         events: list[Event] = []
         while True:
             output = self.raft.take_output()
-            if output is AT_REST:
+            if output is NO_OUTPUT:
                 return tuple(events)
             is_more = self._absorb(output)
             events += output.events
@@ -238,7 +238,7 @@ class Replica:
         if output.compact_to:
             core.compact_to = max(core.compact_to, output.compact_to)
         if output.events and any(isinstance(event, SteppedDown | BecameFollower) for event in output.events):
-            self._settle_all()
+            self._fail_pending()
         return is_more
 
     def apply(self, committed: Sequence[LogEntry]) -> bool:
@@ -247,11 +247,11 @@ class Replica:
         was_blocked = core.is_blocked
         results = core.apply(committed)
         if self._pending:
-            self._settle(results)
+            self._complete(results)
         is_more = self.raft.applied_to(core.now, core.machine.applied)
         if was_blocked or core.is_blocked:
             is_more = self.check_room() or is_more
-        return self._tell_facts() or is_more
+        return self._sync_peer_facts() or is_more
 
     def _queue_write(self, persist: Persist, then_send: Sequence[Outgoing]) -> None:
         core = self._core
@@ -262,8 +262,8 @@ class Replica:
     def _answer_needs(self, output: Output) -> None:
         core = self._core
         for need in output.snapshot_needed:
-            piece = core.outgoing.piece(need.index, need.offset, at_least=core.log.mirror.base, now=core.now)
-            self.raft.snapshot_chunk(core.now, need.to, piece.meta, piece.offset, piece.payload, done=piece.done)
+            chunk = core.outgoing.chunk(need.index, need.offset, at_least=core.log.mirror.base, now=core.now)
+            self.raft.snapshot_chunk(core.now, need.to, chunk.meta, chunk.offset, chunk.payload, done=chunk.done)
 
     def _note_events(self, events: Sequence[Event]) -> None:
         core = self._core
@@ -282,22 +282,22 @@ class Replica:
                 case _:
                     pass
 
-    def _settle(self, results: Sequence[tuple[LogEntry, bytes]]) -> None:
+    def _complete(self, results: Sequence[tuple[LogEntry, bytes]]) -> None:
         for entry, result in results:
             term, token = self._pending.pop(entry.index, (0, 0))
             if term:
                 # Another term's entry here would mean that leadership ended, which clears `_pending`.
                 assert term == entry.term, f"entry {entry.index} of term {term} was replaced while its leader led"
-                self._core.settled.append(ProposalOutcome(token, entry.index, result))
+                self._core.outcomes.append(ProposalOutcome(token, entry.index, result))
 
-    def _settle_all(self) -> None:
+    def _fail_pending(self) -> None:
         """Report all pending proposals as having an unknown outcome; their callers must ask the next leader."""
-        self._core.settled += [ProposalOutcome(token, index, None) for index, (_, token) in self._pending.items()]
+        self._core.outcomes += [ProposalOutcome(token, index, None) for index, (_, token) in self._pending.items()]
         self._pending.clear()
 
     # --- registered Raft states ---------------------------------------------------------------------------------
 
-    def _tell_facts(self) -> bool:
+    def _sync_peer_facts(self) -> bool:
         """Give Raft each member's recorded log id and latest start, so that it can reject wiped or cloned nodes.
 
         Return whether these or the configuration changed.
@@ -305,38 +305,38 @@ class Replica:
         core = self._core
         members = self.raft.configuration
         members_at = core.machine.members_at
-        if members_at == self._settled_at and members is self._known_for:
+        if members_at == self._synced_at and members is self._known_for:
             return False
         facts = {node_id: core.facts(node_id) for node_id in members.everyone()}
         known = {node_id: fact.mark for node_id, fact in facts.items() if fact is not None}
-        self._add_starts_ahead(known)
+        self._add_unapplied_boots(known)
         if core.has_opened_epoch():
             known.pop(core.me, None)  # the ledger may name an older store of it, until it leads and registers its own
-        is_news = known != self._known or members != self._known_for
+        is_changed = known != self._known or members != self._known_for
         self._known_for = members
-        if is_news:
+        if is_changed:
             self._known = known
             self.raft.set_known_marks(known)
         may_vote = self._may_vote()
         if may_vote:
             self.raft.allow_votes(core.now)
-        is_settled = may_vote and not (is_news or self._starts_ahead or core.is_stranger())
-        self._settled_at = members_at if is_settled else -1
-        return is_news
+        is_synced = may_vote and not (is_changed or self._unapplied_boots or core.is_unregistered())
+        self._synced_at = members_at if is_synced else -1
+        return is_changed
 
-    def _add_starts_ahead(self, known: dict[NodeId, ReplicaMark]) -> None:
+    def _add_unapplied_boots(self, known: dict[NodeId, ReplicaMark]) -> None:
         """Update `known`, each peer's latest startup, with startups that are in the local log but not yet applied.
 
         Raft uses `known` to reject votes from a peer whose disk was rolled back. The commit index is persisted with a
         delay, so without this step a crash could make this node forget a startup that it had already applied.
         """
         core = self._core
-        self._starts_ahead = {
+        self._unapplied_boots = {
             entry: mark
-            for entry, mark in self._starts_ahead.items()
+            for entry, mark in self._unapplied_boots.items()
             if entry.index > core.machine.applied and core.log.mirror.term_at(entry.index) == entry.term
         }
-        for mark in self._starts_ahead.values():
+        for mark in self._unapplied_boots.values():
             if mark.node_id != core.me and mark.node_id in known and known[mark.node_id].store_id == mark.store_id:
                 known[mark.node_id] = mark
 
@@ -351,7 +351,7 @@ class Replica:
         mine = core.facts(core.me)
         if mine is None:
             # A pulled log that ends before the mesh was created also lists the founder as sole voter, but has term 0.
-            return core.log.mirror.acting.includes(core.me) and core.log.hard_state.term > 0
+            return core.log.mirror.latest_configuration.includes(core.me) and core.log.hard_state.term > 0
         if core.has_opened_epoch():
-            return core.log.mirror.acting.includes(core.me)
+            return core.log.mirror.latest_configuration.includes(core.me)
         return mine.may_vote and mine.store_id == core.mark.store_id

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from consensus.log.log_mirror import LogMirror
 from consensus.raft.messages import LogEntry, SnapshotMeta
 from consensus.replica.epochs import epoch_number, epoch_of
-from consensus.replica.pull import GAP, NEVER_MS, Piece, PieceRequest, PullAnswer, PullRequest
+from consensus.replica.pull import GAP, NEVER_MS, PullAnswer, PulledChunk, PullRequest, SnapshotChunkRequest
 from mesh.errors import RefusedError
 from mesh.machine import ASLEEP
 from mesh.names import MeshId, NodeId
@@ -27,12 +27,12 @@ class OutgoingSnapshot:
 
     Args:
         take: Makes a snapshot of the current state.
-        piece_bytes: The chunk size.
+        chunk_bytes: The chunk size.
     """
 
-    def __init__(self, take: Callable[[], tuple[SnapshotMeta, bytes]], piece_bytes: int) -> None:
+    def __init__(self, take: Callable[[], tuple[SnapshotMeta, bytes]], chunk_bytes: int) -> None:
         self._take = take
-        self._piece_bytes = piece_bytes
+        self._chunk_bytes = chunk_bytes
         self._kept: tuple[SnapshotMeta, bytes] | None = None
         self.drop_at = ASLEEP
 
@@ -41,7 +41,7 @@ class OutgoingSnapshot:
         """The index of the snapshot being fetched, if any."""
         return None if self._kept is None else self._kept[0].index
 
-    def piece(self, index: int, offset: int, *, at_least: int, now: float) -> Piece:
+    def chunk(self, index: int, offset: int, *, at_least: int, now: float) -> PulledChunk:
         """Return the chunk at `offset` of snapshot `index`, or the first chunk of another snapshot if it is gone.
 
         Concurrent transfers share one snapshot, because taking a newer one would restart those in progress.
@@ -60,8 +60,8 @@ class OutgoingSnapshot:
         self._kept = kept
         self.drop_at = now + KEEP_S
         meta, payload = kept
-        end = offset + self._piece_bytes
-        return Piece(meta, offset, payload[offset:end], end >= len(payload))
+        end = offset + self._chunk_bytes
+        return PulledChunk(meta, offset, payload[offset:end], end >= len(payload))
 
     def drop_before(self, term: int) -> None:
         """Drop the cached snapshot if its term is older than `term`."""
@@ -73,7 +73,7 @@ class OutgoingSnapshot:
             self._kept, self.drop_at = None, ASLEEP
 
 
-def check_asker(request: PullRequest | PieceRequest, mesh_id: MeshId, epoch: int) -> None:
+def check_request(request: PullRequest | SnapshotChunkRequest, mesh_id: MeshId, epoch: int) -> None:
     """Refuse a request for log data from another cluster, or from a node that has seen a later disaster recovery.
 
     Raises:

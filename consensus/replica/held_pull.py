@@ -16,8 +16,8 @@ IN_TOUCH_S = WAIT_S + 1.0
 
 def is_idle(answer: PullAnswer) -> bool:
     """Return whether a peer has no entries to send, and is in touch with a leader."""
-    has_news = bool(answer.entries) or answer.use_snapshot
-    return not has_news and answer.leader is not None and answer.heard_ms_ago <= IN_TOUCH_S * 1000
+    has_entries = bool(answer.entries) or answer.use_snapshot
+    return not has_entries and answer.leader is not None and answer.heard_ms_ago <= IN_TOUCH_S * 1000
 
 
 class HeldPull:

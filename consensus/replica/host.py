@@ -46,7 +46,7 @@ HEARTBEAT_S = RaftConfig().heartbeat_s
 
 HEARTBEATS_TOPIC = 0
 
-TURNS_MAX = 4
+ROUNDS_MAX = 4
 """Most rounds of processing the groups' outputs before yielding to the event loop."""
 
 
@@ -59,7 +59,7 @@ class HostStatistics:
     messages_forged: int
     pulls_served: int
     lag_ms_max: int
-    stood_still: int  # number of event-loop stalls longer than `GroupConfig.stall_s`
+    stalls: int  # number of event-loop stalls longer than `GroupConfig.stall_s`
     read_only: bool
 
 
@@ -70,10 +70,11 @@ class GroupRegistration:
     number: int
     group: Group
     listener: Callable[[GroupOutput], None]  # receives each output after the host has handled its messages and write
-    settler: Callable[[Sequence[ProposalOutcome]], None]  # receives proposal outcomes that are known ahead of an output
-    herald: Callable[[], None]  # called before any message or result of the group leaves this node
+    # Receives proposal outcomes that are known ahead of an output.
+    on_outcomes: Callable[[Sequence[ProposalOutcome]], None]
+    before_send: Callable[[], None]  # called before any message or result of the group leaves this node
     sources: Callable[[], Sequence[NodeId]]  # the trusted peers from which the log can be pulled now
-    settle: Callable[[], Awaitable[None]]  # checkpoints the state files, which snapshots omit; may raise NoSpace
+    checkpoint: Callable[[], Awaitable[None]]  # checkpoints the state files, which snapshots omit; may raise NoSpace
     applied: int = 0
 
 
@@ -101,9 +102,9 @@ class Host:
         self.store = store
         self.snapshots = snapshots
         self._peers = peers
-        self._seats: dict[int, GroupRegistration] = {}
+        self._registrations: dict[int, GroupRegistration] = {}
         self._timed: dict[int, GroupRegistration] = {}  # a superset of the groups that have a deadline
-        self._fed: dict[int, GroupRegistration] = {}  # groups that received input since their output was last taken
+        self._ready: dict[int, GroupRegistration] = {}  # groups that received input since their output was last taken
         self._sleep = Sleep()
         self._now = reader()
         self._may_repeat = may_repeat
@@ -120,37 +121,37 @@ class Host:
         self._measured_at = 0.0
         self._unsent = self._forged = 0
         self._lag_s_max = 0.0
-        self._stood_still = 0
+        self._stalls = 0
         self._stall_s = stall_s
-        self._slowness = LagMonitor(stall_s)
+        self._lag_monitor = LagMonitor(stall_s)
         self._failure: Exception | None = None  # a fatal error raised outside the loop, for `run` to re-raise
-        server.register(MESSAGE, self._take_message)
+        server.register(MESSAGE, self._handle_message)
 
-    def add(self, seat: GroupRegistration) -> None:
+    def add(self, registration: GroupRegistration) -> None:
         """Add a group, either before `run` or while the host is running."""
-        assert seat.number not in self._seats, f"group {seat.number} runs already"
-        seat.applied = seat.group.machine.applied
-        self._seats[seat.number] = seat
+        assert registration.number not in self._registrations, f"group {registration.number} runs already"
+        registration.applied = registration.group.machine.applied
+        self._registrations[registration.number] = registration
         if self._nursery is not None:
-            self.refresh_sources(seat.number)
+            self.refresh_sources(registration.number)
 
     def machines(self) -> list[StateMachine]:
         """Return the state machines of all groups on this node."""
-        return [seat.group.machine for seat in self._seats.values()]
+        return [registration.group.machine for registration in self._registrations.values()]
 
     def wake(self, number: int = LEDGER_GROUP) -> None:
         """Schedule the I/O of a Raft group that received input, after any batch of messages now being handled."""
-        self._fed[number] = self._timed[number] = self._seats[number]
-        self._look_soon()
+        self._ready[number] = self._timed[number] = self._registrations[number]
+        self._process_soon()
 
-    def _look_soon(self) -> None:
-        if not self._peers.batch.later(self._look):
+    def _process_soon(self) -> None:
+        if not self._peers.batch.later(self._process):
             self._sleep.wake()
 
     def refresh_sources(self, number: int = LEDGER_GROUP) -> None:
         """Update the peers from which a group can fetch committed entries, after members or connections changed."""
-        seat = self._seats[number]
-        seat.group.set_sources(trio.current_time(), seat.sources())
+        registration = self._registrations[number]
+        registration.group.set_sources(trio.current_time(), registration.sources())
         self.wake(number)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -166,7 +167,7 @@ class Host:
                 nursery.start_soon(self._writer.keep_spare)
                 nursery.start_soon(self._save_snapshots)
                 nursery.start_soon(self._follow_links)
-                for number in self._seats:
+                for number in self._registrations:
                     self.refresh_sources(number)
                 task_status.started()
                 await self._drive()
@@ -183,7 +184,7 @@ class Host:
             self._forged,
             self._pulls.served,
             int(self._lag_s_max * 1000),
-            self._stood_still,
+            self._stalls,
             self._writer.read_only,
         )
 
@@ -198,52 +199,52 @@ class Host:
             self._note_lag(now, lag_s)
             if now - self._measured_at >= ROUND_TRIP_EVERY_S:
                 self._measure(now)
-            for number, seat in self._timed.items():
-                if number not in self._fed and (said := seat.group.beat(now)):
-                    self._send(said.to, said.envelope)
-                elif seat.group.next_deadline() <= now:
-                    seat.group.tick(now)
-                    self._fed[number] = seat
+            for number, registration in self._timed.items():
+                if number not in self._ready and (beat := registration.group.beat(now)):
+                    self._send(beat.to, beat.envelope)
+                elif registration.group.next_deadline() <= now:
+                    registration.group.tick(now)
+                    self._ready[number] = registration
                 elif number == LEDGER_GROUP:  # it never sleeps, and has time-based snapshots
-                    self._fed[number] = seat
-            if self._fed:
-                self._go_on()
+                    self._ready[number] = registration
+            if self._ready:
+                self._perform_outputs()
 
     def _due(self) -> float:
         first = ASLEEP
-        for number, seat in tuple(self._timed.items()):
-            due = seat.group.next_deadline()
+        for number, registration in tuple(self._timed.items()):
+            due = registration.group.next_deadline()
             if due < first:
                 first = due
-            elif due == ASLEEP and number != LEDGER_GROUP and number not in self._fed:
+            elif due == ASLEEP and number != LEDGER_GROUP and number not in self._ready:
                 del self._timed[number]
         return first
 
-    def _hurry(self) -> None:
+    def _process_urgent(self) -> None:
         """Do the urgent work after a message or write: deliver proposal results and start followers' log writes.
 
-        The remaining output is processed by `_look`, after the replies have been sent.
+        The remaining output is processed by `_process`, after the replies have been sent.
         """
         if self._failure is not None:
             return
         has_write = False
         try:
-            for seat in tuple(self._fed.values()):
-                if seat.group.is_leader:
-                    if settled := seat.group.take_settled():
-                        seat.herald()
-                        seat.settler(settled)
-                elif (write := seat.group.take_write()) is not None:
-                    self._writer.want(seat.number, write)
+            for registration in tuple(self._ready.values()):
+                if registration.group.is_leader:
+                    if outcomes := registration.group.take_outcomes():
+                        registration.before_send()
+                        registration.on_outcomes(outcomes)
+                elif (write := registration.group.take_write()) is not None:
+                    self._writer.queue(registration.number, write)
                     has_write = True
             if has_write:
                 self._note_written(self._writer.begin(may_wait=True))
-        except Exception as error:  # see `_look`
-            self.end_with(error)
+        except Exception as error:  # see `_process`
+            self.fail(error)
         else:
-            self._look_soon()
+            self._process_soon()
 
-    def _look(self) -> None:
+    def _process(self) -> None:
         """Process the groups' outputs directly, without waiting for an event-loop iteration.
 
         Errors are passed to the host's loop, which stops the node. If they were raised here, the calling link would
@@ -252,16 +253,16 @@ class Host:
         if self._failure is not None:
             return
         try:
-            self._go_on()
+            self._perform_outputs()
         except Exception as error:  # even a bug: else the proposer returns 500 and the node runs on half-updated
-            self.end_with(error)
+            self.fail(error)
         else:
-            self._peers.batch.last(self._mind_time)
+            self._peers.batch.last(self._reset_timer)
 
-    def _mind_time(self) -> None:
+    def _reset_timer(self) -> None:
         self._sleep.move(self._due())
 
-    def end_with(self, error: Exception) -> None:
+    def fail(self, error: Exception) -> None:
         """Stop the host by making `run` raise `error`."""
         self._failure = error
         self._sleep.wake()
@@ -270,24 +271,26 @@ class Host:
         self._lag_s_max = max(self._lag_s_max, lag_s)
         if lag_s <= 0.0:
             return
-        leading = [seat for seat in self._timed.values() if seat.group.is_leader]
+        leading = [registration for registration in self._timed.values() if registration.group.is_leader]
         if lag_s > self._stall_s:
-            self._stood_still += 1
-            self._fed.update(self._timed)
-            for seat in self._timed.values():
-                seat.group.step_down(now, "this node's event loop stalled")
+            self._stalls += 1
+            self._ready.update(self._timed)
+            for registration in self._timed.values():
+                registration.group.step_down(now, "this node's event loop stalled")
             return
-        self._slowness.note(now, lag_s, leads=bool(leading))
-        if leading and lag_s > self._slowness.late_s and self._slowness.gives_up(now):
-            for seat in leading:
-                seat.group.transfer(now)
-                self._fed[seat.number] = seat
+        self._lag_monitor.note(now, lag_s, leads=bool(leading))
+        if leading and lag_s > self._lag_monitor.late_s and self._lag_monitor.should_hand_over(now):
+            for registration in leading:
+                registration.group.transfer(now)
+                self._ready[registration.number] = registration
 
     def _measure(self, now: float) -> None:
         """Give each active group the round-trip time to its farthest voter."""
         self._measured_at = now
-        for seat in self._timed.values():
-            seat.group.set_round_trip(max(map(self._round_trip_s, seat.group.configuration.all_voters()), default=0.0))
+        for registration in self._timed.values():
+            registration.group.set_round_trip(
+                max(map(self._round_trip_s, registration.group.configuration.all_voters()), default=0.0)
+            )
 
     def _round_trip_s(self, peer: NodeId) -> float:
         """Return the round trip to a peer, or 0 if it is unknown or so long that it must come from a stall."""
@@ -295,40 +298,40 @@ class Host:
         legs = 2 if self._peers.is_relayed(peer) else 1
         return trip_s if trip_s < legs * ROUND_TRIP_S_MAX else 0.0
 
-    def _go_on(self) -> None:
+    def _perform_outputs(self) -> None:
         """Perform the groups' outputs: messages first, then disk writes, then everything else."""
         outputs: list[tuple[GroupRegistration, GroupOutput]] = []
-        for _ in range(TURNS_MAX):
-            has_said = False
-            fed, self._fed = self._fed, {}
-            for number, seat in fed.items():
-                if said := seat.group.take_messages():
-                    self._say(seat, said)
-                output = seat.group.take_output()
+        for _ in range(ROUNDS_MAX):
+            has_sent = False
+            ready, self._ready = self._ready, {}
+            for number, registration in ready.items():
+                if messages := registration.group.take_messages():
+                    self._send_all(registration, messages)
+                output = registration.group.take_output()
                 if output.send:
-                    self._say(seat, output.send)
+                    self._send_all(registration, output.send)
                 if output.write is not None:
-                    self._writer.want(number, output.write)
+                    self._writer.queue(number, output.write)
                 if output.compact_to:
-                    self._writer.want_compaction(number, output.compact_to)
+                    self._writer.queue_compaction(number, output.compact_to)
                 if output.has_more:
-                    self._fed[number] = seat
-                outputs.append((seat, output))
-                has_said = has_said or bool(said or output.send)
-            self._note_written(self._writer.begin(may_wait=not has_said))  # no rush while waiting for peers' disks
-            if not self._fed:
+                    self._ready[number] = registration
+                outputs.append((registration, output))
+                has_sent = has_sent or bool(messages or output.send)
+            self._note_written(self._writer.begin(may_wait=not has_sent))  # no rush while waiting for peers' disks
+            if not self._ready:
                 break
         else:
             self._sleep.wake()  # let other tasks run
-        for seat, output in outputs:
-            self._perform(seat, output)
+        for registration, output in outputs:
+            self._perform(registration, output)
 
-    def _say(self, seat: GroupRegistration, said: Sequence[Outgoing]) -> None:
-        seat.herald()
+    def _send_all(self, registration: GroupRegistration, messages: Sequence[Outgoing]) -> None:
+        registration.before_send()
         to: list[NodeId] = []  # followers at the same index share an envelope, which is encoded once
-        for following, outgoing in enumerate(said, 1):
+        for following, outgoing in enumerate(messages, 1):
             to.append(outgoing.to)
-            if following == len(said) or said[following].envelope is not outgoing.envelope:
+            if following == len(messages) or messages[following].envelope is not outgoing.envelope:
                 self._send(to, outgoing.envelope)
                 to = []
 
@@ -347,17 +350,17 @@ class Host:
         if plain:
             self._unsent += self._peers.notify_all(plain, MESSAGE, envelope)
 
-    def _perform(self, seat: GroupRegistration, output: GroupOutput) -> None:
-        seat.herald()
-        seat.listener(output)  # first, because callers may be waiting for its results
+    def _perform(self, registration: GroupRegistration, output: GroupOutput) -> None:
+        registration.before_send()
+        registration.listener(output)  # first, because callers may be waiting for its results
         if output.save is not None:
-            self._saves.append((seat, output.save))
+            self._saves.append((registration, output.save))
             self._save_wanted.set()
         if output.pull is not None and self._nursery is not None:
-            self._nursery.start_soon(self._pull, seat, output.pull)
-        if output.applied_to > seat.applied:
-            seat.applied = output.applied_to
-            self._pulls.note_applied(seat.number)
+            self._nursery.start_soon(self._pull, registration, output.pull)
+        if output.applied_to > registration.applied:
+            registration.applied = output.applied_to
+            self._pulls.note_applied(registration.number)
 
     # --- the disk ---------------------------------------------------------------------------------------------
 
@@ -365,31 +368,31 @@ class Host:
         """Notify these groups that their log writes are durable; see `LogUser`."""
         with self._peers.batch:
             self._note_written(groups)
-            if self._fed:
-                self._peers.batch.later(self._hurry)
+            if self._ready:
+                self._peers.batch.later(self._process_urgent)
 
     def _note_written(self, groups: Iterable[int]) -> None:
         for number in groups:
-            seat = self._seats[number]
-            if said := seat.group.take_acknowledgements():
-                self._say(seat, said)
-            if seat.group.written(self._now()):
-                self._fed[number] = self._timed[number] = seat
+            registration = self._registrations[number]
+            if messages := registration.group.take_acknowledgements():
+                self._send_all(registration, messages)
+            if registration.group.written(self._now()):
+                self._ready[number] = self._timed[number] = registration
 
-    def crowded(self, stragglers: Mapping[int, int]) -> None:
+    def request_compaction(self, stragglers: Mapping[int, int]) -> None:
         for number, index in stragglers.items():
-            if number in self._seats:
-                self._seats[number].group.shed(index)
+            if number in self._registrations:
+                self._registrations[number].group.compact_early(index)
                 self.wake(number)
 
     def set_read_only(self, why: str) -> None:
-        for number, seat in self._seats.items():
-            seat.group.set_read_only(trio.current_time(), why)
+        for number, registration in self._registrations.items():
+            registration.group.set_read_only(trio.current_time(), why)
             self.wake(number)
 
     def disk_failed(self) -> None:
-        for seat in self._seats.values():
-            seat.group.disk_failed(trio.current_time())
+        for registration in self._registrations.values():
+            registration.group.disk_failed(trio.current_time())
 
     async def _save_snapshots(self) -> None:
         while True:
@@ -398,42 +401,42 @@ class Host:
             while self._saves:
                 await self._save_snapshot(*self._saves.pop(0))
 
-    async def _save_snapshot(self, seat: GroupRegistration, save: SaveSnapshot) -> None:
+    async def _save_snapshot(self, registration: GroupRegistration, save: SaveSnapshot) -> None:
         """Checkpoint the state machine's data files, then save a Raft snapshot.
 
         This is a separate function so that the large snapshot is freed from memory as soon as it is saved.
         """
         try:
-            await seat.settle()  # also for a peer's snapshot, which may rely on the local state files
-            told = seat.number, save.meta, save.payload
-            await trio.to_thread.run_sync(self.snapshots.save, *told, limiter=self._threads)
+            await registration.checkpoint()  # also for a peer's snapshot, which may rely on the local state files
+            arguments = registration.number, save.meta, save.payload
+            await trio.to_thread.run_sync(self.snapshots.save, *arguments, limiter=self._threads)
         except NoSpace:
-            seat.group.snapshot_not_saved(trio.current_time(), save.meta)
+            registration.group.snapshot_not_saved(trio.current_time(), save.meta)
         else:
-            seat.group.snapshot_saved(trio.current_time(), save.meta)
-        self.wake(seat.number)
+            registration.group.snapshot_saved(trio.current_time(), save.meta)
+        self.wake(registration.number)
 
     # --- the network ------------------------------------------------------------------------------------------
 
-    def _take_message(self, caller: Caller, envelope: Envelope) -> None:
+    def _handle_message(self, caller: Caller, envelope: Envelope) -> None:
         """Deliver a Raft message to its group. An error from the group stops the node, not just the connection."""
-        seat = self._seats.get(envelope.group)
-        if envelope.sender.node_id != caller.node_id or seat is None:
+        registration = self._registrations.get(envelope.group)
+        if envelope.sender.node_id != caller.node_id or registration is None:
             self._forged += 1
         elif self._failure is None:
             now = self._now()
             try:
-                is_news = seat.group.receive(now, envelope)
+                has_output = registration.group.receive(now, envelope)
             except FreecloudError as error:
-                self.end_with(error)
+                self.fail(error)
                 return
             if now - self._measured_at >= ROUND_TRIP_EVERY_S:
                 self._measure(now)
-            if is_news:
-                self._fed[seat.number] = self._timed[seat.number] = seat
-                if not self._peers.batch.later(self._hurry):
+            if has_output:
+                self._ready[registration.number] = self._timed[registration.number] = registration
+                if not self._peers.batch.later(self._process_urgent):
                     self._sleep.wake()
-            elif not seat.group.is_leader and self._sleep.ends_soon:
+            elif not registration.group.is_leader and self._sleep.ends_soon:
                 # A heartbeat draws a new election timeout; a reply moves no timer. If the new timeout ends before the
                 # old one, it fires at the old deadline, which is still within the maximum.
                 self._sleep.move(self._due())
@@ -441,20 +444,20 @@ class Host:
     async def _follow_links(self) -> None:
         with self._peers.watch_links() as links:
             async for event in links:
-                for number, seat in self._seats.items():
+                for number, registration in self._registrations.items():
                     if isinstance(event, LinkClosed) and event.by_kernel:
-                        seat.group.peer_link_closed(trio.current_time(), event.node_id)
+                        registration.group.peer_link_closed(trio.current_time(), event.node_id)
                     self.refresh_sources(number)
 
-    async def _pull(self, seat: GroupRegistration, pull: Pull) -> None:
-        asked_in_vain = seat.group.asks_in_vain
+    async def _pull(self, registration: GroupRegistration, pull: Pull) -> None:
+        had_failed = registration.group.all_sources_failed
         assert self._nursery is not None, "a pull is a task of the host"
-        await self._pulls.ask(seat.group, pull, self._nursery)
-        if seat.group.asks_in_vain or asked_in_vain:
-            self.refresh_sources(seat.number)
-        self.wake(seat.number)
+        await self._pulls.request(registration.group, pull, self._nursery)
+        if registration.group.all_sources_failed or had_failed:
+            self.refresh_sources(registration.number)
+        self.wake(registration.number)
 
     def _group(self, number: int) -> Group:
-        if number not in self._seats:
+        if number not in self._registrations:
             raise MissingError(f"this node does not host Raft group {number}")
-        return self._seats[number].group
+        return self._registrations[number].group

@@ -12,15 +12,15 @@ from consensus.replica.group import Group
 from consensus.replica.held_pull import HELD_S, HeldPull, is_idle
 from consensus.replica.pull import (
     ANSWER_S,
-    LOOK_AROUND_S,
+    POLL_PEERS_S,
     PULL,
     STALE_S,
     WAIT_S,
-    Piece,
-    PieceRequest,
     Pull,
     PullAnswer,
+    PulledChunk,
     PullRequest,
+    SnapshotChunkRequest,
 )
 from mesh.errors import FreecloudError
 from mesh.names import NodeId, Role
@@ -30,7 +30,9 @@ from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 PULL_LOG = Method(
     "ledger.pull", PullRequest, PullAnswer, PULL, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
 )
-PULL_PIECE = Method("ledger.piece", PieceRequest, Piece, PULL, Role.TRUSTED, Priority.BULK, CallType.UNARY, early=True)
+PULL_CHUNK = Method(
+    "ledger.piece", SnapshotChunkRequest, PulledChunk, PULL, Role.TRUSTED, Priority.BULK, CallType.UNARY, early=True
+)
 
 
 class Pulls:
@@ -58,27 +60,27 @@ class Pulls:
         self._wake = wake
         self._may_hold = may_hold
         self._held: HeldPull | None = None  # only for the cluster state, because the other groups sleep
-        self._moved: dict[int, trio.Event] = {}  # for each group with a waiting long poll
+        self._progress: dict[int, trio.Event] = {}  # for each group with a waiting long poll
         self.served = 0
         self.positions: dict[NodeId, tuple[int, float]] = {}
         """For each node that has pulled the cluster state from this one: its last log index, and when it asked."""
         server.register(PULL_LOG, self._serve_pull)
-        server.register(PULL_PIECE, self._serve_piece)
+        server.register(PULL_CHUNK, self._serve_chunk)
 
     def note_applied(self, number: int) -> None:
         """Wake the long polls that wait for new entries of this group."""
-        if (moved := self._moved.pop(number, None)) is not None:
+        if (moved := self._progress.pop(number, None)) is not None:
             moved.set()
 
-    async def ask(self, group: Group, pull: Pull, nursery: trio.Nursery) -> None:
+    async def request(self, group: Group, pull: Pull, nursery: trio.Nursery) -> None:
         """Request committed entries or a snapshot chunk from a peer, and pass the response or failure to the group."""
         deadline = trio.current_time() + pull.timeout_s
         try:
-            answer: PullAnswer | Piece
+            answer: PullAnswer | PulledChunk
             if isinstance(pull.request, PullRequest):
                 answer = await self._pull_log(pull.to, pull.request, deadline, nursery)
             else:
-                answer = await self._peers.call(pull.to, PULL_PIECE, pull.request, deadline=deadline)
+                answer = await self._peers.call(pull.to, PULL_CHUNK, pull.request, deadline=deadline)
         except FreecloudError as error:
             group.pull_failed(trio.current_time(), pull.number, error.stable_code)
         else:
@@ -132,15 +134,15 @@ class Pulls:
             if is_current and request.group == LEDGER_GROUP:
                 self.positions[caller.node_id] = request.after_index, trio.current_time()
             answer = group.serve_pull(trio.current_time(), request)
-            has_news = answer.entries or answer.use_snapshot
-            if has_news or answer.heard_ms_ago > STALE_S * 1000 or trio.current_time() >= until:
+            has_entries = answer.entries or answer.use_snapshot
+            if has_entries or answer.heard_ms_ago > STALE_S * 1000 or trio.current_time() >= until:
                 return answer
             if is_held and (not is_idle(answer) or answer.leader != leader):
                 return answer
-            with trio.move_on_at(min(until, trio.current_time() + LOOK_AROUND_S) if is_held else until):
-                await self._moved.setdefault(request.group, trio.Event()).wait()
+            with trio.move_on_at(min(until, trio.current_time() + POLL_PEERS_S) if is_held else until):
+                await self._progress.setdefault(request.group, trio.Event()).wait()
 
-    async def _serve_piece(self, caller: Caller, request: PieceRequest) -> Piece:
-        piece = self._group(request.group).serve_piece(trio.current_time(), request)
+    async def _serve_chunk(self, caller: Caller, request: SnapshotChunkRequest) -> PulledChunk:
+        chunk = self._group(request.group).serve_chunk(trio.current_time(), request)
         self._wake(request.group)
-        return piece
+        return chunk

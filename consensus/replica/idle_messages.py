@@ -6,7 +6,7 @@ confirms no read, because both need a new round number.
 
 from __future__ import annotations
 
-from consensus.raft.messages import UNASKED, Envelope, Heartbeat, HeartbeatReply
+from consensus.raft.messages import NO_REPLY, Envelope, Heartbeat, HeartbeatReply
 from mesh.names import NodeId
 
 
@@ -14,7 +14,7 @@ class IdleMessages:
     """Makes an idle leader's heartbeats to each follower identical, although only some of them ask for a reply."""
 
     def __init__(self) -> None:
-        self._asking: dict[NodeId, tuple[Envelope, Heartbeat]] = {}  # the last heartbeat that asked for a reply
+        self._with_reply: dict[NodeId, tuple[Envelope, Heartbeat]] = {}  # the last heartbeat that asked for a reply
 
     def to_repeat(self, to: NodeId, envelope: Envelope) -> Envelope | None:
         """Return the message to repeat in place of this one, or None if it must be sent as usual.
@@ -24,10 +24,10 @@ class IdleMessages:
         body = envelope.body
         if type(body) is not Heartbeat:
             return envelope if type(body) is HeartbeatReply else None
-        if body.round != UNASKED:
-            self._asking[to] = envelope, body
-        elif to in self._asking:
-            asking, said = self._asking[to]
-            if (asking.epoch, asking.term, said.commit) == (envelope.epoch, envelope.term, body.commit):
-                return asking
+        if body.round != NO_REPLY:
+            self._with_reply[to] = envelope, body
+        elif to in self._with_reply:
+            with_reply, heartbeat = self._with_reply[to]
+            if (with_reply.epoch, with_reply.term, heartbeat.commit) == (envelope.epoch, envelope.term, body.commit):
+                return with_reply
         return envelope

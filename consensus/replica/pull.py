@@ -20,7 +20,7 @@ from mesh.versioned import Codec, Limits
 
 PULL = Codec(Limits(total_bytes_max=1024 * 1024 + 64 * 1024, bytes_max=1024 * 1024))
 
-PIECE_BYTES = 256 * 1024
+CHUNK_BYTES = 256 * 1024
 """Snapshot chunk size; small, so that entries and heartbeats still get through on a slow link."""
 
 WAIT_S = 5.0
@@ -29,7 +29,7 @@ WAIT_S = 5.0
 ANSWER_S = 3.0
 """Time allowed for a pull response, on top of the long poll's wait."""
 
-LOOK_AROUND_S = 1.0
+POLL_PEERS_S = 1.0
 """Interval for polling peers in rotation, by a replica without a leader or an observer whose sources are all stale."""
 
 NEVER_MS = 2**53
@@ -63,7 +63,7 @@ class PullRequest:
 
 @PULL.message("pull.snapshot-request")
 @dataclass(frozen=True, slots=True)
-class PieceRequest:
+class SnapshotChunkRequest:
     mesh_id: MeshId
     group: int
     epoch: int
@@ -91,7 +91,7 @@ class PullAnswer:
 
 @PULL.message("pull.piece")
 @dataclass(frozen=True, slots=True)
-class Piece:
+class PulledChunk:
     """One chunk of a Raft snapshot, sent to a peer that requested it.
 
     A sender that lacks one of the state machine's data files has no usable snapshot. It sends an empty chunk that only
@@ -114,7 +114,7 @@ class Pull:
 
     number: int
     to: NodeId
-    request: PullRequest | PieceRequest
+    request: PullRequest | SnapshotChunkRequest
     timeout_s: float
 
 
@@ -151,16 +151,16 @@ class Puller:
         self._rng = rng
         self._sources: list[NodeId] = []
         self._number = 0
-        self._asked: Pull | None = None
+        self._in_flight: Pull | None = None
         self._answer_until = ASLEEP
         self._next_at = ASLEEP
         self._backoff_s = BACKOFF_S_MIN
         self._running = False
-        self._patient = True
+        self._long_poll = True
         self._stale_answers = 0  # in a row
-        self._in_vain = 0  # consecutive requests that failed or reached a stale peer
-        self.in_vain = False  # every source failed or was stale, and none has recovered since
-        self._pieces: bytearray | None = None  # a snapshot is being fetched
+        self._failures = 0  # consecutive requests that failed or reached a stale peer
+        self.all_failed = False  # every source failed or was stale, and none has recovered since
+        self._chunks: bytearray | None = None  # a snapshot is being fetched
         self._meta: SnapshotMeta | None = None
         self._due: Pull | None = None
         self._last: NodeId | None = None  # the peer that was asked last
@@ -172,43 +172,43 @@ class Puller:
     @property
     def is_fetching(self) -> bool:
         """Whether a snapshot transfer is in progress."""
-        return self._pieces is not None
+        return self._chunks is not None
 
     def set_sources(self, sources: Sequence[NodeId], now: float) -> None:
         """Set the peers to fetch committed entries from. The current peer stays first while it is among them."""
-        if self._pieces is not None and self._last is not None:
+        if self._chunks is not None and self._last is not None:
             sources = [*sources, self._last]  # the peer that offered a snapshot may be the only one that has it
         fresh = sorted(set(sources) - set(self._sources))
         self._rng.shuffle(fresh)
         self._sources = [node for node in self._sources if node in sources] + fresh
-        if self._asked is not None and self._asked.to not in self._sources:
-            self._forget(now)
-        elif fresh and self._next_at != ASLEEP and self._asked is None:
+        if self._in_flight is not None and self._in_flight.to not in self._sources:
+            self._abandon(now)
+        elif fresh and self._next_at != ASLEEP and self._in_flight is None:
             self._next_at = now
 
-    def start(self, now: float, *, patient: bool = True) -> None:
-        """Start fetching committed entries: with long polls if `patient`, else with periodic non-blocking requests."""
-        self._patient = patient
+    def start(self, now: float, *, long_poll: bool = True) -> None:
+        """Start fetching committed entries: with long polls, or else with periodic non-blocking requests."""
+        self._long_poll = long_poll
         if not self._running:
             self._running = True
             self._next_at = now
 
-    def hurry(self, now: float) -> None:
+    def expedite(self, now: float) -> None:
         """Send the next request for committed entries now, unless one is in flight."""
-        if self._running and self._asked is None:
+        if self._running and self._in_flight is None:
             self._next_at = now
 
     def stop(self) -> None:
         """Stop fetching committed entries from peers, and ignore any response that is in flight."""
         self._running = False
-        self._asked = self._due = None
+        self._in_flight = self._due = None
         self._answer_until = self._next_at = ASLEEP
-        self._drop_pieces()
+        self._drop_chunks()
 
-    def rest(self) -> None:
+    def pause(self) -> None:
         """Stop fetching entries, and start with another peer next time, because the current one may never respond."""
-        if self._asked is not None:
-            self._put_last(self._asked.to)
+        if self._in_flight is not None:
+            self._put_last(self._in_flight.to)
         self.stop()
 
     def next_deadline(self) -> float:
@@ -216,126 +216,127 @@ class Puller:
 
     def tick(self, now: float) -> None:
         """Time out an overdue request, and issue the next one if it is due."""
-        if self._asked is not None and now >= self._answer_until:
-            self._forget(now)
-        if self._asked is None and now >= self._next_at:
-            self._ask(now)
+        if self._in_flight is not None and now >= self._answer_until:
+            self._abandon(now)
+        if self._in_flight is None and now >= self._next_at:
+            self._request(now)
 
     def take(self) -> Pull | None:
         """Return the next request for committed entries or a snapshot chunk to send, at most once."""
         due, self._due = self._due, None
         return due
 
-    def answered(self, now: float, number: int, answer: PullAnswer | Piece) -> PullAnswer | PulledSnapshot | None:
+    def answered(self, now: float, number: int, answer: PullAnswer | PulledChunk) -> PullAnswer | PulledSnapshot | None:
         """Handle a response, and return the entries or complete snapshot to store, if any.
 
-        The next request waits for `go_on`, so that entries are not requested again while they are being written.
+        The next request waits for `schedule_next`, so that entries are not requested again while they are being
+        written.
         """
-        if self._asked is None or number != self._asked.number:
+        if self._in_flight is None or number != self._in_flight.number:
             return None
-        if isinstance(answer, Piece) and not (answer.offset or answer.payload):
-            self._forget(now)
+        if isinstance(answer, PulledChunk) and not (answer.offset or answer.payload):
+            self._abandon(now)
             return PulledSnapshot(answer.meta, b"")
-        asked, self._asked = self._asked, None
+        request, self._in_flight = self._in_flight, None
         self._answer_until = ASLEEP
         self._backoff_s = BACKOFF_S_MIN
         if isinstance(answer, PullAnswer):
-            self._drop_pieces()
-            self._judge(asked.to, answer)
+            self._drop_chunks()
+            self._rate_source(request.to, answer)
             if answer.use_snapshot:
-                self._pieces = bytearray()
+                self._chunks = bytearray()
                 self._next_at = now
             return answer
-        return self._take_piece(now, answer)
+        return self._receive_chunk(now, answer)
 
-    def go_on(self, now: float) -> None:
+    def schedule_next(self, now: float) -> None:
         """Schedule the next request for committed entries, now that the last ones received are on disk."""
-        if self._running and self._asked is None and self._next_at == ASLEEP:
+        if self._running and self._in_flight is None and self._next_at == ASLEEP:
             all_stale = self._stale_answers >= max(1, len(self._sources))
-            self._next_at = now if self._patient and not all_stale else now + LOOK_AROUND_S
-            if not self._patient and self._last is not None:
+            self._next_at = now if self._long_poll and not all_stale else now + POLL_PEERS_S
+            if not self._long_poll and self._last is not None:
                 self._put_last(self._last)
 
     def failed(self, now: float, number: int) -> None:
         """Handle a request for committed entries or a snapshot chunk that timed out or was refused."""
-        if self._asked is not None and number == self._asked.number:
-            self._forget(now)
+        if self._in_flight is not None and number == self._in_flight.number:
+            self._abandon(now)
 
-    def ask_for_all(self, now: float, number: int) -> None:
+    def request_from_start(self, now: float, number: int) -> None:
         """Ask the same peer for its log from the beginning, after it refused to continue from the last local entry."""
-        if self._asked is not None and number == self._asked.number:
-            self._ask(now, for_all=True)
+        if self._in_flight is not None and number == self._in_flight.number:
+            self._request(now, from_start=True)
 
-    def _judge(self, source: NodeId, answer: PullAnswer) -> None:
+    def _rate_source(self, source: NodeId, answer: PullAnswer) -> None:
         """Switch to another peer if this one has no new entries and has lost contact with the leader."""
-        has_news = bool(answer.entries) or answer.use_snapshot
-        if has_news or answer.heard_ms_ago <= STALE_S * 1000:
-            self._stale_answers = self._in_vain = 0
-            self.in_vain = False
+        has_entries = bool(answer.entries) or answer.use_snapshot
+        if has_entries or answer.heard_ms_ago <= STALE_S * 1000:
+            self._stale_answers = self._failures = 0
+            self.all_failed = False
         else:
             self._stale_answers += 1
-            self._note_in_vain()
+            self._note_failure()
             self._put_last(source)
 
-    def _note_in_vain(self) -> None:
-        self._in_vain += 1
-        self.in_vain = self.in_vain or self._in_vain >= len(self._sources)
+    def _note_failure(self) -> None:
+        self._failures += 1
+        self.all_failed = self.all_failed or self._failures >= len(self._sources)
 
     def _put_last(self, source: NodeId) -> None:
         if source in self._sources:
             self._sources.remove(source)
             self._sources.append(source)
 
-    def _take_piece(self, now: float, piece: Piece) -> PulledSnapshot | None:
-        pieces = self._pieces
-        if pieces is None or (self._meta not in (None, piece.meta)) or piece.offset != len(pieces):
-            self._drop_pieces()  # the peer switched snapshots: start over from our last entry
+    def _receive_chunk(self, now: float, chunk: PulledChunk) -> PulledSnapshot | None:
+        chunks = self._chunks
+        if chunks is None or (self._meta not in (None, chunk.meta)) or chunk.offset != len(chunks):
+            self._drop_chunks()  # the peer switched snapshots: start over from our last entry
             self._next_at = now
             return None
-        self._meta = piece.meta
-        pieces += piece.payload
-        if not piece.done and len(pieces) <= SNAPSHOT_BYTES_MAX:
+        self._meta = chunk.meta
+        chunks += chunk.payload
+        if not chunk.done and len(chunks) <= SNAPSHOT_BYTES_MAX:
             self._next_at = now
             return None
-        self._drop_pieces()
-        if not piece.done:
+        self._drop_chunks()
+        if not chunk.done:
             self._next_at = now + BACKOFF_S_MAX
             return None
-        return PulledSnapshot(piece.meta, bytes(pieces))
+        return PulledSnapshot(chunk.meta, bytes(chunks))
 
-    def _ask(self, now: float, *, for_all: bool = False) -> None:
+    def _request(self, now: float, *, from_start: bool = False) -> None:
         if not self._sources:
             self._next_at = now + BACKOFF_S_MAX
             return
         self._number += 1
         self._next_at = ASLEEP
-        index, term = (0, 0) if for_all else self._position()
+        index, term = (0, 0) if from_start else self._position()
         # Do not long-poll a possibly stale peer until all the others have been tried.
-        is_looking_around = 0 < self._stale_answers < len(self._sources)
-        wait_s = WAIT_S if self._patient and not is_looking_around else 0.0
-        request: PullRequest | PieceRequest
-        if self._pieces is not None:
+        is_rotating = 0 < self._stale_answers < len(self._sources)
+        wait_s = WAIT_S if self._long_poll and not is_rotating else 0.0
+        request: PullRequest | SnapshotChunkRequest
+        if self._chunks is not None:
             wait_s = 0.0
             at = self._meta.index if self._meta is not None else 0
-            request = PieceRequest(self.mesh_id, self._group, self._epoch(), at, len(self._pieces))
+            request = SnapshotChunkRequest(self.mesh_id, self._group, self._epoch(), at, len(self._chunks))
         else:
             request = PullRequest(self.mesh_id, self._group, self._epoch(), index, term, int(wait_s * 1000))
         self._last = self._sources[0]
-        self._asked = self._due = Pull(self._number, self._sources[0], request, wait_s + ANSWER_S)
+        self._in_flight = self._due = Pull(self._number, self._sources[0], request, wait_s + ANSWER_S)
         self._answer_until = now + wait_s + ANSWER_S
 
-    def _forget(self, now: float) -> None:
+    def _abandon(self, now: float) -> None:
         """Abandon the current request, move its peer to the end of the list, and back off."""
-        assert self._asked is not None
-        asked, self._asked = self._asked, None
-        self._note_in_vain()
+        assert self._in_flight is not None
+        request, self._in_flight = self._in_flight, None
+        self._note_failure()
         self._due = None
         self._answer_until = ASLEEP
-        self._drop_pieces()
-        self._put_last(asked.to)
+        self._drop_chunks()
+        self._put_last(request.to)
         self._next_at = now + self._backoff_s * (0.5 + self._rng.random())
         self._backoff_s = min(BACKOFF_S_MAX, 2 * self._backoff_s)
 
-    def _drop_pieces(self) -> None:
-        self._pieces = None
+    def _drop_chunks(self) -> None:
+        self._chunks = None
         self._meta = None

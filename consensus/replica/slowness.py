@@ -16,7 +16,7 @@ TIMERS = 24
 LATE_S = 0.03
 """Mean timer lateness at which a leader counts as slow. Five daemons on two busy cores measured 5 ms."""
 
-AGAIN_S, AGAIN_S_MAX = 60.0, 960.0
+BACKOFF_S, BACKOFF_S_MAX = 60.0, 960.0
 """Backoff range between a slow leader's handovers, because all voters may be slow, as on one busy machine."""
 
 HEALTHY_S = 5.0
@@ -35,7 +35,7 @@ class LagMonitor:
     def __init__(self, stall_s: float = STALL_S) -> None:
         self.late_s = LATE_S * stall_s / STALL_S
         self._late: deque[float] = deque(maxlen=TIMERS)
-        self._pause_s = AGAIN_S
+        self._pause_s = BACKOFF_S
         self._not_before = 0.0
         self._punctual = 0  # consecutive on-time timers while leading
         self._punctual_since = 0.0
@@ -47,15 +47,15 @@ class LagMonitor:
         if self._punctual == 1:
             self._punctual_since = now
         elif self._punctual >= TIMERS and now - self._punctual_since >= HEALTHY_S:
-            self._pause_s, self._not_before = AGAIN_S, 0.0
+            self._pause_s, self._not_before = BACKOFF_S, 0.0
 
-    def gives_up(self, now: float) -> bool:
+    def should_hand_over(self, now: float) -> bool:
         """Return whether this node is too slow to lead. Returning True starts a backoff, during which it is False."""
         if len(self._late) < TIMERS or sum(self._late) < TIMERS * self.late_s or now < self._not_before:
             return False
-        if now > self._not_before + AGAIN_S_MAX:
-            self._pause_s = AGAIN_S
+        if now > self._not_before + BACKOFF_S_MAX:
+            self._pause_s = BACKOFF_S
         self._not_before = now + self._pause_s
-        self._pause_s = min(2 * self._pause_s, AGAIN_S_MAX)
+        self._pause_s = min(2 * self._pause_s, BACKOFF_S_MAX)
         self._late.clear()
         return True

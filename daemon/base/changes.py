@@ -18,7 +18,7 @@ class ChangeSignal:
     def count(self) -> int:
         return self._count
 
-    def beat(self) -> None:
+    def notify(self) -> None:
         """Count a change and wake all waiting tasks."""
         self._count += 1
         self._event.set()

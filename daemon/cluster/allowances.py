@@ -105,8 +105,10 @@ def shortages(state: LedgerState, now_ms: int) -> Iterator[Shortage]:
     for node_id in sorted(state.hosted, key=lambda each: state.members[each].name):
         name, allowed = state.members[node_id].name, allowance_bytes(state, node_id)
         if allowed and (used := used_bytes(state, node_id, now_ms)) >= LOW_SHARE * allowed:
-            who = f"{name} has" if len(sharers(state, node_id)) == 1 else f"{name} and its provider's other nodes have"
-            summary = f"{who} sent {format_decimal_size(used)} of this month's {format_decimal_size(allowed)}"
+            subject = (
+                f"{name} has" if len(sharers(state, node_id)) == 1 else f"{name} and its provider's other nodes have"
+            )
+            summary = f"{subject} sent {format_decimal_size(used)} of this month's {format_decimal_size(allowed)}"
             if is_repair_paused(state, node_id, now_ms):
                 summary += ", so it relays no repair or rebalancing until next month"
             hint = f"if its plan includes more, run `freecloud nodes set {name} --traffic-allowance SIZE`"

@@ -70,18 +70,20 @@ class AutoJoin:
         async with trio.open_nursery() as nursery:
             await nursery.start(api_tls.run)
             by_tcp = partial(serve_asgi, limits=for_api(config.limits), tls=tls)
-            await nursery.start(by_tcp, self._respond, [_borrow(listeners.http)])
-            await nursery.start(partial(serve_asgi, limits=FOR_OWNER), self._respond, [_borrow(listeners.unix)])
+            await nursery.start(by_tcp, self._respond, [_duplicate_listener(listeners.http)])
+            await nursery.start(
+                partial(serve_asgi, limits=FOR_OWNER), self._respond, [_duplicate_listener(listeners.unix)]
+            )
             nursery.start_soon(self._serve_peers, nursery)
-            joined = await self._keep_asking(join)
+            joined = await self._poll_peers(join)
             nursery.cancel_scope.cancel()
         return joined
 
-    async def _keep_asking(self, join: Callable[[InviteToken], Awaitable[MeshFile]]) -> MeshFile | None:
+    async def _poll_peers(self, join: Callable[[InviteToken], Awaitable[MeshFile]]) -> MeshFile | None:
         peers = self._config.peers
         deadline = inf if self._config.ready_descriptor is None else trio.current_time() + DETACHED_WAIT_S
         while trio.current_time() < deadline:
-            token, answers = await self._ask_all()
+            token, answers = await self._poll_once()
             if token is not None:
                 try:
                     self._is_joining = True
@@ -98,7 +100,7 @@ class AutoJoin:
             await trio.sleep(RETRY_S)
         raise UnreachableError(f"this node did not join a mesh within {DETACHED_WAIT_S:.0f} s", why=self._reason)
 
-    async def _ask_all(self) -> tuple[InviteToken | None, dict[str, Answer]]:
+    async def _poll_once(self) -> tuple[InviteToken | None, dict[str, Answer]]:
         """Ask the other peers at the same time, until one gives an invite or all have answered."""
         tokens: list[InviteToken] = []
         answers: dict[str, Answer] = {}
@@ -121,27 +123,27 @@ class AutoJoin:
         return next(iter(tokens), None), answers
 
     async def _serve_peers(self, nursery: trio.Nursery) -> None:
-        listener = _borrow(self._listeners.mesh)
+        listener = _duplicate_listener(self._listeners.mesh)
         await accept_chosen(
-            listener, self._budget.enter, lambda sock, place: nursery.start_soon(self._serve_peer, sock, place)
+            listener, self._budget.enter, lambda sock, slot: nursery.start_soon(self._serve_peer, sock, slot)
         )
 
-    async def _serve_peer(self, sock: trio.socket.SocketType, place: HandshakeSlot) -> None:
+    async def _serve_peer(self, sock: trio.socket.SocketType, slot: HandshakeSlot) -> None:
         stream = TcpStream(sock)
-        handler = partial(answer_secret, self._config.join_key, self._identity.certificate, self._offer)
+        handler = partial(answer_secret, self._config.join_key, self._identity.certificate, self._reply_no_mesh)
         try:
             # A handshake fails whenever a member dials the node that had this address before.
-            with place.scope, suppress(FreecloudError):
+            with slot.scope, suppress(FreecloudError):
                 tls = TlsStream(stream, self._contexts.server(), server_side=True)
                 await tls.handshake()
                 if tls.protocol() == ALPN_JOIN:
                     await serve_join(tls, None, self._identity, lambda: None, handler)
         finally:
-            self._budget.leave(place)
+            self._budget.leave(slot)
             with trio.move_on_after(1.0, shield=True):
                 await stream.aclose()
 
-    async def _offer(self) -> NoMesh:
+    async def _reply_no_mesh(self) -> NoMesh:
         if self._is_joining:
             raise UnavailableError("the node is joining a mesh")
         return NoMesh(self._config.peers[0])
@@ -157,6 +159,6 @@ class AutoJoin:
         await response(scope, receive, send)
 
 
-def _borrow(bound: socket.socket) -> trio.SocketListener:
+def _duplicate_listener(bound: socket.socket) -> trio.SocketListener:
     """Return a listener that can be closed without closing the node's own."""
     return trio_listener(bound.dup())

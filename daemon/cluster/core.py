@@ -46,7 +46,7 @@ class NodeCore:
     headroom: Headroom
     events: EventLog
     refusals: Refusals
-    pulse: ChangeSignal
+    change_signal: ChangeSignal
     tasks: BackgroundTasks
     is_ending: Callable[[], bool]
     started_at: float  # on trio's clock

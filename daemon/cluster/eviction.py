@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from consensus.ledger.ledger import Ledger
-from daemon.cluster.fencing import FencingCheck, beside_another, removed, replaced
+from daemon.cluster.fencing import FencingCheck, clone_running_error, removed_error, replaced_error
 from mesh.errors import FreecloudError
 from mesh.link.close_reason import LastWord, Reason
 from mesh.names import NodeId
@@ -26,15 +26,15 @@ class EvictionReports:
     """Counts peers' reports that this node was removed or replaced, and stops the node when there are enough."""
 
     def __init__(
-        self, ledger: Ledger, trust: TrustStore, standing: FencingCheck, stop_with: Callable[[FreecloudError], None]
+        self, ledger: Ledger, trust: TrustStore, fencing: FencingCheck, stop_with: Callable[[FreecloudError], None]
     ) -> None:
         self._ledger = ledger
         self._trust = trust
-        self._standing = standing
+        self._fencing = fencing
         self._stop_with = stop_with
-        self._said_removed: set[NodeId] = set()
+        self._reported_removed: set[NodeId] = set()
 
-    def take(self, node_id: NodeId, word: LastWord) -> None:
+    def handle_close(self, node_id: NodeId, word: LastWord) -> None:
         """Handle a peer's reason for closing its link permanently, and stop this node if that proves its eviction."""
         peer = self._trust.get(node_id)
         mesh = self._ledger.state.mesh
@@ -42,20 +42,22 @@ class EvictionReports:
             return
         match word.reason:
             case Reason.REMOVED:
-                self._said_removed.add(node_id)
+                self._reported_removed.add(node_id)
                 # A node that lost its Raft state knows no voters, so it counts the members from its mesh file.
                 voters = self._ledger.quorum().voters or self._trust.members()
-                if len(self._said_removed.intersection(voters)) >= max(1, len(voters) // 2):
-                    self._stop_with(removed())
-            case Reason.TWIN | Reason.REPLACED if self._standing.is_registered and not self._standing.named.is_set():
+                if len(self._reported_removed.intersection(voters)) >= max(1, len(voters) // 2):
+                    self._stop_with(removed_error())
+            case Reason.TWIN | Reason.REPLACED if (
+                self._fencing.is_registered and not self._fencing.boot_applied.is_set()
+            ):
                 # The peer has not applied our registration yet. The clone will stop when it sees that entry, so
                 # stopping here would end both.
                 pass
-            case Reason.TWIN | Reason.REPLACED if not self._standing.named.is_set():
-                if (error := self._standing.hear_of_another(beside_another(peer.name))) is not None:
+            case Reason.TWIN | Reason.REPLACED if not self._fencing.boot_applied.is_set():
+                if (error := self._fencing.report_clone(clone_running_error(peer.name))) is not None:
                     self._stop_with(error)
             case Reason.REPLACED if word.index > self._ledger.state.applied:
                 # Peers now reject this boot's links, so it would never receive the entry that replaced it.
-                self._stop_with(replaced(peer.name))
+                self._stop_with(replaced_error(peer.name))
             case _:
                 pass

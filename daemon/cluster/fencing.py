@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from consensus.ledger.boot import Start
+from consensus.ledger.boot import BootRecord
 from consensus.ledger.ledger_entries import ChangeMember, RegisterBoot
 from consensus.ledger.records import BootMark, Member, MemberStatus
 from daemon.base.changes import ChangeSignal
-from daemon.cluster.rejoin import MemberSettings, news
+from daemon.cluster.rejoin import MemberSettings, member_update
 from daemon.config.home import Home, sync_folder, write_atomically
 from mesh import file_checks
 from mesh.errors import ExhaustedError, FencedError, OutcomeUnknown, RefusedError, UnavailableError
@@ -50,12 +50,12 @@ class ResyncRequired(Exception):
 
     Args:
         reason: The explanation for the user.
-        is_given_up: The state belongs to an epoch that the mesh abandoned in a recovery.
+        is_abandoned: The state belongs to an epoch that the mesh abandoned in a recovery.
     """
 
-    def __init__(self, reason: str, *, is_given_up: bool = False) -> None:
+    def __init__(self, reason: str, *, is_abandoned: bool = False) -> None:
         super().__init__(reason)
-        self.is_given_up = is_given_up
+        self.is_abandoned = is_abandoned
 
 
 class JoinedAsUntrusted(Exception):
@@ -72,70 +72,70 @@ class FencingCheck:
 
     def __init__(self, boot: BootMark) -> None:
         self._boot = boot
-        self.named = trio.Event()
+        self.boot_applied = trio.Event()
         self.is_registered = False  # the registration is committed, but not yet applied locally
-        self._is_asking = False
-        self._beside: FencedError | None = None
+        self._is_registering = False
+        self._clone_error: FencedError | None = None
 
     @contextmanager
-    def asking(self) -> Iterator[None]:
+    def registering(self) -> Iterator[None]:
         """Mark this boot's registration as in flight for the duration of the block."""
-        self._is_asking = True
+        self._is_registering = True
         try:
             yield
         finally:
-            self._is_asking = False
+            self._is_registering = False
 
-    def hear_of_another(self, error: FencedError) -> FencedError | None:
+    def report_clone(self, error: FencedError) -> FencedError | None:
         """Record that a peer sees a clone of this node. Return the error if this boot must stop now, or else None.
 
         A boot does not stop while its registration is in flight: the entry could still fence the clone, and then both
         would stop.
         """
-        self._beside = error
-        return None if self._is_asking else error
+        self._clone_error = error
+        return None if self._is_registering else error
 
-    def check_alone(self) -> None:
+    def check_no_clone(self) -> None:
         """Raise FencedError if a peer has reported a running clone of this node."""
-        if self._beside is not None:
-            raise self._beside
+        if self._clone_error is not None:
+            raise self._clone_error
 
-    def judge(self, member: Member | None) -> FencedError | None:
+    def check_member(self, member: Member | None) -> FencedError | None:
         """Return an error if this node's member record shows that it was removed or replaced, or else None.
 
-        Sets the `named` event when the record shows this boot.
+        Sets the `boot_applied` event when the record shows this boot.
         """
         if member is None:
             return None
         if member.status is MemberStatus.REMOVED:
-            return removed()
+            return removed_error()
         if member.boot == self._boot:
-            self.named.set()
+            self.boot_applied.set()
             return None
-        return replaced("the cluster state") if self.named.is_set() else None
+        return replaced_error("the cluster state") if self.boot_applied.is_set() else None
 
 
-def replaced(witness: str) -> FencedError:
+def replaced_error(source: str) -> FencedError:
     """Build the error for a node that was replaced by a later boot from a copy of its state directory."""
     return FencedError(
         "another copy of this state directory has replaced this node",
-        why=f"according to {witness}, that copy started later",
+        why=f"according to {source}, that copy started later",
         hint="run only one copy; to add this machine as a new node, join with an empty --home",
         code="fenced.clone",
     )
 
 
-def beside_another(witness: str) -> FencedError:
+def clone_running_error(source: str) -> FencedError:
     """Build the error for an unregistered boot that finds another copy of the node already running."""
     return FencedError(
         "another copy of this state directory is running",
-        why=f"{witness} is connected to that copy, which started first",
+        why=f"{source} is connected to that copy, which started first",
         hint="stop the other copy first, or join as a new node with an empty --home",
         code="fenced.clone",
     )
 
 
-def removed() -> FencedError:
+def removed_error() -> FencedError:
     """Build the error for a node that was removed from the mesh."""
     return FencedError(
         "this node was removed from the mesh",
@@ -148,10 +148,10 @@ def removed() -> FencedError:
 def check_not_removed(home: Home) -> None:
     """Raise FencedError if an earlier boot recorded that this node was removed. Peers may not report it again."""
     if file_checks.exists(home.removed):
-        raise removed()
+        raise removed_error()
 
 
-def keep_in_mind(home: Home, error: FencedError) -> None:
+def record_removal(home: Home, error: FencedError) -> None:
     """Write a marker file if the error says that this node was removed, because peers may not report it again."""
     if error.stable_code == "fenced.removed":
         write_atomically(home.removed, b"")
@@ -160,12 +160,12 @@ def keep_in_mind(home: Home, error: FencedError) -> None:
 async def register(
     ledger: Ledger,
     node_id: NodeId,
-    start: Start,
-    standing: FencingCheck,
+    start: BootRecord,
+    fencing: FencingCheck,
     *,
     new_store: bool,
-    doubt: CloneGuard,
-    pulse: ChangeSignal,
+    clone_guard: CloneGuard,
+    change_signal: ChangeSignal,
 ) -> None:
     """Register this boot in the cluster state, retrying until there is a quorum.
 
@@ -174,13 +174,13 @@ async def register(
         FencedError: Another copy of the state directory is running, or the node was removed.
     """
     while True:
-        entry = RegisterBoot(node_id, start.boot, new_store, start.follows, doubt.doubted)
+        entry = RegisterBoot(node_id, start.boot, new_store, start.follows, clone_guard.is_suspected)
         try:
-            with standing.asking():
-                await _insist(ledger, entry, pulse, before=standing.check_alone)
+            with fencing.registering():
+                await _propose_with_retry(ledger, entry, change_signal, before=fencing.check_no_clone)
         except RefusedError as error:
-            standing.check_alone()
-            if entry.copied and not doubt.doubted:
+            fencing.check_no_clone()
+            if entry.copied and not clone_guard.is_suspected:
                 continue  # the operator has meanwhile recovered the mesh from this Raft state
             if error.stable_code == "fenced.store" and ledger.is_leader and not new_store:
                 # An earlier boot created this log but found no quorum. The node leads only because the operator ran a
@@ -189,12 +189,12 @@ async def register(
                 continue
             # After a recovery on another node, a former sole voter still lists only itself, but is not the leader.
             is_alone = ledger.is_leader and ledger.quorum().voters == (node_id,)
-            raise _what_to_do(error, is_alone=is_alone) from error
+            raise _rejection_error(error, is_alone=is_alone) from error
         else:
             return
 
 
-def _what_to_do(error: RefusedError, *, is_alone: bool) -> ResyncRequired | FencedError:
+def _rejection_error(error: RefusedError, *, is_alone: bool) -> ResyncRequired | FencedError:
     """Choose the error for a rejected registration. Stale Raft state causes a resync, unless no other voter exists."""
     if error.stable_code in ("fenced.old", "fenced.store"):
         if not is_alone:
@@ -207,20 +207,23 @@ def _what_to_do(error: RefusedError, *, is_alone: bool) -> ResyncRequired | Fenc
     return FencedError(error.what, why=error.why, hint=error.hint, code=error.stable_code)
 
 
-async def announce(ledger: Ledger, node_id: NodeId, portrait: MemberSettings, pulse: ChangeSignal) -> None:
+async def announce(ledger: Ledger, node_id: NodeId, settings: MemberSettings, change_signal: ChangeSignal) -> None:
     """Propose an update of this node's member record if its addresses, settings or feature level have changed."""
     member = ledger.state.members.get(node_id)
-    if member is not None and (change := news(member, portrait)) is not None:
-        await _insist(ledger, change, pulse)
+    if member is not None and (change := member_update(member, settings)) is not None:
+        await _propose_with_retry(ledger, change, change_signal)
 
 
-async def _insist(
-    ledger: Ledger, entry: RegisterBoot | ChangeMember, pulse: ChangeSignal, before: Callable[[], None] = lambda: None
+async def _propose_with_retry(
+    ledger: Ledger,
+    entry: RegisterBoot | ChangeMember,
+    change_signal: ChangeSignal,
+    before: Callable[[], None] = lambda: None,
 ) -> None:
     """Retry an idempotent proposal until it commits. `before` runs ahead of each attempt, and may raise to stop."""
     while True:
         before()
-        seen = pulse.count
+        seen = change_signal.count
         try:
             await ledger.propose(entry, deadline=trio.current_time() + PROPOSE_S)
         except (UnavailableError, OutcomeUnknown, ExhaustedError) as error:
@@ -229,12 +232,12 @@ async def _insist(
             # There is no quorum, or waiting client proposals fill the queue. Retry after any change, which may mean a
             # quorum; the timeout covers changes that this node does not see.
             with trio.move_on_after(RETRY_AFTER_S):
-                await pulse.wait_after(seen)
+                await change_signal.wait_after(seen)
         else:
             return
 
 
-def forget_beginnings(home: Home) -> None:
+def delete_empty_raft_state(home: Home) -> None:
     """Delete the empty Raft state that was created before the node learned that it had joined as untrusted."""
     for part in (RaftStatePath.LOG, RaftStatePath.SNAPSHOTS, RaftStatePath.PARTS):
         shutil.rmtree(home.root / part.value)

@@ -19,39 +19,39 @@ from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.versioned import Codec
 
-SUCCESSION = Codec()
+HANDOVER = Codec()
 
-ASK_AGAIN_S = 0.5
+RETRY_S = 0.5
 """The retry interval for a leadership transfer. No event signals when a failed transfer becomes possible."""
 
 
-@SUCCESSION.message("succession.hand-over")
+@HANDOVER.message("succession.hand-over")
 @dataclass(frozen=True, slots=True)
 class HandOver:
     """A request that the leader transfer leadership to another voter."""
 
 
-@SUCCESSION.message("succession.handed-over")
+@HANDOVER.message("succession.handed-over")
 @dataclass(frozen=True, slots=True)
 class HandedOver:
     leader: str
 
 
 HAND_OVER = Method(
-    "ledger.hand-over", HandOver, HandedOver, SUCCESSION, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
+    "ledger.hand-over", HandOver, HandedOver, HANDOVER, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
 )
 
 
 class VoterHandover:
     """Removes a member from the Raft voters, transferring leadership first if needed. It works from any node."""
 
-    def __init__(self, ledger: Ledger, peers: Peers, server: RpcServer, pulse: ChangeSignal) -> None:
+    def __init__(self, ledger: Ledger, peers: Peers, server: RpcServer, change_signal: ChangeSignal) -> None:
         self._ledger = ledger
         self._peers = peers
-        self._pulse = pulse
+        self._change_signal = change_signal
         server.register(HAND_OVER, self._serve)
 
-    async def retire(self, member: Member, *, deadline: float) -> None:
+    async def demote(self, member: Member, *, deadline: float) -> None:
         """Drain another member, and wait until it is no longer a voter.
 
         Raises:
@@ -63,14 +63,14 @@ class VoterHandover:
         why = "timed out changing the voters"
         with trio.move_on_at(deadline):
             while member.node_id in self._ledger.quorum().voters:
-                seen = self._pulse.count
+                seen = self._change_signal.count
                 if self._ledger.leader == member.node_id:
                     try:
                         await self._peers.call(member.node_id, HAND_OVER, HandOver(), deadline=deadline)
                     except FreecloudError as error:
                         why = str(error)
-                with trio.move_on_after(ASK_AGAIN_S):
-                    await self._pulse.wait_after(seen)
+                with trio.move_on_after(RETRY_S):
+                    await self._change_signal.wait_after(seen)
             return
         raise UnavailableError(
             f"cannot remove {member.name} yet: it is still a voter",

@@ -25,7 +25,7 @@ from mesh.transports.address import is_url, parse_address
 PINS_MAX = 3
 SECRET_BYTES = 16
 
-GUESTS_LEVEL = 5
+UNTRUSTED_LEVEL = 5
 """The first feature level at which all members support untrusted nodes."""
 
 
@@ -54,7 +54,7 @@ def make_invite(
     secret, invite = new_invite(core.identity.node_id, uses=uses, labels=labels, trusted=trusted)
     state = core.ledger.state
     mesh_id = state.mesh.mesh_id if state.mesh else MeshId("")
-    if not trusted and state.mesh is not None and state.mesh.feature_level < GUESTS_LEVEL:
+    if not trusted and state.mesh is not None and state.mesh.feature_level < UNTRUSTED_LEVEL:
         raise UnavailableError(
             "this mesh cannot accept untrusted nodes yet",
             why="some nodes run an older version that would trust them",

@@ -12,7 +12,7 @@ from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import AddInvite, Admit
 from consensus.ledger.records import PART_TIME_LEVEL, BootMark, Member, MemberStatus
 from daemon.cluster.level_check import require_level
-from daemon.cluster.membership import WELCOME, Welcome, own_shares, told_to_guests
+from daemon.cluster.membership import WELCOME, Welcome, members_for_untrusted, own_shares
 from daemon.config.addresses import addresses_at_level
 from daemon.secrets.keys import KeyHolder
 from mesh.errors import RefusedError, UnavailableError
@@ -75,7 +75,9 @@ class JoinHandler:
             elif error.stable_code in SPENT:
                 self._refused[request.token_id] = error
             state = self._ledger.state
-            self._refused = {key: said for key, said in self._refused.items() if key in state.invites | state.members}
+            self._refused = {
+                key: refusal for key, refusal in self._refused.items() if key in state.invites | state.members
+            }
             raise
 
     async def _admit(self, request: VerifiedJoin, deadline: float) -> bytes:
@@ -103,7 +105,7 @@ class JoinHandler:
 
     def _members_for(self, joiner: NodeId) -> tuple[Member, ...]:
         joined, members = self._ledger.state.members[joiner], self._ledger.state.active_members().values()
-        return tuple(members) if joined.trusted else (joined, *told_to_guests(members))
+        return tuple(members) if joined.trusted else (joined, *members_for_untrusted(members))
 
 
 def secret_handler(ledger: Ledger, identity: Identity, key: bytes) -> SecretHandler | None:

@@ -9,7 +9,7 @@ from functools import partial
 import trio
 
 from consensus.ledger.records import BootMark
-from daemon.cluster.fencing import removed
+from daemon.cluster.fencing import removed_error
 from daemon.cluster.membership import MeshFile, check_token, from_welcome, load_mesh_file, save_mesh_file
 from daemon.cluster.roles import join_notice, part_time_command
 from daemon.config.addresses import own_addresses
@@ -34,7 +34,7 @@ JOIN_TIMEOUT_S = 30.0
 GATEWAY_JOIN_TIMEOUT_S = URL_DIAL_S + 15.0
 """The join timeout when the token lists a gateway, whose host may have to start first."""
 
-LOOK_S = 5.0
+REMOVAL_CHECK_S = 5.0
 """The timeout for a restarting member to ask whether it was removed. If the mesh is down, the member starts anyway."""
 
 USED_UP_HINT = "create a new token with `freecloud invite`; add --uses N to invite several nodes with one token"
@@ -57,7 +57,7 @@ def check_home(config: Config, home: Home) -> None:
             check_token(known, mesh_id, home)
 
 
-async def belong(
+async def load_or_join(
     config: Config,
     home: Home,
     identity: Identity,
@@ -65,14 +65,14 @@ async def belong(
     listeners: Listeners,
     ready: Ready,
     *,
-    remembers: bool,
+    has_log: bool,
 ) -> MeshFile | None:
     """Load the mesh file. If there is none, join a mesh through the configured token or peers.
 
     Args:
         listeners: Bound, but not yet serving.
         ready: Receives progress messages during a join.
-        remembers: The Raft log is not empty, so a damaged mesh file can be rebuilt from it.
+        has_log: The Raft log is not empty, so a damaged mesh file can be rebuilt from it.
 
     Returns:
         The mesh file, or None if the caller must find the mesh in its Raft log or create a new one.
@@ -87,7 +87,7 @@ async def belong(
     try:
         known = load_mesh_file(home)
     except DamagedError as error:
-        if not remembers:
+        if not has_log:
             raise
         say(f"{error.what}: rebuilding it from the Raft log")
         known = None
@@ -99,8 +99,8 @@ async def belong(
         if known is None:
             return await join_with(token)
         check_token(known, token.mesh_id, home)
-        await _ask_whether_removed(token, identity, _profile_for(token, profile))
-    elif config.peers and known is None and not remembers:
+        await _check_removed(token, identity, _profile_for(token, profile))
+    elif config.peers and known is None and not has_log:
         from daemon.cluster.auto_join import AutoJoin
 
         return await AutoJoin(config, identity, listeners, ready).run(join_with)
@@ -123,7 +123,7 @@ async def _join(
 ) -> MeshFile:
     profile = _profile_for(token, profile)
     await trio.to_thread.run_sync(check_within_reach, config, mesh_address, token)
-    ready.waits(f"joining the mesh through {' and '.join(_places(token))}")
+    ready.waits(f"joining the mesh through {' and '.join(_join_addresses(token))}")
     deadline = trio.current_time() + (GATEWAY_JOIN_TIMEOUT_S if token.urls else JOIN_TIMEOUT_S)
     try:
         welcome = await join(token, identity, profile, deadline=deadline, progress=ready.waits)
@@ -138,14 +138,14 @@ async def _join(
     return joined
 
 
-def _places(token: InviteToken) -> list[str]:
+def _join_addresses(token: InviteToken) -> list[str]:
     """List the token's gateways, or else one address of each member."""
     return list(dict.fromkeys(map(public_url_of, token.urls))) or [pin.addresses[0] for pin in token.pins]
 
 
-def renamed_notice(wished: str, name: str) -> str:
+def renamed_notice(requested: str, name: str) -> str:
     """Return a notice that the node was renamed because its requested name was taken, or "" if it got that name."""
-    return "" if name == wished else f"the name {wished} is taken in this mesh, so this node is named {name}"
+    return "" if name == requested else f"the name {requested} is taken in this mesh, so this node is named {name}"
 
 
 def join_notices(config: Config, known: MeshFile, me: NodeId, *, is_new: bool) -> list[str]:
@@ -157,7 +157,7 @@ def join_notices(config: Config, known: MeshFile, me: NodeId, *, is_new: bool) -
     return []
 
 
-async def _ask_whether_removed(token: InviteToken, identity: Identity, profile: JoinProfile) -> None:
+async def _check_removed(token: InviteToken, identity: Identity, profile: JoinProfile) -> None:
     """Repeat the join request to find out whether this node was removed while it was down.
 
     Peers reject a removed node's links, so it cannot read its removal from the log. An existing member's request does
@@ -167,10 +167,10 @@ async def _ask_whether_removed(token: InviteToken, identity: Identity, profile: 
         FencedError: This node was removed.
     """
     try:
-        await join(token, identity, profile, deadline=trio.current_time() + LOOK_S)
+        await join(token, identity, profile, deadline=trio.current_time() + REMOVAL_CHECK_S)
     except FreecloudError as error:
         if error.stable_code == "invite.removed":
-            raise removed() from error
+            raise removed_error() from error
 
 
 def profile_of(config: Config, identity: Identity, boot: BootMark, mesh_address: str) -> JoinProfile:

@@ -22,10 +22,10 @@ from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.versioned import Codec
 
-ASK_S = 1.0
-ASK_EVERY_S = 60.0
+QUERY_S = 1.0
+QUERY_EVERY_S = 60.0
 RETRY_S = 5.0
-"""Replaces `ASK_EVERY_S` until a leader has answered once, because this node's own clock is used until then."""
+"""Replaces `QUERY_EVERY_S` until a leader has answered once, because this node's own clock is used until then."""
 
 CLOCK = Codec()
 
@@ -55,8 +55,8 @@ class LeadersClock:
         self._peers = peers
         self._wall_ms = wall_ms
         self._ahead_ms: int | None = None  # the leader's wall clock minus the local monotonic clock
-        self._asked: tuple[NodeId, float] | None = None
-        self._asking = trio.Lock()
+        self._last_query: tuple[NodeId, float] | None = None
+        self._query_lock = trio.Lock()
         server.register(READ_CLOCK, self._serve)
 
     async def now_ms(self) -> int:
@@ -64,24 +64,24 @@ class LeadersClock:
         if self._ledger.is_leader:
             return self._wall_ms()
         leader = self._ledger.leader
-        if self._asking.locked() or (leader is not None and self._is_due(leader)):
-            async with self._asking:  # concurrent callers share one query
+        if self._query_lock.locked() or (leader is not None and self._is_due(leader)):
+            async with self._query_lock:  # concurrent callers share one query
                 leader = self._ledger.leader
                 if leader is not None and self._is_due(leader):
-                    await self._ask(leader)
+                    await self._query(leader)
         return self._wall_ms() if self._ahead_ms is None else int(boottime() * 1000) + self._ahead_ms
 
     def _is_due(self, leader: NodeId) -> bool:
-        if self._asked is None:
+        if self._last_query is None:
             return True
-        asked, at = self._asked
-        every_s = RETRY_S if self._ahead_ms is None else ASK_EVERY_S
-        return asked != leader or trio.current_time() - at >= every_s
+        queried, at = self._last_query
+        every_s = RETRY_S if self._ahead_ms is None else QUERY_EVERY_S
+        return queried != leader or trio.current_time() - at >= every_s
 
-    async def _ask(self, leader: NodeId) -> None:
-        self._asked = leader, trio.current_time()
+    async def _query(self, leader: NodeId) -> None:
+        self._last_query = leader, trio.current_time()
         with suppress(FreecloudError):  # the previous answer, if any, stays in use
-            answer = await self._peers.call(leader, READ_CLOCK, ReadClock(), deadline=deadline_in(ASK_S))
+            answer = await self._peers.call(leader, READ_CLOCK, ReadClock(), deadline=deadline_in(QUERY_S))
             self._ahead_ms = answer.wall_ms - int(boottime() * 1000)
 
     async def _serve(self, caller: Caller, request: ReadClock) -> ClockTime:

@@ -62,8 +62,8 @@ class LedgerSync:
         keys: KeyHolder,
         events: EventLog,
         refusals: Refusals,
-        pulse: ChangeSignal,
-        standing: FencingCheck,
+        change_signal: ChangeSignal,
+        fencing: FencingCheck,
         stop_with: Callable[[FreecloudError], None],
         learned: dict[NodeId, str] | None = None,
     ) -> None:
@@ -76,12 +76,12 @@ class LedgerSync:
         self._keys = keys
         self._events = events
         self._refusals = refusals
-        self._pulse = pulse
-        self._standing = standing
+        self._change_signal = change_signal
+        self._fencing = fencing
         self._stop_with = stop_with
         self._ring: tuple[tuple[int, bytes], ...] = ()
         self._known: dict[NodeId, MemberStatus] = {}
-        self.addresses = AddressBook(self._call_at, learned)
+        self.addresses = AddressBook(self._set_addresses, learned)
         self._leader: NodeId | None = None
         self._saved: MeshFile | None = None
 
@@ -96,7 +96,7 @@ class LedgerSync:
         """Update the trust store, gossip and addresses from the cluster state, or stop this node if it is fenced."""
         state = self._ledger.state
         members = state.active_members()
-        fenced = self._standing.judge(state.members.get(self._identity.node_id))
+        fenced = self._fencing.check_member(state.members.get(self._identity.node_id))
         if fenced is not None:
             self._events.add("node.fenced", str(fenced))
             self._stop_with(fenced)
@@ -109,14 +109,14 @@ class LedgerSync:
                 self._peers.trust_changed()
             trusted = {node_id: member for node_id, member in members.items() if member.trusted}
             self._gossip.set_members({node_id: member.public_key for node_id, member in trusted.items()})
-            starts = {node_id: (member.boot.counter, member.boot.nonce) for node_id, member in trusted.items()}
-            self._gossip.set_starts(starts)
+            boots = {node_id: (member.boot.counter, member.boot.nonce) for node_id, member in trusted.items()}
+            self._gossip.set_starts(boots)
             self.addresses.keep_only(members)
             for member in members.values():
                 self.addresses.set_recorded(member.node_id, member.addresses)
             self._rotate()
             self._note_changes()
-        self._pulse.beat()
+        self._change_signal.notify()
 
     async def keep_mesh_file(self) -> None:
         """Keep the mesh file up to date. This is a separate task, so that links and heartbeats never wait for disk."""
@@ -131,8 +131,8 @@ class LedgerSync:
             nursery.start_soon(self._follow_links)
             with self._gossip.watch() as changes:
                 async for event in changes:
-                    self._take(event)
-                    self._pulse.beat()
+                    self._handle_gossip(event)
+                    self._change_signal.notify()
 
     async def _follow_links(self) -> None:
         """Learn trusted members' addresses from their link handshakes, which works without a quorum."""
@@ -173,7 +173,7 @@ class LedgerSync:
             self._peers.reach(node_id)
         return is_new
 
-    def _take(self, event: GossipEvent) -> None:
+    def _handle_gossip(self, event: GossipEvent) -> None:
         match event:
             case MemberAlive(node_id=node_id):
                 self._events.add("node.alive", f"{self._name(node_id)} is alive")
@@ -196,7 +196,7 @@ class LedgerSync:
                     if view.record is not None and node_id != self._identity.node_id:
                         self.addresses.set_announced(node_id, view.record.mesh_addresses)
 
-    def _call_at(self, node_id: NodeId, addresses: tuple[str, ...]) -> None:
+    def _set_addresses(self, node_id: NodeId, addresses: tuple[str, ...]) -> None:
         if node_id != self._identity.node_id:
             self._peers.set_addresses(node_id, addresses)
             self._gossip.set_addresses(node_id, tuple(each for each in addresses if not is_url(each)))

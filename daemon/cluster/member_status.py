@@ -73,7 +73,7 @@ def find_member(core: NodeCore, name: str) -> Member:
     return alive[0]
 
 
-def living_in(core: NodeCore) -> set[NodeId]:
+def live_members(core: NodeCore) -> set[NodeId]:
     """Return the active members that this node sees as alive or suspect."""
     members = core.ledger.state.active_members()
     return {node_id for node_id in members if observed(core, node_id).state in ("alive", "suspect")}

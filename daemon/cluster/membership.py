@@ -47,9 +47,9 @@ class Welcome:
 MESH_FILE = Codec(Limits(total_bytes_max=16 * 1024 * 1024))
 CHECKSUM_BYTES = 16
 
-NOT_TOLD = BootMark(b"", 0, b"")
+REDACTED_BOOT = BootMark(b"", 0, b"")
 
-TOLD_TO_GUESTS_MAX = 256
+MEMBERS_FOR_UNTRUSTED_MAX = 256
 """The most members disclosed to an untrusted node, which limits the addresses that leak if it is compromised."""
 
 
@@ -66,7 +66,7 @@ class MeshFile:
     keys: tuple[KeyGeneration, ...]  # only the shares that are encrypted for this node
 
     @property
-    def is_guest(self) -> bool:
+    def is_untrusted(self) -> bool:
         """Whether this node is an untrusted member."""
         return any(member.name == self.name and not member.trusted for member in self.members)
 
@@ -96,7 +96,7 @@ def load_mesh_file(home: Home) -> MeshFile | None:
     )
 
 
-def others_in(home: Home) -> bool:
+def has_trusted_peers(home: Home) -> bool:
     """Return whether the mesh file lists another trusted node to resync from; False if the file is damaged."""
     try:
         known = load_mesh_file(home)
@@ -105,13 +105,13 @@ def others_in(home: Home) -> bool:
     return known is not None and sum(member.trusted for member in known.members) > 1
 
 
-def guest_in(home: Home) -> MeshFile | None:
+def untrusted_mesh_file(home: Home) -> MeshFile | None:
     """Return the mesh file if it shows that this node is untrusted; None otherwise, or if the file is damaged."""
     try:
         known = load_mesh_file(home)
     except DamagedError:
         return None  # the startup path for trusted nodes reports the damage
-    return known if known is not None and known.is_guest else None
+    return known if known is not None and known.is_untrusted else None
 
 
 def save_mesh_file(path: Path, content: MeshFile) -> None:
@@ -125,8 +125,8 @@ def _checksum(content: bytes) -> bytes:
 
 def from_welcome(welcome: bytes) -> MeshFile:
     """Decode a join reply into the mesh file that the new node saves."""
-    told = WELCOME.decode(welcome, Welcome)
-    return MeshFile(told.mesh_id, told.epoch, False, told.name, told.members, told.keys)
+    reply = WELCOME.decode(welcome, Welcome)
+    return MeshFile(reply.mesh_id, reply.epoch, False, reply.name, reply.members, reply.keys)
 
 
 def own_shares(keys: Iterable[KeyGeneration], node_id: NodeId) -> tuple[KeyGeneration, ...]:
@@ -138,12 +138,12 @@ def own_shares(keys: Iterable[KeyGeneration], node_id: NodeId) -> tuple[KeyGener
     )
 
 
-def told_to_guests(members: Iterable[Member]) -> tuple[Member, ...]:
+def members_for_untrusted(members: Iterable[Member]) -> tuple[Member, ...]:
     """Return the member list for an untrusted node: the trusted members' keys and addresses, without their metadata."""
     trusted = sorted((member for member in members if member.trusted), key=lambda member: member.node_id)
     return tuple(
-        replace(member, name="", zone="", provider="", labels=(), boot=NOT_TOLD, joined_ms=0, away_until_ms=0)
-        for member in trusted[:TOLD_TO_GUESTS_MAX]
+        replace(member, name="", zone="", provider="", labels=(), boot=REDACTED_BOOT, joined_ms=0, away_until_ms=0)
+        for member in trusted[:MEMBERS_FOR_UNTRUSTED_MAX]
     )
 
 

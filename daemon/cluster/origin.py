@@ -51,11 +51,11 @@ _FILEID_INO64_GEN = 0x81
 _libc = ctypes.CDLL(None)
 
 
-def original_place(home: Home, boot_counter: int) -> int:
-    """Return the state directory's fingerprint: the one in `origin` if valid, else the ctime of the `place` file.
+def original_fingerprint(home: Home, boot_counter: int) -> int:
+    """Return the state directory's fingerprint: the one in `origin` if valid, else the ctime of the `fingerprint` file.
 
     Raises:
-        DiskError, NoSpace: A file cannot be read, or `place` cannot be created.
+        DiskError, NoSpace: A file cannot be read, or `fingerprint` cannot be created.
     """
     changed_at = place_of(home)
     try:
@@ -68,13 +68,13 @@ def original_place(home: Home, boot_counter: int) -> int:
     found = _RECORD.fullmatch(content)
     if found is None:
         return changed_at
-    place, counter = int(found[1]), int(found[2])
+    fingerprint, counter = int(found[1]), int(found[2])
     # With very large blocks, a file that was written without a reservation seems to have one.
-    valid = [_record(home, home.origin, place, counter, is_reserved=each) for each in {False, is_reserved}]
-    return place if counter <= boot_counter and content in valid else changed_at
+    valid = [_record(home, home.origin, fingerprint, counter, is_reserved=each) for each in {False, is_reserved}]
+    return fingerprint if counter <= boot_counter and content in valid else changed_at
 
 
-def record_origin(home: Home, place: int, boot_counter: int) -> None:
+def record_origin(home: Home, fingerprint: int, boot_counter: int) -> None:
     """Save the state directory's fingerprint in `origin` for the next boot, unless the disk is full or unsuitable.
 
     Raises:
@@ -89,7 +89,7 @@ def record_origin(home: Home, place: int, boot_counter: int) -> None:
             is_reserved = _birth_time_ns(temporary) is not None and _reserve(file.fileno())
             if not is_reserved:
                 _make_link(home)
-            record = _record(home, temporary, place, boot_counter, is_reserved=is_reserved)
+            record = _record(home, temporary, fingerprint, boot_counter, is_reserved=is_reserved)
             is_complete = record is not None and file.write(record) == len(record)
             os.fsync(file.fileno())
         if is_complete:
@@ -105,17 +105,17 @@ def record_origin(home: Home, place: int, boot_counter: int) -> None:
 def renew_origin(home: Home) -> None:
     """Replace `origin` after the node has stopped, so that the one in a backup of the running node is not valid."""
     counter = boot.boot_counter(RealDisk(home.root))
-    record_origin(home, original_place(home, counter), counter)
+    record_origin(home, original_fingerprint(home, counter), counter)
 
 
-def _record(home: Home, origin: Path, place: int, boot_counter: int, *, is_reserved: bool) -> bytes | None:
+def _record(home: Home, origin: Path, fingerprint: int, boot_counter: int, *, is_reserved: bool) -> bytes | None:
     """Build the content of the file `origin`; return None if the files cannot be told from copies of them."""
     facts = [_identity(path.resolve()) for path in (home.root, home.place, origin)]
     if not is_reserved:
         facts += [_identity(home.origin_link) if home.origin_link.is_symlink() else None, home.place.stat().st_mtime_ns]
     if None in facts:
         return None
-    return b"%d %d %08x\n" % (place, boot_counter, zlib.crc32(repr((place, boot_counter, facts)).encode()))
+    return b"%d %d %08x\n" % (fingerprint, boot_counter, zlib.crc32(repr((fingerprint, boot_counter, facts)).encode()))
 
 
 def _make_link(home: Home) -> None:

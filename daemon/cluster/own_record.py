@@ -54,7 +54,7 @@ RECHECK_S = 60.0
 WHY_CHARACTERS_MAX = 120
 
 LOAD_STEP_PERCENT = 10
-LOAD_NEWS_PERCENT = 20
+LOAD_CHANGE_PERCENT_MIN = 20
 """The smallest change of load, in percentage points, that is published.
 
 Without it, a machine that becomes idle would gossip every step of its falling load average for minutes, at a dozen
@@ -131,7 +131,7 @@ class OwnRecord:
         while True:
             await self._find_programs()
             await self._measure_pressure()
-            await self._look_at_containers()
+            await self._refresh_containers()
             record = self._build()
             if record != self._last:
                 self._last = record
@@ -141,10 +141,10 @@ class OwnRecord:
     async def _find_programs(self) -> None:
         """Refresh the list of interpreters available to apps if a system program was installed or removed."""
         if (fingerprint := path_fingerprint()) != self._path_seen:
-            self._path_seen, rung = fingerprint, SandboxLevel(self._sandbox.partition(",")[0])
-            self._programs = await trio.to_thread.run_sync(visible_programs, rung, Path(self._config.home))
+            self._path_seen, level = fingerprint, SandboxLevel(self._sandbox.partition(",")[0])
+            self._programs = await trio.to_thread.run_sync(visible_programs, level, Path(self._config.home))
 
-    async def _look_at_containers(self) -> None:
+    async def _refresh_containers(self) -> None:
         """Check whether containers can run, so that a node takes them soon after the tools are installed."""
         if self._check_containers is not None and trio.current_time() >= self._containers_due:
             self._containers_due = trio.current_time() + (REFRESH_S / 2 if self._why_no_containers else RECHECK_S)
@@ -197,7 +197,7 @@ class OwnRecord:
             sandbox=self._sandbox,
             ledger_index=state.applied // INDEX_STEP * INDEX_STEP,
             leader=leader or "",
-            bundles=self._bundles_to_tell(),
+            bundles=self._bundles_to_publish(),
             replicas=self._reports() if self._memory is None else tuple(map(self._memory.with_memory, self._reports())),
             # Older nodes cannot read a record that has these fields.
             programs=self._programs if level >= APPS_LEVEL else (),
@@ -215,10 +215,10 @@ class OwnRecord:
             record = replace(record, expose=exposure_of(self._config), is_ingress_open=is_open)
         # Use the five-minute average, because the replicas that are placed by it run for hours.
         load_percent = self._cpu.load_percent(quota)
-        load_percent = load_to_tell(load_percent, self._last.load_percent if self._last else None)
+        load_percent = load_to_publish(load_percent, self._last.load_percent if self._last else None)
         return at_level(replace(record, load_percent=load_percent), level)
 
-    def _bundles_to_tell(self) -> tuple[str, ...]:
+    def _bundles_to_publish(self) -> tuple[str, ...]:
         """Return the id prefixes of the local app bundles, as many as fit in the gossip record.
 
         Bundles that apps need now come first, because other nodes count their copies.
@@ -228,9 +228,9 @@ class OwnRecord:
         return tuple(bundle[:BUNDLE_PREFIX] for bundle in first[:BUNDLES_MAX])
 
 
-def load_to_tell(percent: float, told: int | None) -> int:
-    """Return the load to publish: the previous value `told` if the change is small, or else `percent` rounded."""
+def load_to_publish(percent: float, published: int | None) -> int:
+    """Return the load to publish: the previous value `published` if the change is small, or else `percent` rounded."""
     percent = min(100.0, percent)
-    if told is not None and abs(percent - told) < LOAD_NEWS_PERCENT:
-        return told
+    if published is not None and abs(percent - published) < LOAD_CHANGE_PERCENT_MIN:
+        return published
     return int(percent / LOAD_STEP_PERCENT + 0.5) * LOAD_STEP_PERCENT

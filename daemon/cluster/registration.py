@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import trio
 
-from consensus.ledger.boot import boot_counter, next_start, note_registered
+from consensus.ledger.boot import begin_boot, boot_counter, note_registered
 from consensus.ledger.clone_checks import CloneGuard
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import Member
@@ -20,8 +20,8 @@ from consensus.log.disk import NoSpace, RealDisk
 from consensus.log.log_store import LogStore
 from daemon.base.changes import ChangeSignal
 from daemon.cluster.fencing import FencingCheck, announce, register
-from daemon.cluster.origin import original_place, record_origin
-from daemon.cluster.quarantine import kept_damaged
+from daemon.cluster.origin import original_fingerprint, record_origin
+from daemon.cluster.quarantine import quarantined_states
 from daemon.cluster.rejoin import MemberSettings, as_admitted, forget_drained
 from daemon.config.addresses import addresses_at_level
 from daemon.config.home import Home
@@ -29,7 +29,7 @@ from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from mesh.transports.address import URLS_LEVEL
 
-A_MOMENT_S = 1.0
+SILENT_WAIT_S = 1.0
 """The time for which startup waits silently before it prints "waiting for a quorum"."""
 
 NO_QUORUM_S = 3.0
@@ -38,7 +38,7 @@ NO_QUORUM_S = 3.0
 REGISTER_S = 10.0
 """The wait for this boot's registration when a quorum is reachable. Registration usually takes a second or two."""
 
-MEMORY_GONE = "this node's Raft log is missing: the node cannot vote until it has resynced from the other nodes"
+LOG_MISSING_NOTICE = "this node's Raft log is missing: the node cannot vote until it has resynced from the other nodes"
 
 
 class Registration:
@@ -49,36 +49,36 @@ class Registration:
     Args:
         home: The state directory, which holds the boot counter and the files that detect copying.
         log: The open Raft log.
-        portrait: The addresses and settings to record once the boot is registered.
+        settings: The addresses and settings to record once the boot is registered.
     """
 
-    def __init__(self, home: Home, node_id: NodeId, log: LogStore, portrait: MemberSettings) -> None:
+    def __init__(self, home: Home, node_id: NodeId, log: LogStore, settings: MemberSettings) -> None:
         self._home = home
-        self._portrait = portrait
+        self._settings = settings
         self._me = node_id
         disk = RealDisk(home.root)
-        self._place = original_place(home, boot_counter(disk))
-        self.start = next_start(disk, log.store_id, os.urandom, place=self._place)
-        record_origin(home, self._place, self.start.boot.counter)
+        self._fingerprint = original_fingerprint(home, boot_counter(disk))
+        self.start = begin_boot(disk, log.store_id, os.urandom, fingerprint=self._fingerprint)
+        record_origin(home, self._fingerprint, self.start.boot.counter)
         self._new_store = log.created
-        self._has_forgotten = False  # the mesh has another log id for this node, so the log was lost at some point
-        self._damaged = kept_damaged(home)
+        self._has_lost_log = False  # the mesh has another log id for this node, so the log was lost at some point
+        self._damaged = quarantined_states(home)
         self.boot = self.start.boot
-        self.doubt = CloneGuard(node_id, doubted=self.start.copied)
-        self.standing = FencingCheck(self.boot)
+        self.clone_guard = CloneGuard(node_id, is_suspected=self.start.copied)
+        self.fencing = FencingCheck(self.boot)
         self._decided = trio.Event()  # set when this boot is registered or is stopping
-        self.is_unsure = self.start.copied
+        self.may_have_clone = self.start.copied
         """Whether a clone of this node may be running, because the state directory is a copy or has lost its log.
 
         If so, this node does not gossip or run apps until its boot is registered.
         """
 
     @property
-    def named(self) -> trio.Event:
+    def boot_applied(self) -> trio.Event:
         """The event that is set once this node sees that its current boot is registered in the cluster state."""
-        return self.standing.named
+        return self.fencing.boot_applied
 
-    def hear(self, members: tuple[Member, ...]) -> bool:
+    def check_mesh_file(self, members: tuple[Member, ...]) -> bool:
         """Compare this boot with the node's record in the mesh file. A boot that has just joined is registered.
 
         Returns:
@@ -86,15 +86,17 @@ class Registration:
         """
         mine = next((member for member in members if member.node_id == self._me), None)
         if mine is not None and mine.boot == self.boot:
-            self._portrait = as_admitted(self._portrait)
-            self.named.set()
+            self._settings = as_admitted(self._settings)
+            self.boot_applied.set()
             self._decided.set()
-        self._has_forgotten = mine is not None and mine.boot.store_id != self.boot.store_id
+        self._has_lost_log = mine is not None and mine.boot.store_id != self.boot.store_id
         is_gone = self._new_store and mine is not None and mine.boot != self.boot
-        self.is_unsure = self.start.copied or is_gone
+        self.may_have_clone = self.start.copied or is_gone
         return is_gone
 
-    async def run(self, ledger: Ledger, pulse: ChangeSignal, stop_with: Callable[[FreecloudError], None]) -> None:
+    async def run(
+        self, ledger: Ledger, change_signal: ChangeSignal, stop_with: Callable[[FreecloudError], None]
+    ) -> None:
         """Register this boot in the cluster state, record that on disk, and then publish the node's settings.
 
         The registration is repeated if it does not show in the local cluster state. That can happen when two copies of
@@ -102,55 +104,55 @@ class Registration:
         by a lagging peer.
         """
         try:
-            while not self.named.is_set():
+            while not self.boot_applied.is_set():
                 await register(
                     ledger,
                     self._me,
                     self.start,
-                    self.standing,
+                    self.fencing,
                     new_store=self._new_store,
-                    doubt=self.doubt,
-                    pulse=pulse,
+                    clone_guard=self.clone_guard,
+                    change_signal=change_signal,
                 )
-                self.standing.is_registered = True
+                self.fencing.is_registered = True
                 with trio.move_on_after(REGISTER_S):
-                    await self.named.wait()
-                self.standing.is_registered = False
+                    await self.boot_applied.wait()
+                self.fencing.is_registered = False
         except FreecloudError as error:
             stop_with(error)
             return
         # Allow voting before proposing anything else, because the quorum may need this node's vote.
-        self.doubt.doubted = False
+        self.clone_guard.is_suspected = False
         disk = RealDisk(self._home.root)
         with suppress(NoSpace):  # harmless: the next boot presents a longer chain of earlier boots
-            await trio.to_thread.run_sync(lambda: note_registered(disk, self.boot, place=self._place))
+            await trio.to_thread.run_sync(lambda: note_registered(disk, self.boot, fingerprint=self._fingerprint))
         try:
-            await self._announce(ledger, pulse)
+            await self._announce(ledger, change_signal)
         except FreecloudError as error:
             stop_with(error)
 
-    async def _announce(self, ledger: Ledger, pulse: ChangeSignal) -> None:
+    async def _announce(self, ledger: Ledger, change_signal: ChangeSignal) -> None:
         """Record this start's settings in the ledger. A gateway's URL waits until all members understand URLs."""
-        addresses = self._portrait.addresses
-        understood = addresses_at_level(addresses, _level_of(ledger))
-        await announce(ledger, self._me, replace(self._portrait, addresses=understood), pulse)
+        addresses = self._settings.addresses
+        supported = addresses_at_level(addresses, _level_of(ledger))
+        await announce(ledger, self._me, replace(self._settings, addresses=supported), change_signal)
         self._decided.set()
         await trio.to_thread.run_sync(forget_drained, self._home)
-        if understood != addresses:
+        if supported != addresses:
             while _level_of(ledger) < URLS_LEVEL:
-                await pulse.wait_after(pulse.count)
-            await announce(ledger, self._me, MemberSettings(addresses), pulse)
+                await change_signal.wait_after(change_signal.count)
+            await announce(ledger, self._me, MemberSettings(addresses), change_signal)
 
-    async def wait(self, ledger: Ledger, waits: Callable[[str], None]) -> None:
+    async def wait(self, ledger: Ledger, report_waiting: Callable[[str], None]) -> None:
         """Wait until this boot is registered or is stopping. The wait is bounded, because there may be no quorum."""
-        with trio.move_on_after(A_MOMENT_S):
+        with trio.move_on_after(SILENT_WAIT_S):
             await self._decided.wait()
         if not self._decided.is_set():
-            waits("waiting for a quorum")
-        with trio.move_on_after(NO_QUORUM_S - A_MOMENT_S):
+            report_waiting("waiting for a quorum")
+        with trio.move_on_after(NO_QUORUM_S - SILENT_WAIT_S):
             await self._decided.wait()
         quorum = ledger.quorum()
-        if len(quorum.reached) - self.doubt.doubted >= quorum.needed:
+        if len(quorum.reached) - self.clone_guard.is_suspected >= quorum.needed:
             with trio.move_on_after(REGISTER_S):
                 await self._decided.wait()
 
@@ -160,15 +162,15 @@ class Registration:
 
     def notice(self) -> str:
         """Return a notice for the user that explains why this boot is not registered yet, or "" if it is."""
-        if self.named.is_set():
+        if self.boot_applied.is_set():
             return ""
-        if self.doubt.doubted:
+        if self.clone_guard.is_suspected:
             return (
                 "this state directory was copied, moved or restored: the node does not vote or run apps until the "
                 "mesh has readmitted it (if all other nodes are lost, run `freecloud recover`; if they are copies "
                 "too, start them all first)"
             )
-        if self._has_forgotten:
+        if self._has_lost_log:
             kept = f"; the last damaged Raft state is kept in {self._damaged[-1]}" if self._damaged else ""
             return (
                 "no quorum yet: this node has lost its Raft state and cannot vote until the other nodes have "

@@ -27,30 +27,30 @@ class MemberSettings:
     is_back: bool = False  # the node was drained by `freecloud down`, so this boot ends the drain
 
 
-def portrait_of(config: Config, home: Home, mesh_address: str) -> MemberSettings:
+def member_settings_of(config: Config, home: Home, mesh_address: str) -> MemberSettings:
     return MemberSettings(own_addresses(config, mesh_address), config.zone, config.labels, home.drained.exists())
 
 
-def as_admitted(portrait: MemberSettings) -> MemberSettings:
+def as_admitted(settings: MemberSettings) -> MemberSettings:
     """Clear the zone and labels of a node that has just joined, so that they do not override those from its invite."""
-    return replace(portrait, zone="", labels=())
+    return replace(settings, zone="", labels=())
 
 
-def news(member: Member, portrait: MemberSettings) -> ChangeMember | None:
+def member_update(member: Member, settings: MemberSettings) -> ChangeMember | None:
     """Return the entry that updates a member record to this boot's settings, or None if nothing has changed."""
     known = dict(member.labels)
-    is_back = portrait.is_back and member.status is MemberStatus.DRAINING
+    is_back = settings.is_back and member.status is MemberStatus.DRAINING
     change = ChangeMember(
         member.node_id,
         labels=None,
-        zone=portrait.zone if portrait.zone not in ("", member.zone) else None,
+        zone=settings.zone if settings.zone not in ("", member.zone) else None,
         draining=False if is_back else None,
         may_invite=None,
         may_vote=None,
         away_until_ms=0 if is_back else None,
-        addresses=portrait.addresses if portrait.addresses not in ((), member.addresses) else None,
+        addresses=settings.addresses if settings.addresses not in ((), member.addresses) else None,
         feature_level=FEATURE_LEVEL if member.feature_level != FEATURE_LEVEL else None,
-        set_labels=tuple((key, value) for key, value in portrait.labels if known.get(key) != value),
+        set_labels=tuple((key, value) for key, value in settings.labels if known.get(key) != value),
     )
     nothing = ChangeMember(member.node_id, None, None, None, None, None, None, None, None)
     return None if change == nothing else change

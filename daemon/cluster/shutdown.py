@@ -29,7 +29,7 @@ SHUTDOWN_S = 10.0
 DRAIN_S = 5.0
 """The time that in-flight HTTP responses get to finish at shutdown."""
 
-LAST_CALLS_S = 1.0
+API_DRAIN_S_MIN = 1.0
 """The minimum time that API and S3 responses get at shutdown. Those ports stay open until the ingress has drained."""
 
 ANNOUNCE_S = 3.0
@@ -38,24 +38,24 @@ RESTART_MS = 60_000
 """The absence that a node announces on SIGTERM. Its apps keep running for this long, so that the daemon can restart."""
 
 
-BY_TERMINAL = (signal.SIGINT, signal.SIGHUP)
+TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGHUP)
 """The signals for Ctrl-C and a closed terminal. `nohup` and a shell's background jobs set them to be ignored."""
 
 
-def ending_signals() -> list[signal.Signals]:
+def stop_signals() -> list[signal.Signals]:
     """Return the signals that stop the daemon: SIGTERM, and SIGINT and SIGHUP unless they are ignored."""
-    return [signal.SIGTERM, *(each for each in BY_TERMINAL if signal.getsignal(each) is not signal.SIG_IGN)]
+    return [signal.SIGTERM, *(each for each in TERMINAL_SIGNALS if signal.getsignal(each) is not signal.SIG_IGN)]
 
 
 class ShutdownReason(Enum):
     """The reason for a shutdown, which decides whether apps are stopped and what is announced to the other nodes."""
 
-    FOR_GOOD = "for good"  # `down`
-    FOR_A_MOMENT = "for a moment"  # a signal, or an error that a restart may fix
+    PERMANENT = "for good"  # `down`
+    TEMPORARY = "for a moment"  # a signal, or an error that a restart may fix
     FENCED = "fenced"  # a clone has replaced the node, or the node was removed
 
 
-def signalled(replicas: int) -> str:
+def signal_notice(replicas: int) -> str:
     """Return the message to print on a stop signal, which explains what happens to the node's replicas."""
     if not replicas:
         return "stopping"
@@ -99,16 +99,16 @@ class Shutdown:
         self.servers: list[HttpServer] = []
         """The API and S3 servers."""
 
-    async def say_goodbye(self, leaving: ShutdownReason) -> None:
+    async def run(self, reason: ShutdownReason) -> None:
         """Stop the apps unless the daemon only restarts, notify the other nodes, and finish open responses."""
-        if leaving is not ShutdownReason.FOR_A_MOMENT:
+        if reason is not ShutdownReason.TEMPORARY:
             await self._runner.stop_all(deadline=deadline_in(SHUTDOWN_S))
             await self._stop_postgres()
         with trio.move_on_after(SHUTDOWN_S):
-            if leaving is ShutdownReason.FOR_GOOD:
+            if reason is ShutdownReason.PERMANENT:
                 await trio.to_thread.run_sync(self._groups.release)
                 await self._gossip.leave(deadline_in(SHUTDOWN_S))
-            elif leaving is ShutdownReason.FOR_A_MOMENT:
+            elif reason is ShutdownReason.TEMPORARY:
                 self._gossip.announce_away(wall_ms() + RESTART_MS)
                 await self._gossip.told(deadline_in(ANNOUNCE_S))
                 await self._hand_over()
@@ -116,7 +116,7 @@ class Shutdown:
         await self._ingress.drain(deadline, self._local)
         async with trio.open_nursery() as nursery:
             for server in self.servers:
-                nursery.start_soon(server.finish, max(deadline, deadline_in(LAST_CALLS_S)), _follows)
+                nursery.start_soon(server.finish, max(deadline, deadline_in(API_DRAIN_S_MIN)), _follows)
 
     async def _hand_over(self) -> None:
         if self._ledger.is_leader and len(self._ledger.quorum().voters) > 1:

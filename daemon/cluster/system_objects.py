@@ -52,8 +52,8 @@ class SystemObjects:
         return None if stored is None else stored.content.size_bytes
 
     async def read(self, path: str, first: int, end: int, emit: Callable[[bytes], Awaitable[None]]) -> None:
-        async def emit_bytes(piece: Plain) -> None:
-            await emit(bytes(piece))
+        async def emit_bytes(chunk: Plain) -> None:
+            await emit(bytes(chunk))
 
         stored = self._files.find(self._bucket, self._prefix + path)
         await self._files.read(self._bucket, stored, emit_bytes, first=first, end=end)
@@ -74,8 +74,8 @@ class SystemObjects:
         """Read the whole of a small object that `find` returned, even if it has been replaced since."""
         content = bytearray()
 
-        async def collect(piece: Plain) -> None:
-            content.extend(piece)
+        async def collect(chunk: Plain) -> None:
+            content.extend(chunk)
 
         await self._files.read(self._bucket, stored, collect)
         return bytes(content)

@@ -70,28 +70,27 @@ class MemberViews:
             self._merged_from = None
             self._watchers.tell(Lagged())
 
-    def sights(self, state: LedgerState) -> Mapping[NodeId, MemberObservation]:
+    def observations(self, state: LedgerState) -> Mapping[NodeId, MemberObservation]:
         """Return each member's liveness, from which the leader decides which nodes have failed.
 
         An untrusted node is reported as down only if it has replicas.
         """
-        sights = dict(sights_of(self._gossip))
+        observations = dict(observations_of(self._gossip))
         in_use = {assignment.node for assignment in state.assignments.values()} if self._untrusted else set()
         sleepers = state.sleep.nodes  # `daemon.edge.sleep` marks them out, after the time that a wake may take
         for node_id, view in self._untrusted.items():
             if view.state is MemberState.ALIVE:
-                sights[node_id] = MemberObservation(GossipStatus.ALIVE, view.since)
+                observations[node_id] = MemberObservation(GossipStatus.ALIVE, view.since)
             elif node_id in in_use and view.state is MemberState.LEFT:
-                sights[node_id] = MemberObservation(
-                    GossipStatus.DOWN, view.since
-                )  # DOWN, not LEFT, so that the leader backs off if the node keeps returning
+                # DOWN, not LEFT, so that the leader backs off if the node keeps returning.
+                observations[node_id] = MemberObservation(GossipStatus.DOWN, view.since)
             elif node_id in in_use and view.state is MemberState.DOWN and node_id not in sleepers:
                 grace_s = HOSTED_GRACE_S if node_id in state.hosted else UNTRUSTED_GRACE_S
-                sights[node_id] = MemberObservation(GossipStatus.DOWN, view.since + grace_s)
-        return sights
+                observations[node_id] = MemberObservation(GossipStatus.DOWN, view.since + grace_s)
+        return observations
 
 
-def sights_of(gossip: Gossip) -> Mapping[NodeId, MemberObservation]:
+def observations_of(gossip: Gossip) -> Mapping[NodeId, MemberObservation]:
     """Return each member's gossip state, and the time at which it entered that state."""
     return {
         node_id: MemberObservation(GossipStatus(view.state.value), view.since)

@@ -8,7 +8,7 @@ from contextlib import suppress
 import trio
 
 from consensus.ledger.ledger import Ledger
-from daemon.cluster.leaders_clock import ASK_S, READ_CLOCK, ReadClock
+from daemon.cluster.leaders_clock import QUERY_S, READ_CLOCK, ReadClock
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
@@ -30,7 +30,7 @@ class VotersClock:
 
         async def ask(voter: NodeId) -> None:
             with suppress(FreecloudError):  # a majority of answers is enough
-                deadline = trio.current_time() + ASK_S
+                deadline = trio.current_time() + QUERY_S
                 times.append((await self._peers.call(voter, READ_CLOCK, ReadClock(), deadline=deadline)).wall_ms)
 
         async with trio.open_nursery() as nursery:
@@ -39,10 +39,10 @@ class VotersClock:
                     times.append(self._wall_ms())
                 else:
                     nursery.start_soon(ask, voter)
-        return reached_by_most(times, len(voters))
+        return majority_time(times, len(voters))
 
 
-def reached_by_most(times_ms: list[int], clocks: int) -> int | None:
+def majority_time(times_ms: list[int], clocks: int) -> int | None:
     """Return the latest time that a majority of `clocks` clocks has reached, or None if there are too few readings."""
     needed = clocks // 2 + 1
     return sorted(times_ms, reverse=True)[needed - 1] if len(times_ms) >= needed else None

@@ -14,6 +14,6 @@ def for_ledger(limits: NodeLimits) -> GroupConfig:
         inflight_bytes_max=limits.raft_in_flight_mib << 20,
         uncommitted_bytes_max=limits.raft_uncommitted_mib << 20,
         log_keep_entries=limits.raft_kept_entries,
-        snapshots_at_once=limits.raft_snapshots,
+        snapshots_max=limits.raft_snapshots,
     )
     return GroupConfig(raft=raft, pending_max=limits.raft_pending_writes)

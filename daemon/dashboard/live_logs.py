@@ -32,7 +32,7 @@ RETRY_EVERY_S = 1.0
 
 async def follow_logs(services: Services, request: LogsRequest, feed: Feed) -> None:
     """Send the app's logs whenever it exists, and a problem whenever it does not."""
-    wait_for_change = services.pulse.reader()
+    wait_for_change = services.change_signal.reader()
     while True:
         if request.app not in services.ledger.state.apps:
             feed.put_problem(MissingError(f"app {request.app!r} not found", hint="see `freecloud apps list`"))
@@ -57,7 +57,7 @@ class _Follower:
         self._received = trio.lowlevel.ParkingLot()
 
     async def run(self) -> None:
-        wait_for_change = self._services.pulse.reader()
+        wait_for_change = self._services.change_signal.reader()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._send)
             while self._request.app in self._services.ledger.state.apps:

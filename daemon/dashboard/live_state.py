@@ -87,10 +87,10 @@ STATE_TOPICS = {
 
 
 async def follow_state(
-    read: Callable[[], Awaitable[Any]], gauges: tuple[str, ...], pulse: ChangeSignal, feed: Feed
+    read: Callable[[], Awaitable[Any]], gauges: tuple[str, ...], change_signal: ChangeSignal, feed: Feed
 ) -> None:
     """Send the document that `read` returns, or its problem, now and after each change."""
-    wait_for_change = pulse.reader()
+    wait_for_change = change_signal.reader()
     sent: Mapping[str, Any] | None = None
     sent_values: dict[str, Any] = {}
     sent_at = trio.current_time()

@@ -114,7 +114,7 @@ class Subscriptions:
                 """Use the token of this moment: the socket may continue under one that may see less."""
                 return state.operation.handler(self._make_call(self._principal, request))
 
-            return partial(follow_state, read, state.gauges, services.pulse)
+            return partial(follow_state, read, state.gauges, services.change_signal)
         if topic == "events":
             _checked(params, (), ())
             services.refusals.tell()

@@ -19,7 +19,7 @@ async def stop(services: AppComponents, name: str) -> AppStopped:
     summary = app_summary(services, name)
     with trio.move_on_after(EXIT_WAIT_S):
         while services.ledger.state.runs.is_stopped(name) and _count_running(services, name):
-            await services.pulse.wait_after(services.pulse.count)
+            await services.change_signal.wait_after(services.change_signal.count)
     replicas = summary.get("replicas_at_start", summary["replicas"])
     return {
         "name": name,

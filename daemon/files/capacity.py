@@ -19,7 +19,9 @@ async def check_room(core: NodeCore, chunks: LazyChunkStore, files: Files, annou
     if announced_bytes < LARGE_BYTES:
         return
     part_time = part_time_in(core.ledger.state)
-    offers = {node_id: offer for node_id, offer in core.ledger.state.layout.offers.items() if node_id not in part_time}
+    offers = {
+        node_id: offer for node_id, offer in core.ledger.state.layout.capacities.items() if node_id not in part_time
+    }
     if not offers:
         return
     await files.indexes.refresh_ledger()  # the copies of groups are seconds old at most, and this is a guess

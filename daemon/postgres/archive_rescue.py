@@ -13,7 +13,7 @@ import trio
 
 from consensus.ledger.postgres_records import ForceRecovery, Member, Origin
 from daemon.base.clock import when
-from daemon.cluster.member_status import living_in
+from daemon.cluster.member_status import live_members
 from daemon.postgres.archive_store import ArchiveStore
 from daemon.postgres.context import PostgresContext
 from mesh.errors import RefusedError
@@ -35,7 +35,7 @@ async def surviving_replay(context: PostgresContext, target: NodeId) -> Replay |
     server, members = context.require_server(), context.core.ledger.state.members
     store = ArchiveStore(context.files, server.id)
     generations = await store.generations()
-    has_others = any(members[node].is_always_on for node in living_in(context.core) - {target})
+    has_others = any(members[node].is_always_on for node in live_members(context.core) - {target})
     read: set[tuple[int, str]] = set()
     while replays := archive.replays_of(generations, server.generation):
         if has_others or (lost := await _first_lost(store, replays[-1], read)) is None:

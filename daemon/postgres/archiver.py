@@ -89,7 +89,7 @@ class Archiver:
 
     async def run(self) -> None:
         """Archive or release WAL until cancelled."""
-        wait = self._context.core.pulse.reader()
+        wait = self._context.core.change_signal.reader()
         while True:
             task = self._task()
             self._problems, self._base_ms = {}, 0
@@ -170,7 +170,7 @@ class Archiver:
             nursery.start_soon(self._repeat, "cannot delete expired backups", partial(self._prune, generation), 60.0)
             while True:
                 await self._attempt(CANNOT_ARCHIVE, archive_waiting, Backoff(SCAN_EVERY_S, 10.0))
-                self._drained.beat()
+                self._drained.notify()
                 await trio.sleep(BUSY_SCAN_EVERY_S if self._is_backing_up or not self._base_ms else SCAN_EVERY_S)
 
     async def _begin(self, generation: int) -> History:
@@ -267,7 +267,7 @@ async def delete_dead_archives(context: PostgresContext) -> None:
     core = context.core
 
     async def delete(term: Term) -> None:
-        wait, backoff, problem = core.pulse.reader(), Backoff(1.0, 300.0), ""
+        wait, backoff, problem = core.change_signal.reader(), Backoff(1.0, 300.0), ""
         while term.is_current():
             if not (dead := core.ledger.state.postgres.dead_archives):
                 await wait(inf)
@@ -283,4 +283,4 @@ async def delete_dead_archives(context: PostgresContext) -> None:
                     core.events.add("postgres.failed", f"cannot delete the archive of a removed server: {error}")
                 await trio.sleep(backoff.failed())
 
-    await while_leading(core.ledger, core.pulse.reader(), delete)
+    await while_leading(core.ledger, core.change_signal.reader(), delete)

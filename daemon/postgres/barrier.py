@@ -45,7 +45,7 @@ class Barriers:
                         break
                     await trio.sleep(CHECK_AGAIN_S)
                 self._passed = asked
-                self._done.beat()
+                self._done.notify()
 
     async def wait(self) -> None:
         """Return when the standby has flushed all earlier commits. Like a commit, this waits while there is none.
@@ -53,7 +53,7 @@ class Barriers:
         Raises:
             UnavailableError: The server has stopped.
         """
-        self._asked.beat()
+        self._asked.notify()
         mine = self._asked.count
         while self._passed < mine:
             if self._has_ended:
@@ -62,7 +62,7 @@ class Barriers:
 
     def end(self) -> None:
         self._has_ended = True
-        self._done.beat()
+        self._done.notify()
 
 
 async def see_commit_wait(open_session: OpenSession) -> None:

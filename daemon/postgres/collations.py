@@ -78,7 +78,7 @@ class CollationChecks:
 
     async def run(self) -> None:
         """Check each database once, including new ones, which inherit outdated versions from their template."""
-        wait = self._context.core.pulse.reader()
+        wait = self._context.core.change_signal.reader()
         async with trio.open_nursery() as nursery:
             while True:
                 databases = self._context.core.ledger.state.postgres.databases.values()

@@ -198,7 +198,7 @@ async def _open(node: PostgresNode, request: Dump | Load, what: str) -> AsyncIte
 @asynccontextmanager
 async def _while_primary(context: PostgresContext, primary: Member, what: str) -> AsyncIterator[None]:
     async def watch() -> None:
-        wait = context.core.pulse.reader()
+        wait = context.core.change_signal.reader()
         while (server := context.server) is not None and server.primary.id == primary.id:
             await wait(inf)
         scope.cancel()

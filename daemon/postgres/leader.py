@@ -34,7 +34,7 @@ EVENTS = {
 async def lead(context: PostgresContext) -> None:
     """Plan for the server whenever this node is the leader, until cancelled."""
     core = context.core
-    await while_leading(core.ledger, core.pulse.reader(), lambda term: _Leader(context, term).run())
+    await while_leading(core.ledger, core.change_signal.reader(), lambda term: _Leader(context, term).run())
 
 
 async def take_step(context: PostgresContext, change: ChangeChain) -> None:
@@ -52,7 +52,7 @@ class _Leader:
         self._unwell: set[NodeId] = set()
 
     async def run(self) -> None:
-        context, wait, problem = self._context, self._context.core.pulse.reader(), ""
+        context, wait, problem = self._context, self._context.core.change_signal.reader(), ""
         async with trio.open_nursery() as nursery:
             while self._term.is_current():
                 if (server := context.server) is None:

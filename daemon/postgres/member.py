@@ -86,7 +86,7 @@ class MemberDriver:
 
     async def _pause(self, server: Server | None, seconds: float) -> None:
         """Wait before the next attempt, unless the chain or the settings change."""
-        wait = self._context.core.pulse.reader()
+        wait = self._context.core.change_signal.reader()
         with trio.move_on_after(seconds):
             await trio.sleep(RESTART_FIRST_S)
             while self._context.server == server:
@@ -201,7 +201,7 @@ class MemberDriver:
 
     async def _wait_for_change(self) -> None:
         """Return when the process needs a restart, and any new packages are installed."""
-        context, wait = self._context, self._context.core.pulse.reader()
+        context, wait = self._context, self._context.core.change_signal.reader()
         while True:
             while (wanted := self._wanted()) is None or wanted == self._started_with:
                 await wait(inf)

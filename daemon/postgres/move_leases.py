@@ -25,7 +25,7 @@ async def propose(core: NodeCore, change: MoveChange) -> None:
 async def fail_orphans(context: PostgresContext) -> None:
     """While this node leads, fail each move that its node has not renewed for `LEASE_S`. Runs until cancelled."""
     core = context.core
-    wait, lease_s = core.pulse.reader(), LEASE_S * context.patience
+    wait, lease_s = core.change_signal.reader(), LEASE_S * context.patience
 
     async def lead(term: Term) -> None:
         seen: dict[int, float] = {}  # when this node first saw each renewal

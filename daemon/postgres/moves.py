@@ -150,7 +150,7 @@ class Mover:
         if self.stopped:
             self._report(f"stopping {', '.join(self.stopped)}")
         grace_s = max(_manifest(self._state, name).stop.grace_s for name in self._apps)
-        deadline, wait = deadline_in(EXIT_S + grace_s), self._core.pulse.reader()
+        deadline, wait = deadline_in(EXIT_S + grace_s), self._core.change_signal.reader()
         while running := self._still_running(nodes):
             if trio.current_time() >= deadline:
                 raise DeadlineError(f"cannot stop {self._app}", why=running, hint="see `freecloud status`")

@@ -65,7 +65,7 @@ class PostgresNode:
         self._is_stopping = False
         self._creating = trio.Lock()
         self._unfit: tuple[tuple[LockedFile, ...], str] | None = None
-        core.pulse.beat()
+        core.change_signal.notify()
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
@@ -80,12 +80,12 @@ class PostgresNode:
 
     async def stop(self) -> None:
         """Shut the member down, and start none again."""
-        pulse = self.context.core.pulse
+        change_signal = self.context.core.change_signal
         self._is_stopping = True
-        pulse.beat()
+        change_signal.notify()
         with trio.move_on_after(STOP_S):
             while self.driver is not None:
-                await pulse.wait_after(pulse.count)
+                await change_signal.wait_after(change_signal.count)
 
     def running(self, member_id: str) -> RunningMember | None:
         """Return the process of this node's member, if it has this id."""
@@ -165,8 +165,8 @@ class PostgresNode:
         return None if server is None or self._is_stopping else server.member_on(self.context.me)
 
     async def _follow_membership(self) -> None:
-        pulse = self.context.core.pulse
-        wait = pulse.reader()
+        change_signal = self.context.core.change_signal
+        wait = change_signal.reader()
         while True:
             while (member := self._wanted_member()) is None:
                 await wait(inf)
@@ -179,11 +179,11 @@ class PostgresNode:
                     nursery.cancel_scope.cancel()
             finally:
                 self.driver = None
-                pulse.beat()
+                change_signal.notify()
 
     async def _keep_tidy(self) -> None:
         context, backoff, problem = self.context, Backoff(1.0, 300.0), ""
-        wait, installed = context.core.pulse.reader(), None
+        wait, installed = context.core.change_signal.reader(), None
         while True:
             try:
                 if await trio.Path(context.programs.root).exists():

@@ -11,7 +11,7 @@ import trio
 from consensus.ledger.ledger_entries import RemoveSecret
 from consensus.ledger.postgres_records import DiscardCopies, ForceRecovery, Keep, RemoveServer
 from daemon.base.clock import deadline_in
-from daemon.cluster.member_status import living_in
+from daemon.cluster.member_status import live_members
 from daemon.documents.postgres import PostgresDestroyed, PostgresDiscarded
 from daemon.postgres.archive_rescue import check_target
 from daemon.postgres.context import LEDGER_S, STATUS_HINT
@@ -71,7 +71,7 @@ async def _choose(node: PostgresNode, health: Health, on: NodeId | None) -> Sour
             is_behind = source != usable[0] and ends.get(source.member.id) != ends.get(usable[0].member.id)
             return replace(source, loss=f"{source.loss}; the better copy is {usable[0].what}") if is_behind else source
     members = context.core.ledger.state.members
-    able = sorted(each for each in living_in(context.core) if members[each].is_always_on)
+    able = sorted(each for each in live_members(context.core) if members[each].is_always_on)
     target = on or (able[0] if able and context.me not in able else context.me)
     return from_archive(secrets.token_hex(8), target, context.name_of(target), await check_target(context, target))
 

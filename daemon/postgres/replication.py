@@ -60,7 +60,7 @@ class Replication:
             else:
                 stream.socket.close()
 
-        wait = self._context.core.pulse.reader()
+        wait = self._context.core.change_signal.reader()
         with trio.socket.from_stdlib_socket(socket.create_server(("127.0.0.1", 0))) as listening:
             self.port = listening.getsockname()[1]
             try:

@@ -52,7 +52,7 @@ class RestoreRecords:
 async def keep_repairing(node: PostgresNode, instances: Instances) -> None:
     """Run until cancelled."""
     context, records, backoff = node.context, RestoreRecords(node.context), Backoff(1.0, 300.0)
-    wait, checked, problem = context.core.pulse.reader(), None, ""
+    wait, checked, problem = context.core.change_signal.reader(), None, ""
     while True:
         try:
             with trio.move_on_after(REPAIR_S):

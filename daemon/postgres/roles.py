@@ -47,7 +47,7 @@ def verifier_of(password: str) -> str:
 
 async def keep_roles(context: PostgresContext, running: Callable[[str], RunningMember | None]) -> None:
     """Correct the roles whenever this node has the primary, until cancelled."""
-    wait, problem = context.core.pulse.reader(), ""
+    wait, problem = context.core.change_signal.reader(), ""
 
     def primary() -> RunningMember | None:
         member = None if context.server is None else running(context.server.primary.id)

@@ -67,7 +67,7 @@ class Router:
 
     async def run(self) -> None:
         """Serve the SQL process, and end the connections to former primaries, until cancelled."""
-        wait = self._context.core.pulse.reader()
+        wait = self._context.core.change_signal.reader()
         try:
             async with reacting() as self._reactor, trio.open_nursery() as nursery:
                 nursery.start_soon(self._accept, nursery)

@@ -184,7 +184,7 @@ class RunningMember:
     # --- the place in the chain ---------------------------------------------------------------------------------
 
     async def _follow_epochs(self) -> None:
-        wait = self._context.core.pulse.reader()
+        wait = self._context.core.change_signal.reader()
         while True:
             server = self._context.server
             async with trio.open_nursery() as nursery:
@@ -208,14 +208,14 @@ class RunningMember:
         if duty.is_primary:
             await self.barriers.wait()
             self._has_passed_barrier |= server.origin is Origin.EXISTING  # a new server may still be given up
-            self._context.core.pulse.beat()
+            self._context.core.change_signal.notify()
             if not self._current()[0].in_sync:
                 await self._context.propose(ConfirmEpoch(self._member.id, duty.epoch))
             self._has_passed_barrier = True
-            self._context.core.pulse.beat()
+            self._context.core.change_signal.notify()
 
     async def _check_collations(self) -> None:
-        wait = self._context.core.pulse.reader()
+        wait = self._context.core.change_signal.reader()
         while not self._has_passed_barrier:
             await wait(inf)
         await self.collations.run()
@@ -252,7 +252,7 @@ class RunningMember:
             await trio.sleep(CHECK_AGAIN_S)
 
     async def _follow_settings(self) -> None:
-        wait = self._context.core.pulse.reader()
+        wait = self._context.core.change_signal.reader()
         while True:
             await wait(deadline_in(PROBE_EVERY_S))
             await self._configure()
@@ -260,7 +260,7 @@ class RunningMember:
 
     async def _drop_old_slots(self) -> None:
         """Free the WAL of former neighbours, once the chain no longer depends on it."""
-        wait, kept = self._context.core.pulse.reader(), None
+        wait, kept = self._context.core.change_signal.reader(), None
         while True:
             server, duty = self._current()
             wanted = wire_name(duty.downstream) if duty.downstream else ""

@@ -122,7 +122,7 @@ class PostgresService:
 
     async def run(self) -> None:
         """Wait until the mesh has a server or its remains, and then do this node's share until cancelled."""
-        wait, state = self._core.pulse.reader(), self._core.ledger.state.postgres
+        wait, state = self._core.change_signal.reader(), self._core.ledger.state.postgres
         moves = self._core.ledger.state.moves
         while not (self._loaded or state.server or state.retired or state.dead_archives or moves.by_app):
             await wait(inf)
@@ -130,7 +130,7 @@ class PostgresService:
 
     async def repair(self, instances: Instances) -> None:
         """Wait until the mesh has a server, and then tidy up after restores and recoveries until cancelled."""
-        wait = self._core.pulse.reader()
+        wait = self._core.change_signal.reader()
         while self._core.ledger.state.postgres.server is None:
             await wait(inf)
         from daemon.postgres.restore_repair import keep_repairing

@@ -53,7 +53,7 @@ class Watch:
         return {node for node in nodes if node in members and observed(core, node).state not in SILENT}
 
     async def run(self) -> None:
-        context, wait = self._context, self._context.core.pulse.reader()
+        context, wait = self._context, self._context.core.change_signal.reader()
         while True:
             while (server := context.server) is None:
                 await wait(inf)

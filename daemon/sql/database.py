@@ -25,7 +25,7 @@ import trio
 from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.ledger import Ledger
 from consensus.log.disk import NoSpace
-from consensus.proposals.read_indexes import PROMISING
+from consensus.proposals.read_indexes import LEASE_LEVEL
 from daemon.base.child_env import child_env
 from daemon.config.limits import NodeLimits
 from daemon.local.headroom import spared_bytes, sql_memory_bytes
@@ -210,7 +210,7 @@ class Database:
     async def _live(self) -> str:
         """One life of the process; returns what ended it, "" if it was its own will."""
         try:
-            await trio.to_thread.run_sync(self._store.make)
+            await trio.to_thread.run_sync(self._store.create_file)
             path = self._path()
         except NoSpace as error:  # the first who comes makes the file
             return str(error)
@@ -263,8 +263,10 @@ class Database:
 
         def tell(until: float) -> None:
             mesh = state.mesh
-            counts = mesh is not None and mesh.feature_level >= PROMISING and state.is_whole and self._path() == path
-            self._commits.show_until(until)
+            counts = (
+                mesh is not None and mesh.feature_level >= LEASE_LEVEL and state.is_in_sync and self._path() == path
+            )
+            self._commits.flush_until(until)
             lease.give(until if counts else -inf, trio.current_time)
 
         self._ledger.read_indexes.on_lease = tell
@@ -290,7 +292,7 @@ class Database:
             return not why
 
         def prepare() -> bool:
-            self._commits.show()  # a transaction that gets a lock must see what the lock's last owner wrote
+            self._commits.flush()  # a transaction that gets a lock must see what the lock's last owner wrote
             return is_current()
 
         def pass_on(message: AboutLocks) -> None:
@@ -344,7 +346,7 @@ class Database:
         )
 
     async def _listen(self, line: NodeChannel, nursery: trio.Nursery, is_current: Callable[[], bool]) -> None:
-        calls = SessionCalls(line, self._ledger, is_current, self._commits.show, nursery)
+        calls = SessionCalls(line, self._ledger, is_current, self._commits.flush, nursery)
 
         def take(message: Message) -> None:
             if isinstance(message, Propose | ReadBarrier | Age):

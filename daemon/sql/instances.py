@@ -31,11 +31,11 @@ class Instances:
         """Return the instances by name, each with the log index of its definition."""
         from query.attached.instances import read_versions
 
-        await trio.to_thread.run_sync(self.store.make)
+        await trio.to_thread.run_sync(self.store.create_file)
         with trio.move_on_after(BUSY_S_MAX):
-            while self.store.is_changing:  # noqa: ASYNC110 - a long entry is half applied, and there is no signal
+            while self.store.in_transaction:  # noqa: ASYNC110 - a long entry is half applied, and there is no signal
                 await trio.sleep(LOOK_S)
-        if self.store.is_changing or self.store.wanted:
+        if self.store.in_transaction or self.store.required_entry:
             what, why = "cannot read the attached instances", "this node is still updating its SQL tables"
             raise UnavailableError(what, why=why, hint="try again")
         with self.store.reading() as tables:

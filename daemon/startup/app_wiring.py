@@ -129,7 +129,7 @@ class AppServices:
             check_copy=self._headroom.check_copy,
             free_bytes=lambda: self._headroom.disk_use().free_bytes,
             limits=mesh.config.limits,
-            pulse=mesh.pulse,
+            change_signal=mesh.change_signal,
             jobs=self._jobs,
             note=mesh.events.add,
             is_first_start=mesh.boot_counter == 1,
@@ -138,8 +138,8 @@ class AppServices:
             self._me,
             mesh.ledger,
             mesh.peers,
-            beat=mesh.pulse.beat,
-            wait=mesh.pulse.reader(),
+            beat=mesh.change_signal.notify,
+            wait=mesh.change_signal.reader(),
             note=mesh.events.add,
             is_resting=self._sleep.is_away,
         )
@@ -281,16 +281,29 @@ class AppServices:
         self._leader = SchedulerLeader(
             mesh.ledger,
             sights=mesh.views.view,
-            wait=mesh.pulse.reader(),
+            wait=mesh.change_signal.reader(),
             note=mesh.events.add,
             round_trips=partial(round_trips_from, mesh.peers),
             rebalance_after_s=mesh.config.limits.rebalance_after_s,
         )
         self._remote_apps = RemoteApps(
-            mesh.ledger, mesh.peers, mesh.server, mesh.views, self._exchange, mesh.secrets, mesh.pulse, mesh.events.add
+            mesh.ledger,
+            mesh.peers,
+            mesh.server,
+            mesh.views,
+            self._exchange,
+            mesh.secrets,
+            mesh.change_signal,
+            mesh.events.add,
         )
         self._sleep = SleepService(
-            mesh.ledger, mesh.peers, mesh.views, self._remote_apps, mesh.config.limits, mesh.pulse, mesh.events.add
+            mesh.ledger,
+            mesh.peers,
+            mesh.views,
+            self._remote_apps,
+            mesh.config.limits,
+            mesh.change_signal,
+            mesh.events.add,
         )
         mesh.refusals.ask_reached(self._sleep.limits_reached)
 
@@ -390,7 +403,7 @@ class AppServices:
     def _apps_changed(self) -> None:
         self._own.changed()
         self._routes.wake()
-        self._mesh.pulse.beat()
+        self._mesh.change_signal.notify()
 
     def _make_database(self) -> Database:
         mesh = self._mesh
@@ -457,10 +470,10 @@ class AppServices:
             ledger=mesh.ledger,
             leaders_clock=LeadersClock(mesh.ledger, mesh.peers, mesh.server, wall_ms),
             keys=mesh.keys,
-            vault_key=UnlockedKey(lambda: mesh.ledger.state.vault.header, mesh.events.add, mesh.pulse.beat),
+            vault_key=UnlockedKey(lambda: mesh.ledger.state.vault.header, mesh.events.add, mesh.change_signal.notify),
             events=mesh.events,
             refusals=mesh.refusals,
-            pulse=mesh.pulse,
+            change_signal=mesh.change_signal,
             tasks=mesh.tasks,
             is_ending=mesh.is_ending,
             started_at=trio.current_time(),
@@ -524,7 +537,7 @@ class AppServices:
             own_record=self._own,
             groups=mesh.groups,
             group_recovery=mesh.group_recovery,
-            succession=VoterHandover(mesh.ledger, mesh.peers, mesh.server, mesh.pulse),
+            succession=VoterHandover(mesh.ledger, mesh.peers, mesh.server, mesh.change_signal),
             keeper=self._keeper,
             bundles=self._bundles,
             bundle_exchange=self._exchange,

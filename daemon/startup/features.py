@@ -82,7 +82,7 @@ FEATURES = (
     Feature(
         "traffic allowances",
         allowances.OPERATIONS,
-        tasks={"traffic counts": lambda s: TrafficCounter(s.ledger, s.peers, s.pulse).run},
+        tasks={"traffic counts": lambda s: TrafficCounter(s.ledger, s.peers, s.change_signal).run},
         warnings={"traffic allowances": lambda s: quota_warnings(s.ledger.state)},
     ),
     Feature("drains and removals", leaving.OPERATIONS),
@@ -105,9 +105,9 @@ FEATURES = (
         "apps",
         (*detection.OPERATIONS, *apps.OPERATIONS, *deploys.OPERATIONS),
         app_tasks={
-            "replica events": lambda s: partial(watch_replicas, s.views.view, s.pulse.reader(), s.events.add),
-            "source copies": lambda s: partial(s.scheduler.settle_debts, s.pulse.reader()),
-            "source mirror": lambda s: partial(s.scheduler.mirror_sources, s.pulse.reader()),
+            "replica events": lambda s: partial(watch_replicas, s.views.view, s.change_signal.reader(), s.events.add),
+            "source copies": lambda s: partial(s.scheduler.settle_debts, s.change_signal.reader()),
+            "source mirror": lambda s: partial(s.scheduler.mirror_sources, s.change_signal.reader()),
         },
         warnings={
             "replicas": lambda s: shortage_warnings(s.events.kept(), wall_ms()),

@@ -53,7 +53,7 @@ class MeshComponents:
     shards_key: bytes  # outlives a reset of the Raft state, because the node may have the last copy of a shard
     events: EventLog
     refusals: Refusals
-    pulse: ChangeSignal
+    change_signal: ChangeSignal
     tasks: BackgroundTasks
     rng: random.Random
     not_named: Callable[[], str]

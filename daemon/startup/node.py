@@ -34,12 +34,12 @@ from daemon.cluster.eviction import EvictionReports
 from daemon.cluster.fencing import JoinedAsUntrusted
 from daemon.cluster.founding import founding_entry, new_mesh_id
 from daemon.cluster.join_handler import JoinHandler, secret_handler
-from daemon.cluster.joining import belong, identity_of, join_notices
+from daemon.cluster.joining import identity_of, join_notices, load_or_join
 from daemon.cluster.ledger_sync import LedgerSync
-from daemon.cluster.membership import MeshFile, others_in, trusted_peers
-from daemon.cluster.registration import MEMORY_GONE, Registration
-from daemon.cluster.rejoin import portrait_of
-from daemon.cluster.shutdown import ShutdownReason, ending_signals, signalled
+from daemon.cluster.membership import MeshFile, has_trusted_peers, trusted_peers
+from daemon.cluster.registration import LOG_MISSING_NOTICE, Registration
+from daemon.cluster.rejoin import member_settings_of
+from daemon.cluster.shutdown import ShutdownReason, signal_notice, stop_signals
 from daemon.cluster.views import MemberViews, group_facts, with_names
 from daemon.cluster.webrtc import make_webrtc
 from daemon.config.addresses import own_addresses
@@ -95,10 +95,10 @@ class Node:
         self._refusals = Refusals(self._events.add)
         self._story = [story] if story else []
         self._join_notices: list[str] = []
-        self._pulse = ChangeSignal()
+        self._change_signal = ChangeSignal()
         self._tasks = BackgroundTasks(self._events.add)
         self._stop = trio.Event()
-        self._leaving = ShutdownReason.FOR_GOOD
+        self._leaving = ShutdownReason.PERMANENT
         self._failure: FreecloudError | None = None
         self.identity = identity_of(home, config.passphrase)
 
@@ -122,10 +122,10 @@ class Node:
             await self._start_ledger(nursery)
             self._reach_out()
             self._follow_addresses()
-            if not self._registration.is_unsure:
+            if not self._registration.may_have_clone:
                 await nursery.start(self._gossip.run, self._listeners.gossip)
             serving = await self._prepare_serving()
-            if self._registration.is_unsure:
+            if self._registration.may_have_clone:
                 nursery.start_soon(self._take_part_once_named, serving, nursery)
             else:
                 await serving.start_apps(nursery)
@@ -135,7 +135,7 @@ class Node:
             if not self._stop.is_set():
                 self._tell_ready(serving)
             await self._stop.wait()
-            await serving.shutdown.say_goodbye(self._leaving)
+            await serving.shutdown.run(self._leaving)
             nursery.cancel_scope.cancel()
         if self._failure is not None:
             raise self._failure
@@ -154,26 +154,26 @@ class Node:
         self._store = await trio.to_thread.run_sync(
             lambda: open_store(home.parts / SQL_PART, self._part_key(SQL_PART), has_others=self._has_others)
         )
-        portrait = portrait_of(self._config, home, self._listeners.addresses["mesh"])
+        settings = member_settings_of(self._config, home, self._listeners.addresses["mesh"])
         self._registration = await trio.to_thread.run_sync(
-            Registration, home, self.identity.node_id, self._log, portrait
+            Registration, home, self.identity.node_id, self._log, settings
         )
         self._boot, remembers = self._registration.boot, not self._log.is_empty
-        self._belongs: MeshFile | None = await belong(
-            self._config, home, self.identity, self._boot, self._listeners, self._ready, remembers=remembers
+        self._belongs: MeshFile | None = await load_or_join(
+            self._config, home, self.identity, self._boot, self._listeners, self._ready, has_log=remembers
         )
-        if self._belongs is not None and self._belongs.is_guest:
+        if self._belongs is not None and self._belongs.is_untrusted:
             self._log.close()
-            self._index.rest()
-            self._store.rest()
+            self._index.close_file()
+            self._store.close_file()
             raise JoinedAsUntrusted
         await trio.to_thread.run_sync(keep_addresses, self._config, home, self._listeners.addresses)
-        if self._registration.hear(self._belongs.members if self._belongs else ()) and not self._story:
-            self._story.append(MEMORY_GONE)
+        if self._registration.check_mesh_file(self._belongs.members if self._belongs else ()) and not self._story:
+            self._story.append(LOG_MISSING_NOTICE)
         for text in self._story:
             self._events.add("node.memory", text)
         if self._belongs is not None:
-            is_new = self._registration.named.is_set()  # the node has just joined
+            is_new = self._registration.boot_applied.is_set()  # the node has just joined
             self._join_notices = join_notices(self._config, self._belongs, self.identity.node_id, is_new=is_new)
         # The mesh file is also missing after an interrupted first boot, so `_found` checks the log for a mesh.
         self._founding = self._belongs is None
@@ -198,7 +198,7 @@ class Node:
             self._hello,
             rng=self._rng,
             on_stranger=self._on_stranger,
-            on_last_word=lambda node_id, word: self._eviction_reports.take(node_id, word),
+            on_last_word=lambda node_id, word: self._eviction_reports.handle_close(node_id, word),
             config=for_links(self._config.limits),
             handshakes=for_handshakes(self._config.limits),
         )
@@ -250,7 +250,7 @@ class Node:
         hello = self._peers.hello_of(caller.node_id)
         # A node that lacks a state file cannot apply entries, but must still serve chunks.
         if hello is not None and self._ledger.state.is_complete:
-            await self._ledger.keep_up_with(hello.epoch, hello.ledger_index, deadline=caller.deadline)
+            await self._ledger.wait_position(hello.epoch, hello.ledger_index, deadline=caller.deadline)
 
     def _on_stranger(self) -> None:
         self._ledger.catch_up()
@@ -274,16 +274,14 @@ class Node:
             wall_ms=wall_ms,
             contacts=[member.node_id for member in self._belongs.members if member.trusted] if self._belongs else (),
             config=self._timing.apply(for_ledger(self._config.limits)),
-            doubt=self._registration.doubt,
+            clone_guard=self._registration.clone_guard,
             state=self._ledger_events.new_state([self._index, self._store]),
         )
-        self._refusals.ask_limits(lambda: {"limit.loop-lag": self._ledger.statistics().stood_still})
-        self._refusals.ask_reached(lambda: self._ledger.status().reached)
+        self._refusals.ask_limits(lambda: {"limit.loop-lag": self._ledger.statistics().stalls})
+        self._refusals.ask_reached(lambda: self._ledger.status().limit_hits)
         self._peers.desk = JoinHandler(self._ledger, self.identity, self._keys)
         self._peers.by_secret = secret_handler(self._ledger, self.identity, self._config.join_key)
-        self._eviction_reports = EvictionReports(
-            self._ledger, self._trust, self._registration.standing, self._stop_with
-        )
+        self._eviction_reports = EvictionReports(self._ledger, self._trust, self._registration.fencing, self._stop_with)
         self._secrets = SealedSecrets(self._ledger, self._keys)
         self._ledger_sync = LedgerSync(
             identity=self.identity,
@@ -295,8 +293,8 @@ class Node:
             keys=self._keys,
             events=self._events,
             refusals=self._refusals,
-            pulse=self._pulse,
-            standing=self._registration.standing,
+            change_signal=self._change_signal,
+            fencing=self._registration.fencing,
             stop_with=self._stop_with,
             learned=learned,
         )
@@ -304,9 +302,9 @@ class Node:
             self._ledger,
             self.identity.node_id,
             KeyMaker(new_generation, lambda secret: reseal(self._secrets, secret)),
-            sights=lambda: self._views.sights(self._ledger.state),
+            observations=lambda: self._views.observations(self._ledger.state),
             group=lambda: group_facts(self._ledger.raft_status()),
-            wait=self._pulse.reader(),
+            wait=self._change_signal.reader(),
             wall_ms=wall_ms,
             moved_after_s=self._config.limits.files_repair_after_s,
             note=lambda kind, text: self._events.add(kind, with_names(text, self._ledger.state.members)),
@@ -325,7 +323,7 @@ class Node:
             wall_ms=wall_ms,
         )
         self._group_recovery = GroupRecovery(
-            self._groups, self._ledger, self._peers, self._server, is_copy=lambda: registration.doubt.doubted
+            self._groups, self._ledger, self._peers, self._server, is_copy=lambda: registration.clone_guard.is_suspected
         )
 
     def _open_index(self, record: GroupRecord) -> ClosablePart:
@@ -333,7 +331,7 @@ class Node:
         return open_index(self._home.parts / name, self._part_key(name), name=name, has_others=self._has_others)
 
     def _has_others(self) -> bool:
-        return others_in(self._home)
+        return has_trusted_peers(self._home)
 
     async def _start_ledger(self, nursery: trio.Nursery) -> None:
         await nursery.start(self._ledger.run)
@@ -343,7 +341,7 @@ class Node:
         nursery.start_soon(self._ledger_sync.follow_ledger)
         nursery.start_soon(self._ledger_sync.follow_gossip)
         nursery.start_soon(self._ledger_sync.keep_mesh_file)
-        nursery.start_soon(self._registration.run, self._ledger, self._pulse, self._stop_with)
+        nursery.start_soon(self._registration.run, self._ledger, self._change_signal, self._stop_with)
         nursery.start_soon(self._duties.run)
         await nursery.start(self._groups.run)
         nursery.start_soon(self._group_recovery.run)
@@ -373,7 +371,7 @@ class Node:
         A node that may be a clone dials every member, because any of them may be connected to the original.
         """
         self._ledger_sync.addresses.resume(self._belongs.members if self._belongs else ())
-        voters = () if self._registration.is_unsure else self._ledger.quorum().voters
+        voters = () if self._registration.may_have_clone else self._ledger.quorum().voters
         for node_id in voters or self._trust.members():
             self._peers.reach(node_id)
 
@@ -410,7 +408,7 @@ class Node:
             shards_key=self.identity.derive_key(f"shards:{self._mesh_id}"),
             events=self._events,
             refusals=self._refusals,
-            pulse=self._pulse,
+            change_signal=self._change_signal,
             tasks=self._tasks,
             rng=self._rng,
             not_named=self._registration.notice,
@@ -430,7 +428,7 @@ class Node:
 
     async def _take_part_once_named(self, serving: AppServices, nursery: trio.Nursery) -> None:
         """Start gossip and apps once this boot is registered, which rules out a conflict with a clone of the node."""
-        await self._registration.named.wait()
+        await self._registration.boot_applied.wait()
         await nursery.start(self._gossip.run, self._listeners.gossip)
         await serving.start_apps(nursery)
 
@@ -450,7 +448,7 @@ class Node:
     def _stop_with(self, error: FreecloudError) -> None:
         """Stop the node and make `run` raise `error`. Only the first error is kept."""
         self._failure = self._failure or error
-        self._leaving = ShutdownReason.FENCED if isinstance(self._failure, FencedError) else ShutdownReason.FOR_A_MOMENT
+        self._leaving = ShutdownReason.FENCED if isinstance(self._failure, FencedError) else ShutdownReason.TEMPORARY
         self._end()
 
     def _end(self) -> None:
@@ -458,11 +456,11 @@ class Node:
         self._registration.end()
 
     async def _watch_signals(self) -> None:
-        with trio.open_signal_receiver(*ending_signals()) as signals:
+        with trio.open_signal_receiver(*stop_signals()) as signals:
             async for _ in signals:
                 if self._failure is None or isinstance(self._failure, AddressChanged):
-                    self._failure, self._leaving = None, ShutdownReason.FOR_A_MOMENT
+                    self._failure, self._leaving = None, ShutdownReason.TEMPORARY
                 if not self._stop.is_set():
                     assignments = self._ledger.state.assignments.values()
-                    say(signalled(sum(one.node == self.identity.node_id for one in assignments)))
+                    say(signal_notice(sum(one.node == self.identity.node_id for one in assignments)))
                 self._end()

@@ -75,7 +75,7 @@ class StorageServices:
         check_copy: Callable[[], None],
         free_bytes: Callable[[], int],
         limits: NodeLimits,
-        pulse: ChangeSignal,
+        change_signal: ChangeSignal,
         jobs: Jobs,
         note: Callable[[str, str], None],
         is_first_start: bool,
@@ -83,7 +83,7 @@ class StorageServices:
         self._me = me
         self._note = note
         self._started_at = trio.current_time()
-        self._groups, self._pulse, self._jobs = groups, pulse, jobs
+        self._groups, self._change_signal, self._jobs = groups, change_signal, jobs
         self._ledger = ledger
         self._gossip = gossip
         self._check_copy = check_copy
@@ -103,12 +103,14 @@ class StorageServices:
         self.expirer = Expirer(self.files, ledger, clock.now_ms, jobs, note, boottime=boottime)
         self.rekey = Rekey(self.files, ledger, keys, jobs, note, NameListFile(home.rekey))
         throttle = self._throttle = Throttle(limits.files_repair_mib_per_second * MIB)
-        self.upkeep = self._make_upkeep(uploads, throttle, pulse, jobs)
+        self.upkeep = self._make_upkeep(uploads, throttle, change_signal, jobs)
         self.census = self._make_census(peers, jobs)
-        self.guest_copies = self._make_guest_copies(peers, limits.untrusted_audit_interval_s, pulse, jobs)
-        self._moves = self._make_moves(throttle, pulse, jobs)
+        self.guest_copies = self._make_guest_copies(peers, limits.untrusted_audit_interval_s, change_signal, jobs)
+        self._moves = self._make_moves(throttle, change_signal, jobs)
         self.debts = RepairBacklog(peers, server, self.upkeep, self._moves)
-        self._offering = CapacityReporter(me, ledger, self.chunks, free_bytes=self._room_bytes, wait=pulse.reader())
+        self._offering = CapacityReporter(
+            me, ledger, self.chunks, free_bytes=self._room_bytes, wait=change_signal.reader()
+        )
         self._scrub = Scrub(self.chunks, self.copies, jobs, note)
         self._checks = ConsistencyChecker(me, ledger, peers, server, diverged=self._part_diverged, groups=groups)
         self._compaction = Compaction(self.chunks, jobs)
@@ -158,7 +160,9 @@ class StorageServices:
             note=self._note,
         )
 
-    def _make_upkeep(self, uploads: Uploads, throttle: Throttle, pulse: ChangeSignal, jobs: Jobs) -> RepairWorker:
+    def _make_upkeep(
+        self, uploads: Uploads, throttle: Throttle, change_signal: ChangeSignal, jobs: Jobs
+    ) -> RepairWorker:
         return RepairWorker(
             self._me,
             self.chunks,
@@ -167,7 +171,7 @@ class StorageServices:
             uploads,
             self._ledger,
             places=self.places,
-            wait=pulse.reader(),
+            wait=change_signal.reader(),
             throttle=throttle,
             jobs=jobs,
             note=self._note,
@@ -179,20 +183,22 @@ class StorageServices:
         members = self._ledger.state.members
         return frozenset((each, members[each].boot.nonce) for each in self._here() if not self.copies.is_rationed(each))
 
-    def _make_moves(self, throttle: Throttle, pulse: ChangeSignal, jobs: Jobs) -> PartitionMover:
+    def _make_moves(self, throttle: Throttle, change_signal: ChangeSignal, jobs: Jobs) -> PartitionMover:
         return PartitionMover(
             self._me,
             self.chunks,
             self.copies,
             self._ledger,
             is_here=self._is_here,
-            wait=pulse.reader(),
+            wait=change_signal.reader(),
             throttle=throttle,
             jobs=jobs,
             note=self._note,
         )
 
-    def _make_guest_copies(self, peers: Peers, every_s: float, pulse: ChangeSignal, jobs: Jobs) -> UntrustedCopies:
+    def _make_guest_copies(
+        self, peers: Peers, every_s: float, change_signal: ChangeSignal, jobs: Jobs
+    ) -> UntrustedCopies:
         return UntrustedCopies(
             self._me,
             self.chunks,
@@ -202,7 +208,7 @@ class StorageServices:
             is_here=self._is_here,
             distrust=self._distrust,
             every_s=every_s,
-            wait=pulse.reader(),
+            wait=change_signal.reader(),
             jobs=jobs,
             note=lambda kind, text: self._note(kind, with_names(text, self._ledger.state.members)),
             rng=random.SystemRandom(),
@@ -235,7 +241,7 @@ class StorageServices:
             mesh = self._ledger.state.mesh
             if mesh is not None and mesh.feature_level >= PART_TIME_LEVEL and self._is_part_time():
                 await self._mirror_while_part_time(now_ms)
-            await self._pulse.wait_after(self._pulse.count)
+            await self._change_signal.wait_after(self._change_signal.count)
 
     async def _mirror_while_part_time(self, now_ms: Callable[[], Awaitable[int]]) -> None:
         from storage.maintenance.mirror import Mirror
@@ -254,7 +260,7 @@ class StorageServices:
 
         async def follow_groups() -> None:
             while True:
-                await self._groups.news.wait()
+                await self._groups.change_event.wait()
                 mirror.wake()
 
         async with trio.open_nursery() as nursery:
@@ -265,7 +271,7 @@ class StorageServices:
                 before, here = here, self._present()
                 if here - before:
                     mirror.retry()
-                await self._pulse.wait_after(self._pulse.count)
+                await self._change_signal.wait_after(self._change_signal.count)
             nursery.cancel_scope.cancel()
 
     def _part_diverged(self, part: StoredPart, why: str) -> None:
@@ -291,7 +297,7 @@ class StorageServices:
         """Return the mapping of chunks to nodes, according to the local cluster state."""
         state = self._ledger.state
         lost = self._redundancy.lost()
-        known = (state.members_at, state.news, lost)
+        known = (state.members_at, state.change_count, lost)
         if known != self._known:  # cached, because this is called for every chunk
             self._places, self._known = ChunkPlacement.of(state, lost), known
         return self._places

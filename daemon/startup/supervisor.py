@@ -14,13 +14,13 @@ from daemon.cluster.fencing import (
     JoinedAsUntrusted,
     ResyncRequired,
     check_not_removed,
-    forget_beginnings,
-    keep_in_mind,
+    delete_empty_raft_state,
     move_aside,
+    record_removal,
 )
 from daemon.cluster.joining import check_home, with_matching_passphrase
-from daemon.cluster.membership import guest_in, others_in
-from daemon.cluster.quarantine import MEMORY_DAMAGED, give_up
+from daemon.cluster.membership import has_trusted_peers, untrusted_mesh_file
+from daemon.cluster.quarantine import RAFT_STATE_DAMAGED, quarantine
 from daemon.config.config import Config
 from daemon.config.home import Home, HomeLock
 from daemon.config.listeners import UntrustedListeners, as_advertised, open_guest_listeners, open_listeners
@@ -88,7 +88,7 @@ async def run_node(config: Config, hosted: HostedStart | None = None) -> None:
 
             renew_origin(home)
     except FencedError as error:
-        keep_in_mind(home, error)
+        record_removal(home, error)
         if hosted is None or config.ready_descriptor is not None or not home.removed.exists():
             raise
         from daemon.edge.hosted.removed import stay_removed
@@ -114,7 +114,7 @@ async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
         try:
             return await _live(config, home, ready, learned, story or mended)
         except ResyncRequired as error:
-            if story and not error.is_given_up:
+            if story and not error.is_abandoned:
                 break
             moved = move_aside(home, f"{wall_ms()}.{number}")
             told = f"{error}: this node's Raft state was moved to {moved}, and the node resyncs from the mesh"
@@ -142,23 +142,23 @@ async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
 
 def _mend(config: Config, home: Home, error: DamagedError, stamp: str) -> str:
     """Prepare a restart after damage and return a notice for the user. Raise if peers cannot replace the lost data."""
-    if error.stable_code in MEMORY_DAMAGED:
-        return give_up(home, config.passphrase, error, stamp)
-    if error.stable_code != PART_DAMAGED or not others_in(home):
+    if error.stable_code in RAFT_STATE_DAMAGED:
+        return quarantine(home, config.passphrase, error, stamp)
+    if error.stable_code != PART_DAMAGED or not has_trusted_peers(home):
         raise error
     return f"{error}: fetching a new copy from the other nodes"
 
 
 async def _live(config: Config, home: Home, ready: Ready, learned: dict[NodeId, str], story: str = "") -> None:
     """Run one boot of the node, trusted or untrusted. Unwrap an exception group to the error that stopped it."""
-    known = guest_in(home)
+    known = untrusted_mesh_file(home)
     listeners = open_listeners(config, home) if known is None else open_guest_listeners(config, home)
     try:
         if isinstance(listeners, UntrustedListeners):
             from daemon.edge.untrusted.node import UntrustedNode
 
             assert known is not None, "they are a guest's"
-            forget_beginnings(home)
+            delete_empty_raft_state(home)
             await UntrustedNode(config, home, listeners, ready, known).run()
         else:
             from daemon.startup.node import Node
@@ -176,7 +176,7 @@ async def _live(config: Config, home: Home, ready: Ready, learned: dict[NodeId, 
             if isinstance(leaf, ResyncRequired):
                 raise leaf from group
             if isinstance(leaf, FencedError) and leaf.stable_code == "fenced.diverged":
-                raise ResyncRequired(f"{leaf.what} ({leaf.why})", is_given_up=True) from group
+                raise ResyncRequired(f"{leaf.what} ({leaf.why})", is_abandoned=True) from group
         for leaf in errors:
             if isinstance(leaf, FreecloudError) or is_disk_failure(leaf):
                 raise leaf from group

@@ -14,7 +14,7 @@ async def follow_destinations(api: Api) -> None:
     The tracers are not imported until a destination accepts traces.
     """
     services = api.services
-    exports, wait = services.exports, services.pulse.reader()
+    exports, wait = services.exports, services.change_signal.reader()
     while True:
         while not exports.wants("traces"):
             await wait(inf)

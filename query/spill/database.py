@@ -13,7 +13,7 @@ from urllib.parse import quote
 
 import apsw
 
-from consensus.fsm.encrypted_sqlite import CIPHER, KEY_BYTES, SEALING_VFS
+from consensus.fsm.encrypted_sqlite import CIPHER, ENCRYPTING_VFS, KEY_BYTES
 from query.errors import SqlError
 from query.spill.files import MIB, Spill
 
@@ -59,7 +59,7 @@ class SpillDatabase:
     def _create(self) -> None:
         try:
             with tempfile.NamedTemporaryFile(dir=self._spill.folder, prefix="spill-") as file:
-                uri = f"file:{quote(os.fspath(file.name))}?mode=rw&vfs={SEALING_VFS}&cipher={CIPHER}"
+                uri = f"file:{quote(os.fspath(file.name))}?mode=rw&vfs={ENCRYPTING_VFS}&cipher={CIPHER}"
                 key = f"x'{secrets.token_hex(KEY_BYTES)}'"
                 self._sqlite.execute(f"ATTACH ? AS {SCHEMA} KEY ?", (uri, key), can_cache=False)
         except OSError as error:

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from itertools import count
 
 from consensus.fsm.sqlite_state import SqliteState
-from consensus.fsm.state_copies import LEAVING
+from consensus.fsm.state_copies import DROPPED_PREFIX
 from query.store.row_sizes import rows_of_a_step
 from query.store.schema_edits import edit_schema
 
@@ -23,10 +23,10 @@ LARGE_ROWS = 1_000
 ROWS_AT_ONCE = 100
 KEYS_AT_ONCE = 500
 
-_INDEX = f"{LEAVING}_index"
-"""The name prefix of dropped indexes that await deletion. Older versions expect a digit after `LEAVING` and skip it."""
+_INDEX = f"{DROPPED_PREFIX}_index"
+"""The prefix of dropped indexes until deletion. Older versions expect a digit after `DROPPED_PREFIX` and skip it."""
 
-_FIRST = f"SELECT name FROM sqlite_schema WHERE type = 'table' AND name GLOB '{LEAVING}*' LIMIT 1"
+_FIRST = f"SELECT name FROM sqlite_schema WHERE type = 'table' AND name GLOB '{DROPPED_PREFIX}*' LIMIT 1"
 
 
 class DeferredDrops:
@@ -46,7 +46,7 @@ class DeferredDrops:
         indexes = "SELECT name FROM sqlite_schema WHERE type = 'index' AND tbl_name = ? AND sql IS NOT NULL"
         for index in [str(found) for (found,) in self._state.rows(indexes, (name,))]:
             self.drop_index(index)
-        run(f"ALTER TABLE {name} RENAME TO {self._free_name(LEAVING)}")
+        run(f"ALTER TABLE {name} RENAME TO {self._free_name(DROPPED_PREFIX)}")
         self.on_begun()
 
     def drop_index(self, name: str) -> None:

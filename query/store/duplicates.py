@@ -55,7 +55,7 @@ class Duplicates:
         self._state = state
         self._catalog = catalog
         self._watches: dict[str, _Watch] = {}  # by SQLite index name
-        state.on_rest(self._watches.clear)  # the hook ends with its connection
+        state.on_close(self._watches.clear)  # the hook ends with its connection
 
     @property
     def is_watching(self) -> bool:
@@ -116,7 +116,7 @@ class Duplicates:
 
     def look_at_some(self) -> bool:
         """Check some recently written rows for duplicates, between write transactions. Return whether more remain."""
-        assert not self._state.is_changing, "a rollback could make a row equal to another again"
+        assert not self._state.in_transaction, "a rollback could make a row equal to another again"
         self._end(self._is_useless)
         searched = [watch for watch in self._watches.values() if watch.found is not None]
         for watch in searched:

@@ -154,7 +154,7 @@ class IndexBackfill:
         try:
             yield
         finally:
-            if not self._state.is_changing:  # otherwise a thread may be using the connection to COMMIT
+            if not self._state.in_transaction:  # otherwise a thread may be using the connection to COMMIT
                 with suppress(apsw.ConnectionClosedError):  # the file was closed meanwhile
                     connection.pragma("cache_size", -(encrypted_sqlite.CACHE_BYTES // 1024))
                     connection.execute("PRAGMA shrink_memory")
@@ -202,7 +202,7 @@ class IndexBackfill:
 
         Backfills keep it on, so that SQLite does not report rows missing from an incomplete index as corruption.
         """
-        assert not self._state.is_changing, "a rollback could bring back one that is not"
+        assert not self._state.in_transaction, "a rollback could bring back one that is not"
         if self._state.row(_UNFILLED) is None:
             self._state.connection.pragma("writable_schema", False)
 

@@ -13,7 +13,7 @@ from functools import partial
 import trio
 
 from consensus.fsm.sqlite_part import SqlitePart
-from consensus.fsm.sqlite_state import SETTLE_PAGES
+from consensus.fsm.sqlite_state import CHECKPOINT_PAGES
 from consensus.log.disk import NoSpace
 from mesh.errors import DamagedError
 from query.store.duplicates import Duplicates
@@ -130,16 +130,16 @@ class StoreMaintenance:
         """
         is_settled = False
         while True:
-            if self._store.is_changing:  # poll, because the store sends no notification
+            if self._store.in_transaction:  # poll, because the store sends no notification
                 await trio.sleep(BUSY_S)
                 continue
             pages = self._store.flush()
             if pages < self._settled_pages:  # the write-ahead log was restarted
                 self._settled_pages = 0
             # Not `is_grown`: under constant writes it stays true, and every step would wait for the disk.
-            if not self._store.is_overdue and (is_settled or pages < self._settled_pages + SETTLE_PAGES):
+            if not self._store.is_checkpoint_overdue and (is_settled or pages < self._settled_pages + CHECKPOINT_PAGES):
                 return
-            await trio.to_thread.run_sync(self._store.settle)
+            await trio.to_thread.run_sync(self._store.checkpoint)
             self._settled_pages, is_settled = pages, True
 
     async def _do(self, act: Callable[[], None]) -> None:

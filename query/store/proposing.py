@@ -42,7 +42,7 @@ def propose_soon(
 
     try:
         _check(ledger, level)
-        ledger.proposals.propose_soon(ForPart(PART, entry), deadline=deadline, give=give)
+        ledger.proposals.propose_soon(ForPart(PART, entry), deadline=deadline, on_done=give)
     except FreecloudError as error:
         tell(error)
 

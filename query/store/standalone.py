@@ -137,8 +137,8 @@ class StandaloneStore:
 
     def _run(self, entry: bytes, context: Context) -> Result:
         while True:
-            if self.part.is_overdue:  # on a real node, a background thread does the checkpoint
-                self.part.settle()
+            if self.part.is_checkpoint_overdue:  # on a real node, a background thread does the checkpoint
+                self.part.checkpoint()
             with suppress(Unfinished):
                 return self.part.run(entry, context)
 
@@ -148,7 +148,7 @@ class StandaloneStore:
             holders, self._holders = self._holders, None
         if holders is not None:
             holders.close()
-        self.part.rest()
+        self.part.close_file()
 
 
 def _raise(error: Exception) -> None:

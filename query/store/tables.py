@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 import apsw
 import msgpack
 
-from consensus.fsm.sqlite_part import ANSWER_TABLES, SqlitePart
+from consensus.fsm.sqlite_part import RESULT_TABLES, SqlitePart
 from consensus.fsm.sqlite_state import SqliteState
 from consensus.fsm.state_head import Tables
 from consensus.ledger.ledger_entries import Done, Result
@@ -63,7 +63,7 @@ from query.store.staging import CREATE_STAGED, Staging
 if TYPE_CHECKING:
     from query.store.sharded.commits import ShardedChanges, ShardedTables
 
-STORE_TABLES = Tables(1, (*ANSWER_TABLES, *first_rows(), *CREATE_SEQUENCES, *CREATE_STAGED), provide=provide)
+STORE_TABLES = Tables(1, (*RESULT_TABLES, *first_rows(), *CREATE_SEQUENCES, *CREATE_STAGED), register_functions=provide)
 
 LONG_BYTES = 64 * 1024
 """Commits larger than this, roughly two thousand rows, are applied in steps so that the event loop keeps running."""
@@ -92,7 +92,7 @@ _MALFORMED = (
 def open_store(folder: Path, key: bytes, *, has_others: Callable[[], bool] = lambda: True) -> SqlitePart[StoreTables]:
     """Open the SQL store in `folder`. This blocks. See `SqlitePart` for `has_others` and the exceptions."""
     opened = partial(SqliteState, key=key, tables=STORE_TABLES)
-    return SqlitePart(PART, folder, opened, StoreTables, has_others=has_others, stint_s=STINT_S)
+    return SqlitePart(PART, folder, opened, StoreTables, has_others=has_others, slice_s=STINT_S)
 
 
 def _has_rows_alone(commit: Commit) -> bool:
@@ -275,7 +275,7 @@ class StoreTables:
         """
         self._forget(self._entry(payload))
 
-    def break_off(self) -> None:
+    def discard_unfinished(self) -> None:
         """Discard the stored parts of uncommitted multi-entry transactions, after a recovery lost Raft entries.
 
         A commit does not state how many parts it has, so it would otherwise apply an incomplete transaction.

@@ -90,7 +90,7 @@ class LedgerAssignments:
                 return plan.exclusive
             return shares_lease(assignment) or is_exclusive(state.releases.get((assignment.app, assignment.release)))
 
-        return assigned_to(self._me, state.assignments.values(), state.outs, state.memories, runs_alone)
+        return assigned_to(self._me, state.assignments.values(), state.outs, state.log_resets, runs_alone)
 
     def plan_for(self, assignment: Assignment) -> ReplicaPlan:
         return plan_in(self._ledger.state, assignment)

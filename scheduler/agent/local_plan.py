@@ -10,7 +10,7 @@ from collections.abc import Callable, Container, Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from consensus.ledger.ledger_runs import RunRecord
-from consensus.ledger.records import Assignment, Memory
+from consensus.ledger.records import Assignment, LogReset
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.planning.model import is_of_another_memory
@@ -38,7 +38,7 @@ def assigned_to(
     node_id: NodeId,
     assignments: Iterable[Assignment],
     outs: Container[NodeId],
-    memories: Mapping[NodeId, Memory],
+    memories: Mapping[NodeId, LogReset],
     is_exclusive: Callable[[Assignment], bool],
 ) -> dict[str, Assignment]:
     """What this node shall run, by replica.

@@ -26,7 +26,7 @@ def look(
         releases=dict(state.releases),
         assignments=dict(state.assignments),
         outs=dict(state.outs),
-        memories=dict(state.memories),
+        memories=dict(state.log_resets),
         members=dict(state.members),
         gossip={node_id: NodeFacts(view.state, view.record) for node_id, view in seen_by_gossip.items()},
         seen=seen,

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from consensus.ledger.ledger_entries import Entry
 from consensus.ledger.ledger_runs import NO_RUNS, AppRuns, LastStop, RunRecord
 from consensus.ledger.ledger_sleep import Phase, SleepRecord
-from consensus.ledger.records import App, Assignment, Member, MemberStatus, Memory, Out, Release, ReleaseState
+from consensus.ledger.records import App, Assignment, LogReset, Member, MemberStatus, Out, Release, ReleaseState
 from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport, ReplicaStage
 from mesh.dataclass import dataclass
@@ -156,7 +156,7 @@ class ClusterView:
     releases: Mapping[tuple[str, int], Release]
     assignments: Mapping[str, Assignment]
     outs: Mapping[NodeId, Out]
-    memories: Mapping[NodeId, Memory]
+    memories: Mapping[NodeId, LogReset]
     members: Mapping[NodeId, Member]
     gossip: Mapping[NodeId, NodeFacts]
     seen: LeaderObservations = LONG_SEEN
@@ -289,7 +289,7 @@ def serving_release(app: App) -> int:
     return app.current if app.state is ReleaseState.STABLE else app.previous_stable
 
 
-def is_of_another_memory(assignment: Assignment, memories: Mapping[NodeId, Memory]) -> bool:
+def is_of_another_memory(assignment: Assignment, memories: Mapping[NodeId, LogReset]) -> bool:
     """Whether its node lost its memory since: a copy of its home may run this elsewhere, and nobody here knows."""
     memory = memories.get(assignment.node)
     return memory is not None and assignment.index < memory.index

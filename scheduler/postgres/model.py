@@ -116,7 +116,7 @@ def hosts_of(state: LedgerState) -> Mapping[NodeId, Host]:
         else:
             standing = Standing.STAYING if member.status is MemberStatus.ACTIVE else Standing.GONE
         if member.trusted:
-            memory_index = state.memories[node].index if node in state.memories else 0
+            memory_index = state.log_resets[node].index if node in state.log_resets else 0
             is_durable = member.is_always_on and member.seen_alive
             hosts[node] = Host(member.name, standing, is_durable, member.zone, memory_index, member.is_part_time)
     return hosts

@@ -74,7 +74,7 @@ class RealFolders:
             is_for_chunks = _FOLDER.fullmatch(name) is not None
             if is_for_chunks:
                 self._make_all()
-            known = self._folders.setdefault(name, RealDisk(self._root / name, is_there=is_for_chunks))
+            known = self._folders.setdefault(name, RealDisk(self._root / name, exists=is_for_chunks))
         return known
 
     def _make_all(self) -> None:

@@ -207,7 +207,7 @@ class PackedSegments:
         """`read`, if no disk has to be waited for. None says nothing of the chunk."""
         try:
             with self._opened(place.segment) as file:
-                found = self._disk.read_at_once(file, place.offset + HEADER_BYTES, stored_bytes)
+                found = self._disk.read_cached(file, place.offset + HEADER_BYTES, stored_bytes)
         except MissingError:
             return None
         return bytes(found) if found is not None and name_of(found) == name else None

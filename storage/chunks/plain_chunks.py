@@ -110,7 +110,7 @@ class PlainChunks:
         except MissingError:
             return None
         try:
-            return disk.read_at_once(file, 0, known.stored_bytes)
+            return disk.read_cached(file, 0, known.stored_bytes)
         finally:
             disk.close(file)
 
@@ -205,12 +205,12 @@ def _write(disk: Disk, file: str, chunk: NewChunk, *, may_wait: bool) -> None:
     try:
         disk.pwrite(opened, 0, chunk.ciphertext)
         if not may_wait and not chunk.is_compared:
-            disk.let_go(opened)  # the disk begins with them while they are compared
+            disk.evict(opened)  # the disk begins with them while they are compared
         if not chunk.has_its_name():
             raise misnamed(chunk.name)
         if not may_wait:
             disk.fsync(opened)
-            disk.let_go(opened)  # they are for later, and to keep them all costs new memory for each
+            disk.evict(opened)  # they are for later, and to keep them all costs new memory for each
     finally:
         disk.close(opened)
 
@@ -226,7 +226,7 @@ def _sync(disk: Disk, file: str) -> None:
     opened = disk.open(file)
     try:
         disk.fsync(opened)
-        disk.let_go(opened)
+        disk.evict(opened)
     finally:
         disk.close(opened)
 

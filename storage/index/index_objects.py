@@ -96,7 +96,7 @@ class ObjectTables:
         self._state = state
         self._found: dict[tuple[int, str], tuple[Past, int]] = {}  # by bucket and key, the oldest first
         self._known_at = state.generation
-        state.on_rest(self._found.clear)
+        state.on_close(self._found.clear)
 
     def find(self, bucket: BucketFacts, key: str) -> StoredObject | None:
         """The object of this key."""

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from consensus.fsm.parts import ReceivedPart
-from consensus.fsm.sqlite_part import ANSWER_TABLES, SqlitePart
+from consensus.fsm.sqlite_part import RESULT_TABLES, SqlitePart
 from consensus.fsm.sqlite_state import SqliteState
 from consensus.fsm.state_head import Tables
 from consensus.groups.directory import GROUPS_LEVEL
@@ -74,7 +74,7 @@ if TYPE_CHECKING:
 KEYS_MAX = 1000
 """On one page."""
 
-FIRST_TABLES = (*ANSWER_TABLES, *CREATE_BUCKETS, *CREATE_OBJECTS)
+FIRST_TABLES = (*RESULT_TABLES, *CREATE_BUCKETS, *CREATE_OBJECTS)
 SECOND_TABLES = (*CREATE_SETTINGS, *CREATE_VERSIONS)
 INDEX_TABLES = Tables(3, (*FIRST_TABLES, *SECOND_TABLES, *CREATE_WITHIN), {1: SECOND_TABLES, 2: CREATE_WITHIN})
 
@@ -135,13 +135,13 @@ class IndexPart(SqlitePart["IndexTables"]):
         else:
             super().check(payload)
 
-    def move_in(self, payload: bytes, at: int) -> bytes:
+    def migrate_snapshot(self, payload: bytes, at: int) -> bytes:
         if not payload.startswith(WHOLE_INDEX):
             return payload
         from storage.index.migrate_v1 import fill
 
         fill(self._state, payload, at)
-        self._wanted = None
+        self._required_entry = None
         return self.snapshot(at)
 
 

@@ -20,10 +20,10 @@ from consensus.groups import SLOTS
 from consensus.groups.directory import GROUPS_LEVEL
 from consensus.groups.hosted import HostedGroup
 from consensus.groups.placement import ARC
-from consensus.groups.reconciler import seals_of
+from consensus.groups.reconciler import key_floor_of
 from consensus.groups.service import Groups
 from consensus.layout.table import partition_of
-from consensus.ledger.apply_credentials import OLD_SEAL
+from consensus.ledger.apply_credentials import OLD_KEY
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import ForPart
 from consensus.proposals.outcomes import Committed
@@ -115,7 +115,7 @@ class Indexes:
         """Those that have ever had anything; the others stay closed."""
         logs: list[Log] = [self._ledger, *(() if self._groups is None else self._groups.hosted.values())]
         parts = [(log, self._part_of(log)) for log in logs]
-        return (partial(self._opened, log) for log, part in parts if part.applied or part.wanted is not None)
+        return (partial(self._opened, log) for log, part in parts if part.applied or part.required_entry is not None)
 
     def parts(self) -> dict[IndexPart, Opened]:
         """Return the state machine of every index on this node, with the function that opens it."""
@@ -135,7 +135,9 @@ class Indexes:
         logs: dict[int, Log | None] = {0: self._ledger}
         if self._groups is not None:
             logs |= {slot: self._groups.hosted.get(slot) for slot in self._ledger.state.directory.groups}
-        return sorted(slot for slot, log in logs.items() if log is None or self._part_of(log).wanted is not None)
+        return sorted(
+            slot for slot, log in logs.items() if log is None or self._part_of(log).required_entry is not None
+        )
 
     def group_of(self, bucket_name: str) -> int:
         """The slot of the group that a bucket lies in; 0: in the ledger."""
@@ -146,7 +148,7 @@ class Indexes:
         mesh = self._ledger.state.mesh
         if self._groups is None or mesh is None or mesh.feature_level < GROUPS_LEVEL:
             return self._ledger
-        if (old := self._part_of(self._ledger)).applied or old.wanted is not None:
+        if (old := self._part_of(self._ledger)).applied or old.required_entry is not None:
             with self._opened(self._ledger) as index:
                 if index.bucket(bucket_name) is not None:
                     return self._ledger
@@ -159,7 +161,7 @@ class Indexes:
 
     def _opened(self, log: Log) -> AbstractContextManager[IndexTables]:
         part = self._part_of(log)
-        if part.wanted is not None:
+        if part.required_entry is not None:
             why = "it is downloading the file index from another node"
             raise UnavailableError("the file index is not available on this node yet", why=why, hint="try another node")
         if self._groups is not None and isinstance(log, HostedGroup):
@@ -224,7 +226,7 @@ class Indexes:
             raise failures[min(failures)]
 
     async def _refresh(self, log: Log, *, or_old: bool) -> float:
-        if log.is_newest():
+        if log.has_lease():
             return 0.0
         last = trio.current_time() + FRESH_S_MAX
         while True:
@@ -270,11 +272,11 @@ class Indexes:
 
     # --- changing ---------------------------------------------------------------------------------------------
 
-    async def change(self, bucket_name: str, change: Change, *, sealed_under: int = 0, deadline: float) -> Committed:
-        """Have the index of this bucket take this. Raises as `Ledger.propose`; for `sealed_under` see `ForPart`."""
+    async def change(self, bucket_name: str, change: Change, *, key_generation: int = 0, deadline: float) -> Committed:
+        """Have the index of this bucket take this. Raises as `Ledger.propose`; for `key_generation` see `ForPart`."""
         is_refused = False
         try:
-            return await self._change(bucket_name, change, sealed_under, deadline)
+            return await self._change(bucket_name, change, key_generation, deadline)
         except (ConflictError, MissingError, UsageError):
             is_refused = True
             raise
@@ -282,11 +284,11 @@ class Indexes:
             if self.on_change is not None and not is_refused:
                 self.on_change(bucket_name, change)
 
-    async def _change(self, bucket_name: str, change: Change, sealed_under: int, deadline: float) -> Committed:
+    async def _change(self, bucket_name: str, change: Change, key_generation: int, deadline: float) -> Committed:
         payload, log = FILES.encode(change), self._at_hand(bucket_name)
         if log is self._ledger:
             try:
-                return await self._propose(self._ledger, ForPart(PART, payload, sealed_under), change, deadline)
+                return await self._propose(self._ledger, ForPart(PART, payload, key_generation), change, deadline)
             except FreecloudError as error:
                 if self._groups is None or error.stable_code not in ("bucket.missing", "bucket.elsewhere"):
                     raise
@@ -295,9 +297,10 @@ class Indexes:
                     raise
         if not isinstance(log, HostedGroup):
             log = await self._find_group(bucket_name, founds=isinstance(change, MakeBucket), deadline=deadline)
-        if 0 < sealed_under < seals_of(self._ledger.state).generation:  # its leader may not have heard of that yet
-            raise error_of(OLD_SEAL)
-        return await self._propose(log, ForPart(log.part.name, payload, sealed_under), change, deadline)
+        # Its leader may not have heard of that yet.
+        if 0 < key_generation < key_floor_of(self._ledger.state).generation:
+            raise error_of(OLD_KEY)
+        return await self._propose(log, ForPart(log.part.name, payload, key_generation), change, deadline)
 
     async def _propose(self, log: Log, entry: ForPart, change: Change, deadline: float) -> Committed:
         """Commit an entry; one that adds an object or a bucket also has to reach a second node."""
@@ -313,7 +316,7 @@ class Indexes:
     async def _find_group(self, bucket_name: str, *, founds: bool, deadline: float) -> HostedGroup:
         assert self._groups is not None, "without them all lies in the ledger"
         if founds:
-            return await self._groups.found(slot_of(bucket_name), deadline=deadline)
+            return await self._groups.open_or_create(slot_of(bucket_name), deadline=deadline)
         await self._ledger.read_barrier(deadline=deadline)
         hosted = await self._groups.open(slot_of(bucket_name), deadline=deadline)
         if hosted is None:

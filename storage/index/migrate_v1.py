@@ -135,7 +135,7 @@ def fill(state: SqliteState, payload: bytes, at: int) -> None:
     What they were is dropped, at each start until there is a newer snapshot: all that came since is in the log.
     """
     buckets = read_snapshot(payload)
-    state.throw_away()
+    state.reset()
     with state.batch():
         for bucket in buckets:
             number, objects = number_of(bucket.name), [each.today() for each in bucket.objects]

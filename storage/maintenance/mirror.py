@@ -164,7 +164,7 @@ class Mirror:
     def _follow(self) -> None:
         for part, opened in self._files.indexes.parts().items():
             if part not in self._followed:
-                self._followed[part] = _Followed(opened, needs_scan=bool(part.applied or part.wanted))
+                self._followed[part] = _Followed(opened, needs_scan=bool(part.applied or part.required_entry))
                 part.watcher = partial(self._note_entry, self._followed[part])
 
     def _note_entry(self, followed: _Followed, payload: bytes | None) -> None:

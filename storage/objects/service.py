@@ -454,7 +454,7 @@ class Files:
             stored_at = await self._renew(content, seal, begun)
             change, deadline = wanted(content), trio.current_time() + change_s
             try:
-                done = await self.indexes.change(bucket.name, change, sealed_under=seal.generation, deadline=deadline)
+                done = await self.indexes.change(bucket.name, change, key_generation=seal.generation, deadline=deadline)
             except ConflictError as error:
                 if error.stable_code != OLD_KEY:
                     raise

@@ -64,7 +64,7 @@ class CapacityReporter:
         while True:
             state = self._ledger.state
             me = state.active_members().get(self._me)
-            is_missing = me is not None and me.trusted and self._me not in state.layout.offers
+            is_missing = me is not None and me.trusted and self._me not in state.layout.capacities
             if state.mesh is None or state.mesh.feature_level < FEATURE_LEVEL:
                 await self._wait(float("inf"))
             elif is_missing or trio.current_time() >= look_at:
@@ -78,14 +78,14 @@ class CapacityReporter:
 
     async def look(self) -> bool:
         """Tell the ledger what is new, if anything is; returns whether it knows."""
-        known = self._ledger.state.layout.offers.get(self._me)
+        known = self._ledger.state.layout.capacities.get(self._me)
         try:
             await trio.to_thread.run_sync(self._store.has, ())  # it may not have been opened yet, and know nothing
         except NoSpace:
             return False
         free_bytes = self._free_bytes()
         weight = max(1, (self._store.statistics().stored_bytes + free_bytes) // MIB)
-        if known is not None and known.takes and not free_bytes:
+        if known is not None and known.has_room and not free_bytes:
             weight = known.weight  # what fills the disk may be gone in a minute
         offer = Offer(weight, free_bytes > 0)
         if not self._is_due(known, offer):
@@ -98,9 +98,9 @@ class CapacityReporter:
         return True
 
     def _is_due(self, known: Offer | None, offer: Offer) -> bool:
-        if known is None or (known.takes and not offer.takes):
+        if known is None or (known.has_room and not offer.has_room):
             return True
-        if known.takes == offer.takes and abs(offer.weight - known.weight) * NEWS <= known.weight:
+        if known.has_room == offer.has_room and abs(offer.weight - known.weight) * NEWS <= known.weight:
             self._off_since = None
             return False
         if self._off_since is None:

@@ -90,7 +90,7 @@ def reserves_in(state: LedgerState, lost: Collection[NodeId] = ()) -> tuple[Hold
 def has_newcomers(state: LedgerState) -> bool:
     """Check whether an always-on member has joined and not yet advertised its capacity, so may still be starting."""
     return any(
-        member.is_always_on and node_id not in state.layout.offers and node_id not in state.outs
+        member.is_always_on and node_id not in state.layout.capacities and node_id not in state.outs
         for node_id, member in state.active_members().items()
     )
 
@@ -141,7 +141,7 @@ class ChunkPlacement:
 
     @property
     def has_moves(self) -> bool:
-        return self.table is not None and any(place.heirs for place in self.table.places)
+        return self.table is not None and any(place.incoming for place in self.table.places)
 
     def holders(self, name: bytes) -> tuple[NodeId, ...]:
         """Who is to hold this chunk now."""
@@ -150,14 +150,14 @@ class ChunkPlacement:
         return self.table.holders(partition_of_chunk(name))
 
     def is_moving(self, name: bytes) -> bool:
-        return self.table is not None and bool(self.table.places[partition_of_chunk(name)].heirs)
+        return self.table is not None and bool(self.table.places[partition_of_chunk(name)].incoming)
 
     def seats(self, name: bytes) -> tuple[NodeId | None, ...]:
         """For whom a new chunk's copies are, the heirs of its partition included.
 
         None: for nobody yet. The table may know fewer nodes than there are.
         """
-        asked = self.holders(name) if self.table is None else self.table.asked(partition_of_chunk(name))
+        asked = self.holders(name) if self.table is None else self.table.all_holders(partition_of_chunk(name))
         free = len(self._everybody(asked)) - len(asked)
         return (*asked, *[None] * min(free, COPIES - len(asked)))
 

@@ -16,7 +16,7 @@ from contextlib import suppress
 import trio
 
 from consensus.groups.hosted import HostedGroup
-from consensus.groups.liveness import Notice, Rouse
+from consensus.groups.liveness import Notice, WakeUp
 from consensus.groups.service import NOTICE
 from consensus.layout.table import COPIES
 from consensus.ledger.ledger import Ledger
@@ -206,7 +206,7 @@ class Redundancy:
             if number not in self._waits or not awaited <= self._waits[number][0]:
                 self._waits[number] = awaited, now + JOIN_S
             if isinstance(each, HostedGroup):
-                each.rouse()
+                each.wake_up()
             is_waiting = is_waiting or now < self._waits[number][1]
         return is_waiting
 
@@ -217,7 +217,7 @@ class Redundancy:
         request = PullRequest(status.mesh_id, number, status.epoch, PAST_THE_END, 0, 0)
         for node_id in filter(self._is_here, partners):
             if number != LEDGER_GROUP:
-                self._peers.notify(node_id, NOTICE, Notice(Rouse((number,))))  # an idle observer copies nothing
+                self._peers.notify(node_id, NOTICE, Notice(WakeUp((number,))))  # an idle observer copies nothing
             with suppress(FreecloudError):  # the node is asked again, and `confirm` names it if it never answers
                 answer = await self._peers.call(node_id, PULL_LOG, request, deadline=trio.current_time() + ASK_S)
                 copies += answer.commit >= index and answer.heard_ms_ago <= STALE_S * 1000

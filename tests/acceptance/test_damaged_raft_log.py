@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from daemon.cluster.quarantine import kept_damaged
+from daemon.cluster.quarantine import quarantined_states
 from daemon.config.home import Home
 from mesh.errors import FreecloudError
 from tests.acceptance.test_disk import RECORD, accepted, serves, votes_with_two_others
@@ -61,7 +61,7 @@ def test_one_of_two_keeps_its_damaged_log_says_what_is_wrong_and_recover_loses_n
             victim.kill_daemon()
             done = victim.up()
             assert done.status == 0, done.err
-            (aside,) = kept_damaged(Home(victim.home))
+            (aside,) = quarantined_states(Home(victim.home))
             for told in (" ".join(done.json["notices"]), " ".join(victim.status()["warnings"])):
                 assert (
                     str(aside) in told and "cannot vote until the other nodes" in told and "freecloud recover" in told

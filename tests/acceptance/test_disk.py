@@ -21,7 +21,7 @@ from pathlib import Path
 import pytest
 
 from consensus.log.segments import MARK_BYTES
-from daemon.cluster.quarantine import kept_damaged
+from daemon.cluster.quarantine import quarantined_states
 from daemon.config.home import Home
 from mesh.errors import FreecloudError, Kind
 from tests.e2e import mounts, strace
@@ -310,9 +310,9 @@ class Victim:
     def learns_anew(self) -> str:
         """It needs no hand, and its memory lies in lost+found as it was; returns what it told."""
         home, log = Home(self.node.home), self.log
-        before, content = kept_damaged(home), log.read_bytes().rstrip(b"\0")[:-MARK_BYTES]
+        before, content = quarantined_states(home), log.read_bytes().rstrip(b"\0")[:-MARK_BYTES]
         told = self.starts()
-        (aside,) = set(kept_damaged(home)) - set(before)
+        (aside,) = set(quarantined_states(home)) - set(before)
         assert str(aside) in told
         assert sorted(part.name for part in aside.iterdir()) == sorted(MEMORY)
         assert (aside / "log" / log.name).read_bytes().startswith(content)
@@ -403,10 +403,10 @@ def rotten_key(victim: Victim, home: Home) -> None:
     pem.unlink()
     assert "restore it from a backup" in victim.refuses()
     assert not pem.exists()
-    aside = kept_damaged(home)
+    aside = quarantined_states(home)
     shutil.copy(Home(victim.first.home).identity / "node.pem", pem)
     assert "cannot decrypt the Raft log with this node's key" in victim.refuses()
-    assert kept_damaged(home) == aside, "another node's key is no damage"
+    assert quarantined_states(home) == aside, "another node's key is no damage"
     pem.write_bytes(whole)
     victim.starts()
 

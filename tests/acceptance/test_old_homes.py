@@ -403,14 +403,14 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
         check_autoscaling_and_alert_records(state)
         check_destination_records(secrets)
     last, is_bare = state.members[me.node_id].boot, home.boot.read_bytes().startswith(boot._MAGIC_1)
-    start = boot.next_start(RealDisk(home.root), store_id, os.urandom)
+    start = boot.begin_boot(RealDisk(home.root), store_id, os.urandom)
     assert start.follows == (() if is_bare else (last,))
     known = load_mesh_file(home)
     assert known is not None and state.mesh is not None
     assert (known.mesh_id, known.name) == (state.mesh.mesh_id, "n1")
     assert "mesh" in load_ports(home)
-    index.rest()
-    tables.rest()
+    index.close_file()
+    tables.close_file()
 
 
 @pytest.mark.parametrize("fixture", [each for each in FIXTURES if level_of(each) >= GROUPS_LEVEL], ids=short)
@@ -459,7 +459,7 @@ def test_the_log_entries_of_a_restore_are_applied_again(home: Home, fixture: Pat
         bucket = tables.bucket(backup_homes.BUCKET)
     assert bucket is not None and (bucket.objects, bucket.old_versions) == (0, 3)
     for part in (*parts, index):
-        part.rest()
+        part.close_file()
 
 
 @pytest.mark.parametrize("fixture", WITH_FILES, ids=short)
@@ -557,15 +557,15 @@ def test_a_converted_index_has_the_rows_that_its_entries_make(home: Home, fixtur
         for entry in entries:
             if entry.index > state.applied and entry.kind is EntryKind.NORMAL:
                 state.apply(entry.index, entry.term, entry.payload)
-        assert state.is_whole
+        assert state.is_in_sync
         with index.reading() as tables:
             found = [(bucket.name, bucket.objects, bucket.sealed) for bucket in tables.buckets()]
         assert found == [("avocet", 0, ()), ("files", 3, ((FIRST_KEY, 3),)), ("zebra", 1, ((FIRST_KEY, 1),))]
         index.run(CHECK, Context(state.applied + 1, entries[-1].term, 0, me.node_id))
         view = index.take_view()
         assert view is not None
-        digest = view.take_digest()
-        index.rest()
+        digest = view.compute_digest()
+        index.close_file()
         return digest
 
     assert digest_of(home.parts / INDEX, snapshot[1]) == digest_of(tmp_path, None)

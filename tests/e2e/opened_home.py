@@ -53,7 +53,7 @@ class OpenedHome:
         self._tables = open_store(home.parts / SQL, key(SQL))
         self._state = LedgerState(parts=[*self._indexes, self._tables])
         _replay(self._state, LEDGER_GROUP, log, snapshots)
-        self._tables.rest()
+        self._tables.close_file()
         for slot, record in self._state.directory.groups.items():
             self._indexes.append(index(part_of(slot)))
             state = GroupState(self._indexes[-1])
@@ -67,7 +67,7 @@ class OpenedHome:
     def close(self) -> None:
         """Let its daemon have it again."""
         for index in self._indexes:
-            index.rest()
+            index.close_file()
         self.chunks.close()
 
     def sql_digest(self) -> bytes:
@@ -75,8 +75,8 @@ class OpenedHome:
         self._tables.run(CHECK, Context(self._state.applied + 1, 0, 0, self._me))
         view = self._tables.take_view()
         assert view is not None
-        digest = view.take_digest()
-        self._tables.rest()
+        digest = view.compute_digest()
+        self._tables.close_file()
         return digest
 
     def bucket_keys(self, bucket: str) -> list[BucketKey]:

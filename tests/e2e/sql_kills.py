@@ -14,7 +14,7 @@ from pathlib import Path
 
 import psycopg
 
-from daemon.cluster.quarantine import kept_damaged
+from daemon.cluster.quarantine import quarantined_states
 from daemon.config.home import Home
 from tests.e2e.bank_clients import Teller, connect, open_accounts, wrong
 from tests.e2e.cluster import Cluster, Daemon, wait_until
@@ -104,7 +104,7 @@ def _judge(mesh: Cluster, outcome: Outcome) -> None:
             found = [f"pgbench's {table} have not what its history says" for table in unbalanced(connection)]
             found += [mistake for each in outcome.pgbenches for mistake in each.wrong(connection)]
         home = Home(node.home)
-        if kept_damaged(home) or any(home.parts.glob("*.damaged")):
+        if quarantined_states(home) or any(home.parts.glob("*.damaged")):
             found.append("it has thrown its replica away, and the digest is that of a copy")
         outcome.mistakes += [f"{node.name}: {each}" for each in found]
     mesh.stop()  # each has read after the last change, and so has applied it

@@ -206,7 +206,7 @@ def log_records(raw: bytes) -> None:
     records = [
         Record(KINDS[piece[0] % len(KINDS)], 0, piece[1], piece[2], piece[3:]) for piece in pieces if len(piece) > 2
     ]
-    sealed, _ = cipher.seal_unit(records, HEADER_BYTES, HEADER.crc) if records else (b"", 0)
+    sealed, _ = cipher.encrypt_unit(records, HEADER_BYTES, HEADER.crc) if records else (b"", 0)
     segment = bytearray(encode_header(HEADER) + sealed + bytes(256))
     if raw[:1] > b"\x7f" and len(raw) > PLACES:
         place = HEADER_BYTES + int.from_bytes(raw[1:PLACES], "big") % (len(segment) - HEADER_BYTES)

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable
 
 from consensus.groups.directory import GroupRecord
-from consensus.groups.placement import wished_voters
+from consensus.groups.placement import desired_voters
 from consensus.ledger.ledger_state import LedgerState
 from tests.sim.checkers.liveness import CoreView, check_alive, unfinished
 from tests.sim.core_choice import bears, is_quorum
@@ -137,14 +137,14 @@ class AllGroups:
         for each in copies:
             if not each.epoch() == record.epoch == max(oracle.branches):
                 return f"{each.name} is in epoch {each.epoch()}, and the ledger knows {record.epoch}"
-            if not each.state.is_whole:
+            if not each.state.is_in_sync:
                 return f"{each.name} lacks its file"
         return unfinished(map(_view, copies), quiet_since_index=oracle.newest.log.last)
 
     def _restless(self, core: frozenset[str], ledger: LedgerState, copies: list[Hosted]) -> str:
         leader = max((each for each in copies if each.group.is_leader), key=lambda each: each.group.status().term)
         configuration = leader.group.configuration
-        wish = wished_voters(leader.slot, ledger, configuration.voters)
+        wish = desired_voters(leader.slot, ledger, configuration.voters)
         reachable = {node_id(name) for name in core}
         if not wish <= configuration.voters | reachable:
             return ""  # its leader waits for somebody who is gone, and not out

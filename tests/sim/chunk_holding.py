@@ -149,7 +149,7 @@ class Keeping:
     def look(self, now: float) -> None:
         """What `offering.py`, `moves.py` and `upkeep.py` would do by now."""
         state = self._agreeing.state
-        if self._me in state.active_members() and self._me not in state.layout.offers and not self._offering:
+        if self._me in state.active_members() and self._me not in state.layout.capacities and not self._offering:
             self._offering = True
             self._propose(for_layout(OFFER), PROPOSE_S, self._offered)
         if now >= self._move_at and not self._moving and (awaited := state.layout.awaited(self._me)):

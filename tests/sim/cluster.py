@@ -200,7 +200,7 @@ class Cluster:
 
     def _newest(self) -> LedgerState | None:
         nodes = [node for name in self.world.hosts if (node := self.node(name)) is not None]
-        newest = max(nodes, key=lambda node: (node.epoch(), node.state.applied, node.state.is_whole), default=None)
+        newest = max(nodes, key=lambda node: (node.epoch(), node.state.applied, node.state.is_in_sync), default=None)
         return None if newest is None else newest.state
 
     def core_views(self, core: frozenset[str]) -> list[CoreView]:

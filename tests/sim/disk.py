@@ -79,7 +79,7 @@ class SimDisk:
     def read(self, file: File, offset: int, size_bytes: int) -> bytes:
         return self._open[file].read(offset, size_bytes)
 
-    def read_at_once(self, file: File, offset: int, size_bytes: int) -> bytes | None:
+    def read_cached(self, file: File, offset: int, size_bytes: int) -> bytes | None:
         return self.read(file, offset, size_bytes)
 
     def pwrite(self, file: File, offset: int, payload: bytes) -> None:
@@ -102,7 +102,7 @@ class SimDisk:
         if not self._faults.lying:
             inode.sync()
 
-    def let_go(self, file: File) -> None:
+    def evict(self, file: File) -> None:
         """There is no other memory than this."""
 
     def pwrite_synced(self, file: File, offset: int, payload: bytes) -> None:

@@ -52,13 +52,13 @@ class LeaderDuties:
         gossip: Gossiping,
         names: Mapping[NodeId, str],
         propose: Callable[[Entry, float, Callable[[Answer], None]], None],
-        pulse: ChangeSignal,
+        change_signal: ChangeSignal,
     ) -> None:
         self._world, self._host, self._agreeing = world, host, agreeing
         self._gossip, self._names, self._propose = gossip, names, propose
         self._me = node_id(host.name)
         self._duties: Duties | None = None
-        self._waking = Waking(pulse)
+        self._waking = Waking(change_signal)
         self._busy = False
 
     def look(self) -> None:
@@ -72,11 +72,11 @@ class LeaderDuties:
         self._duties = self._duties or Duties(
             self._me, KeyMaker(make_key, reseal), moved_after_s=MOVED_AFTER_S, began=now
         )
-        plan = self._duties.plan(now, self._host.clock.wall_ms(), state, self._sights(), self._facts())
+        plan = self._duties.plan(now, self._host.clock.wall_ms(), state, self._observations(), self._facts())
         self._waking.wait(plan.again_at)
         if plan.entries:
             self._busy = True
-            self._carry_out(list(plan.entries))
+            self._execute(list(plan.entries))
         elif plan.step is not None:
             refusal = self._agreeing.group.change_membership(now, plan.step.voters, plan.step.learners)
             what = "refused" if isinstance(refusal, Refusal) else "voters"
@@ -90,7 +90,7 @@ class LeaderDuties:
             self._world.note(self._host.name, "duty", "hand over")
             self._agreeing.perform()
 
-    def _carry_out(self, entries: list[Entry]) -> None:
+    def _execute(self, entries: list[Entry]) -> None:
         if not entries:
             self._busy = False
             return
@@ -101,11 +101,11 @@ class LeaderDuties:
             if answer.outcome is not Outcome.DONE:
                 self._waking.wait(self._agreeing.now() + RETRY_S)
             # What is refused holds up nothing that follows.
-            self._carry_out(entries if answer.outcome in (Outcome.DONE, Outcome.REFUSED) else [])
+            self._execute(entries if answer.outcome in (Outcome.DONE, Outcome.REFUSED) else [])
 
         self._propose(entry, PROPOSE_S, answered)
 
-    def _sights(self) -> dict[NodeId, MemberObservation]:
+    def _observations(self) -> dict[NodeId, MemberObservation]:
         return {
             view.node_id: MemberObservation(GossipStatus(view.state.value), view.since)
             for view in self._gossip.swim.view().values()

@@ -189,7 +189,7 @@ class _Ledger:
         self.state = world.ledger.state
         self.watch = world.ledger.watch
 
-    def is_newest(self) -> bool:
+    def has_lease(self) -> bool:
         return False
 
     async def read_barrier(self, *, deadline: float) -> int:

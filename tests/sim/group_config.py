@@ -34,6 +34,6 @@ def group_config(options: Options, node: str = "") -> GroupConfig:
         snapshot_entries=constants.snapshot_every,
         snapshot_bytes=constants.snapshot_bytes,
         pending_max=constants.pending_max,
-        piece_bytes=constants.chunk_bytes,
+        chunk_bytes=constants.chunk_bytes,
     )
     return PATIENT.apply(config) if node in options.patient_nodes else config

@@ -29,7 +29,7 @@ from consensus.replica.epochs import LEDGER_GROUP, epoch_number, epoch_of
 from consensus.replica.group import Group
 from consensus.replica.group_effects import Fenced, GroupOutput, ProposalOutcome, SaveSnapshot
 from consensus.replica.host import ROUND_TRIP_EVERY_S, ROUND_TRIP_S_MAX
-from consensus.replica.pull import Piece, PieceRequest, Pull, PullAnswer, PullRequest
+from consensus.replica.pull import Pull, PullAnswer, PulledChunk, PullRequest, SnapshotChunkRequest
 from mesh.errors import DiskError, FreecloudError, UnavailableError
 from mesh.names import MeshId, NodeId
 from tests.sim.checkers.recovered import HeldLog
@@ -53,7 +53,7 @@ DYING_S = 0.1
 """From a failed write to the end of the process; until then its timers fire and its mail comes."""
 
 NOTHING = GroupOutput(
-    send=(), write=None, save=None, compact_to=0, pull=None, settled=(), reads=(), events=(), applied_to=0
+    send=(), write=None, save=None, compact_to=0, pull=None, outcomes=(), reads=(), events=(), applied_to=0
 )
 
 Settle = Callable[[int, bytes | None], None]
@@ -151,14 +151,14 @@ class Seated(ABC):
     def now(self) -> float:
         return self._host.clock.monotonic()
 
-    def is_newest(self) -> bool:
+    def has_lease(self) -> bool:
         """Whether reads here need not ask, as a node tells its SQL sessions (`query.channel.lease`).
 
         Its clock goes on while the machine sleeps, and this one does not: what was proved before that is void.
         """
-        until = self.group.newest_until
+        until = self.group.lease_until
         began_at = until - group_config(self._world.options).raft.lease_s
-        return self.now() < until and began_at > self._host.clock.slept_at and self.state.is_whole
+        return self.now() < until and began_at > self._host.clock.slept_at and self.state.is_in_sync
 
     # --- inputs -----------------------------------------------------------------------------------------------
 
@@ -261,7 +261,7 @@ class Seated(ABC):
 
     def announce_epoch(self, number: int) -> None:
         """Note that an epoch of this number is about to be opened."""
-        self.group.announce(number)
+        self.group.reserve_epoch(number)
         self.perform()
 
     def open_epoch(self, held: Mapping[str, HeldLog]) -> None:
@@ -287,7 +287,7 @@ class Seated(ABC):
     def perform(self) -> None:
         """Carry out what the group wants done, in as many outputs as that takes."""
         if self.group.is_leader:
-            if settled := self.group.take_settled():
+            if settled := self.group.take_outcomes():
                 self._observe(self.group.machine.applied)
                 self._settle(settled)
         elif (write := self.group.take_write()) is not None:
@@ -312,7 +312,7 @@ class Seated(ABC):
             self._pull(output.pull)
         self._look_for_copy()
         self._observe(output.applied_to)
-        self._settle(output.settled)
+        self._settle(output.outcomes)
         for read in output.reads:
             done = self._reads.pop(read.token, None)
             if done is not None:
@@ -385,12 +385,12 @@ class Seated(ABC):
         if self.store.wants_spare:
             self._world.later(self._host, self._disk_delay(), self._make_spare)
         self._shed()
-        self._mind_space()
+        self._check_space()
 
     def _shed(self) -> None:
         for number, index in self.store.new_stragglers().items():
             if number in self.seats:
-                self.seats[number].group.shed(index)
+                self.seats[number].group.compact_early(index)
                 self.seats[number].perform()
 
     def _disk_failed(self, error: DiskError) -> None:
@@ -414,11 +414,11 @@ class Seated(ABC):
             except DiskError as error:
                 self._disk_failed(error)
 
-    def _mind_space(self) -> None:
+    def _check_space(self) -> None:
         """Hold proposals back while the reserve is in use, and look again until it is whole."""
         if self.store.low_space and not self.store.restore_space():
             self._set_read_only("the disk is full")
-            self._world.later(self._host, RETRY_S, self._mind_space)
+            self._world.later(self._host, RETRY_S, self._check_space)
         else:
             self._set_read_only("")
         self.perform()
@@ -432,7 +432,7 @@ class Seated(ABC):
             self._oracle.saves(self.life, epoch_of(save.meta.term), save.meta.index, digest)
         try:
             for part in self.parts.values():
-                part.settle()
+                part.checkpoint()
             self.snapshots.save(self.number, save.meta, save.payload)
         except NoSpace:
             self.group.snapshot_not_saved(self.now(), save.meta)
@@ -457,7 +457,7 @@ class Seated(ABC):
             self._fetch_copy()
 
     def _lacking(self) -> Stored | None:
-        return next((part for part in self.parts.values() if part.wanted is not None), None)
+        return next((part for part in self.parts.values() if part.required_entry is not None), None)
 
     def _fetch_copy(self) -> None:
         """Ask around, until nothing is wanted."""
@@ -484,27 +484,29 @@ class Seated(ABC):
             elif response == FOREIGN:
                 self._foreign.add(source)
                 if self._foreign.issuperset(self.holders()):
-                    self._note(Fenced(f"entry {part.wanted} was given up"))
+                    self._note(Fenced(f"entry {part.required_entry} was given up"))
                 self._world.later(self._host, RETRY_S, self._fetch_copy)
             else:
                 self._world.later(self._host, RETRY_S, self._fetch_copy)
 
         source = self._rng.choice(self.holders() or [node_id(self._host.name)])
-        self._rpc.call(self._names[source], self._copy_method, (part.name, *(part.wanted or ())), COPY_S, answered)
+        self._rpc.call(
+            self._names[source], self._copy_method, (part.name, *(part.required_entry or ())), COPY_S, answered
+        )
 
     def _serve_copy(self, source: str, request: object, answer: Callable[[object], None]) -> None:
         name, index, term = request  # type: ignore[misc]
         part = self.parts[name]  # type: ignore[has-type]
-        if part.wanted is not None or part.applied < index:  # type: ignore[has-type]
+        if part.required_entry is not None or part.applied < index:  # type: ignore[has-type]
             answer(None)
         else:
-            answer(part.give()() if part.has(index, term) else FOREIGN)  # type: ignore[has-type]
+            answer(part.copier()() if part.has(index, term) else FOREIGN)  # type: ignore[has-type]
 
     # --- pulling ----------------------------------------------------------------------------------------------
 
     def _pull(self, pull: Pull) -> None:
         def answered(response: object | None) -> None:
-            if isinstance(response, PullAnswer | Piece):
+            if isinstance(response, PullAnswer | PulledChunk):
                 self.group.pull_answered(self.now(), pull.number, response)
             else:
                 code = response.stable_code if isinstance(response, FreecloudError) else "unreachable"
@@ -520,9 +522,9 @@ class Seated(ABC):
         return not (found.entries or found.use_snapshot)
 
     def _serve_pull(self, source: str, request: object, answer: Callable[[object], None]) -> None:
-        if isinstance(request, PieceRequest):
+        if isinstance(request, SnapshotChunkRequest):
             try:
-                answer(self.group.serve_piece(self.now(), request))
+                answer(self.group.serve_chunk(self.now(), request))
             except UnavailableError as error:
                 answer(error)
             self.perform()

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from consensus.groups.directory import FoundGroup, NoteEpoch, for_directory
 from consensus.groups.liveness import Liveness, Notice
-from consensus.groups.recovery import NOTE_S
+from consensus.groups.recovery import PROPOSE_S
 from consensus.groups.state import GroupState
 from consensus.ledger.clone_checks import fenced_error
 from consensus.ledger.ledger_entries import Entry, ForPart
@@ -72,7 +72,7 @@ class Grouping:
     def note_ledger(self) -> None:
         """It was applied further; that is followed in a turn of its own, as by the product's task."""
         state = self._ledger.state
-        if (state.directory.groups or self.hosted) and (state.news, state.members_at) != self._followed:
+        if (state.directory.groups or self.hosted) and (state.change_count, state.members_at) != self._followed:
             self._is_behind = True
             self._due = min(self._due, self._ledger.now())
 
@@ -93,9 +93,9 @@ class Grouping:
             for hosted in self.hosted.values():
                 hosted.note_members()
         for slot, hosted in self.hosted.items():
-            if hosted.group.epoch > hosted.group.noted_epoch and not self._is_telling:
+            if hosted.group.epoch > hosted.group.recorded_epoch and not self._is_telling:
                 self._is_telling = True
-                self._propose(for_directory(NoteEpoch(slot, hosted.group.epoch)), NOTE_S, self._told)
+                self._propose(for_directory(NoteEpoch(slot, hosted.group.epoch)), PROPOSE_S, self._told)
 
     def _told(self, answer: Answer) -> None:
         self._is_telling = False
@@ -115,7 +115,7 @@ class Grouping:
                 hosted.proposing.wake()
         if self._due <= now:
             self._follow_ledger()
-            if self._unlooked or now >= self._steward_at():
+            if self._unlooked or now >= self._reconcile_at():
                 self._look_after(now)
             self._liveness.tick(now)
             self._perform()
@@ -126,7 +126,7 @@ class Grouping:
         if not self._is_behind:
             return
         state = self._ledger.state
-        self._is_behind, self._followed = False, (state.news, state.members_at)
+        self._is_behind, self._followed = False, (state.change_count, state.members_at)
         for slot, record in sorted(state.directory.groups.items()):
             if slot not in self.hosted:
                 around = self._world, self._host, self._rpc, self._oracle.of(record.number), self._names
@@ -142,7 +142,7 @@ class Grouping:
             raise fenced_error(Fenced(f"group {min(strange)} was founded in a history that was given up"))
         self._look_at_links()
         for hosted in self.hosted.values():
-            hosted.group.noted_epoch = records[hosted.number].epoch
+            hosted.group.recorded_epoch = records[hosted.number].epoch
             hosted.note_members()
             self._changed(hosted)
 
@@ -158,29 +158,29 @@ class Grouping:
         self._unlooked.add(hosted.slot)
         self._due = min(self._due, self._ledger.now())
 
-    def _steward_at(self) -> float:
-        return min((hosted.steward.again_at for hosted in self.hosted.values()), default=ASLEEP)
+    def _reconcile_at(self) -> float:
+        return min((hosted.reconciler.again_at for hosted in self.hosted.values()), default=ASLEEP)
 
     def _look_after(self, now: float) -> None:
         ledger, unlooked, self._unlooked = self._ledger.state, self._unlooked, set()
         for slot, hosted in self.hosted.items():
-            if slot in unlooked or now >= hosted.steward.again_at:
+            if slot in unlooked or now >= hosted.reconciler.again_at:
                 is_news = hosted.group.admit(now, is_admitted=self._is_named and not hosted.is_outdated)
                 if hosted.is_outdated:
-                    hosted.rouse()
-                if hosted.steward.look(now, ledger, self._host.clock.wall_ms()) or is_news:
+                    hosted.wake_up()
+                if hosted.reconciler.reconcile(now, ledger, self._host.clock.wall_ms()) or is_news:
                     hosted.perform()
-        self._liveness.look(now)
+        self._liveness.refresh(now)
 
     def _perform(self) -> None:
         output = self._liveness.take_output()
         for to, notice in output.send:
             if to in self._names:
                 self._world.network.send(self._host.name, self._names[to], notice)
-        for number in output.fed:
+        for number in output.ready:
             self._by_number[number].perform()
         is_due = self._unlooked or self._is_behind
-        self._due = self._ledger.now() if is_due else min(self._liveness.next_deadline(), self._steward_at())
+        self._due = self._ledger.now() if is_due else min(self._liveness.next_deadline(), self._reconcile_at())
 
     # --- what clients ask -------------------------------------------------------------------------------------
 
@@ -201,7 +201,7 @@ class Grouping:
             self._read(deadline - self._ledger.now(), looked)
 
     def found(self, slot: int, deadline: float, then: Callable[[Hosted], None], failed: Done) -> None:
-        """The same, founded if there is none, as `Groups.found`."""
+        """The same, founded if there is none, as `Groups.open_or_create`."""
 
         def begin(barrier: Answer) -> None:
             members, left_s = self._ledger.state.active_members(), deadline - self._ledger.now()

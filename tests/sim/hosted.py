@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from consensus.groups.directory import GroupRecord
-from consensus.groups.hosted import ROUSE_EVERY_S
-from consensus.groups.placement import wished_voters
+from consensus.groups.hosted import WAKE_EVERY_S
+from consensus.groups.placement import desired_voters
 from consensus.groups.reconciler import MembershipReconciler
 from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.state import GroupState
@@ -72,7 +72,7 @@ class Hosted(Seated):
             rng=self._rng,
             now=self.now(),
         )
-        self.steward = MembershipReconciler(record.slot, self.group)
+        self.reconciler = MembershipReconciler(record.slot, self.group)
         self.proposing = Proposing(world, host, rpc, self, names)
         self.reading = _Reading(world, host, rpc, self, names)
         self._role: tuple[object, ...] = ()
@@ -86,7 +86,7 @@ class Hosted(Seated):
 
     @property
     def is_outdated(self) -> bool:
-        return self.group.epoch < self.group.noted_epoch
+        return self.group.epoch < self.group.recorded_epoch
 
     def configurations(self) -> tuple[frozenset[str], ...]:
         """Each set of voters of which it thinks that a majority is needed."""
@@ -95,10 +95,10 @@ class Hosted(Seated):
 
     # --- what others ask of it --------------------------------------------------------------------------------
 
-    def rouse(self) -> None:
+    def wake_up(self) -> None:
         """It is needed here."""
         was_asleep = self.group.is_asleep
-        self.group.rouse(self.now())
+        self.group.wake_up(self.now())
         if was_asleep:
             self.perform()
 
@@ -107,11 +107,11 @@ class Hosted(Seated):
 
         def answered(answer: Answer) -> None:
             if self.state.applied < answer.revision:
-                self._world.later(self._host, 0.0, self.rouse)
+                self._world.later(self._host, 0.0, self.wake_up)
             self._oracle.seen["changes"] += answer.outcome is Outcome.DONE
             done(replace(answer, group=self.number))
 
-        self.rouse()
+        self.wake_up()
         self.proposing.propose(entry, timeout_s, answered)
 
     def note_members(self) -> None:
@@ -127,9 +127,9 @@ class Hosted(Seated):
         super().perform()
         if not was_due:
             self._slept_at = now  # a timer that ran out while it slept is no sign of a loop that stood still
-        self._look_around()
+        self._publish_changes()
 
-    def _look_around(self) -> None:
+    def _publish_changes(self) -> None:
         group = self.group
         role = group.mode, group.leader, group.is_leader, group.configuration
         standing = role, group.is_asleep, group.epoch, self.state.members_at
@@ -150,14 +150,14 @@ class Hosted(Seated):
         self.reading.note_change()
 
     def _note_fetched(self) -> None:
-        self.state.look_at_part()
-        self.group.rouse(self.now())
+        self.state.check_part()
+        self.group.wake_up(self.now())
 
     def _note_opened(self) -> None:
         self._oracle.seen["recoveries"] += 1
 
     def _note_pulled(self) -> None:
-        asked_in_vain, self._asked_in_vain = self._asked_in_vain, self.group.asks_in_vain
+        asked_in_vain, self._asked_in_vain = self._asked_in_vain, self.group.all_sources_failed
         if asked_in_vain or self._asked_in_vain:
             self.refresh_sources()
         self.perform()
@@ -169,12 +169,12 @@ class Hosted(Seated):
     # --- whom to ask ------------------------------------------------------------------------------------------
 
     def sources(self) -> Sequence[NodeId]:
-        return self._others() if self.group.asks_in_vain else self._linked_of(self.helpers())
+        return self._others() if self.group.all_sources_failed else self._linked_of(self.helpers())
 
     def helpers(self) -> Sequence[NodeId]:
         voters = {*self.group.configuration.all_voters()}
         if self.group.mode is Mode.OBSERVER:
-            voters |= wished_voters(self.slot, self._ledger.state)
+            voters |= desired_voters(self.slot, self._ledger.state)
         others = self._others()
         return [other for other in others if other in voters] or others
 
@@ -197,8 +197,8 @@ class _Reading(Reading):
 
     def _ask(self, answered: Callable[[int | None], None]) -> None:
         seat, group = self._seat, self._seat.group
-        seat.rouse()
-        if group.mode is Mode.REPLICA and not group.is_hearsay:
+        seat.wake_up()
+        if group.mode is Mode.REPLICA and not group.is_leader_indirect:
             super()._ask(answered)
             return
         others = [other for other in seat.helpers() if other != group.leader]
@@ -210,7 +210,7 @@ class _Reading(Reading):
             else:
                 answered(index)
 
-        self._ask_at(None if group.is_hearsay else group.leader, by_leader)
+        self._ask_at(None if group.is_leader_indirect else group.leader, by_leader)
 
     def _catch_up(self, index: int, deadline: float, done: Callable[[Answer], None]) -> None:
         told: list[Answer] = []
@@ -225,8 +225,8 @@ class _Reading(Reading):
             if left_s <= 0.0:
                 tell(NO_QUORUM)
             elif not told:
-                self._seat.rouse()
-                self._world.later(self._host, ROUSE_EVERY_S, keep_awake)
+                self._seat.wake_up()
+                self._world.later(self._host, WAKE_EVERY_S, keep_awake)
 
         super()._catch_up(index, deadline, tell)
         if not told:

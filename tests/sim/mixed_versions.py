@@ -22,8 +22,8 @@ from consensus.groups.liveness import Notice
 from consensus.ledger.ledger_entries import Entry
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, Member
-from consensus.proposals.read_indexes import PROMISING
-from daemon.cluster.rejoin import MemberSettings, news
+from consensus.proposals.read_indexes import LEASE_LEVEL
+from daemon.cluster.rejoin import MemberSettings, member_update
 from mesh import errors
 from mesh.names import NodeId
 from tests.old_versions import BEFORE_FILES, Beside, unpack
@@ -180,17 +180,22 @@ class NewNode(Node):
     def __init__(self, world: World, host: Host, oracle: Oracle, names: dict[NodeId, str]) -> None:
         super().__init__(world, host, oracle, names, founder=False)
         self._is_telling = False
-        self.agreeing.is_newest = partial(self._has_lease, self.agreeing.is_newest)  # type: ignore[method-assign]
+        self.agreeing.has_lease = partial(self._has_safe_lease, self.agreeing.has_lease)  # type: ignore[method-assign]
 
-    def _has_lease(self, is_newest: Callable[[], bool]) -> bool:
+    def _has_safe_lease(self, has_lease: Callable[[], bool]) -> bool:
         """As `consensus.proposals.read_indexes`: old voters promise nothing."""
-        return self.state.mesh is not None and self.state.mesh.feature_level >= PROMISING and is_newest()
+        return self.state.mesh is not None and self.state.mesh.feature_level >= LEASE_LEVEL and has_lease()
 
     def _register(self) -> None:
         """And then tell the ledger what this program can do, as `daemon.cluster.registration` does."""
         super()._register()
         me = self.state.active_members().get(self._me)
-        if me is not None and self._is_named and not self._is_telling and (change := news(me, MemberSettings())):
+        if (
+            me is not None
+            and self._is_named
+            and not self._is_telling
+            and (change := member_update(me, MemberSettings()))
+        ):
             self._is_telling = True
             self.propose(change, REGISTER_S, lambda answer: setattr(self, "_is_telling", False))
 

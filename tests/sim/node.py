@@ -57,11 +57,11 @@ class Node:
         self._world, self._host, self._names = world, host, dict(names)
         self._me = node_id(host.name)
         self._rpc = Rpc(world, host)
-        self._pulse = ChangeSignal()
+        self._change_signal = ChangeSignal()
         self.agreeing = Agreeing(world, host, self._rpc, oracle, names, self._changed, founder=founder)
         boot = self.agreeing.boot
         self.gossip = self.gossiping(world, host, self._rpc, names, boot.counter, boot.nonce, oracle.said)
-        self.gossip.changed = self._pulse.beat
+        self.gossip.changed = self._change_signal.notify
         self._is_unsure = self.agreeing.start.copied or (self.agreeing.store.created and host.lives > 1)
         if self._is_unsure:
             self.gossip.keep_still()  # another start of this node may live beside this one
@@ -73,7 +73,9 @@ class Node:
         self._told: tuple[ReplicaReport, ...] = ()
         self.proposing = Proposing(world, host, self._rpc, self.agreeing, self._names)
         self._reading = Reading(world, host, self._rpc, self.agreeing, self._names)
-        self.duties = LeaderDuties(world, host, self.agreeing, self.gossip, self._names, self.propose, self._pulse)
+        self.duties = LeaderDuties(
+            world, host, self.agreeing, self.gossip, self._names, self.propose, self._change_signal
+        )
         self.scheduling = Scheduling(
             world,
             host,
@@ -82,7 +84,7 @@ class Node:
             oracle.instances,
             self.propose,
             self._reading.try_until,
-            self._pulse,
+            self._change_signal,
         )
         self.pieces = oracle.pieces
         self.keeping = Keeping(
@@ -154,7 +156,7 @@ class Node:
             self.groups.wake()
         reports = self.scheduling.reports()
         if reports != self._told:
-            self._pulse.beat()
+            self._change_signal.notify()
         if now >= self._publish_at or reports != self._told:
             self._publish_at, self._told = now + REFRESH_S, reports
             self.gossip.publish(self._own.build(self.state.applied, self.agreeing.group.leader or "", reports))
@@ -204,7 +206,7 @@ class Node:
 
     def _changed(self) -> None:
         """The state was applied further, or another one leads."""
-        self._pulse.beat()
+        self._change_signal.notify()
         self.proposing.note_change()
         self._judge_standing()
         self._in_step.apply(self.state)
@@ -239,6 +241,6 @@ class Node:
             if answer.outcome is Outcome.DONE:
                 self._register_at = self._host.clock.monotonic() + REGISTER_S
 
-        start, doubt = self.agreeing.start, self.agreeing.doubt
-        entry = RegisterBoot(self._me, start.boot, self.agreeing.store.created, start.follows, doubt.doubted)
+        start, clone_guard = self.agreeing.start, self.agreeing.clone_guard
+        entry = RegisterBoot(self._me, start.boot, self.agreeing.store.created, start.follows, clone_guard.is_suspected)
         self.propose(entry, REGISTER_S, answered)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from consensus.fsm.parts import StoredPart
-from consensus.ledger.boot import next_start, note_registered
+from consensus.ledger.boot import begin_boot, note_registered
 from consensus.ledger.clone_checks import CloneGuard, mark_of
 from consensus.ledger.ledger_state import LedgerState
 from consensus.log.disk import NoSpace
@@ -56,9 +56,9 @@ class Agreeing(Seated):
         self.seats = {}
         self.store = self._open_store(founder)
         self._place = host.platter.place
-        self.start = next_start(host.new_disk(), self.store.store_id, self._rng.randbytes, place=self._place)
+        self.start = begin_boot(host.new_disk(), self.store.store_id, self._rng.randbytes, fingerprint=self._place)
         self.boot = self.start.boot
-        self.doubt = CloneGuard(node_id(host.name), doubted=self.start.copied)
+        self.clone_guard = CloneGuard(node_id(host.name), is_suspected=self.start.copied)
         self.snapshots = SnapshotStore(host.new_disk("snapshots/"), KEY, random_bytes=self._rng.randbytes)
         recovered = self.store.recovered(LEDGER_GROUP)
         ledger = world.options.constants.ledger
@@ -76,7 +76,7 @@ class Agreeing(Seated):
             recovered=recovered,
             snapshot=self.snapshots.newest(LEDGER_GROUP, covering=recovered.base),
             machine=ObservedState(oracle, self.life, self.epoch, ledger, self.parts.values()),
-            facts=self.doubt.peer_facts,
+            facts=self.clone_guard.peer_facts,
             rng=self._rng,
             now=host.clock.monotonic(),
         )
@@ -122,14 +122,14 @@ class Agreeing(Seated):
 
     def note_registered(self) -> None:
         """The ledger names this start; a full disk only means that the next one is told anew."""
-        self.doubt.doubted = False
+        self.clone_guard.is_suspected = False
         try:
-            note_registered(self._host.new_disk(), self.boot, place=self._place)
+            note_registered(self._host.new_disk(), self.boot, fingerprint=self._place)
         except NoSpace:
             self._world.note(self._host.name, "no space", "for the registered start")
 
     def _note_opened(self) -> None:
-        self.doubt.doubted = False
+        self.clone_guard.is_suspected = False
 
     def _note_fetched(self) -> None:
         self.state.note_fetched()

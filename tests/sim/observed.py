@@ -80,7 +80,7 @@ class Observed:
             branch = self._oracle.branch(self._epoch())
             branch.replicas.digest(self._life, index, self.digest())
             file = self._file()
-            if self.is_whole and file.applied:
+            if self.is_in_sync and file.applied:
                 branch.tables.digest(self._life, index, blake2b(file.content(), digest_size=16).digest())
 
 

@@ -20,8 +20,8 @@ from consensus.proposals.messages import (
     ProposeRequest,
     RelayedRequests,
     not_taken,
+    outcome_answer,
     proposal_of,
-    settled_answer,
 )
 from consensus.proposals.proposer import ATTEMPT_S, Attempt, Decided, Expired, Proposer, Rejected, Unknown
 from consensus.proposals.proposer import Outcome as Ending
@@ -62,7 +62,7 @@ class Proposing:
         self._detours = RelaySelector(
             seat.group,
             sources=seat.helpers,
-            answers=lambda other: seat.is_linked(names[other]),
+            is_alive=lambda other: seat.is_linked(names[other]),
         )
         self._tokens = 0
         self._arrived: list[tuple[NodeId, ProposeRequest, Callable[[object], None]]] = []
@@ -113,7 +113,7 @@ class Proposing:
         self.due = self.proposer.next_deadline()
 
     def _try(self, attempt: Attempt) -> None:
-        via = attempt.to if attempt.to == self._me else self._detours.way_to(attempt.to)
+        via = attempt.to if attempt.to == self._me else self._detours.next_hop(attempt.to)
 
         def answered(response: object | None) -> None:
             now = self._seat.now()
@@ -169,7 +169,7 @@ class Proposing:
         if not group.is_leader:
             leader = group.leader if group.leader != self._me else None
             for tell in told:
-                tell(NotTaken(leader, "this node does not lead", for_good=False))
+                tell(NotTaken(leader, "this node does not lead", is_permanent=False))
             return
         payloads = [self._payload(proposer, request) for proposer, request, _ in arrived]
         self._world.reached(self._host, Step.TAKEN, payloads)
@@ -180,13 +180,13 @@ class Proposing:
 
     def _payload(self, proposer: NodeId, request: ProposeRequest) -> bytes:
         payload, proposal = proposal_of(proposer, request, self._host.clock.wall_ms())
-        self._seat.state.note_read({payload: proposal})
+        self._seat.state.cache_decoded({payload: proposal})
         return payload
 
     def _settle(self, tell: Callable[[Answer], None], payload: bytes, index: int, result: bytes | None) -> None:
         applied = [] if result is None else [payload]
         self._world.reached(self._host, Step.APPLIED, applied)
-        tell(settled_answer(index, result))
+        tell(outcome_answer(index, result))
         self._world.reached(self._host, Step.ANSWERED, applied)
 
     def _tell(self, answer: Callable[[object], None], one: Answer) -> None:

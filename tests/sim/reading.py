@@ -55,7 +55,7 @@ class Reading:
             else:
                 done(NO_QUORUM)
 
-        if seat.is_newest() and self._chance.random() < LEASED_SHARE:
+        if seat.has_lease() and self._chance.random() < LEASED_SHARE:
             self._world.later(self._host, 0.0, lambda: seat.read(lambda ready: None))  # for those who follow
             answered(seat.state.applied)
         elif self._world.options.direct_reads and seat.number == LEDGER_GROUP:
@@ -91,7 +91,7 @@ class Reading:
         def tell() -> None:
             done(Answer(Outcome.DONE, seat.state.applied, "", seat.epoch(), seat.number))
 
-        if seat.state.applied >= index and seat.state.is_whole:
+        if seat.state.applied >= index and seat.state.is_in_sync:
             tell()
         else:
             self._barriers.append((index, tell))
@@ -99,7 +99,7 @@ class Reading:
     def note_change(self) -> None:
         """The state may be further."""
         state = self._seat.state
-        if not (self._barriers and state.is_whole):
+        if not (self._barriers and state.is_in_sync):
             return
         due = [barrier for barrier in self._barriers if barrier[0] <= state.applied]
         self._barriers = [barrier for barrier in self._barriers if barrier[0] > state.applied]

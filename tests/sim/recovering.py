@@ -10,7 +10,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
-from consensus.groups.recovery import GroupRecovery, Remains, is_lost
+from consensus.groups.recovery import GroupPosition, GroupRecovery, is_lost
 from consensus.replica.epochs import epoch_number
 from tests.sim.group_host import Seated
 from tests.sim.hosted import Hosted
@@ -28,7 +28,7 @@ class Openings:
     def go_on(self, survivors: Sequence[Seated], *, noted: int = 1) -> None:
         """The number first, then the epoch; `noted`: the newest one that the ledger knows of."""
         world, group = self._world, survivors[0].number
-        heard = [seat.group.status().announced for seat in survivors]
+        heard = [seat.group.status().reserved_epoch for seat in survivors]
         if group in self._numbers and min(heard) >= self._numbers[group]:
             del self._numbers[group]
             best = max(survivors, key=lambda seat: seat.rank())
@@ -43,12 +43,12 @@ class Openings:
 
     def recover_groups(self, survivors: Sequence[Node]) -> bool:
         """A step for each group that the product takes for lost; returns whether there is any."""
-        found: dict[int, list[tuple[Remains, Hosted]]] = {}
+        found: dict[int, list[tuple[GroupPosition, Hosted]]] = {}
         noted: dict[int, int] = {}
         for node in survivors:
             for hosted in _hosted(node):
                 found.setdefault(hosted.number, []).append((_remains(node, hosted), hosted))
-                noted[hosted.number] = max(hosted.group.noted_epoch, noted.get(hosted.number, 1))
+                noted[hosted.number] = max(hosted.group.recorded_epoch, noted.get(hosted.number, 1))
         is_any_lost = False
         for number, them in sorted(found.items()):
             them.sort(key=lambda each: each[0].rank, reverse=True)
@@ -56,21 +56,21 @@ class Openings:
                 self._numbers.pop(number, None)
                 continue
             is_any_lost = True
-            if all(hosted.group.is_quiet for _, hosted in them):  # the command waits for each disk
+            if all(hosted.group.is_flushed for _, hosted in them):  # the command waits for each disk
                 self.go_on([hosted for _, hosted in them], noted=noted[number])
         return is_any_lost
 
 
 def knows_epochs(survivors: Sequence[Node]) -> bool:
     """Whether the ledger knows of the epochs that their groups are in, which the command waits for."""
-    return all(hosted.group.epoch <= hosted.group.noted_epoch for node in survivors for hosted in _hosted(node))
+    return all(hosted.group.epoch <= hosted.group.recorded_epoch for node in survivors for hosted in _hosted(node))
 
 
 def _hosted(node: Node) -> list[Hosted]:
     return [] if node.groups is None else list(node.groups.hosted.values())
 
 
-def _remains(node: Node, hosted: Any) -> Remains:
+def _remains(node: Node, hosted: Any) -> GroupPosition:
     """The product's own answer."""
-    asked: Any = SimpleNamespace(_is_copy=lambda: node.agreeing.doubt.doubted)
-    return GroupRecovery._remains_of(asked, hosted)
+    asked: Any = SimpleNamespace(_is_copy=lambda: node.agreeing.clone_guard.is_suspected)
+    return GroupRecovery._position_of(asked, hosted)

@@ -47,7 +47,7 @@ class Scheduling:
     Args:
         propose: Have an entry agreed on.
         read: A read barrier: (deadline in s, done).
-        pulse: Beats whenever what this node knows has changed.
+        change_signal: Notified whenever what this node knows has changed.
     """
 
     def __init__(
@@ -59,14 +59,14 @@ class Scheduling:
         instances: Instances,
         propose: Callable[[Entry, float, Callable[[Answer], None]], None],
         read: Callable[[float, Callable[[Answer], None]], None],
-        pulse: ChangeSignal,
+        change_signal: ChangeSignal,
     ) -> None:
         self._world, self._host, self._agreeing, self._gossip = world, host, agreeing, gossip
         self._instances, self._propose, self._read = instances, propose, read
         self._me = node_id(host.name)
         self._rng = random.Random(f"{world.options.seed}:apps:{agreeing.life}")
         self._reign = TermPlanner()
-        self._waking = Waking(pulse)
+        self._waking = Waking(change_signal)
         self._busy = False
         self._entitlement = ExclusiveLease()
         self._tick_at = 0.0
@@ -133,7 +133,7 @@ class Scheduling:
 
     def _assigned(self) -> Mapping[str, Assignment]:
         state = self._state
-        return assigned_to(self._me, state.assignments.values(), state.outs, state.memories, self._is_exclusive)
+        return assigned_to(self._me, state.assignments.values(), state.outs, state.log_resets, self._is_exclusive)
 
     def _is_exclusive(self, assignment: Assignment) -> bool:
         replica = self._replicas.get(assignment.replica_id)
@@ -190,17 +190,17 @@ class Scheduling:
             return
         if self._busy or not self._waking.is_due(now):
             return
-        sights = self._gossip.swim.view()
+        observations = self._gossip.swim.view()
         term = self._agreeing.group.status().term
-        plan = self._reign.plan(now, term, self._state, sights, self._host.clock.wall_ms())
+        plan = self._reign.plan(now, term, self._state, observations, self._host.clock.wall_ms())
         self._waking.wait(now + min(plan.next_check_s, CHECK_S_MAX))
         for entry in plan.entries:
-            check_patience(now, self._state, sights, entry)
+            check_patience(now, self._state, observations, entry)
         if plan.entries:
             self._busy = True
-            self._carry_out(list(plan.entries))
+            self._execute(list(plan.entries))
 
-    def _carry_out(self, entries: list[Entry]) -> None:
+    def _execute(self, entries: list[Entry]) -> None:
         """One after another; whatever is refused was planned from a view that is past."""
         if not entries:
             self._busy = False
@@ -211,7 +211,7 @@ class Scheduling:
         def answered(answer: Answer) -> None:
             if answer.outcome is not Outcome.DONE:
                 self._waking.wait(self._host.clock.monotonic() + AGAIN_S)
-            self._carry_out(entries if answer.outcome is Outcome.DONE else [])
+            self._execute(entries if answer.outcome is Outcome.DONE else [])
 
         self._propose(entry, PROPOSE_S, answered)
 

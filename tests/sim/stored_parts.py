@@ -83,18 +83,18 @@ class Stored:
         super().__init__()
         self._disk, self._rng = disk, rng
         self.applied = 0
-        self.wanted: tuple[int, int] | None = None
+        self.required_entry: tuple[int, int] | None = None
         self._answers: dict[int, tuple[int, bytes]] = {}  # the entry's term, and what was answered
         self._awaited: set[int] = set()  # entries that the file has had, and the ledger will come by again
         if self.name in disk.list():
             try:
-                self._become(read_file(disk, self.name))
+                self._install(read_file(disk, self.name))
             except DamagedError:
                 disk.remove(self.name)
         self._awaited = set(self._answers)
 
     def run(self, payload: bytes, context: Context) -> Result:
-        assert self.wanted is None, "nothing is applied while the file is wanted"
+        assert self.required_entry is None, "nothing is applied while the file is wanted"
         if context.index <= self.applied:
             term, answer = self._answers.get(context.index, (0, b""))
             if term != context.term:
@@ -108,26 +108,26 @@ class Stored:
         self._answers[context.index] = context.term, encode_result(result)
         if self._rng.random() < WRITTEN_SHARE:
             with suppress(NoSpace):  # it lags, then
-                self.settle()
+                self.checkpoint()
         return result
 
-    def go_without(self, term: int) -> None:
-        assert self.wanted is not None
-        index, _ = self.wanted
+    def accept_data_loss(self, term: int) -> None:
+        assert self.required_entry is not None
+        index, _ = self.required_entry
         if self.applied >= index:
             super().restore(b"")  # type: ignore[misc]  # likewise
             self._answers.clear()
         self.applied = index
         self._answers[index] = term, encode_result(Done(""))
-        self.wanted, self._awaited = None, set()
-        self.settle()
+        self.required_entry, self._awaited = None, set()
+        self.checkpoint()
 
     def batch(self) -> AbstractContextManager[None]:
         return nullcontext()
 
     def snapshot(self, at: int) -> bytes:
         last = max((index for index in self._answers if index <= at), default=0)
-        index, term = self.wanted or (last, self._answers[last][0] if last else 0)
+        index, term = self.required_entry or (last, self._answers[last][0] if last else 0)
         return MARK.pack(index, term) if index else b""
 
     def check(self, payload: bytes) -> None:
@@ -137,7 +137,7 @@ class Stored:
     def restore(self, payload: bytes) -> None:
         self.check(payload)
         index, term = MARK.unpack(payload) if payload else (0, 0)
-        self.wanted = None if not index or self.has(index, term) else (index, term)
+        self.required_entry = None if not index or self.has(index, term) else (index, term)
         self._awaited = {known for known in self._answers if known > index}
 
     def has(self, index: int, term: int) -> bool:
@@ -148,8 +148,8 @@ class Stored:
             raise self._given_up(min(self._awaited))
         return bool(self._awaited)
 
-    is_grown = False
-    is_overdue = False
+    needs_checkpoint = False
+    is_checkpoint_overdue = False
     has_room = True
 
     def take_view(self) -> None:
@@ -161,13 +161,13 @@ class Stored:
     def on_damage(self, error: DamagedError) -> None:
         raise AssertionError("what it finds ends its life")
 
-    def settle(self) -> None:
+    def checkpoint(self) -> None:
         replace_file(self._disk, self.name, self._content())
 
-    def mind_long_log(self) -> None:
+    def schedule_wal_truncation(self) -> None:
         """It has none."""
 
-    def give(self) -> Callable[[], Copy]:
+    def copier(self) -> Callable[[], Copy]:
         return lambda: Copy(self._content())
 
     def receive(self) -> Received:
@@ -178,10 +178,10 @@ class Stored:
 
         def take() -> None:
             replace_file(self._disk, self.name, received.content)  # as the product's: durable before it is used
-            self._become(received.content)
-            if self.wanted is not None and self.has(*self.wanted):
-                self._awaited = {known for known in self._answers if known > self.wanted[0]}
-                self.wanted = None
+            self._install(received.content)
+            if self.required_entry is not None and self.has(*self.required_entry):
+                self._awaited = {known for known in self._answers if known > self.required_entry[0]}
+                self.required_entry = None
 
         return take
 
@@ -199,7 +199,7 @@ class Stored:
         packed: bytes = msgpack.packb((self.applied, list(self._answers.items()), self.content()))
         return blake2b(packed, digest_size=16).digest() + packed
 
-    def _become(self, content: bytes) -> None:
+    def _install(self, content: bytes) -> None:
         self.applied, answers, payload = _opened(content)
         self._answers = {index: tuple(noted) for index, noted in answers}
         super().restore(payload)  # type: ignore[misc]  # likewise
@@ -225,9 +225,9 @@ class StoredTables(Stored, StoreModel):
                 raise Unfinished
         return super().run(payload, context)
 
-    def settle(self) -> None:
+    def checkpoint(self) -> None:
         if self.applied:
-            super().settle()
+            super().checkpoint()
 
 
 def _opened(content: bytes) -> tuple[int, list[tuple[int, tuple[int, bytes]]], bytes]:

@@ -181,10 +181,10 @@ def test_reads_stay_linearizable_while_leaders_are_deposed(seed):
 
 @pytest.mark.nightly
 def test_those_runs_catch_a_node_that_believes_the_leader_alone(monkeypatch):
-    take = DirectReads._take_reply
+    take = DirectReads._handle_reply
 
     def believe(self, sender, term, boot, reply):
         take(self, sender, term, boot, replace(reply, quorum=1) if isinstance(reply, IndexReply) else reply)
 
-    monkeypatch.setattr(DirectReads, "_take_reply", believe)
+    monkeypatch.setattr(DirectReads, "_handle_reply", believe)
     assert any(simulate(deposed_leaders(seed), tolerant=True).checker in ("wgl", "witness") for seed in range(1, 21))

@@ -11,7 +11,7 @@ from random import Random
 import pytest
 
 from consensus.groups import SLOTS, reconciler
-from consensus.groups.placement import wished_voters
+from consensus.groups.placement import desired_voters
 from consensus.layout.duty import MOVED_AFTER_S, STEADY_S, LayoutDuty
 from consensus.layout.state import Arrived, Offer, for_layout
 from consensus.ledger import voters as voter_rules
@@ -172,7 +172,7 @@ def group_steps(slot: int, storage: Storage) -> Callable[[Group], Iterator[Group
         step = reconciler.next_step(
             leader,
             configuration_of(voters, learners),
-            wished_voters(slot, state, voters),
+            desired_voters(slot, state, voters),
             stores=stores,
             enrolled=dict.fromkeys(state.members, b"store"),
             ready=storage.up & (voters | learners),

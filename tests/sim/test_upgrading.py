@@ -67,7 +67,7 @@ Planting = Callable[[], AbstractContextManager[object]]
 
 PLANTED: dict[str, tuple[Planting, int, str]] = {
     "a new rule that does not wait for its feature level": (
-        lambda: patch.object(apply_credentials, "BOUNDED_FOR_EACH", 1),
+        lambda: patch.object(apply_credentials, "SESSION_LIMIT_LEVEL", 1),
         17,
         "replica-state",
     ),

@@ -67,7 +67,7 @@ def options_of(seed: int) -> Options:
     """Those of an ordinary seed, with what both programs can do; there is no seed without crashes and cuts."""
     drawn = draw(seed)
     # A bound that only today's program has: so low that it would show if it did not wait for its feature level.
-    ledger = replace(drawn.constants.ledger, sessions_of_one=SESSIONS_OF_ONE) if seed % 2 else drawn.constants.ledger
+    ledger = replace(drawn.constants.ledger, sessions_per_node=SESSIONS_OF_ONE) if seed % 2 else drawn.constants.ledger
     return replace(
         drawn,
         constants=replace(drawn.constants, ledger=ledger),
@@ -202,7 +202,7 @@ class Upgrading(Simulation):
     def _has_bucket(self, name: str) -> bool:
         node = self.cluster.node(name)
         state = None if node is None else node.of_slot(slot_of(BUCKET)).state
-        return state is not None and state.is_whole and bucket_of(state, BUCKET) is not None
+        return state is not None and state.is_in_sync and bucket_of(state, BUCKET) is not None
 
     def _check_ends(self) -> None:
         """A node that took its own disk for damaged would learn everything anew, and nobody would miss anything."""

@@ -292,8 +292,8 @@ class World:
                 self.script.say(MarkBack(node.id))
             elif self.now - node.heard_at > OUT_AFTER_S and node.id not in self.state.outs:
                 self.script.say(MarkOut(node.id, "down"))
-        sights = {node.id: node.sight() for node in self.nodes}
-        for entry in self.planner.plan(self.now, self.term, self.state, sights, self.script.time_ms).entries:
+        observations = {node.id: node.sight() for node in self.nodes}
+        for entry in self.planner.plan(self.now, self.term, self.state, observations, self.script.time_ms).entries:
             self.in_flight.append((self.now, entry, None))
 
     def write(self):

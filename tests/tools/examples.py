@@ -47,7 +47,7 @@ def _hints(cls: type) -> dict[str, Any]:
 
 def _record(cls: type, rng: random.Random, depth: int) -> Any:
     if cls is Layout:  # chance does not find one
-        return Layout(1, (NodeId("b" * 26),), (Place(holders=(0,), heirs=(), since=1),) * PARTITIONS, b"")
+        return Layout(1, (NodeId("b" * 26),), (Place(holders=(0,), incoming=(), since=1),) * PARTITIONS, b"")
     for _ in range(TRIES):
         with suppress(ValueError, ProtocolError):
             return cls(**{name: _value(hint, rng, depth + 1) for name, hint in _hints(cls).items()})

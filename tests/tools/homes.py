@@ -180,14 +180,16 @@ def module(package, name):  # in whichever folder that version has it
 RealDisk, LogStore = module("consensus", "disk").RealDisk, module("consensus", "log_store").LogStore
 connect, load_identity = module("consensus", "*ed_sqlite").connect, module("mesh", "identity").load_identity
 open_index = module("storage", "index_tables").open_index
+def close(part):  # the methods had other names up to version 0.2.0
+    for name in ("checkpoint", "close_file") if hasattr(part, "checkpoint") else ("settle", "rest"):
+        getattr(part, name)()
 home = Path(sys.argv[1])
 me = load_identity(home / "identity")
 log = LogStore.open(RealDisk(home / "log"), me.derive_key("log"), random_bytes=os.urandom)
 for folder in (home / "parts").glob("files*"):
     if any(folder.iterdir()):
         index = open_index(folder, me.derive_key(f"part:{folder.name}:{log.store_id.hex()}"))
-        index.settle()
-        index.rest()
+        close(index)
         connect(index._state._path, index._state._key).wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
 """
 """For that program, too. The write-ahead log of the index would be half of the archive; that of SQL stays."""

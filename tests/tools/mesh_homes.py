@@ -33,8 +33,7 @@ WORKER_MANIFEST = (
 CLOSE_TABLES = """
 from query.store.tables import open_store
 tables = open_store(home / "parts/sql", me.derive_key(f"part:sql:{log.store_id.hex()}"))
-tables.settle()
-tables.rest()
+close(tables)
 connect(tables._state._path, tables._state._key).wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
 """
 """Continues `homes.CLOSE_INDEX`. The encrypted write-ahead logs of three nodes would add 7 MB to the archive."""

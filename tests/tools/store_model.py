@@ -51,7 +51,7 @@ class MemoryState:
     def on_opened(self, prepare: Callable[[apsw.Connection], None]) -> None:
         prepare(self.connection)
 
-    def on_rest(self, forget: Callable[[], None]) -> None:
+    def on_close(self, forget: Callable[[], None]) -> None:
         """It is never closed."""
 
     def before_commit(self, write: Callable[[], None]) -> None:

@@ -84,7 +84,7 @@ async def revoke(call: Call, token_id: str) -> None:
     temporary = call.auth.sign_ins.temporary.get(token_id)
     if temporary is not None:
         call.auth.sign_ins.forget(token_id)
-        call.services.pulse.beat()
+        call.services.change_signal.notify()
         if temporary.may_store:  # it never reached the cluster state
             return
     try:

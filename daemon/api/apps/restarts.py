@@ -59,7 +59,7 @@ async def follow_restart(
     """Report on the restart committed at `index`. As in a rollout, each healthy replica renews the deadline."""
     best, deadline = -1, 0.0
     while True:
-        seen = services.pulse.count
+        seen = services.change_signal.count
         now = _Progress(services, name, index, verb)
         if now.is_done:
             text = f"{verb}ed {now.wanted} replica{'s' * (now.wanted != 1)}" if now.wanted else f"nothing to {verb}"
@@ -77,4 +77,4 @@ async def follow_restart(
             await emit({"app": name, "text": text, "outcome": "stalled"})
             return
         with trio.move_on_at(deadline):
-            await services.pulse.wait_after(seen)
+            await services.change_signal.wait_after(seen)

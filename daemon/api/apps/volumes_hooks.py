@@ -132,7 +132,7 @@ async def snapshot_before_stop(services: Services, show: Progress) -> list[str]:
             each.plan.app in users and each.plan.replica_id not in state.assignments
             for each in services.runner.replicas()
         ):
-            await services.pulse.wait_after(services.pulse.count)
+            await services.change_signal.wait_after(services.change_signal.count)
     await show(f"taking a snapshot of the volumes of {', '.join(sorted(apps))}")
     async with trio.open_nursery() as nursery:
         for record in records:

@@ -12,7 +12,7 @@ from consensus.raft.messages import Configuration
 from consensus.raft.quorum import is_quorum
 from daemon.api.services import Services
 from daemon.base.clock import wall_ms
-from daemon.cluster.member_status import living_in, observed
+from daemon.cluster.member_status import live_members, observed
 from daemon.cluster.own_record import INDEX_STEP
 from daemon.cluster.roles import BATTERY, count_absences, suggestion
 from daemon.documents.status import PartTimeCopy, Status, Tolerance
@@ -24,7 +24,7 @@ POSITION_S = 120.0
 
 
 def add_availability(services: Services, status: Status) -> None:
-    members, living = services.ledger.state.active_members(), living_in(services)
+    members, living = services.ledger.state.active_members(), live_members(services)
     if services.ledger.leader is not None:
         status["tolerance"] = _tolerance(services, members, living)
     part_time = sorted((member for member in members.values() if member.is_part_time), key=lambda each: each.name)

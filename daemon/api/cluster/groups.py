@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from consensus.groups.placement import wished_voters
+from consensus.groups.placement import desired_voters
 from consensus.raft.quorum import is_quorum
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.cluster.member_status import living_in
+from daemon.cluster.member_status import live_members
 from daemon.documents.files import Groups, GroupState
 
 
@@ -26,7 +26,7 @@ def group_states(services: Services) -> list[GroupState]:
     for slot, hosted in sorted(services.groups.hosted.items()):
         group = hosted.group
         voters = group.configuration.all_voters()
-        wish = wished_voters(slot, state, voters)
+        wish = desired_voters(slot, state, voters)
         has_forgotten = any(hosted.state.stores.get(each) != state.members[each].boot.store_id for each in wish)
         found.append(
             {
@@ -44,7 +44,7 @@ def group_states(services: Services) -> list[GroupState]:
 def status_warnings(services: Services) -> Iterator[str]:
     """Warn of index groups that lack a quorum although the cluster state has one, or are still being fetched."""
     hosted = sorted(services.groups.hosted.items())
-    living = list(living_in(services)) if hosted else []
+    living = list(live_members(services)) if hosted else []
     lost = [str(slot) for slot, each in hosted if not is_quorum(each.group.configuration, living)]
     if lost and services.ledger.leader is not None:
         yield (
@@ -53,7 +53,7 @@ def status_warnings(services: Services) -> Iterator[str]:
         )
     for slot, each in hosted:
         if not each.state.is_complete:
-            why = each.copies.why or "the transfer is in progress"
+            why = each.copies.last_error or "the transfer is in progress"
             yield f"this node is fetching the object index of group {slot} from another node: {why}"
 
 

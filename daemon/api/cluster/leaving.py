@@ -8,8 +8,8 @@ from math import inf
 
 import trio
 
-from consensus.groups.hosted import ROUSE_EVERY_S, HostedGroup
-from consensus.groups.placement import wished_voters
+from consensus.groups.hosted import WAKE_EVERY_S, HostedGroup
+from consensus.groups.placement import desired_voters
 from consensus.layout.table import COPIES
 from consensus.ledger.ledger_entries import RemoveMember
 from consensus.ledger.records import Member, MemberStatus
@@ -24,7 +24,7 @@ from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.member_status import find_member, living_in, observed
+from daemon.cluster.member_status import find_member, live_members, observed
 from daemon.documents.nodes import NodeDraining, NodeLeaving, NodeRemoved
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
@@ -73,7 +73,7 @@ async def _follow(services: Services, member: Member, emit: Emit[NodeLeaving]) -
     """Tell what is left on a member, each time that it is another number, until nothing is."""
     told: NodeLeaving | None = None
     while told is None or not told["empty"]:
-        seen = services.pulse.count
+        seen = services.change_signal.count
         (left, must_poll), began = await _left_on(services, member), trio.current_time()
         is_draining = services.ledger.state.members.get(member.node_id, member).status is MemberStatus.DRAINING
         if left["empty"] and member.trusted and is_draining:
@@ -89,19 +89,19 @@ async def _follow(services: Services, member: Member, emit: Emit[NodeLeaving]) -
             await emit(told := left)
         elif left["groups"]:
             for hosted in _moving_from(services, member):
-                hosted.rouse()  # an observer would hear of it seconds later
+                hosted.wake_up()  # an observer would hear of it seconds later
             with suppress(DeadlineError):
-                await services.groups.wait_news(deadline_in(ROUSE_EVERY_S))
+                await services.groups.wait_change(deadline_in(WAKE_EVERY_S))
         else:
             with trio.move_on_after(POLL_S if must_poll else inf):
-                await services.pulse.wait_after(seen)
+                await services.change_signal.wait_after(seen)
 
 
 def _moving_from(services: Services, member: Member) -> Iterator[HostedGroup]:
     """The groups in which it votes, and is not to. Where nobody else could, it stays."""
     for slot, hosted in services.groups.hosted.items():
         if member.node_id in (voters := hosted.group.configuration.all_voters()):
-            wish = wished_voters(slot, services.ledger.state, voters)
+            wish = desired_voters(slot, services.ledger.state, voters)
             if wish and member.node_id not in wish:
                 yield hosted
 
@@ -149,7 +149,7 @@ def _partitions_on(services: Services, member: Member) -> int:
     held = [] if table is None else [table.holders(at) for at in range(len(table.places))]
     # Where there are fewer nodes than copies it stays a holder to the end, and all others have everything as well.
     # A node that is full is not waited for, as long as a removal would do without it.
-    takers = others - {node_id for node_id, offer in state.layout.offers.items() if not offer.takes}
+    takers = others - {node_id for node_id, offer in state.layout.capacities.items() if not offer.has_room}
     beside = [others.intersection(holders) for holders in held if member.node_id in holders]
     return sum(len(some) < max(min(ENOUGH, len(others)), min(COPIES, len(takers | some))) for some in beside)
 
@@ -204,7 +204,7 @@ async def _leave_a_relay(services: Services, member: Member) -> None:
         members[each].name for each in services.ledger.quorum().voters if each in members and each != member.node_id
     ]
     transports = {peers.transport_of(each) for each in peers.linked()}
-    if len(voters) < 2 or member.node_id not in living_in(services):
+    if len(voters) < 2 or member.node_id not in live_members(services):
         return
     if transports <= {Transport.TCP} and not any(map(is_url, member.addresses)):
         return
@@ -223,7 +223,7 @@ async def _leave_a_quorum(services: Services, member: Member) -> tuple[NodeId, .
     await services.ledger.read_barrier(deadline=deadline)  # who started a moment ago knows the voters of before
     with trio.move_on_after(GROUPS_S):  # who was removed a moment ago still votes, and would count as dead
         while not services.ledger.state.active_members().keys() >= set(services.ledger.quorum().voters):
-            await services.pulse.wait_after(services.pulse.count)
+            await services.change_signal.wait_after(services.change_signal.count)
     voters = services.ledger.quorum().voters
     if member.node_id not in voters:
         return ()
@@ -246,7 +246,7 @@ async def _leave_a_quorum(services: Services, member: Member) -> tuple[NodeId, .
             code="member.quorum",
         )
     if len(voters) == 1 or len(alive) < len(voters) // 2 + 1:
-        await services.succession.retire(member, deadline=deadline)
+        await services.succession.demote(member, deadline=deadline)
     return tuple(alive)
 
 
@@ -259,16 +259,16 @@ async def _leave_the_groups(services: Services, member: Member) -> frozenset[Nod
     deadline, groups = change_deadline(services), services.groups
     if not _could_vote(services, member):
         return frozenset()  # the ledger refuses to lose its last trusted member
-    if groups.leaning_on(member.node_id, living_in(services)):
+    if groups.groups_needing(member.node_id, live_members(services)):
         await services.ledger.propose(change_of(member.node_id, draining=True), deadline=deadline)
-    if slots := await groups.until_free_of(member.node_id, lambda: living_in(services), deadline=deadline):
+    if slots := await groups.wait_until_not_needed(member.node_id, lambda: live_members(services), deadline=deadline):
         raise UnavailableError(
             f"cannot remove {member.name} yet: index group {slots[0]} needs it for a quorum",
             why="timed out changing the group's voters",
             hint=f"the node is draining; try again, or cancel with `freecloud nodes drain {member.name} --off`",
         )
     voters = {voter for hosted in groups.hosted.values() for voter in hosted.quorum().voters}
-    return frozenset(voters & living_in(services) - {member.node_id}) if member.node_id in voters else frozenset()
+    return frozenset(voters & live_members(services) - {member.node_id}) if member.node_id in voters else frozenset()
 
 
 def _could_vote(services: Services, but: Member) -> list[NodeId]:

@@ -12,7 +12,7 @@ from daemon.api.cluster.link_views import as_paths, link_document, merge_reports
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import deadline_in
-from daemon.cluster.member_status import find_member, living_in, observed
+from daemon.cluster.member_status import find_member, live_members, observed
 from daemon.documents.nodes import Links, NodeLink, UnusedTransport
 from daemon.version import FEATURE_LEVEL
 from daemon.web.validation import schema
@@ -39,7 +39,7 @@ async def collect_links(services: Services, only: Member | None = None) -> Links
     members = services.ledger.state.active_members()
     # An untrusted node is never asked. Its links are known from their other ends.
     wanted = [only] if only and only.trusted else [member for member in members.values() if member.trusted]
-    living = living_in(services)
+    living = live_members(services)
     reachable = [member for member in wanted if member.node_id in living]
     outdated = {member.name for member in reachable if _level_of(services, member.node_id) < LINKS_LEVEL}
     able = _most_useful_first(services, [member for member in reachable if member.name not in outdated])
@@ -93,7 +93,7 @@ async def explain_link(services: Services, member: Member) -> tuple[NodeLink | N
     me, peers, members = services.identity.node_id, services.peers, services.ledger.state.members
     if member.node_id not in peers.members():
         return None, []
-    if member.node_id in living_in(services):
+    if member.node_id in live_members(services):
         with suppress(UnreachableError):  # the path's status gives the cause
             await peers.wait_for_link(member.node_id, deadline=deadline_in(ANSWER_S))
     ends = {members[me].name: peers.path_status(member.node_id)}

@@ -12,7 +12,7 @@ import trio
 
 from consensus.groups import SLOTS
 from consensus.groups.directory import SLOT_BITS
-from consensus.groups.recovery import Remains
+from consensus.groups.recovery import GroupPosition
 from consensus.ledger.recovery import Survivor
 from consensus.replica.epochs import epoch_number, term_in_epoch
 from daemon.api.body import json_of
@@ -70,7 +70,7 @@ async def look(call: Call) -> RecoveryPlan:
     return plan
 
 
-def _lacking(services: Services, survivors: tuple[Survivor, ...], lost: dict[int, list[Remains]]) -> str:
+def _lacking(services: Services, survivors: tuple[Survivor, ...], lost: dict[int, list[GroupPosition]]) -> str:
     """Which files even the best survivors have yet to fetch, and what it means to go on without; "" for none."""
     found = []
     if not survivors[0].is_complete and all(survivor.leader is None for survivor in survivors):
@@ -88,7 +88,7 @@ def _joined(*texts: str) -> str:
     return "; ".join(filter(None, texts))
 
 
-async def _look_around(services: Services) -> tuple[tuple[Survivor, ...], dict[int, list[Remains]]]:
+async def _look_around(services: Services) -> tuple[tuple[Survivor, ...], dict[int, list[GroupPosition]]]:
     """The survivors of the ledger, and those of the other groups that are lost; each takes seconds."""
     survivors: list[Survivor] = []
 
@@ -164,7 +164,7 @@ async def _wait_for_promotion(services: Services, best: NodeId, deadline: float)
     """Wait until the new leader has made itself always-on, and return a sentence about that."""
     with trio.move_on_at(deadline):
         while not services.ledger.state.members[best].is_always_on:
-            await services.pulse.wait_after(services.pulse.count)
+            await services.change_signal.wait_after(services.change_signal.count)
         return f", and {_name(services, best)} is always-on"
     return f"; run `freecloud nodes set {_name(services, best)} --always-on`"
 
@@ -235,13 +235,13 @@ async def recover(call: Call) -> Recovered:
     needs_promotion = _are_part_time(services, survivors)
     stays = survivors[0].node_id if leader is None else None
     for remains in lost.values():  # first: a copied home takes part in them again as soon as the ledger has named it
-        await services.group_recovery.recover(remains, stays=stays, deadline=deadline)
+        await services.group_recovery.recover(remains, ledger_source=stays, deadline=deadline)
     if lost and leader is not None:
-        await services.group_recovery.see_through(lost, deadline=deadline)
+        await services.group_recovery.finish(lost, deadline=deadline)
         text = f"recovered index {_groups(lost)}; the cluster state is unchanged{loss}"
         return {"epoch": epoch_number(mesh.epoch), "leader": _name(services, leader), "text": text}
     best = await services.ledger.recover(wanted["epoch"], deadline=deadline)
-    await services.group_recovery.see_through(lost, deadline=deadline)
+    await services.group_recovery.finish(lost, deadline=deadline)
     nodes = {survivor.node_id for survivor in survivors}
     if shards := await services.shards.finish_recovery(nodes, deadline=deadline_in(SHARDS_S)):
         loss = f". COMMITTED DATA WAS LOST: {_joined(lacking, shards)}"

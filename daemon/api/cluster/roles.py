@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import trio
 
-from consensus.groups.placement import wished_voters
+from consensus.groups.placement import desired_voters
 from consensus.ledger.apply_members import last_always_on_refusal
 from consensus.ledger.ledger_entries import ChangeMember, Refused
 from consensus.ledger.records import PART_TIME_LEVEL, Member, MemberStatus
@@ -19,7 +19,7 @@ from daemon.api.services import Services
 from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.level_check import require_level
-from daemon.cluster.member_status import find_member, living_in
+from daemon.cluster.member_status import find_member, live_members
 from daemon.cluster.roles import size_warning
 from daemon.documents.nodes import NodeRole
 from daemon.web.validation import schema
@@ -79,7 +79,7 @@ def check_not_last(services: Services, member: Member) -> None:
 def _check_successors(services: Services, member: Member) -> None:
     """Raise RefusedError unless the other always-on nodes can form a quorum now."""
     others = [each for each in services.ledger.state.active_members().values() if each.is_always_on and each != member]
-    able, living = [each for each in others if is_eligible(each)], living_in(services)
+    able, living = [each for each in others if is_eligible(each)], live_members(services)
     if sum(each.node_id in living for each in able) <= voter_count(len(able)) // 2:
         names = ", ".join(sorted(each.name for each in others if each not in able or each.node_id not in living))
         raise RefusedError(
@@ -92,7 +92,7 @@ def _check_successors(services: Services, member: Member) -> None:
 
 def _check_running(services: Services, member: Member) -> None:
     """Refuse to rely on a node that is off, because uploads would start to wait for it."""
-    if member.node_id not in living_in(services):
+    if member.node_id not in live_members(services):
         raise RefusedError(
             f"cannot make {member.name} always-on while it is away", hint="start it first", code="member.away"
         )
@@ -144,9 +144,9 @@ def _moving_votes(services: Services, member: Member) -> list[str]:
     groups = 0
     for slot, hosted in services.groups.hosted.items():
         current = hosted.group.configuration.all_voters()
-        is_wanted = member.node_id in wished_voters(slot, state, current)
+        is_wanted = member.node_id in desired_voters(slot, state, current)
         if member.is_part_time if member.node_id in current else is_wanted:
-            hosted.rouse()  # an idle observer would not notice the change
+            hosted.wake_up()  # an idle observer would not notice the change
             groups += 1
     return ["its vote"] * is_moving + [f"its votes in {groups} index groups"] * bool(groups)
 

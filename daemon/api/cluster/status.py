@@ -160,8 +160,8 @@ def quorum_document(services: Services) -> Quorum:
         "voters": sorted(map(name, quorum.voters)),
         "reached": sorted(map(name, quorum.reached)),
         "needed": quorum.needed,
-        "by_hearsay": quorum.by_hearsay,
-        "leader_known_indirectly": quorum.by_hearsay,
+        "by_hearsay": quorum.leader_known_indirectly,
+        "leader_known_indirectly": quorum.leader_known_indirectly,
         "term": ledger.term,
         "index": ledger.state.applied,
         "proposals": proposed.proposals,
@@ -249,7 +249,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
         found.append(no_quorum_warning(len(quorum.reached), len(quorum.voters), quorum.needed, is_moved=moved))
         if quorum.reached == (services.identity.node_id,) and len(quorum.voters) > 1:
             found.append("this node cannot reach any other voter")
-    elif quorum.by_hearsay:
+    elif quorum.leader_known_indirectly:
         found.append("this node has no direct connection to the leader and reaches it through other nodes")
     found.extend(services.tasks.warnings())
     found.extend(_node_warnings(services))
@@ -257,8 +257,8 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     for app in apps:
         found.extend(f"{app['name']}: {text}" for text in (*_trouble(app), *app["debts"]))
     found.extend(services.headroom.warnings())
-    if why := services.ledger.lacking():
-        what = "the SQL database" if state.stored_parts[SQL_PART].wanted else "the object index"
+    if why := services.ledger.missing_files():
+        what = "the SQL database" if state.stored_parts[SQL_PART].required_entry else "the object index"
         found.append(
             f"this node is fetching {what} from another node and does not take part in the mesh until then: {why}"
         )

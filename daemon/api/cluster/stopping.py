@@ -7,15 +7,15 @@ from contextlib import suppress
 
 import trio
 
-from consensus.groups.hosted import ROUSE_EVERY_S, HostedGroup
-from consensus.groups.placement import wished_voters
+from consensus.groups.hosted import WAKE_EVERY_S, HostedGroup
+from consensus.groups.placement import desired_voters
 from consensus.ledger.records import MemberStatus
 from consensus.ledger.voters import STOPS_LEVEL, VOTERS_KEPT, is_eligible, is_stopping, may_keep_vote
 from consensus.raft.quorum import is_quorum
 from daemon.api.feature import node_hooks
 from daemon.api.services import Services
 from daemon.base.clock import deadline_in
-from daemon.cluster.member_status import living_in
+from daemon.cluster.member_status import live_members
 from mesh.errors import DeadlineError
 from mesh.names import NodeId
 
@@ -34,21 +34,21 @@ async def until_votes_moved(services: Services, deadline: float) -> None:
         return
     with trio.move_on_at(deadline):
         while ledger.leader is not None and _gives_up_vote(services):
-            await services.pulse.wait_after(services.pulse.count)
-    if ledger.leader is None or living_in(services) <= {mine.node_id}:
+            await services.change_signal.wait_after(services.change_signal.count)
+    if ledger.leader is None or live_members(services) <= {mine.node_id}:
         return
-    await groups.until_others_lead(deadline=deadline)
+    await groups.wait_for_handovers(deadline=deadline)
     while trio.current_time() < deadline and (moving := _moving_groups(services)):
         for hosted in moving:
-            hosted.rouse()
+            hosted.wake_up()
         with suppress(DeadlineError):
-            await groups.wait_news(min(deadline, deadline_in(ROUSE_EVERY_S)))
+            await groups.wait_change(min(deadline, deadline_in(WAKE_EVERY_S)))
 
 
 def _gives_up_vote(services: Services) -> bool:
     """Check whether the leader is about to remove this node from the voters of the cluster state."""
     me, members = services.identity.node_id, services.ledger.state.active_members()
-    voters, living = services.ledger.quorum().voters, living_in(services)
+    voters, living = services.ledger.quorum().voters, live_members(services)
     if me not in voters or me not in members:
         return False
     able = [node for node, member in members.items() if is_eligible(member) and (node in voters or node in living)]
@@ -60,13 +60,13 @@ def _gives_up_vote(services: Services) -> bool:
 def _moving_groups(services: Services) -> list[HostedGroup]:
     """List the index groups that still need this node for a quorum, but are about to go on without it."""
     me, state = services.identity.node_id, services.ledger.state
-    leaning = [services.groups.hosted[slot] for slot in services.groups.leaning_on(me, living_in(services))]
-    wishes = [wished_voters(hosted.slot, state, hosted.group.configuration.all_voters()) for hosted in leaning]
+    leaning = [services.groups.hosted[slot] for slot in services.groups.groups_needing(me, live_members(services))]
+    wishes = [desired_voters(hosted.slot, state, hosted.group.configuration.all_voters()) for hosted in leaning]
     return [hosted for hosted, wish in zip(leaning, wishes, strict=True) if wish and me not in wish]
 
 
 def _ends_quorum(services: Services) -> bool:
-    configuration, living = services.ledger.configuration, living_in(services)
+    configuration, living = services.ledger.configuration, live_members(services)
     me = services.identity.node_id
     return is_quorum(configuration, living | {me}) and not is_quorum(configuration, living - {me})
 
@@ -74,7 +74,7 @@ def _ends_quorum(services: Services) -> bool:
 def stop_warnings(services: Services) -> list[str]:
     """Describe what the nodes that keep running lose when this one stops."""
     warnings = _quorum_warnings(services)
-    if living_in(services) - {services.identity.node_id}:
+    if live_members(services) - {services.identity.node_id}:
         for hooks in node_hooks(services):
             if hooks.stop_warnings is not None:
                 warnings += hooks.stop_warnings(services)
@@ -83,7 +83,7 @@ def stop_warnings(services: Services) -> list[str]:
 
 def _quorum_warnings(services: Services) -> list[str]:
     me, members = services.identity.node_id, services.ledger.state.active_members()
-    living, quorum = living_in(services), services.ledger.quorum()
+    living, quorum = live_members(services), services.ledger.quorum()
     running = [node for node in living - {me} if members[node].trusted]
     if not running or me not in members:
         return []
@@ -107,7 +107,7 @@ def _quorum_warnings(services: Services) -> list[str]:
             f"the mesh has no quorum without this node: running apps keep serving, but writes fail until "
             f"{needed} running{cure}"
         ]
-    if slots := services.groups.leaning_on(me, living):
+    if slots := services.groups.groups_needing(me, living):
         return [f"the buckets in index group {', '.join(map(str, slots))} have no quorum until this node returns"]
     staying = [node for node, member in members.items() if node != me and is_eligible(member)]
     if not keeps_votes(services) and 0 < len(staying) < VOTERS_KEPT:

@@ -130,7 +130,7 @@ async def _until_empty(services: Services, deadline: float, emit: Emit[StopLine]
     me = services.identity.node_id
     last = -1
     while trio.current_time() < deadline:
-        seen = services.pulse.count
+        seen = services.change_signal.count
         state = services.ledger.state
         # After `nodes drain`, the leader keeps a replica here until its volumes have moved, which may be never.
         staying = () if is_stopping(state.members[me]) else _pinned_apps(services)
@@ -142,7 +142,7 @@ async def _until_empty(services: Services, deadline: float, emit: Emit[StopLine]
             last = left
             await emit(_line(f"{left} replica{'s' * (left != 1)} still on this node"))
         with trio.move_on_at(deadline):
-            await services.pulse.wait_after(seen)
+            await services.change_signal.wait_after(seen)
 
 
 def _pinned_apps(services: Services) -> set[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.ledger.apply_members import has_to_know
+from consensus.ledger.apply_members import must_upgrade
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Member
 from daemon.documents.nodes import Upgrade
@@ -21,9 +21,9 @@ def upgrade_document(state: LedgerState) -> Upgrade | None:
     members = sorted(state.active_members().values(), key=lambda member: member.name)
     target = max([level, *(member.feature_level for member in members if member.trusted)])
     older = [member for member in members if member.feature_level < target]
-    waiting_for = [member.name for member in older if has_to_know(member, level)]
+    waiting_for = [member.name for member in older if must_upgrade(member, level)]
     outdated = [
-        member.name for member in older if not has_to_know(member, level) and reported_level(state, member) is not None
+        member.name for member in older if not must_upgrade(member, level) and reported_level(state, member) is not None
     ]
     if target == level and not outdated:
         return None

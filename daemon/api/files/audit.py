@@ -37,7 +37,7 @@ async def _wait_for_first_contact(services: Services) -> None:
             member.is_always_on and observed(services, member.node_id).state == "unknown"
             for member in services.ledger.state.active_members().values()
         ):
-            await services.pulse.wait_after(services.pulse.count)
+            await services.change_signal.wait_after(services.change_signal.count)
 
 
 async def _follow(services: Services, emit: Emit[FilesChecked], *, reads: bool) -> None:

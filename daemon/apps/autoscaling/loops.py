@@ -96,7 +96,7 @@ class Leader:
         self._autoscaler = Autoscaler()
 
     async def run(self) -> None:
-        await while_leading(self._ledger, self._core.pulse.reader(), self._lead)
+        await while_leading(self._ledger, self._core.change_signal.reader(), self._lead)
 
     async def _lead(self, term: Term) -> None:
         core = self._core

@@ -60,7 +60,7 @@ class AutoscalingService:
 async def wait_for_apps(core: NodeCore) -> dict[str, Autoscaling]:
     """Return the settings of the autoscaled apps, as soon as there is one."""
     while not (apps := autoscaled_apps(core.ledger.state)):
-        await core.pulse.wait_after(core.pulse.count)
+        await core.change_signal.wait_after(core.change_signal.count)
     return apps
 
 

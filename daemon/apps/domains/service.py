@@ -137,8 +137,8 @@ class Domains:
 
     def _public_names(self) -> Mapping[str, str]:
         state = self._ledger.state
-        if self._names_at != state.news:
-            self._names, self._names_at = public_names(state), state.news
+        if self._names_at != state.change_count:
+            self._names, self._names_at = public_names(state), state.change_count
             self._own_domains = frozenset(custom_domains(state))
         return self._names
 

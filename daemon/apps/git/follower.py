@@ -50,7 +50,7 @@ class Deployer(Protocol):
 
 async def follow_branches(core: NodeCore, fetcher: Fetcher, deployer: Deployer) -> None:
     """Run one task for each followed app that is not paused, whenever this node leads."""
-    wait = core.pulse.reader()
+    wait = core.change_signal.reader()
 
     async def run_one(scope: trio.CancelScope, app: str, source: GitSource) -> None:
         with scope:
@@ -125,7 +125,7 @@ class _Branch:
         core, name = self._core, FOLLOW + self._app
         seen = core.ledger.state.secrets.get(name)
         while core.ledger.state.secrets.get(name) is seen:
-            await core.pulse.wait_after(core.pulse.count)
+            await core.change_signal.wait_after(core.change_signal.count)
             await trio.sleep(PAUSE_S)
 
     async def _take_over(self, follow: Follow) -> None:

@@ -43,7 +43,7 @@ class GitService:
         if core.home.checkouts.exists():
             await self.fetcher.clear()
         while not (core.ledger.is_leader and followed_apps(core.ledger.state)):
-            await core.pulse.wait_after(core.pulse.count)
+            await core.change_signal.wait_after(core.change_signal.count)
         from daemon.apps.git.follower import follow_branches
 
         await follow_branches(core, self.fetcher, make_deployer())

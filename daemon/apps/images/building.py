@@ -56,7 +56,7 @@ async def build_image(
     finally:
         images.building.release()
         images.builds_ended += 1
-        images.core.pulse.beat()
+        images.core.change_signal.notify()
 
 
 async def prune_build_caches(images: ImageService, apps: Collection[str] | None) -> float:

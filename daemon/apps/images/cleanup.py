@@ -49,7 +49,7 @@ class Cleanup:
 
     async def _repeat(self, what: str, inputs: Callable[[], object], work: Callable[[], Awaitable[float]]) -> None:
         """Call `work` whenever its inputs change, and after the number of seconds that it returned."""
-        wait, failures = self._core.pulse.reader(), 0
+        wait, failures = self._core.change_signal.reader(), 0
         while True:
             seen = inputs()
             try:

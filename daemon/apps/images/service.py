@@ -71,7 +71,7 @@ class ImageService:
     def local(self) -> LocalImages:
         from daemon.apps.images.local import LocalImages
 
-        return LocalImages(self.unpacked, self.store, self.host, self.core.pulse.beat)
+        return LocalImages(self.unpacked, self.store, self.host, self.core.change_signal.notify)
 
     async def provide(self, image: Image, on_progress: Progress) -> LocalImage:
         """Return an image that is unpacked on this node; see `LocalImages.provide`."""
@@ -90,7 +90,7 @@ class ImageService:
         return [] if self._cleanup is None else self._cleanup.warnings()
 
     async def _wait_for_images(self) -> None:
-        ledger, wait, secrets, check_at = self.core.ledger, self.core.pulse.reader(), -1, inf
+        ledger, wait, secrets, check_at = self.core.ledger, self.core.change_signal.reader(), -1, inf
         while "local" not in vars(self) and not self.builds_ended:
             if ledger.is_leader:
                 if any(decode_manifest(each.manifest).container for each in ledger.state.releases.values()):

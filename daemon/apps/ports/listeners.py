@@ -67,7 +67,7 @@ class Listeners:
 
     async def run(self) -> None:
         """Serve until cancelled."""
-        core, wait, retry_at = self._core, self._core.pulse.reader(), inf
+        core, wait, retry_at = self._core, self._core.change_signal.reader(), inf
         is_public_only = serves_only_public(core.config)
         async with trio.open_nursery() as nursery:
             while True:

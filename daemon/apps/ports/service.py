@@ -64,7 +64,7 @@ class PublishedPorts:
     async def run(self) -> None:
         core = self._core
         while not core.ledger.state.ports.releases:
-            await core.pulse.wait_after(core.pulse.count)
+            await core.change_signal.wait_after(core.change_signal.count)
         from daemon.apps.ports.listeners import Listeners
 
         await Listeners(core, self._connector, self._private_ports, self._send_report).run()

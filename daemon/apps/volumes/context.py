@@ -82,4 +82,4 @@ class VolumeContext:
         return committed.detail
 
     def waiter(self) -> Callable[[float], Awaitable[None]]:
-        return self.core.pulse.reader()
+        return self.core.change_signal.reader()

@@ -63,7 +63,7 @@ class AppDriver:
                 except (FreecloudError, OSError) as error:
                     self._context.core.events.add("volume.failed", f"cannot stop {self._app}: {error}")
                     await trio.sleep(RETRY_S)
-                self._context.core.pulse.beat()
+                self._context.core.change_signal.notify()
             await wait(inf)
 
     async def _stop(self, runs: list[VolumeRun]) -> None:
@@ -81,7 +81,7 @@ class AppDriver:
         context, wait = self._context, self._context.waiter()
         await context.attachments.fence(self._app)
         self._is_closing = True
-        context.core.pulse.beat()
+        context.core.change_signal.notify()
         try:
             with trio.move_on_after(GRACE_S_MAX + CLOSE_SPARE_S):
                 while context.attachments.runs.get(self._app):

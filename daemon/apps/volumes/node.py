@@ -38,7 +38,9 @@ def make_node(core: NodeCore, runner: Runner, files: Files, channel: Channel, im
     tools = VolumeTools(runtime, sandbox, runner.context.allowance, Programs(channel, core.events.add))
     contents = Contents(tools, sandbox, images.host, lambda image: images.provide(image, lambda text: None))
     me, root = core.identity.node_id, core.home.volumes
-    attachments = Attachments(me, root, core.ledger, runtime, sandbox, contents, core.pulse.reader, core.events.add)
+    attachments = Attachments(
+        me, root, core.ledger, runtime, sandbox, contents, core.change_signal.reader, core.events.add
+    )
     return VolumeNode(
         VolumeContext(core, runner, attachments, contents, tools, Repositories(files), set(), UserIndex())
     )
@@ -162,7 +164,7 @@ class VolumeNode:
                     known = self.context.core.ledger.state.volumes.folders_on(self.context.me)
                     if not await attachments.live(app) and not any(each[0] == app for each in known):
                         await trio.to_thread.run_sync(folders.delete_if_unused)
-            self.context.core.pulse.beat()
+            self.context.core.change_signal.notify()
 
     async def _delete_stored(self) -> None:
         """Delete the repositories of removed volumes, and the archives of imports that have ended."""

@@ -62,7 +62,7 @@ class VolumeService:
 
     async def run(self) -> None:
         """Wait until this node has work to do for a volume, and then do it until cancelled."""
-        core, wait = self._core, self._core.pulse.reader()
+        core, wait = self._core, self._core.change_signal.reader()
         if not core.home.volumes.exists():
             while self._loaded is None and not self._has_work():
                 await wait(inf)

@@ -77,7 +77,7 @@ class Snapshots:
             if reason is not Reason.RESTORE:  # which may leave volumes out
                 self._tried_at, self._failures, self.problem = trio.current_time(), 0, ""
             self._may_prune = True
-            self._context.core.pulse.beat()
+            self._context.core.change_signal.notify()
             return number
 
     def forget_failures(self) -> None:

@@ -104,7 +104,7 @@ class Usage:
             blocked[self._app] = (
                 f"stopped: volume {over[0]} exceeds its size of {size}, and the node's disk is nearly full"
             )
-            self._context.core.pulse.beat()
+            self._context.core.change_signal.notify()
 
     async def _report(self, record: AppVolumes) -> None:
         blocked = self._context.attachments.blocked.get(self._app, "")

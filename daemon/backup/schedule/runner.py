@@ -17,7 +17,7 @@ from daemon.backup.schedule.store import change_record, read_record
 from daemon.backup.schedule.timing import Timer, finished
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
-from daemon.cluster.member_status import living_in
+from daemon.cluster.member_status import live_members
 from daemon.monitoring.alerts.findings import Finding
 from mesh.errors import FreecloudError
 from mesh.job import Jobs
@@ -68,7 +68,7 @@ class Runner:
         now_ms = await self._now_ms()
         if (record := self._record()) is None or core.is_ending():
             return RETRY_S
-        state, living = core.ledger.state, living_in(core)
+        state, living = core.ledger.state, live_members(core)
         able = [each for each in living if state.members[each].is_always_on]
         able.sort(key=lambda each: (state.members[each].status is MemberStatus.DRAINING, each in state.hosted, each))
         step = timer.step(now_ms, record, living, able)
@@ -125,7 +125,7 @@ class Runner:
     async def _wait_for_change(self, seen: SecretRecord | None) -> None:
         core = self._core
         while core.ledger.state.secrets.get(RECORD) == seen:
-            await core.pulse.wait_after(core.pulse.count)
+            await core.change_signal.wait_after(core.change_signal.count)
             await trio.sleep(PAUSE_S)
 
     def _announce(self, result: Success | Failure) -> None:
@@ -148,7 +148,7 @@ class Runner:
 
 def writer_of(core: NodeCore, schedule: Schedule) -> Writer:
     state, node = core.ledger.state, NodeId(schedule.node)
-    if not node or node in living_in(core):
+    if not node or node in live_members(core):
         return Writer.RUNNING
     if (member := state.active_members().get(node)) is None:
         return Writer.REMOVED

@@ -74,7 +74,7 @@ class BackupScheduler:
     async def run(self) -> None:
         core = self._core
         while RECORD not in core.ledger.state.secrets:
-            await core.pulse.wait_after(core.pulse.count)
+            await core.change_signal.wait_after(core.change_signal.count)
         from daemon.backup.schedule.runner import Runner
 
         self._runner = Runner(core, self._jobs)

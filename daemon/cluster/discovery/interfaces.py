@@ -41,5 +41,5 @@ def ip_of(address: str) -> IpAddress | None:
         return None
 
 
-def joined(ip: IpAddress, port: int) -> str:
+def join_host_port(ip: IpAddress, port: int) -> str:
     return f"[{ip}]:{port}" if ip.version == 6 else f"{ip}:{port}"

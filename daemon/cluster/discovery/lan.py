@@ -16,7 +16,7 @@ import trio
 
 from daemon.base.children import Message, spawn
 from daemon.cluster.discovery.announcements import NONCE_BYTES, announced_name, announcer_of, split_report
-from daemon.cluster.discovery.interfaces import Interface, ip_of, joined, list_interfaces
+from daemon.cluster.discovery.interfaces import Interface, ip_of, join_host_port, list_interfaces
 from daemon.config.config import split_address
 from gossip.events import HeardAt, RecordChanged
 from gossip.members import MemberState
@@ -126,14 +126,14 @@ class LanDiscovery:
             assert child.process.stderr is not None
             self._log(f"searching for missing nodes by mDNS on {', '.join(each.name for each in interfaces)}")
             await child.send(self._announcements(interfaces))
-            if not await self._listen_to(child.pipes, interfaces):
+            if not await self._read_reports(child.pipes, interfaces):
                 errors = b""
                 with trio.move_on_after(CHECK_S):
                     errors = bytes(await child.process.stderr.receive_some(READ_BYTES))
                 lines = errors.decode(errors="replace").strip().splitlines()
                 raise FailedError("the mDNS process ended", why=lines[-1][:LINE_BYTES_MAX] if lines else "")
 
-    async def _listen_to(self, output: trio.abc.ReceiveStream, interfaces: list[Interface]) -> bool:
+    async def _read_reports(self, output: trio.abc.ReceiveStream, interfaces: list[Interface]) -> bool:
         """Read the mDNS process's reports until the search is over. Return False if the process exits first."""
         rest = b""
         while self._missing() and lan_interfaces(self._listen, list_interfaces()) == interfaces:
@@ -141,7 +141,7 @@ class LanDiscovery:
                 while received := await output.receive_some(READ_BYTES):
                     *lines, rest = (rest[:LINE_BYTES_MAX] + received).split(b"\n")
                     for line in lines:
-                        self._take(line)
+                        self._handle_report(line)
                     await trio.sleep(READ_PAUSE_S)
                 return False
         return True
@@ -151,11 +151,11 @@ class LanDiscovery:
         announcements = []
         for interface in interfaces:
             ip = interface.address.ip
-            name = announced_name(self._mesh_id, self._me, joined(ip, port), os.urandom(NONCE_BYTES))
+            name = announced_name(self._mesh_id, self._me, join_host_port(ip, port), os.urandom(NONCE_BYTES))
             announcements.append({"name": name, "interface": interface.name, "host": str(ip), "port": port})
         return announcements
 
-    def _take(self, line: bytes) -> None:
+    def _handle_report(self, line: bytes) -> None:
         name, address = split_report(line)
         node_id = announcer_of(name, address, self._mesh_id, self._not_alive())
         if node_id is not None:

@@ -17,20 +17,20 @@ from typing import Any
 
 import trio
 
-from daemon.cluster.discovery.interfaces import Interface, IpAddress, ip_of, joined, list_interfaces
+from daemon.cluster.discovery.interfaces import Interface, IpAddress, ip_of, join_host_port, list_interfaces
 from daemon.config.config import Config, split_address
 from daemon.config.home import Home, load_ports, save_ports, write_atomically
 from daemon.config.listeners import AddressMissing
 from mesh.errors import FailedError, FreecloudError
 
-REMEMBERED = "interfaces.json"
+INTERFACES_FILE = "interfaces.json"
 SETTINGS = {"listen": "mesh"} | {name: name for name in ("advertise", "http", "ingress", "sql", "s3")}
 """The settings that hold an address, with their keys in the file of remembered ports."""
 
 USUAL_PREFIX = {4: 24, 6: 64}
 """The prefix length, by IP version, that is assumed for a saved address whose network was not recorded."""
 
-SETTLE_S = 1.0
+DEBOUNCE_S = 1.0
 """The delay after an address change, because a DHCP client removes the old address and adds the new one separately."""
 
 RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR = 0x10, 0x100
@@ -73,7 +73,7 @@ def relocate(config: Config, home: Home) -> tuple[Config, tuple[str, ...]]:
     if remembered != known:
         content = {str(each.address): each.name for each in remembered.values()}
         with suppress(OSError):  # a node starts on a full disk too, and records this at a later start
-            write_atomically(home.root / REMEMBERED, json.dumps(content, indent=1).encode())
+            write_atomically(home.root / INTERFACES_FILE, json.dumps(content, indent=1).encode())
     if not moves:
         return config, ()
     ports = {name: _moved(address, moves) for name, address in stored.items()}
@@ -101,7 +101,7 @@ def relocate(config: Config, home: Home) -> tuple[Config, tuple[str, ...]]:
 
 
 async def run_at_present_address(
-    config: Config, home: Home, tell: Callable[[str], None], run: Callable[[Config], Awaitable[None]]
+    config: Config, home: Home, notify: Callable[[str], None], run: Callable[[Config], Awaitable[None]]
 ) -> None:
     """Run the node, and run it again each time that it stops with `AddressChanged`.
 
@@ -111,7 +111,7 @@ async def run_at_present_address(
     while True:
         present, notices = relocate(config, home)
         for notice in notices:
-            tell(notice)
+            notify(notice)
         try:
             with suppress(AddressChanged):
                 return await run(present)
@@ -150,7 +150,7 @@ async def watch_addresses(config: Config, home: Home, stop_with: Callable[[Freec
             return  # some sandboxes report no changes; the next start follows them
         while not (moves := _moves(wanted, known, _present() or [])):
             await _next_change(changes)
-            with trio.move_on_after(SETTLE_S):
+            with trio.move_on_after(DEBOUNCE_S):
                 while True:
                     await _next_change(changes)
     old, new = next(iter(moves.items()))
@@ -194,7 +194,9 @@ def _moves_without_record(
 
 def _moved(address: str, moves: Mapping[IpAddress, Interface]) -> str:
     ip = ip_of(address)
-    return joined(moves[ip].address.ip, split_address(address)[1]) if ip is not None and ip in moves else address
+    return (
+        join_host_port(moves[ip].address.ip, split_address(address)[1]) if ip is not None and ip in moves else address
+    )
 
 
 def _present() -> list[Interface] | None:
@@ -207,7 +209,7 @@ def _present() -> list[Interface] | None:
 def _read(home: Home) -> dict[IpAddress, Interface]:
     """Read the remembered interfaces. Like the remembered ports, a damaged file counts as empty."""
     try:
-        content = json.loads((home.root / REMEMBERED).read_bytes())
+        content = json.loads((home.root / INTERFACES_FILE).read_bytes())
         interfaces = [Interface(str(name), ipaddress.ip_interface(address)) for address, name in content.items()]
     except (OSError, ValueError, AttributeError):
         return {}

@@ -118,7 +118,7 @@ class _Rollout:
         limit_s = self._manifest.rollout.deadline_s + FOLLOW_MARGIN_S
         deadline, last, was_working = deadline_in(limit_s), "", False
         while True:
-            seen = services.pulse.count
+            seen = services.change_signal.count
             app = services.ledger.state.apps.get(name)
             if app is None:
                 raise _removed(name)
@@ -141,7 +141,7 @@ class _Rollout:
                     name, release, f"still not healthy; {text}", "unknown", log=await self._failure_log()
                 )
             with trio.move_on_at(deadline):
-                await services.pulse.wait_after(seen)
+                await services.change_signal.wait_after(seen)
 
     async def _send(self, output: list[str]) -> None:
         await self._emit(deploy_line(self._name, self._release, self._text, output=output))

@@ -37,7 +37,7 @@ async def why_unhealthy(services: AppComponents, name: str, *, limit_s: float | 
     """Wait as `why_down` does. With `limit_s`, wait that long whatever happens, and not for the release's deadline."""
     deadline = None if limit_s is None else deadline_in(limit_s)
     while True:
-        seen, view = services.pulse.count, current_view(services)
+        seen, view = services.change_signal.count, current_view(services)
         app = view.apps.get(name)
         manifest = None if app is None else view.manifest_of(name, app.current)
         if app is None or manifest is None or view.is_stopped(name) or not wanted(app, manifest):
@@ -59,4 +59,4 @@ async def why_unhealthy(services: AppComponents, name: str, *, limit_s: float | 
         if trio.current_time() >= deadline or (limit_s is None and failing and len(failing) == len(placed)):
             return next(filter(None, map(problem_of, reports.values())), "no replica is healthy")
         with trio.move_on_at(deadline):
-            await services.pulse.wait_after(seen)
+            await services.change_signal.wait_after(seen)

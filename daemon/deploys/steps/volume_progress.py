@@ -123,7 +123,7 @@ class Progress:
         services, id_, stopped_at = self._services, begun.operation.id, None
         visible_by = deadline_in(VISIBLE_S)
         while True:
-            seen, volumes = services.pulse.count, services.ledger.state.volumes
+            seen, volumes = services.change_signal.count, services.ledger.state.volumes
             if outcome := volumes.outcome(id_):
                 return outcome, stopped_at or trio.current_time()
             record = volumes.apps.get(self._app)
@@ -136,7 +136,7 @@ class Progress:
                 hint = f"see `freecloud volumes list {self._app}`"
                 raise OutcomeUnknown(f"this node lost track of the {NOUNS[self.line['action']]}", hint=hint)
             with trio.move_on_after(REPEAT_S):
-                await services.pulse.wait_after(seen)
+                await services.change_signal.wait_after(seen)
 
     def _step(self, kind: OperationKind, phase: Phase) -> str:
         node = self.line["node"]
@@ -159,7 +159,7 @@ class Progress:
         services = self._services
         with trio.move_on_after(START_S):
             while True:
-                seen, view = services.pulse.count, current_view(services)
+                seen, view = services.change_signal.count, current_view(services)
                 if app not in running_users(view, self._app) or not view.apps[app].replicas:
                     return False
                 conditions = _conditions(view, app, node)
@@ -168,7 +168,7 @@ class Progress:
                 if conditions == {Condition.FAILED}:
                     break
                 self._show("starting", f"starting {app} on {self.line['node']}")
-                await services.pulse.wait_after(seen)
+                await services.change_signal.wait_after(seen)
         self.line["warnings"].append(f"{app} is not running yet; see `freecloud apps why {app}`")
         return False
 

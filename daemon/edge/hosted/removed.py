@@ -6,7 +6,7 @@ import socket
 
 import trio
 
-from daemon.cluster.shutdown import ending_signals
+from daemon.cluster.shutdown import stop_signals
 from daemon.config.config import Config, split_address
 from daemon.config.listeners import trio_listener
 from daemon.local.ready import say
@@ -16,7 +16,7 @@ from mesh.transports.address import HEALTH_PATH
 
 async def stay_removed(config: Config) -> None:
     """Answer requests with 410, and health checks with 200, until a signal arrives."""
-    with trio.open_signal_receiver(*ending_signals()) as signals:
+    with trio.open_signal_receiver(*stop_signals()) as signals:
         async with trio.open_nursery() as nursery:
             host, port = split_address(config.ingress or "")
             try:

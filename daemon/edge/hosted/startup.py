@@ -12,7 +12,7 @@ from dataclasses import field, replace
 
 from consensus.ledger.records import Member, MemberStatus
 from daemon.cluster.joining import with_matching_passphrase
-from daemon.cluster.membership import NOT_TOLD, MeshFile, load_mesh_file, save_mesh_file
+from daemon.cluster.membership import REDACTED_BOOT, MeshFile, load_mesh_file, save_mesh_file
 from daemon.config.config import Config, load_config
 from daemon.config.home import Home, NameListFile
 from daemon.edge.hosted import IDENTITY, LIST_FILE, MEMBERS, OFF, UNKNOWN_URL
@@ -166,7 +166,7 @@ def _member(certificate: bytes, addresses: tuple[str, ...], name: str, *, truste
         labels=(),
         addresses=addresses,
         status=MemberStatus.ACTIVE,
-        boot=NOT_TOLD,
+        boot=REDACTED_BOOT,
         joined_ms=0,
         seen_alive=True,
         feature_level=0,

@@ -29,15 +29,15 @@ COUNTS_BURST, COUNT_EVERY_S = 20, 30.0
 
 
 class TrafficCounter:
-    def __init__(self, ledger: Ledger, peers: Peers, pulse: ChangeSignal) -> None:
+    def __init__(self, ledger: Ledger, peers: Peers, change_signal: ChangeSignal) -> None:
         self._ledger = ledger
         self._peers = peers
-        self._pulse = pulse
+        self._change_signal = change_signal
         self._paces: dict[NodeId, TokenBucket] = {}
 
     async def run(self) -> None:
         """Follow the hosted nodes' links while this node leads, until cancelled."""
-        wait = self._pulse.reader()
+        wait = self._change_signal.reader()
         polls: dict[tuple[Link, int], trio.CancelScope] = {}
         async with trio.open_nursery() as nursery:
             while True:

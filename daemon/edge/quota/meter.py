@@ -87,7 +87,7 @@ class TrafficMeter:
 
     def flush(self) -> None:
         """Answer the waiting requests now, because the node is stopping."""
-        self._flushes.beat()
+        self._flushes.notify()
 
     async def answer(self, caller: Caller, request: AwaitTraffic) -> SentTraffic:
         """Return the count when it reaches the requested total, when the node becomes idle, or after `HOLD_S`."""

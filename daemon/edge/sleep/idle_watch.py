@@ -76,20 +76,20 @@ class IdleWatch:
             for node_id in {*self._peers.members(), *self._peers.paused()}:
                 self._peers.set_paused(node_id, idleness.activity.is_idle)
         if idleness.activity != before:
-            self._changes.beat()
+            self._changes.notify()
         if idleness.take_call(now) and not self._is_replaced():
             say(WAKE_LINE)
 
     async def _watch_links(self) -> None:
         with self._peers.watch_links() as events:
             async for _ in events:
-                self._changes.beat()
+                self._changes.notify()
 
     async def _answer(self, caller: Caller, request: AwaitActivity) -> Activity:
         self._idleness.asked(trio.current_time(), request.idle_s, is_new_link=request.after is None)
         self.sample()
         if request.after is None:
-            self._changes.beat()
+            self._changes.notify()
         wait, until = self._changes.reader(), trio.current_time() + HOLD_S
         while self._idleness.activity == request.after and trio.current_time() < until:
             await wait(until)

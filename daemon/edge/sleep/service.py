@@ -69,7 +69,7 @@ class SleepService:
         views: MemberViews,
         apps: RemoteApps,
         limits: NodeLimits,
-        pulse: ChangeSignal,
+        change_signal: ChangeSignal,
         note: Callable[[str, str], None],
     ) -> None:
         self._ledger = ledger
@@ -77,7 +77,7 @@ class SleepService:
         self._views = views
         self._apps = apps
         self._limits = limits
-        self._pulse = pulse
+        self._change_signal = change_signal
         self._note = note
         self._sleepers: dict[NodeId, Sleeper] = {}
         self._relay_need: RelayNeed | None = None
@@ -116,10 +116,10 @@ class SleepService:
             return False
         if sleeper.activity is not None and sleeper.activity.is_idle:
             self._forget_link(sleeper)  # asking anew ends its idleness
-            self._pulse.beat()
+            self._change_signal.notify()
         elif sleeper.status in ("asleep", "failed"):
             sleeper.status = "waking"
-            self._pulse.beat()
+            self._change_signal.notify()
         return True
 
     def wake_for_request(self, node_id: NodeId, app: str) -> bool:
@@ -127,7 +127,7 @@ class SleepService:
 
     async def run(self) -> None:
         """Follow the ledger, gossip and the links until cancelled."""
-        wait = self._pulse.reader()
+        wait = self._change_signal.reader()
         self._is_watching = self._is_catching_up = False  # the subtasks of a previous run have ended
         for sleeper in self._sleepers.values():
             sleeper.is_proposing = False
@@ -199,7 +199,7 @@ class SleepService:
             self._peers.hang_up(node_id, "the peer goes to sleep")
         # Pausing has no effect on a member that the trust store has yet to learn of.
         if steps.status != was_status or was_paused != (node_id in self._peers.paused()):
-            self._pulse.beat()
+            self._change_signal.notify()
         entry: Entry | None = None if steps.change is None else for_sleep(steps.change)
         is_failed = record.phase is Phase.FAILED and not facts.is_alive
         if is_failed and facts.is_leader and facts.is_current and node_id not in self._ledger.state.outs:
@@ -258,12 +258,12 @@ class SleepService:
                     continue
                 if answer != sleeper.activity and not scope.cancel_called:
                     sleeper.activity = answer
-                    self._pulse.beat()
+                    self._change_signal.notify()
 
     async def _watch_links(self) -> None:
         with self._peers.watch_links() as events:
             async for _ in events:
-                self._pulse.beat()
+                self._change_signal.notify()
 
     async def _catch_up(self) -> None:
         with suppress(FreecloudError):  # `status` reports the missing quorum, and the next step tries again
@@ -271,7 +271,7 @@ class SleepService:
             self._is_current = True
         await trio.sleep(0 if self._is_current else RETRY_S)
         self._is_catching_up = False
-        self._pulse.beat()
+        self._change_signal.notify()
 
     async def _propose(self, sleeper: Sleeper, entry: Entry) -> None:
         try:
@@ -281,4 +281,4 @@ class SleepService:
             await trio.sleep(PROPOSE_S)
         await trio.sleep(RETRY_S / 4)
         sleeper.is_proposing = False
-        self._pulse.beat()
+        self._change_signal.notify()

@@ -83,7 +83,7 @@ class BuildCollector:
 
     async def run(self) -> None:
         """Follow the node until cancelled."""
-        wait, backoff = self._core.pulse.reader(), Backoff(RETRY_FIRST_S, RETRY_MAX_S)
+        wait, backoff = self._core.change_signal.reader(), Backoff(RETRY_FIRST_S, RETRY_MAX_S)
         pace, retry_at = TokenBucket(ROUNDS_BURST, ROUND_EVERY_S), inf
         while True:
             cause = self._cause()
@@ -96,7 +96,7 @@ class BuildCollector:
                 retry_at = self._recheck_at()
             else:
                 retry_at = deadline_in(backoff.failed())
-            self._core.pulse.beat()
+            self._core.change_signal.notify()
             await trio.sleep_until(pace.take(trio.current_time()))
 
     def _recheck_at(self) -> float:

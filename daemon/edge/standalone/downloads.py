@@ -70,7 +70,7 @@ class Downloads:
                     yield content
             finally:
                 self._idle_at = trio.current_time() + IDLE_S
-                self._changes.beat()
+                self._changes.notify()
                 if left:  # the child would go on answering this request
                     await self._stop()
 

@@ -61,7 +61,7 @@ class Publisher:
         self._room_bytes = room_bytes
         self._writer = FolderWriter(bucket, folder.remote, folder.name, folder.contents.objects, room_bytes)
         self._recorded = folder.contents  # the last record that this keeper made or took over
-        self._derived: tuple[int, Wanted] | None = None  # with `LedgerState.news` at that time
+        self._derived: tuple[int, Wanted] | None = None  # with `LedgerState.change_count` at that time
         self._check_at = self._takeover_at = -inf
         self._replicas: dict[int, str] = {}
         self._builds = BuildCollector(
@@ -76,7 +76,7 @@ class Publisher:
 
     async def run(self) -> None:
         """Follow the cluster state and the node until cancelled."""
-        wait, backoff = self._core.pulse.reader(), Backoff(RETRY_FIRST_S, RETRY_MAX_S)
+        wait, backoff = self._core.change_signal.reader(), Backoff(RETRY_FIRST_S, RETRY_MAX_S)
         failed_for: object = None
         retry_at = -inf
         async with trio.open_nursery() as nursery:
@@ -102,9 +102,9 @@ class Publisher:
 
     def _wanted(self) -> Wanted:
         state = self._core.ledger.state
-        if self._derived is None or self._derived[0] != state.news:
+        if self._derived is None or self._derived[0] != state.change_count:
             decrypt = SealedSecrets(self._core.ledger, self._core.keys).plain
-            self._derived = state.news, wanted_for(state, self._node_id, decrypt)
+            self._derived = state.change_count, wanted_for(state, self._node_id, decrypt)
             self._replicas = self._derived[1].replicas
         return self._derived[1]
 

@@ -152,7 +152,7 @@ class BucketReader:
         if error.stable_code == REFUSED:
             self.refused.append(saved.parts[:NAME_BYTES])
             self._objects.pop(saved.name, None)
-        self._doubts.beat()  # a keeper may have replaced the index
+        self._doubts.notify()  # a keeper may have replaced the index
 
 
 def _text(error: FreecloudError) -> str:

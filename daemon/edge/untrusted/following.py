@@ -172,7 +172,7 @@ class Follower:
             await trio.sleep_until(pace.take(trio.current_time()))
 
     def _changed(self) -> None:
-        self._changes.beat()
+        self._changes.notify()
         self._on_change()
 
     def _warn_once(self, text: str) -> None:

@@ -111,7 +111,7 @@ class LocalApps:
             bytes_max=config.limits.bundle_mib << 20,
             unpacked=for_archives(config.limits),
         )
-        self._held = HeldOrders(self._me, running_apps=self._running_apps, on_change=self.changes.beat)
+        self._held = HeldOrders(self._me, running_apps=self._running_apps, on_change=self.changes.notify)
         self._runner: Runner | None = None
         self._report: OwnReport | None = None
         self._exec: AppExec | None = None
@@ -213,10 +213,10 @@ class LocalApps:
         if self._runner is None or self._report is None or self.confinement is None:
             return
         deadline = trio.current_time() + SHUTDOWN_S
-        if leaving is ShutdownReason.FOR_GOOD or (leaving is ShutdownReason.FOR_A_MOMENT and self._held.plans):
-            presence = Presence.SHUT_DOWN if leaving is ShutdownReason.FOR_GOOD else Presence.RESTARTING
+        if leaving is ShutdownReason.PERMANENT or (leaving is ShutdownReason.TEMPORARY and self._held.plans):
+            presence = Presence.SHUT_DOWN if leaving is ShutdownReason.PERMANENT else Presence.RESTARTING
             await self._report.say_goodbye(presence, is_linked=bool(self._peers.linked()))
-        if leaving is not ShutdownReason.FOR_A_MOMENT:
+        if leaving is not ShutdownReason.TEMPORARY:
             await self._runner.stop_all(deadline=deadline)
             self._held.forget_secrets()
             await trio.to_thread.run_sync(self.confinement.groups.release)
@@ -233,7 +233,7 @@ class LocalApps:
             sandbox=sandbox,
             folders=folders_under(self._home.root),
             open_secrets=self._open_secrets,
-            on_change=self.changes.beat,
+            on_change=self.changes.notify,
             rng=random.Random(),
             wait_idle=self.local.wait_idle,
             packages=package_source(self._package_parts),

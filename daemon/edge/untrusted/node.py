@@ -18,10 +18,10 @@ from consensus.ledger.boot import next_boot
 from consensus.log.disk import RealDisk
 from daemon.base.clock import wall_ms
 from daemon.base.tasks import BackgroundTasks
-from daemon.cluster.fencing import beside_another, removed
+from daemon.cluster.fencing import clone_running_error, removed_error
 from daemon.cluster.joining import identity_of
 from daemon.cluster.membership import MeshFile, save_mesh_file, trusted_peers
-from daemon.cluster.shutdown import DRAIN_S, ShutdownReason, ending_signals
+from daemon.cluster.shutdown import DRAIN_S, ShutdownReason, stop_signals
 from daemon.config.addresses import own_addresses
 from daemon.config.config import Config
 from daemon.config.home import Home
@@ -126,7 +126,7 @@ class UntrustedNode:
         self._idle = IdleWatch(self._peers, server, self._usage, lambda: hosting.is_replaced) if hosting else None
         idle = self._idle
         self._meter = TrafficMeter(server, self._sent_bytes, lambda: idle.is_idle) if idle else None
-        self._leaving = ShutdownReason.FOR_GOOD
+        self._leaving = ShutdownReason.PERMANENT
         self._let_in(known)
 
     async def run(self) -> None:
@@ -277,13 +277,13 @@ class UntrustedNode:
             self._hosting.note_replaced()
             self._let_in(self._known)
         elif self._trust.get(node_id) is not None:
-            self._failure = removed() if word.reason is Reason.REMOVED else beside_another("a trusted node")
+            self._failure = removed_error() if word.reason is Reason.REMOVED else clone_running_error("a trusted node")
             self._stop.set()
 
     async def _watch_signals(self) -> None:
-        with trio.open_signal_receiver(*ending_signals()) as signals:
+        with trio.open_signal_receiver(*stop_signals()) as signals:
             async for _ in signals:
-                self._leaving = ShutdownReason.FOR_A_MOMENT
+                self._leaving = ShutdownReason.TEMPORARY
                 say("stopping")
                 self._stop.set()
 

@@ -32,7 +32,7 @@ class OrderSender:
         self._peers = peers
         self._decrypt = decrypt
         self._digest = b""
-        self._digest_at = -1  # `LedgerState.news` when it was computed
+        self._digest_at = -1  # `LedgerState.change_count` when it was computed
         self._offered: tuple[OrdersVersion, bytes] | None = None
 
     def is_behind(self, held: OrdersVersion) -> bool:
@@ -45,7 +45,7 @@ class OrderSender:
 
     def digest(self) -> bytes:
         """Return the digest of the current orders. Raises like `is_behind`."""
-        if self._digest_at != self._ledger.state.news:
+        if self._digest_at != self._ledger.state.change_count:
             self._encode()
         return self._digest
 
@@ -72,7 +72,7 @@ class OrderSender:
         encoded = ORDERS.encode_oldest(orders_for(state, self._node_id, self._decrypt))
         if len(encoded) > ORDERS_BYTES_MAX:
             raise ExhaustedError(f"its replicas' settings and secrets exceed {ORDERS_BYTES_MAX >> 20} MiB")
-        self._digest, self._digest_at = blake3(encoded).digest(), state.news
+        self._digest, self._digest_at = blake3(encoded).digest(), state.change_count
         return self._version(self._digest), encoded
 
     def _version(self, digest: bytes) -> OrdersVersion:

@@ -11,7 +11,7 @@ from pathlib import Path
 import trio
 
 from daemon.base.changes import ChangeSignal
-from daemon.cluster.own_record import DISK_STEP_BYTES, load_to_tell
+from daemon.cluster.own_record import DISK_STEP_BYTES, load_to_publish
 from daemon.edge.untrusted.orders import OrdersVersion
 from daemon.edge.untrusted.reports import HOLD_S, REPLICAS_MAX, AwaitReport, Presence, Report
 from daemon.local.node_usage import CpuUse
@@ -77,7 +77,7 @@ class OwnReport:
     async def say_goodbye(self, presence: Presence, *, is_linked: bool) -> None:
         """Report that the daemon is stopping, and wait briefly until a trusted node has read that."""
         self._presence = presence
-        self._changes.beat()
+        self._changes.notify()
         with trio.move_on_after(FAREWELL_S if is_linked else 0.0):
             await self._farewell_read.wait()
             await trio.sleep(10 * COALESCE_S)  # for the other readers
@@ -99,7 +99,7 @@ class OwnReport:
             cpus=capacity.cpus,
             memory_bytes=capacity.memory_bytes,
             disk_free_bytes=shutil.disk_usage(self._home).free // DISK_STEP_BYTES * DISK_STEP_BYTES,
-            load_percent=load_to_tell(self._cpu.load_percent(quota), last.load_percent if last else None),
+            load_percent=load_to_publish(self._cpu.load_percent(quota), last.load_percent if last else None),
             takes_apps=self._takes_apps,
             sandbox=self._sandbox,
             programs=self._programs,

@@ -18,7 +18,7 @@ import trio
 from consensus.ledger.ledger_entries import ChangeMember, Entry, MarkSeen
 from consensus.ledger.ledger_hosted import LISTED_MAX, SetListed, for_hosted
 from consensus.ledger.records import Member
-from daemon.cluster.membership import told_to_guests
+from daemon.cluster.membership import members_for_untrusted
 from daemon.config.addresses import addresses_at_level
 from daemon.documents.nodes import NodeState
 from mesh.dataclass import dataclass
@@ -66,7 +66,7 @@ class Introduce:
 
     epoch: int
     index: int  # of the ledger's entry that made it so, as the sender knows it
-    members: tuple[Member, ...]  # as `told_to_guests`; none: only to hear what the guest knows
+    members: tuple[Member, ...]  # as `members_for_untrusted`; none: only to hear what the guest knows
 
 
 @GUESTS.message("guest.introduced")
@@ -177,7 +177,7 @@ class UntrustedPeers:
             members = state.active_members().values()
             self._guests = {member.node_id: member.name for member in members if not member.trusted}
             epoch = state.mesh.epoch if state.mesh else 0
-            told = told_to_guests(members) if self._guests else ()
+            told = members_for_untrusted(members) if self._guests else ()
             if (epoch, told) != (self._known.epoch, self._known.members):  # not so with each start of a node
                 self._known = Introduce(epoch, state.members_at, told)
                 self._turn = next((turn for turn, member in enumerate(told) if member.node_id == self._me), None)

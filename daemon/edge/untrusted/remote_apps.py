@@ -56,7 +56,7 @@ class RemoteApps:
         views: MemberViews,
         bundles: BundleExchange,
         secrets: SealedSecrets,
-        pulse: ChangeSignal,
+        change_signal: ChangeSignal,
         note: Callable[[str, str], None],
     ) -> None:
         self._ledger = ledger
@@ -64,7 +64,7 @@ class RemoteApps:
         self._views = views
         self._bundles = bundles
         self._decrypt = secrets.plain
-        self._pulse = pulse
+        self._change_signal = change_signal
         self._note = note
         self._followers: dict[NodeId, Follower] = {}
         self._senders: dict[NodeId, OrderSender] = {}
@@ -183,7 +183,7 @@ class RemoteApps:
             is_indirect=liveness.state is MemberState.ALIVE and follower.source != node_id,
         )
         if self._views.set_untrusted(view):
-            self._pulse.beat()
+            self._change_signal.notify()
 
     def _warn(self, node_id: NodeId, text: str) -> None:
         member = self._ledger.state.members.get(node_id)

@@ -57,7 +57,7 @@ class Directory:
 
     async def run(self) -> None:
         """On the leader, delete the settings of removed buckets. Runs until cancelled."""
-        wait = self._core.pulse.reader()
+        wait = self._core.change_signal.reader()
         while True:
             orphans = self._orphans() if self._ledger.is_leader else []
             for name in orphans:
@@ -138,9 +138,9 @@ class Directory:
     def _follow(self) -> None:
         """Decrypt the records that have changed."""
         state = self._ledger.state
-        if self._seen[0] is state and self._seen[1] == state.news and not self._lacks_key:
+        if self._seen[0] is state and self._seen[1] == state.change_count and not self._lacks_key:
             return
-        self._seen, self._lacks_key = (state, state.news), False
+        self._seen, self._lacks_key = (state, state.change_count), False
         records: dict[str, tuple[SecretRecord, Settings]] = {}
         for name, record in state.secrets.items():
             bucket_id = name.removeprefix(PREFIX)
@@ -201,7 +201,7 @@ class Directory:
             except ConflictError:
                 continue
             await self._ledger.wait_index(committed.index, deadline=deadline)
-            purger = self._cdn.purger()  # also for the next upload, which may come before the next pulse
+            purger = self._cdn.purger()  # also for the next upload, which may come before the next change signal
             if old.is_public and old.cdn and new.cdn and old.access() != new.access():
                 purger.purge_all(new)
             return new

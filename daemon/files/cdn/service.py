@@ -45,7 +45,7 @@ class Cdn:
     async def run(self) -> None:
         core = self._core
         while not any(name.startswith(PREFIX) for name in core.ledger.state.secrets):
-            await core.pulse.wait_after(core.pulse.count)
+            await core.change_signal.wait_after(core.change_signal.count)
         self.purger()
         await self.directory().run()
 

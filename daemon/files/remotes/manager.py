@@ -160,7 +160,7 @@ class Manager:
         return record.cap_bytes - (self._progress(record)["used_bytes"] or 0) if record else 0
 
     async def _follow(self) -> None:
-        wait = self._core.pulse.reader()
+        wait = self._core.change_signal.reader()
         while True:
             self.refresh()
             await wait(trio.current_time() + REPORT_S if self._unreadable else inf)
@@ -271,7 +271,7 @@ class Manager:
     async def _poll(self) -> None:
         while True:
             while not self._records:
-                await self._core.pulse.wait_after(self._core.pulse.count)
+                await self._core.change_signal.wait_after(self._core.change_signal.count)
                 await trio.sleep(2 * SETTLE_S)
             await self._ask_keepers()
             await trio.sleep(REPORT_EVERY_S)

@@ -84,7 +84,7 @@ class RemoteService:
         core = self._core
         self._started.set()
         while not self.is_used():
-            await core.pulse.wait_after(core.pulse.count)
+            await core.change_signal.wait_after(core.change_signal.count)
         self.manager()
 
     def is_used(self) -> bool:

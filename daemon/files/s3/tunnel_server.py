@@ -42,8 +42,8 @@ class _AssignedKeys:
 
     def admits(self, record: str) -> bool:
         state = self._ledger.state
-        if self._read_at != state.news:
-            self._records, self._read_at = keys_on(state, self._node_id), state.news
+        if self._read_at != state.change_count:
+            self._records, self._read_at = keys_on(state, self._node_id), state.change_count
         return record in self._records
 
 

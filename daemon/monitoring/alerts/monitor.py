@@ -9,7 +9,7 @@ import trio
 
 from consensus.ledger.ledger_alerts import AlertRecord, for_alerts
 from daemon.base.clock import wall_ms
-from daemon.cluster.member_status import living_in
+from daemon.cluster.member_status import live_members
 from daemon.monitoring.alerts.alerter import LOOK_S_MAX, Alerter, Send, Situation, look_every_s
 from daemon.monitoring.alerts.findings import SNAPSHOT_OVERDUE
 from daemon.monitoring.alerts.observer import Observer
@@ -68,7 +68,7 @@ class Monitor:
         return found
 
     async def _wake_on_changes(self) -> None:
-        ledger, wait, known, settings = self._ledger, self._core.pulse.reader(), None, None
+        ledger, wait, known, settings = self._ledger, self._core.change_signal.reader(), None, None
         while True:
             await wait(inf)
             if settings != (settings := ledger.state.secrets.get(RECORD)):
@@ -86,7 +86,7 @@ class Monitor:
         core, state = self._core, self._ledger.state
         me, has_leader = state.members.get(core.identity.node_id), self._ledger.leader is not None
         name = me.name if me else core.config.name
-        reached = [] if has_leader else [state.members[node_id] for node_id in living_in(core)]
+        reached = [] if has_leader else [state.members[node_id] for node_id in live_members(core)]
         # A part-time node without a leader is usually just away from its network.
         is_first = not (me and me.is_part_time) and all(name <= each.name for each in reached if each.is_always_on)
         return Situation(

@@ -164,16 +164,16 @@ def count_short_partitions(state: LedgerState, nodes: Sequence[NodeFacts]) -> tu
 
     A node that restarts or was stopped on purpose counts as a holder, and a mesh is not short of nodes it never had.
     """
-    table, offers = state.layout.table, state.layout.offers
+    table, offers = state.layout.table, state.layout.capacities
     if table is None:
         return 0, 0
     draining = {node.member.node_id for node in nodes if node.member.status is MemberStatus.DRAINING}
     present = draining | {node.member.node_id for node in nodes if node.state in (*LIVING, "away")}
     able = {each.member.node_id for each in nodes if each.member.is_always_on} - draining
-    want = min(COPIES, sum(node in table.nodes or (node in offers and offers[node].takes) for node in able))
+    want = min(COPIES, sum(node in table.nodes or (node in offers and offers[node].has_room) for node in able))
     here = {index for index, node in enumerate(table.nodes) if node in present}
     short = gaining = 0
-    for (holders, heirs), count in Counter((place.holders, place.heirs) for place in table.places).items():
+    for (holders, heirs), count in Counter((place.holders, place.incoming) for place in table.places).items():
         if len(here.intersection(holders + heirs)) < want:
             short += count
         elif len(here.intersection(holders)) < want:

@@ -26,11 +26,11 @@ class AlertService:
     async def run(self) -> None:
         def wake_if_needed() -> None:
             if self.monitor is None and _is_needed(self._core, self._sources):
-                self._core.pulse.beat()
+                self._core.change_signal.notify()
 
         self._core.headroom.on_look = wake_if_needed
         while not _is_needed(self._core, self._sources):
-            await self._core.pulse.wait_after(self._core.pulse.count)
+            await self._core.change_signal.wait_after(self._core.change_signal.count)
         from daemon.monitoring.alerts.monitor import Monitor
 
         self.monitor = Monitor(self._core, self._exports, self._sources)

@@ -74,7 +74,7 @@ class Exporter:
         if destinations != self.destinations:
             self.destinations = destinations
             self._configure()
-            self._core.pulse.beat()
+            self._core.change_signal.notify()
 
     def add(self, keys: Sequence[str], signal: str, items: Sequence[Item], lost: int = 0) -> None:
         """Pass items on to the queues of these destinations. `lost` more were produced, but could not be kept."""
@@ -145,7 +145,7 @@ class Exporter:
         self._configure()  # a previous run may have failed halfway through it
         while True:
             self.refresh()
-            await self._core.pulse.wait_after(self._core.pulse.count)
+            await self._core.change_signal.wait_after(self._core.change_signal.count)
 
     def _configure(self) -> None:
         """Make the accounts, the producers, the process and the service match `destinations`."""

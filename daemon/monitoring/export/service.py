@@ -58,14 +58,14 @@ class Exports:
         self.sample_rate = 0.0
         """The share of requests to trace: the highest that a destination asks for."""
         self.names: Mapping[str, Sequence[str]] = {}
-        """The destinations of each signal that has any. The pulse announces a change."""
+        """The destinations of each signal that has any. The change signal announces a change."""
         self.loaded: Exporter | None = None
         server.register(REPORT, self._report)
 
     async def run(self) -> None:
         core = self._core
         while not _has_destinations(core):
-            await core.pulse.wait_after(core.pulse.count)
+            await core.change_signal.wait_after(core.change_signal.count)
         self.exporter()
 
     def exporter(self) -> Exporter:

@@ -75,7 +75,7 @@ class _Rotations:
         self._unlocked: tuple[trio.CancelScope, trio.Event] | None = None
 
     async def run(self) -> None:
-        wait = self._core.pulse.reader()
+        wait = self._core.change_signal.reader()
         while True:
             wake_at = inf
             for name in sorted(PROVIDERS):
@@ -118,7 +118,7 @@ class _Rotations:
             return inf
         if remaining_s > 0:
             return now + min(remaining_s + SETTLE_S, CHECK_S_MAX)
-        if self._keeper.has_running_task():  # it may use, rotate or revoke this token; its end beats the pulse
+        if self._keeper.has_running_task():  # it may use, rotate or revoke this token; its end signals a change
             return inf
         if (pause_s := core.vault_key.remaining_s() - UNLOCK_S + AFTER_UNLOCK_S) > 0:
             return now + pause_s
@@ -178,10 +178,10 @@ class _Watcher:
         self._troubles: dict[str, str] = {}  # by node name; "" stands for the child itself
 
     async def run(self) -> None:
-        pulse, backoff = self._core.pulse, Backoff(RESTART_S_MIN, RESTART_S_MAX, stable_s=RESTART_S_MAX)
+        change_signal, backoff = self._core.change_signal, Backoff(RESTART_S_MIN, RESTART_S_MAX, stable_s=RESTART_S_MAX)
         while True:
             while not self._sleepers():
-                await pulse.wait_after(pulse.count)
+                await change_signal.wait_after(change_signal.count)
                 await trio.sleep(SETTLE_S)
             started = trio.current_time()
             if error := await self._watch():
@@ -224,7 +224,7 @@ class _Watcher:
             return error
 
     async def _send_lists(self, child: Child, scope: trio.CancelScope) -> None:
-        wait, sent = self._core.pulse.reader(), None
+        wait, sent = self._core.change_signal.reader(), None
         while nodes := self._sleepers():
             if nodes != sent:
                 await child.send({"nodes": nodes})

@@ -23,7 +23,7 @@ class Keeper:
 
     async def run(self) -> None:
         while not _can_read_an_entry(self._core):
-            await self._core.pulse.wait_after(self._core.pulse.count)
+            await self._core.change_signal.wait_after(self._core.change_signal.count)
         from daemon.providers.keeper.duties import Duties
 
         self._duties = Duties(self._core, self, self._sleep)

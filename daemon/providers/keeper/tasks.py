@@ -125,7 +125,7 @@ class Tasks:
             del self._tasks[next(key for key, each in self._tasks.items() if each.ended.is_set())]
         self._tasks[task.document["id"]] = task
         self._core.tasks.start("provider task", partial(self._run, task, caller), restarts=False)
-        self._core.pulse.beat()
+        self._core.change_signal.notify()
         return task.document
 
     async def remove(self, task_id: str) -> ProviderTask:
@@ -133,7 +133,7 @@ class Tasks:
         task = self._find(task_id)
         if task.ended.is_set():
             del self._tasks[task_id]
-            self._core.pulse.beat()
+            self._core.change_signal.notify()
         else:
             task.stop(FailedError("the task was cancelled", hint=REPEAT, code="task.cancelled"))
             await task.ended.wait()
@@ -176,7 +176,7 @@ class Tasks:
                 document["state"], document["problem"] = "failed", problem(failure)
             document["ended_at"] = when(wall_ms())
             task.ended.set()
-            core.pulse.beat()
+            core.change_signal.notify()
 
     async def _follow(self, task: _Task) -> Message:
         lines = task.document["progress"]
@@ -184,7 +184,7 @@ class Tasks:
         def add_line(message: Message) -> None:
             lines.append(_one_line(message["progress"]))
             del lines[:-LINES_MAX]
-            self._core.pulse.beat()
+            self._core.change_signal.notify()
 
         with task.scope:
             job = {"job": "task", "request": task.document["request"]}

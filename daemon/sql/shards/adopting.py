@@ -1,4 +1,4 @@
-"""Continues from part-time nodes' extra copies of the shards whose holders are lost, for `recover` and `forget`."""
+"""Continues from part-time nodes' extra copies of the shards whose holders are lost, for `recover` and `reset`."""
 
 from __future__ import annotations
 

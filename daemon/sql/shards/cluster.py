@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, TypeVar
 import apsw
 import trio
 
-from consensus.fsm.encrypted_sqlite import told
+from consensus.fsm.encrypted_sqlite import translate_errors
 from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.leader_duties import GossipStatus
 from consensus.ledger.records import PART_TIME_LEVEL, Member, MemberStatus
@@ -57,31 +57,31 @@ class Cluster:
 
     async def facts(self, *, with_marks: bool = False) -> Facts:
         """Return the facts, once no long entry is half applied. `oldest_marks` is empty unless it is asked for."""
-        while self._store.is_changing:  # noqa: ASYNC110 - the store has no signal for this
+        while self._store.in_transaction:  # noqa: ASYNC110 - the store has no signal for this
             await trio.sleep(BUSY_S)
         return self._latest(with_marks)
 
     def _latest(self, with_marks: bool = False) -> Facts:
-        if self._store.applied and not self._store.wanted and not self._store.is_changing:
+        if self._store.applied and not self._store.required_entry and not self._store.in_transaction:
             self._stored = self._read(with_marks)
         return replace(self._stored, candidates={**self._nodes(), **self._stored.candidates})
 
     def _read(self, with_marks: bool) -> Facts:
-        with self._store.reading() as tables, told(tables.path):
+        with self._store.reading() as tables, translate_errors(tables.path):
             return _stored_facts(tables.connection, self._store.applied, with_marks)
 
     def _nodes(self) -> dict[str, Candidate]:
         state, now = self._core.ledger.state, trio.current_time()
-        sights = self._core.views.sights(state)
+        sights = self._core.views.observations(state)
         has_extra_copies = state.mesh is not None and state.mesh.feature_level >= PART_TIME_LEVEL
         nodes: dict[str, Candidate] = {}
         for node, member in sorted(state.active_members().items()):
             if not member.trusted:
                 continue
-            offer, out = state.layout.offers.get(node), state.outs.get(node)
+            offer, out = state.layout.capacities.get(node), state.outs.get(node)
             seen = None if node == self._core.identity.node_id else sights.get(node)
             absent_s = None
-            if seen is not None and seen.sight in (GossipStatus.DOWN, GossipStatus.LEFT, GossipStatus.AWAY):
+            if seen is not None and seen.status in (GossipStatus.DOWN, GossipStatus.LEFT, GossipStatus.AWAY):
                 absent_s = max(0.0, now - seen.since, (wall_ms() - out.since_ms) / 1000 if out else 0.0)
             nodes[node] = Candidate(
                 node,
@@ -89,10 +89,10 @@ class Cluster:
                 offer.weight if offer else 0,
                 member.zone,
                 is_eligible=member.may_vote and (member.seen_alive or seen is None),
-                takes=offer is None or offer.takes,
+                takes=offer is None or offer.has_room,
                 is_draining=member.status is MemberStatus.DRAINING,
                 absent_s=absent_s,
-                is_restarting=seen is not None and seen.sight is GossipStatus.AWAY,
+                is_restarting=seen is not None and seen.status is GossipStatus.AWAY,
                 boot=member.boot.nonce,
                 is_part_time=member.is_part_time and has_extra_copies,
                 is_rationed=is_rationed(self._core.ledger, self._core.peers, node),

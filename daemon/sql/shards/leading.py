@@ -54,11 +54,11 @@ class Leadership:
         coordinator = self._coordinator
         async with trio.open_nursery() as nursery:
             while self._term.is_current():
-                applied, pulse = self._ledger.state.applied, self._core.pulse.count
+                applied, change_signal = self._ledger.state.applied, self._core.change_signal.count
                 facts = await self._cluster.facts()
                 polls = coordinator.polls(trio.current_time(), facts)
                 if polls is None:
-                    await self._wait_for_change(applied, pulse)
+                    await self._wait_for_change(applied, change_signal)
                     continue
                 for holder, poll in polls.items():
                     nursery.start_soon(self._poll, holder, poll)
@@ -76,7 +76,7 @@ class Leadership:
         self._coordinator.answered(trio.current_time(), holder, outcome)
         self._answered.set()
 
-    async def _wait_for_change(self, applied: int, pulse: int) -> None:
+    async def _wait_for_change(self, applied: int, change_signal: int) -> None:
         """Sleep until the coordinator's time, or until an entry was applied or gossip has news."""
         with trio.move_on_at(self._coordinator.wake_at) as waiting:
             await trio.sleep(MOVING_S)
@@ -87,7 +87,7 @@ class Leadership:
                     waiting.cancel()
 
                 nursery.start_soon(wait_for_entry)
-                await self._core.pulse.wait_after(pulse)
+                await self._core.change_signal.wait_after(change_signal)
                 waiting.cancel()
 
     async def _carry_out(self, decision: Decision) -> None:

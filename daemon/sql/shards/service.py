@@ -34,7 +34,7 @@ class Shards:
     def cluster(self) -> Cluster | None:
         """Return the access to the shards, or None if this node's store has never had a sharded table."""
         store = self._store
-        if self._cluster is None and store.applied and not store.wanted and not store.is_changing:
+        if self._cluster is None and store.applied and not store.required_entry and not store.in_transaction:
             with store.reading() as tables:
                 is_used = tables.connection.table_exists(None, "shard_map")
             if is_used:
@@ -45,14 +45,14 @@ class Shards:
 
     async def between_entries(self) -> Cluster | None:
         """Return `cluster` after any long entry that is being applied."""
-        while self._cluster is None and self._store.is_changing:  # noqa: ASYNC110 - the store has no signal for this
+        while self._cluster is None and self._store.in_transaction:  # noqa: ASYNC110 - the store has no signal for this
             await trio.sleep(LOOK_S / 10)
         return self.cluster()
 
     async def run(self) -> None:
         """Coordinate the shards whenever this node leads. A damaged store ends this task, and the node."""
         with suppress(DamagedError):
-            await while_leading(self._core.ledger, self._core.pulse.reader(), self._lead)
+            await while_leading(self._core.ledger, self._core.change_signal.reader(), self._lead)
 
     async def _lead(self, term: Term) -> None:
         while term.is_current():

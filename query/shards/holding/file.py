@@ -149,7 +149,7 @@ class ShardFile:
             path = self._path
         if path is None:
             raise CopyUnusable("it has no copy of any shard")
-        uri = f"file:{quote(str(path))}?mode=ro&vfs={encrypted_sqlite.SEALING_VFS}&cipher={encrypted_sqlite.CIPHER}"
+        uri = f"file:{quote(str(path))}?mode=ro&vfs={encrypted_sqlite.ENCRYPTING_VFS}&cipher={encrypted_sqlite.CIPHER}"
         try:
             connection.execute(f"ATTACH ? AS {ATTACHED} KEY ?", (uri, f"x'{self._key.hex()}'"), can_cache=False)
         except (*_DAMAGE, apsw.CantOpenError) as error:
@@ -202,7 +202,7 @@ class ShardFile:
                 try:
                     writer.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
                 finally:
-                    writer.set_busy_timeout(encrypted_sqlite.PATIENCE_MS)
+                    writer.set_busy_timeout(encrypted_sqlite.BUSY_TIMEOUT_MS)
 
     def compact(self, state: CopyState) -> None:
         with self._write_lock, self._failures(self._path):
@@ -385,7 +385,7 @@ class ShardFile:
                         self._discard(path, error)
                 raise DamagedError(f"the shard file in {self._folder} is damaged", why=str(error)) from error
         except apsw.Error as error:
-            failure = encrypted_sqlite.failure(error, name)
+            failure = encrypted_sqlite.translate_error(error, name)
             if failure is error:
                 raise
             raise (DiskError(failure.what, why=failure.why) if isinstance(failure, DiskError) else failure) from error

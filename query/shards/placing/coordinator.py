@@ -224,7 +224,7 @@ class Coordinator:
             copies={one.id: Copies(one.as_of, health[one.id].complete, one.lacking) for one in copied},
             overdue=frozenset(one for one in facts.candidates if health[one].is_overdue),
             quiet=frozenset(one for one in facts.candidates if health[one].silent_s(now) >= QUIET_S),
-            takers=frozenset(member.node_id for member in members if member.takes and member.weight),
+            takers=frozenset(member.node_id for member in members if member.has_room and member.weight),
             batch=max(BATCH_MIN, min(BATCH_MAX, BATCH_BYTES // max(1, shard_bytes))),
         )
 

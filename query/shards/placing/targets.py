@@ -31,7 +31,9 @@ def choose_targets(current: ShardMap, members: Sequence[Member], part_time: Coll
     layout = Layout(1, nodes, tuple(places), b"")
     if members:
         layout = next_layout(layout, members, COPIES)
-    targets: Targets = {shard: frozenset(layout.heirs(shard) or layout.holders(shard)) for shard in range(PARTITIONS)}
+    targets: Targets = {
+        shard: frozenset(layout.incoming(shard) or layout.holders(shard)) for shard in range(PARTITIONS)
+    }
     named = {one.number: _named_target(current, one, for_pins if one.pinned else members) for one in current.named}
     return targets | named
 
@@ -58,7 +60,7 @@ def _named_target(current: ShardMap, shard: NamedShard, members: Sequence[Member
         member
         for member in members
         if (member.node_id in shard.pinned or not shard.pinned)
-        and (member.node_id in held or (member.takes and member.weight))
+        and (member.node_id in held or (member.has_room and member.weight))
     ]
     chosen: list[Member] = []
 

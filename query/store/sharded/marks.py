@@ -12,7 +12,7 @@ from typing import Any
 
 import apsw
 
-from consensus.fsm.encrypted_sqlite import failure
+from consensus.fsm.encrypted_sqlite import translate_error
 from consensus.fsm.sqlite_state import SqliteState
 from mesh.dataclass import dataclass
 from query.catalog.definitions import Column, ShardedTable
@@ -65,7 +65,7 @@ def select(state: SqliteState, statement: str, bindings: Sequence[Any] = ()) -> 
     try:
         return state.connection.execute(statement, bindings).fetchall()
     except apsw.Error as error:
-        raise failure(error, state.path) from error
+        raise translate_error(error, state.path) from error
 
 
 class Marks:

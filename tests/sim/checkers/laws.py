@@ -191,7 +191,7 @@ def _of_layout(before: Picture, after: Picture, proposal: Proposal) -> Iterator[
         had, has = set(old.holders(partition)), set(new.holders(partition))
         if not has:
             yield f"nobody holds partition {partition}"
-        elif has != set(old.heirs(partition)) and not has <= had and had & set(new.nodes):
+        elif has != set(old.incoming(partition)) and not has <= had and had & set(new.nodes):
             yield f"partition {partition} changed hands without a move"
 
 

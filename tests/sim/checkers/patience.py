@@ -14,11 +14,11 @@ from mesh.names import NodeId
 from tests.sim.checkers.violation import Violation
 
 
-def check_patience(now: float, state: LedgerState, sights: Mapping[NodeId, MemberView], entry: Entry) -> None:
+def check_patience(now: float, state: LedgerState, observations: Mapping[NodeId, MemberView], entry: Entry) -> None:
     """Look at what a leader is about to propose.
 
     Args:
-        now: By its clock, as `sights`.
+        now: By its clock, as `observations`.
         state: Its ledger.
     """
     if not isinstance(entry, Unassign):
@@ -26,7 +26,7 @@ def check_patience(now: float, state: LedgerState, sights: Mapping[NodeId, Membe
     assignment = state.assignments.get(entry.replica_id)
     if assignment is None or _is_wished(state, assignment):
         return
-    seen = sights.get(assignment.node)
+    seen = observations.get(assignment.node)
     if seen is not None and seen.state is MemberState.DOWN and now - seen.since < OUT_AFTER_S:
         raise Violation("patience", f"{entry.replica_id} is moved {now - seen.since:.1f} s after its node went down")
 

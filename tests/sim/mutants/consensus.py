@@ -17,7 +17,7 @@ from consensus.ledger import apply_members, ledger_state
 from consensus.ledger.ledger_entries import encode_result
 from consensus.ledger.ledger_facts import Facts
 from consensus.ledger.ledger_state import LedgerState
-from consensus.log.log_store import LogStore, Unit
+from consensus.log.log_store import EncryptedBatch, LogStore
 from consensus.log.segments import SegmentCipher
 from consensus.raft import following, quorum
 from consensus.raft.core import Core
@@ -374,14 +374,14 @@ def _uses_not_counted_in_apply(original: Made) -> Made:
 
 @contextmanager
 def _plant_fsync_tried_again() -> Iterator[None]:
-    def write_unit(self: LogStore, unit: Unit) -> None:
+    def write_unit(self: LogStore, unit: EncryptedBatch) -> None:
         assert self._file is not None
-        self._disk.pwrite(self._file, self._end, unit.sealed)
+        self._disk.pwrite(self._file, self._end, unit.encrypted)
         try:
             self._disk.fsync(self._file)
         except DiskError:
             self._disk.fsync(self._file)  # "it worked the second time"
-        self._end += len(unit.sealed)
+        self._end += len(unit.encrypted)
         self._chain = unit.chain
 
     with patch.object(LogStore, "_write_unit", write_unit):
@@ -401,7 +401,7 @@ def _plant_amnesiac_votes() -> Iterator[None]:
         patch.object(Replica, "_may_vote", lambda self: True),
         patch.object(Fences, "is_foreign", lambda self, mark: False),
         patch.object(GroupCore, "is_known", lambda self: True),
-        patch.object(GroupCore, "keeps_still", lambda self: False),
+        patch.object(GroupCore, "must_not_replicate", lambda self: False),
     ):
         yield
 

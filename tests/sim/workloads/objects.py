@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from consensus.groups.sleeping import IDLE_ELECTIONS, OBSERVING_S
+from consensus.groups.sleeping import IDLE_ELECTIONS, OBSERVER_IDLE_S
 from consensus.groups.state import GroupState
 from consensus.ledger.ledger_entries import Entry, ForPart
 from consensus.ledger.ledger_state import LedgerState
@@ -100,7 +100,7 @@ class Objects(Workload):
         if now >= self._lull[1]:
             begin = now + self.rng.uniform(*BUSY_S)
             idle_s = IDLE_ELECTIONS * options.constants.election_s_max
-            self._lull = begin, begin + idle_s + self.rng.uniform(0.0, OBSERVING_S)
+            self._lull = begin, begin + idle_s + self.rng.uniform(0.0, OBSERVER_IDLE_S)
         return self._lull[1] - now if now >= self._lull[0] else 0.0
 
     def act(self, client: str, done: Callable[[], None]) -> None:

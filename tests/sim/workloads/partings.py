@@ -77,9 +77,9 @@ class Partings(Workload):
         network = self.world.network
         left = network.address_of(host.name)
         network.move(host.name, f"{host.name}-{self._moves}")
-        heirs = [other for other in self.world.hosts if other != host.name]
+        incoming = [other for other in self.world.hosts if other != host.name]
         if self.rng.random() < 0.5:
-            network.move(self.rng.choice(heirs), left)
+            network.move(self.rng.choice(incoming), left)
 
     def _part(self, host: Host, what: str, done: Callable[[], None]) -> None:
         """Say so, wait until it is heard, go, and come back when it was said, or somewhat later."""

@@ -1,6 +1,6 @@
 """Transfers between the rows of a sharded table while its buffer is drained: the sum stays, and each happens once.
 
-The store's commits, map entries and trimming are the real ones. The holders are a double: one whole table, `copies`,
+The store's commits, map entries and trimming are the real ones. The holders are a double: one whole table, `transfers`,
 stands for all of them, so that each node can read the sharded tables from its own state, even after a recovery.
 """
 

@@ -45,7 +45,7 @@ class Client:
         self._token = token
         self.files: Files = services.files
         self.tokens: dict[str, Any] = services.ledger.state.tokens
-        self.offers: dict[str, Any] = services.ledger.state.layout.offers
+        self.offers: dict[str, Any] = services.ledger.state.layout.capacities
         self.clock = services.leaders_clock
         self.keys = services.keys
         self.mesh = services.ledger.state.mesh
@@ -96,7 +96,7 @@ async def api(folder: Path) -> AsyncIterator[Client]:
         chunks=SimpleNamespace(statistics=lambda: ChunkStatistics(1, 1 << 40, 0)),
         started_at=0.0,
     )
-    ledger.state.layout = SimpleNamespace(offers={})
+    ledger.state.layout = SimpleNamespace(capacities={})
     ledger.state.active_members = dict
     client = Client(Api(cast(Services, cast(Any, services)), OPERATIONS), text, services)
     await files.make_bucket("photos", deadline=1)
@@ -218,7 +218,7 @@ async def test_what_compresses_leaves_more_room_than_its_size_tells() -> None:
         services = SimpleNamespace(
             ledger=SimpleNamespace(
                 state=SimpleNamespace(
-                    active_members=dict, layout=SimpleNamespace(offers=dict.fromkeys("abc", Offer(3 << 20, True)))
+                    active_members=dict, layout=SimpleNamespace(capacities=dict.fromkeys("abc", Offer(3 << 20, True)))
                 )
             ),
             identity=SimpleNamespace(node_id="a"),

@@ -36,7 +36,7 @@ def services_of(
 ) -> Services:
     """As the first of these members sees them."""
     state = SimpleNamespace(
-        layout=SimpleNamespace(table=table, offers={}, mirrored={}),
+        layout=SimpleNamespace(table=table, capacities={}, mirrored={}),
         active_members=lambda: {each.node_id: each for each in members},
         members={each.node_id: each for each in members},
         assignments={},
@@ -57,10 +57,10 @@ def services_of(
         identity=SimpleNamespace(node_id=members[0].node_id),
         peers=SimpleNamespace(silent_s=lambda node_id: 0.0, heard_s=lambda node_id: 0.0),
         files=SimpleNamespace(buckets=lambda: [SimpleNamespace(objects=objects, old_versions=old_versions)]),
-        groups=SimpleNamespace(hosted={}, wait_news=trio.sleep_until),
+        groups=SimpleNamespace(hosted={}, wait_change=trio.sleep_until),
         census=SimpleNamespace(spare=AsyncMock(return_value=RemovalCheck())),
         shards=SimpleNamespace(left_on=AsyncMock(return_value=0)),
-        pulse=ChangeSignal(),
+        change_signal=ChangeSignal(),
     )
     return cast(Services, cast(Any, services))
 
@@ -122,10 +122,10 @@ async def test_whoever_waits_is_told_each_change_until_nothing_is_left() -> None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_follow, services, MEMBERS[4], emit)
         await trio.sleep(1)
-        services.pulse.beat()
+        services.change_signal.notify()
         await trio.sleep(1)
         layout.table = settled(MEMBERS[:4])
-        services.pulse.beat()
+        services.change_signal.notify()
     assert [line["empty"] for line in told] == [False, True]
     assert told[0]["partitions"] == pytest.approx(COPIES * PARTITIONS / 5, rel=0.05)
     assert (await _left_on(services, MEMBERS[4]))[0] == told[-1]
@@ -164,7 +164,7 @@ async def test_pieces_that_others_lack_hold_a_node_back_though_the_layout_does_n
 async def test_a_node_that_is_full_is_not_waited_for() -> None:
     services: Any = services_of(settled(MEMBERS[:3]), MEMBERS[:4])
     assert (await _left_on(services, MEMBERS[2]))[0]["partitions"] == PARTITIONS
-    services.ledger.state.layout.offers[MEMBERS[3].node_id] = SimpleNamespace(takes=False)
+    services.ledger.state.layout.capacities[MEMBERS[3].node_id] = SimpleNamespace(has_room=False)
     assert (await _left_on(services, MEMBERS[2]))[0]["empty"]
 
 

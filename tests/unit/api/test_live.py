@@ -75,15 +75,15 @@ class Followed:
     """A document with an age, followed on a simulated clock."""
 
     def __init__(self, nursery):
-        self.value, self.pulse, self.outbox = 0, ChangeSignal(), Outbox()
-        nursery.start_soon(follow_state, self._read, ("age_s",), self.pulse, Feed(self.outbox, 1))
+        self.value, self.change_signal, self.outbox = 0, ChangeSignal(), Outbox()
+        nursery.start_soon(follow_state, self._read, ("age_s",), self.change_signal, Feed(self.outbox, 1))
 
     async def _read(self):
         return {"value": self.value, "age_s": trio.current_time()}
 
     def change(self):
         self.value += 1
-        self.pulse.beat()
+        self.change_signal.notify()
 
     async def receive(self, seconds):
         messages = []

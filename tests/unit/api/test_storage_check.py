@@ -26,10 +26,10 @@ async def test_copies_are_counted_once_the_other_nodes_are_heard(monkeypatch, he
     async def hear_the_peer():
         await trio.sleep(heard_after_s)
         peer.state = "alive"
-        services.pulse.beat()
+        services.change_signal.notify()
 
     ledger = SimpleNamespace(state=SimpleNamespace(active_members=lambda: {"peer": peer}))
-    services = SimpleNamespace(ledger=ledger, pulse=ChangeSignal(), census=SimpleNamespace(take=take))
+    services = SimpleNamespace(ledger=ledger, change_signal=ChangeSignal(), census=SimpleNamespace(take=take))
     monkeypatch.setattr(audit, "observed", lambda *_: peer)
     monkeypatch.setattr(audit, "_document", lambda *_, done: {})
     began = trio.current_time()

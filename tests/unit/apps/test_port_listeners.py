@@ -23,7 +23,7 @@ from mesh.errors import UsageError
 
 class NodeDouble:
     def __init__(self, monkeypatch, *, replica_ports=(), settings=None, **limits):
-        self.published, self.failures, self.pulse = {}, {}, ChangeSignal()
+        self.published, self.failures, self.change_signal = {}, {}, ChangeSignal()
         self.refusals = Refusals(lambda kind, text: None)
         monkeypatch.setattr(listeners, "publications", lambda state: self.published)
         core = SimpleNamespace(
@@ -32,7 +32,7 @@ class NodeDouble:
             ledger=SimpleNamespace(state=None),
             events=SimpleNamespace(add=lambda kind, text: None),
             headroom=SimpleNamespace(refusal=lambda: None),
-            pulse=self.pulse,
+            change_signal=self.change_signal,
             refusals=self.refusals,
         )
         self.listeners = Listeners(core, self, lambda: replica_ports, self._report)
@@ -48,7 +48,7 @@ class NodeDouble:
 
     async def publish(self, ports, app="a", *, is_public=False):
         self.published = dict.fromkeys(ports, Publication(app, 7, is_public))
-        self.pulse.beat()
+        self.change_signal.notify()
         await trio.sleep(0.1)
 
     @asynccontextmanager

@@ -41,10 +41,10 @@ class Tape:
     def gap_term(self) -> int:
         return 0
 
-    def recall_gap(self, terms: Container[int]) -> None:
+    def restore_gap(self, terms: Container[int]) -> None:
         """Its entries are applied over a gap."""
 
-    def go_without(self, term: int) -> None:
+    def accept_data_loss(self, term: int) -> None:
         pass
 
     def batch(self) -> AbstractContextManager[None]:
@@ -56,7 +56,7 @@ class Tape:
         self.tape.append(payload)
         return b"done:" + payload
 
-    def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
+    def boots_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
         return {}
 
     def advance(self, index: int) -> None:
@@ -136,7 +136,7 @@ class Node:
         while self.group is not None:
             self._say(self.group.take_messages())
             output = self.group.take_output()
-            self.settled += output.settled
+            self.settled += output.outcomes
             self.reads += output.reads
             self.events += output.events
             if self.leaders[-1:] != [self.group.leader]:
@@ -236,7 +236,7 @@ class Cluster:
                         return
                     node.group.pull_answered(self.now, pull.number, answer)
                 else:
-                    node.group.pull_answered(self.now, pull.number, group.serve_piece(self.now, pull.request))
+                    node.group.pull_answered(self.now, pull.number, group.serve_chunk(self.now, pull.request))
             except FreecloudError as error:
                 node.group.pull_failed(self.now, pull.number, error.stable_code)
         node.perform()

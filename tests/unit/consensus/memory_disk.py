@@ -67,7 +67,7 @@ class MemoryDisk:
     def read(self, file: File, offset: int, size_bytes: int) -> bytes:
         return bytes(self._open[file].content[offset : offset + size_bytes])
 
-    def read_at_once(self, file: File, offset: int, size_bytes: int) -> bytes | None:
+    def read_cached(self, file: File, offset: int, size_bytes: int) -> bytes | None:
         return self.read(file, offset, size_bytes)
 
     def pwrite(self, file: File, offset: int, payload: bytes) -> None:
@@ -90,7 +90,7 @@ class MemoryDisk:
             _put(inode.durable, offset, payload)
         inode.unsynced.clear()
 
-    def let_go(self, file: File) -> None:
+    def evict(self, file: File) -> None:
         """There is no other memory than this."""
 
     def pwrite_synced(self, file: File, offset: int, payload: bytes) -> None:

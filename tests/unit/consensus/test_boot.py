@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.ledger.boot import BOOT_FILE, FOLLOWS_MAX, next_boot, next_start, note_registered
+from consensus.ledger.boot import BOOT_FILE, FOLLOWS_MAX, begin_boot, next_boot, note_registered
 from consensus.ledger.clone_checks import mark_of
 from consensus.log.disk import RealDisk, replace_file
 from mesh.errors import DamagedError, UpgradeNeeded
@@ -61,37 +61,37 @@ HERE, ELSEWHERE = 7, 8
 
 def test_a_start_follows_on_the_one_that_was_registered_and_on_those_that_may_have_been() -> None:
     disk, rng = MemoryDisk(), random.Random(1)
-    first = next_start(disk, STORE, rng.randbytes, place=HERE)
+    first = begin_boot(disk, STORE, rng.randbytes, fingerprint=HERE)
     assert first.follows == ()
-    note_registered(disk, first.boot, place=HERE)
-    starts = [next_start(disk, STORE, rng.randbytes, place=HERE) for _ in range(2 * FOLLOWS_MAX)]
+    note_registered(disk, first.boot, fingerprint=HERE)
+    starts = [begin_boot(disk, STORE, rng.randbytes, fingerprint=HERE) for _ in range(2 * FOLLOWS_MAX)]
     assert starts[0].follows == (first.boot,)
     assert starts[2].follows == (first.boot, starts[0].boot, starts[1].boot)
     assert starts[-1].follows[0] == first.boot, "what was surely registered is never forgotten"
     assert starts[-1].follows[-1] == starts[-2].boot
     assert len(starts[-1].follows) == FOLLOWS_MAX
     mark = mark_of(NodeId("a"), starts[1].boot, starts[1].follows)
-    assert mark.remembers(mark_of(NodeId("a"), starts[0].boot))
-    assert not mark.remembers(mark_of(NodeId("a"), replace(starts[0].boot, nonce=b"another.")))
-    note_registered(disk, starts[-1].boot, place=HERE)
-    assert next_start(disk, STORE, rng.randbytes, place=HERE).follows == (starts[-1].boot,)
+    assert mark.descends_from(mark_of(NodeId("a"), starts[0].boot))
+    assert not mark.descends_from(mark_of(NodeId("a"), replace(starts[0].boot, nonce=b"another.")))
+    note_registered(disk, starts[-1].boot, fingerprint=HERE)
+    assert begin_boot(disk, STORE, rng.randbytes, fingerprint=HERE).follows == (starts[-1].boot,)
 
 
 def test_a_copied_home_is_a_copy_until_it_is_registered_where_it_lies() -> None:
     disk, rng = MemoryDisk(), random.Random(1)
-    assert not next_start(disk, STORE, rng.randbytes, place=HERE).copied
-    assert next_start(disk, STORE, rng.randbytes, place=ELSEWHERE).copied
-    taken_back = next_start(disk, STORE, rng.randbytes, place=ELSEWHERE)
+    assert not begin_boot(disk, STORE, rng.randbytes, fingerprint=HERE).copied
+    assert begin_boot(disk, STORE, rng.randbytes, fingerprint=ELSEWHERE).copied
+    taken_back = begin_boot(disk, STORE, rng.randbytes, fingerprint=ELSEWHERE)
     assert taken_back.copied
-    note_registered(disk, taken_back.boot, place=ELSEWHERE)
-    assert not next_start(disk, STORE, rng.randbytes, place=ELSEWHERE).copied
-    assert next_start(disk, STORE, rng.randbytes, place=HERE).copied
+    note_registered(disk, taken_back.boot, fingerprint=ELSEWHERE)
+    assert not begin_boot(disk, STORE, rng.randbytes, fingerprint=ELSEWHERE).copied
+    assert begin_boot(disk, STORE, rng.randbytes, fingerprint=HERE).copied
 
 
 def test_a_counter_of_an_older_version_is_read_and_its_home_belongs_where_it_lies() -> None:
     disk, rng = MemoryDisk(), random.Random(1)
     packed = struct.pack("<8sQ", b"fc-boot1", 4)
     replace_file(disk, BOOT_FILE, packed + struct.pack("<I", zlib.crc32(packed)))
-    start = next_start(disk, STORE, rng.randbytes, place=HERE)
+    start = begin_boot(disk, STORE, rng.randbytes, fingerprint=HERE)
     assert (start.boot.counter, start.follows, start.copied) == (5, (), False)
-    assert not next_start(disk, STORE, rng.randbytes, place=HERE).copied
+    assert not begin_boot(disk, STORE, rng.randbytes, fingerprint=HERE).copied

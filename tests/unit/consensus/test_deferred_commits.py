@@ -25,7 +25,7 @@ def state(tmp_path: Path) -> SqliteState:
 
 def apply(state: SqliteState, entries: int, value: bytes = b"") -> None:
     for _ in range(entries):
-        with state.batch(can_wait=True):
+        with state.batch(can_defer=True):
             put(state, state.applied + 1, value)
             state.advance(state.applied + 1, 1)
 
@@ -61,13 +61,13 @@ async def test_a_stream_is_committed_together_and_a_lone_entry_at_once(state: Sq
 async def test_who_reads_sees_all_that_was_applied(state: SqliteState) -> None:
     async with deferring(state) as commits:
         apply(state, 3)
-        commits.show()
+        commits.flush()
         assert shown(state) == 3
         apply(state, 3)
         with state.view() as view:
             assert view.head.applied == 6
         apply(state, 3)
-        commits.show_until(trio.current_time() + 1)
+        commits.flush_until(trio.current_time() + 1)
         assert shown(state) == 9
         apply(state, 3)
         assert shown(state) == 12
@@ -97,6 +97,6 @@ def test_a_full_disk_that_takes_answered_entries_with_it_ends_the_start(state: S
     for act in (lambda: apply(state, 1, bytes(100_000)), lambda: apply(state, 1), state.flush):
         with pytest.raises(DiskError):
             act()
-    state.rest()
+    state.close_file()
     again = opened(state.folder)
     assert (again.applied, [*things(again)]) == (1, [1])

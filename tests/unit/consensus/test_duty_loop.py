@@ -38,7 +38,7 @@ async def test_an_epoch_that_was_opened_and_not_told_is_told_by_its_leader(tmp_p
                 ledger,
                 survivor.node.id,
                 KeyMaker(new_generation, lambda secret: None),
-                sights=dict,
+                observations=dict,
                 group=lambda: group_facts(ledger.raft_status()),
                 wait=wait,
                 wall_ms=wall_ms,
@@ -70,13 +70,13 @@ async def test_a_duty_that_is_refused_holds_up_none_that_follows() -> None:
         ledger,
         NodeId("a"),
         never,
-        sights=never,
+        observations=never,
         group=never,
         wait=never,
         wall_ms=never,
         note=lambda kind, text: noted.append(text),
     )
     first, second = RemoveMember(NodeId("x"), "gone"), RemoveMember(NodeId("y"), "gone")
-    assert not await duties._carry_out(Plan((first, second), None, 0.0))
+    assert not await duties._execute(Plan((first, second), None, 0.0))
     assert proposed == [first, second]
     assert noted == ["not that one"]

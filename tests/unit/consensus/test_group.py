@@ -21,7 +21,7 @@ from consensus.raft.messages import (
 from consensus.raft.outputs import ReadReady, Refusal
 from consensus.replica.epochs import EPOCH_TERM_BITS, epoch_number, new_epoch, opening_term, recovering_write
 from consensus.replica.group_effects import Fenced, GroupConfig, Mode, PeerFact, PeerFacts, StateMachine
-from consensus.replica.pull import PieceRequest, PullRequest
+from consensus.replica.pull import PullRequest, SnapshotChunkRequest
 from mesh.names import NodeId
 from tests.unit.consensus.cluster import MESH, Cluster, Node, Tape, founded
 
@@ -125,20 +125,20 @@ def test_an_observer_far_behind_takes_a_snapshot() -> None:
 
 
 def test_a_snapshot_that_is_fetched_slowly_is_of_use_when_it_has_arrived() -> None:
-    config = replace(SHORT, piece_bytes=50)
+    config = replace(SHORT, chunk_bytes=50)
     cluster = founded("a", config=config)
     group = cluster["a"].group
     assert group is not None
     for number in range(60):
         cluster.propose(b"%d" % number)
-    first = group.serve_piece(cluster.now, PieceRequest(MESH, 0, 1, 0, 0))
+    first = group.serve_chunk(cluster.now, SnapshotChunkRequest(MESH, 0, 1, 0, 0))
     pieces = [first]
     while not pieces[-1].done:
         for number in range(30):  # more than one snapshot and its log
             cluster.propose(b"%d" % number)
         offset = pieces[-1].offset + len(pieces[-1].payload)
-        pieces.append(group.serve_piece(cluster.now, PieceRequest(MESH, 0, 1, first.meta.index, offset)))
-        another = group.serve_piece(cluster.now, PieceRequest(MESH, 0, 1, 0, 0))  # begins, and disturbs nobody
+        pieces.append(group.serve_chunk(cluster.now, SnapshotChunkRequest(MESH, 0, 1, first.meta.index, offset)))
+        another = group.serve_chunk(cluster.now, SnapshotChunkRequest(MESH, 0, 1, 0, 0))  # begins, and disturbs nobody
         assert another == first
     assert {piece.meta for piece in pieces} == {first.meta}
     request = PullRequest(MESH, 0, 1, first.meta.index, first.meta.term, 0)
@@ -173,7 +173,7 @@ def test_an_observer_that_compacted_its_log_takes_an_answer_to_an_older_question
 
 
 def test_what_is_seldom_written_to_keeps_a_few_minutes_of_its_log() -> None:
-    cluster = founded("abc", "o", config=GroupConfig(calm_entries=10, calm_s=60, cheap_s=60))
+    cluster = founded("abc", "o", config=GroupConfig(idle_entries=10, idle_s=60, cheap_s=60))
     asked = PullRequest(MESH, 0, epoch=1, after_index=0, after_term=0, wait_ms=0)
     everybody = [node.group for node in cluster.nodes.values() if node.group is not None]
     for _ in range(4):
@@ -192,7 +192,7 @@ def test_what_is_seldom_written_to_keeps_a_few_minutes_of_its_log() -> None:
 
 @pytest.mark.parametrize("has_files", [False, True])
 def test_a_log_that_is_larger_than_the_state_is_not_kept_unless_a_snapshot_is_not_all_of_it(has_files: bool) -> None:
-    cluster = founded("abc", config=GroupConfig(calm_entries=10, cheap_s=20))
+    cluster = founded("abc", config=GroupConfig(idle_entries=10, cheap_s=20))
     groups = [node.group for node in cluster.nodes.values() if node.group is not None]
     for group in groups:
         assert isinstance(group.machine, Tape)
@@ -384,7 +384,7 @@ def test_a_replica_that_the_leader_alone_cannot_reach_is_no_minority() -> None:
     term = leader.group.status().term
     cluster.apart = {frozenset((leader.name, far.name))}
     cluster.run(5)
-    assert (far.group.leader, far.group.is_hearsay) == (leader.name, True)
+    assert (far.group.leader, far.group.is_leader_indirect) == (leader.name, True)
     assert leader.group.propose(cluster.now, {7: b"meanwhile"}) == {}
     leader.perform()
     for _ in range(20):
@@ -394,7 +394,7 @@ def test_a_replica_that_the_leader_alone_cannot_reach_is_no_minority() -> None:
     assert leader.group.status().term == term
     cluster.apart = set()
     cluster.run(3)
-    assert (far.group.leader, far.group.is_hearsay) == (leader.name, False)
+    assert (far.group.leader, far.group.is_leader_indirect) == (leader.name, False)
 
 
 def test_two_of_five_tell_each_other_of_no_leader() -> None:
@@ -718,7 +718,7 @@ def test_a_number_that_is_announced_while_an_epoch_is_being_opened_does_not_take
     group = cluster["a"].group
     assert group is not None
     assert isinstance(group.recover(cluster.now, 2), int)
-    group.announce(3)
+    group.reserve_epoch(3)
     cluster["a"].perform()
     assert epoch_number(group.status().epoch) == 2
     assert cluster.propose(b"alone") == b"done:alone"
@@ -739,7 +739,7 @@ def test_an_epoch_whose_only_disk_was_lost_is_never_opened_again() -> None:
         for other in "de":
             node = cluster[other]
             if node.group is not None:
-                before = node.group.announce(2 + len(opened))
+                before = node.group.reserve_epoch(2 + len(opened))
                 assert before == (2 if opened else 0)
                 node.perform()
         cluster.run(0.1)

@@ -36,13 +36,13 @@ async def test_an_idle_observer_asks_seldom_and_still_hears_of_a_change(change: 
     pulls = Pulls(peers, Mock(), group=lambda number: source, wake=Mock(), may_hold=lambda: True)
     async with trio.open_nursery() as nursery:
         for _ in range(turns := int(HELD_S / WAIT_S) - 2):
-            await pulls.ask(observer, PULL, nursery)
+            await pulls.request(observer, PULL, nursery)
         assert (len(calls), observer.pull_answered.call_count) == (2, turns)
         source.serve_pull.return_value = changed = replace(IDLE, **change)
-        await pulls.ask(observer, PULL, nursery)
+        await pulls.request(observer, PULL, nursery)
         assert observer.pull_answered.call_args.args[2] == changed
         peers.is_metered_relay = lambda to: False
         for _ in range(2):
-            await pulls.ask(observer, PULL, nursery)
+            await pulls.request(observer, PULL, nursery)
         assert calls[-1] == PULL.request
         nursery.cancel_scope.cancel()

@@ -18,7 +18,7 @@ import trio
 import trio.testing
 
 from consensus.fsm.parts import StoredPart
-from consensus.ledger.boot import Start
+from consensus.ledger.boot import BootRecord
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import CreateMesh, Noop, PutApiToken
 from consensus.ledger.records import ApiToken, BootMark, MeshRecord
@@ -52,7 +52,7 @@ async def lone_ledger(
         ledger = Ledger(
             node.id,
             MESH,
-            Start(boot, (), copied=False),
+            BootRecord(boot, (), copied=False),
             log=store,
             snapshots=SnapshotStore(snapshots or MemoryDisk(), b"s" * 32, random_bytes=rng.randbytes),
             founder=True,
@@ -218,11 +218,11 @@ async def propose_noop(ledger: Ledger) -> None:
 
 
 async def test_a_read_that_waits_for_a_part_goes_on_when_that_is_fetched_though_nobody_writes(tmp_path: Path) -> None:
-    part = SimpleNamespace(wanted=(1, 1), is_ahead=lambda applied: False)
+    part = SimpleNamespace(required_entry=(1, 1), is_ahead=lambda applied: False)
     async with lone_ledger(tmp_path, MemoryDisk()) as ledger, trio.open_nursery() as nursery:
         ledger.state._ahead = [cast(StoredPart, part)]
         nursery.start_soon(partial(ledger.read_barrier, deadline=soon(5)))
         await trio.testing.wait_all_tasks_blocked()
         assert nursery.child_tasks
-        part.wanted = None
+        part.required_entry = None
         ledger._resume()

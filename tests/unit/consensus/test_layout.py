@@ -33,7 +33,7 @@ def node(number: int, weight: int = 100, zone: str | None = None) -> Holder:
 
 
 def wished(layout: Layout, partition: int) -> tuple[NodeId, ...]:
-    return layout.heirs(partition) or layout.holders(partition)
+    return layout.incoming(partition) or layout.holders(partition)
 
 
 def loads(layout: Layout) -> Counter[NodeId]:
@@ -42,7 +42,7 @@ def loads(layout: Layout) -> Counter[NodeId]:
 
 def copied(layout: Layout) -> int:
     """Copies that have to be made for this layout's moves."""
-    return sum(len(set(layout.heirs(at)) - set(layout.holders(at))) for at in layout.moving())
+    return sum(len(set(layout.incoming(at)) - set(layout.holders(at))) for at in layout.moving())
 
 
 def settled(layout: Layout) -> Layout:
@@ -65,7 +65,7 @@ def changed(before: Sequence[Holder], seed: int) -> list[Holder]:
     rng = random.Random(seed)
     after = [member for member in before if rng.random() < 0.8] or [before[0]]
     after = [replace(member, weight=rng.choice((50, 100, 400))) if rng.random() < 0.2 else member for member in after]
-    after = [replace(member, takes=rng.random() < 0.9) for member in after]
+    after = [replace(member, has_room=rng.random() < 0.9) for member in after]
     after = [replace(member, weight=0) if rng.random() < 0.1 else member for member in after]
     return after + [node(100 + rng.randrange(100), 100, rng.choice("abcd"))] * (rng.random() < 0.7)
 
@@ -115,13 +115,13 @@ def test_a_move_is_neither_lost_nor_doubled_whatever_happens_to_the_members(
         after = next_layout(layout, nodes, COPIES)
         living = {member.node_id for member in nodes}
         for partition in range(PARTITIONS):
-            holders, heirs = layout.holders(partition), layout.heirs(partition)
+            holders, incoming = layout.holders(partition), layout.incoming(partition)
             staying = tuple(holder for holder in holders if holder in living)
             if staying:
                 assert after.holders(partition) == staying, "who has a partition keeps it until the move has ended"
-            if heirs and staying and set(heirs) <= living:
-                assert after.heirs(partition) == heirs
-            assert wished(after, partition) or not any(member.takes and member.weight for member in nodes)
+            if incoming and staying and set(incoming) <= living:
+                assert after.incoming(partition) == incoming
+            assert wished(after, partition) or not any(member.has_room and member.weight for member in nodes)
             assert len(wished(after, partition)) >= min(len(staying), COPIES), "no copy is given up for nothing"
         layout = after
 
@@ -152,7 +152,7 @@ def test_a_write_needs_both_sides_of_a_move_and_a_read_may_ask_either() -> None:
     layout = grown([a, b, c])
     layout = next_layout(layout, [a, b, replace(c, weight=0), d], COPIES)
     assert len(layout.moving()) == PARTITIONS
-    assert layout.asked(0) == (a.node_id, b.node_id, c.node_id, d.node_id)
+    assert layout.all_holders(0) == (a.node_id, b.node_id, c.node_id, d.node_id)
     assert layout.is_written(0, {a.node_id, b.node_id})
     assert layout.is_written(0, {a.node_id, c.node_id, d.node_id})
     assert not layout.is_written(0, {a.node_id, c.node_id})
@@ -170,7 +170,7 @@ def test_word_of_an_older_move_ends_no_newer_one() -> None:
     assert again.moving().keys() == moves.keys()
     assert again.finished(moves) is again
     ended = again.finished(again.moving())
-    assert all(ended.holders(at) == again.heirs(at) for at in moves)
+    assert all(ended.holders(at) == again.incoming(at) for at in moves)
 
 
 def test_only_who_asks_for_what_moved_needs_the_newer_table() -> None:
@@ -186,7 +186,7 @@ def test_only_who_asks_for_what_moved_needs_the_newer_table() -> None:
 
 def test_a_full_node_is_given_nothing_and_a_draining_one_keeps_what_nobody_else_can_take() -> None:
     nodes = [node(number) for number in range(6)]
-    full = replace(nodes[5], takes=False)
+    full = replace(nodes[5], has_room=False)
     layout = grown([*nodes[:5], full])
     assert not loads(layout)[full.node_id]
     three = grown(nodes[:3])
@@ -240,7 +240,7 @@ def test_a_zone_holds_no_more_copies_than_it_must(zones: str, copies: int, limit
 def test_what_nobody_has_room_for_stays_with_those_who_are_away() -> None:
     members = [node(number, zone="") for number in range(9)]
     layout = next_layout(None, members, COPIES)
-    assert next_layout(layout, [replace(each, takes=False) for each in members[:2]], COPIES) is layout
+    assert next_layout(layout, [replace(each, has_room=False) for each in members[:2]], COPIES) is layout
 
 
 def test_a_new_node_replaces_the_only_holder() -> None:

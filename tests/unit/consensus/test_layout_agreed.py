@@ -92,7 +92,7 @@ def test_the_first_table_comes_with_the_first_offer_and_a_newcomer_waits_for_a_q
     assert mesh.look(STEADY_S)
     assert not mesh.look(60), "it is on its way"
     assert mesh.table.holders(0) == (IDS[1],)
-    assert set(mesh.table.heirs(0)) == {IDS[1], IDS[2], IDS[3]}
+    assert set(mesh.table.incoming(0)) == {IDS[1], IDS[2], IDS[3]}
 
 
 def test_a_move_ends_with_the_word_of_its_last_heir() -> None:
@@ -225,7 +225,7 @@ def test_a_snapshot_holds_all_of_it() -> None:
     copy = LedgerState()
     copy.restore(mesh.state.snapshot())
     assert copy.snapshot() == mesh.state.snapshot()
-    assert copy.layout.offers == mesh.state.layout.offers
+    assert copy.layout.capacities == mesh.state.layout.capacities
     for state in (copy.layout, mesh.state.layout):
         assert len(state.awaited(IDS[2])) == PARTITIONS - 100
         payload = for_layout(Arrived(moves(state.awaited(IDS[3])))).payload

@@ -43,8 +43,10 @@ ME = member(1).node_id
 IN_ORDER = GroupFacts(frozenset({ME}), frozenset(), frozenset(), changing=True)
 
 
-def plan(duties: Duties, state: LedgerState, now: float, *, now_ms: int = NOW, **sights: MemberObservation) -> Plan:
-    by_id = {member(int(name[1:])).node_id: seen for name, seen in sights.items()}
+def plan(
+    duties: Duties, state: LedgerState, now: float, *, now_ms: int = NOW, **observations: MemberObservation
+) -> Plan:
+    by_id = {member(int(name[1:])).node_id: seen for name, seen in observations.items()}
     return duties.plan(now, now_ms, state, by_id, IN_ORDER)
 
 
@@ -68,13 +70,13 @@ def test_a_flapping_node_is_given_twice_the_time_with_each_flap() -> None:
 
 def test_a_node_that_went_down_while_there_was_no_leader_gets_time_to_reconnect() -> None:
     duties, state = Duties(ME, MAKER, began=20.0), ledger(member(2), member(3))
-    sights = {
+    observations = {
         "n2": MemberObservation(GossipStatus.DOWN, 5.0),
         "n3": MemberObservation(GossipStatus.DOWN, 19.5),
     }  # n3 was the previous leader
-    assert plan(duties, state, 20.0, **sights).entries == ()
-    assert [entry.node_id for entry in plan(duties, state, 22.5, **sights).entries] == [member(3).node_id]
-    assert len(plan(duties, state, 28.0, **sights).entries) == 2
+    assert plan(duties, state, 20.0, **observations).entries == ()
+    assert [entry.node_id for entry in plan(duties, state, 22.5, **observations).entries] == [member(3).node_id]
+    assert len(plan(duties, state, 28.0, **observations).entries) == 2
 
 
 def test_suspicion_alone_moves_nothing() -> None:
@@ -148,14 +150,14 @@ def test_a_secret_under_an_old_key_is_sealed_anew_unless_somebody_was_quicker(me
 def test_a_lost_log_is_forgiven_only_outside_the_configuration() -> None:
     lost = replace(member(2), relearn=True)
     duties, state = Duties(ME, MAKER), ledger(lost)
-    sights = {lost.node_id: MemberObservation(GossipStatus.ALIVE, 0.0)}
+    observations = {lost.node_id: MemberObservation(GossipStatus.ALIVE, 0.0)}
     inside = GroupFacts(frozenset({ME, lost.node_id}), frozenset(), frozenset(), changing=False)
-    told = duties.plan(0.0, NOW, state, sights, inside)
+    told = duties.plan(0.0, NOW, state, observations, inside)
     assert told.entries == ()
     assert told.step is not None
     assert told.step.voters == {ME}
     outside = GroupFacts(frozenset({ME}), frozenset(), frozenset(), changing=False)
-    assert duties.plan(0.0, NOW, state, sights, outside).entries == (MarkRelearned(lost.node_id),)
+    assert duties.plan(0.0, NOW, state, observations, outside).entries == (MarkRelearned(lost.node_id),)
 
 
 def test_a_leader_alone_owes_nobody_what_its_lost_log_had_promised() -> None:

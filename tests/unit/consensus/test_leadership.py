@@ -23,7 +23,7 @@ async def test_each_term_gets_its_own_call_even_if_the_step_down_was_missed():
     async with trio.open_nursery() as nursery:
         nursery.start_soon(while_leading, ledger, wait, lead)
         for ledger.is_leader, ledger.term in ((False, 1), (True, 2), (True, 2), (True, 4), (False, 4), (False, 5)):
-            changes.beat()
+            changes.notify()
             await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
     assert calls == ["begin 2", "end 2", "begin 4", "end 4"]

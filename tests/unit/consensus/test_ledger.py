@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 import trio
 
-from consensus.ledger.boot import next_start
+from consensus.ledger.boot import begin_boot
 from consensus.ledger.ledger import Ledger, LedgerChanged
 from consensus.ledger.ledger_entries import AddInvite, Admit, CreateMesh, Noop, PutApiToken
 from consensus.ledger.ledger_state import LedgerState
@@ -71,7 +71,7 @@ class LedgerNode:
         self.done = trio.Event()
         self.node.replace_server()  # a restart registers its methods anew
         store = LogStore.open(RealDisk(self.home / "log"), b"k" * 32, random_bytes=os.urandom, options=SMALL)
-        start = next_start(RealDisk(self.home), store.store_id, os.urandom)
+        start = begin_boot(RealDisk(self.home), store.store_id, os.urandom)
         self.boot = start.boot
         self.ledger = Ledger(
             self.node.id,
@@ -240,13 +240,13 @@ async def test_direct_reads_begin_at_their_feature_level_and_then_work_on_every_
 async def test_a_leader_need_not_ask_each_time_and_nobody_else_may_go_by_its_own_copy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(read_indexes, "PROMISING", 0)
+    monkeypatch.setattr(read_indexes, "LEASE_LEVEL", 0)
     monkeypatch.setattr(read_indexes, "RENEWED_S", 1.0)  # at once
     async with mesh_of(tmp_path, 3, voters=3) as mesh:
         leader = (await mesh.wait_leader()).ledger
-        while not leader.is_newest():  # on a busy machine a lease may be over by now
+        while not leader.has_lease():  # on a busy machine a lease may be over by now
             await leader.read_barrier(deadline=soon())
-        assert [member.ledger.is_newest() for member in mesh.members].count(True) <= 1
+        assert [member.ledger.has_lease() for member in mesh.members].count(True) <= 1
         read, asked = leader._group.read, trio.Event()
 
         def noted(now: float, token: int) -> None:
@@ -255,7 +255,7 @@ async def test_a_leader_need_not_ask_each_time_and_nobody_else_may_go_by_its_own
 
         monkeypatch.setattr(leader._group, "read", noted)
         while not asked.is_set():  # it is renewed for as long as somebody wants to know
-            leader.is_newest()
+            leader.has_lease()
             await trio.sleep(0.001)
 
 
@@ -453,11 +453,11 @@ async def test_a_copy_is_waited_for_until_it_is_as_new_as_anothers(tmp_path: Pat
         index = observer.state.applied + 1
         async with trio.open_nursery() as nursery:
             for ledger in (leader, observer):
-                nursery.start_soon(partial(ledger.keep_up_with, 1, index, deadline=soon()))
+                nursery.start_soon(partial(ledger.wait_position, 1, index, deadline=soon()))
             await propose(leader, "next")
         assert observer.state.applied >= index
         with pytest.raises(DeadlineError, match="caught up"):
-            await observer.keep_up_with(2, 1, deadline=trio.current_time())
+            await observer.wait_position(2, 1, deadline=trio.current_time())
 
 
 async def test_two_who_announce_an_epoch_at_once_are_both_answered(tmp_path: Path) -> None:
@@ -467,7 +467,7 @@ async def test_two_who_announce_an_epoch_at_once_are_both_answered(tmp_path: Pat
         async with trio.open_nursery() as nursery:
             for number in (2, 3):
                 nursery.start_soon(announce, Announcement(number))
-        assert asked.ledger.status().announced == 3
+        assert asked.ledger.status().reserved_epoch == 3
 
 
 async def test_the_last_of_a_long_row_of_changes_is_told_too(tmp_path: Path) -> None:

@@ -77,10 +77,10 @@ def test_a_loop_that_stood_still_is_counted(tmp_path: Path) -> None:
     async def stand_still() -> None:
         async with lone_ledger(tmp_path, MemoryDisk()) as ledger:
             await trio.testing.wait_all_tasks_blocked()
-            before = ledger.statistics().stood_still
+            before = ledger.statistics().stalls
             clock.jump(600)
             await ledger.propose(Noop(), deadline=soon())  # in its own task: the loop may not have had a turn yet
             await trio.testing.wait_all_tasks_blocked()
-            assert ledger.statistics().stood_still > before
+            assert ledger.statistics().stalls > before
 
     trio.run(stand_still, clock=clock)

@@ -223,8 +223,8 @@ def test_nothing_is_added_that_was_sealed_under_a_key_which_a_removed_member_kno
     gone = member(2).node_id
     script.state._facts.members[gone] = member(2)
 
-    def add(name: str, sealed_under: int) -> str:
-        return code(script.say(ForPart("files", FILES.encode(MakeBucket(name, "1")), sealed_under)))
+    def add(name: str, key_generation: int) -> str:
+        return code(script.say(ForPart("files", FILES.encode(MakeBucket(name, "1")), key_generation)))
 
     def rotate(generation: int, *holders: NodeId) -> None:
         shares = tuple(KeyShare("data", generation, holder, b"s") for holder in holders)
@@ -297,7 +297,7 @@ def open_many(script: Script, count: int) -> None:
 
 
 def test_a_node_that_starts_again_and_again_leaves_a_bounded_number_of_sessions() -> None:
-    most = LEDGER_LIMITS.sessions_of_one
+    most = LEDGER_LIMITS.sessions_per_node
     script = Script()
     open_many(script, most + 10)
     assert len(script.state.sessions) == most + 11, "a program that does not know of the bound would keep them all"
@@ -344,7 +344,7 @@ def test_a_start_is_told_from_a_clone_an_old_copy_and_a_lost_disk(
     founder = script.state.members[script.founder.node_id]
     has_begun_anew = new_store and expected == "done"
     assert founder.relearn is has_begun_anew
-    assert (founder.node_id in script.state.memories) is has_begun_anew
+    assert (founder.node_id in script.state.log_resets) is has_begun_anew
 
 
 KNOWN = BootMark(b"\1" * 16, 1, b"\1" * 8)  # as `member(1)` has it

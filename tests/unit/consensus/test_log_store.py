@@ -73,7 +73,7 @@ def test_what_was_sealed_for_a_segment_that_has_no_room_for_it_can_be_read_in_th
     store = open_store(disk)
     for index in range(1, 201):
         batch = [GroupWrite(0, entries=entries(index, index))]
-        store.write(batch, store.seal(batch))
+        store.write(batch, store.encrypt(batch))
     assert store.statistics().segments > 1
     assert open_store(disk).recovered(0).entries == entries(1, 200)
 

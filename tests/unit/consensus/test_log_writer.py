@@ -14,7 +14,7 @@ import trio.testing
 from consensus.log.disk import File
 from consensus.log.log_records import GroupWrite
 from consensus.log.log_store import LogOptions, LogStore
-from consensus.log.log_writer import FORGIVEN_S, IMPATIENT_S, LogWriter
+from consensus.log.log_writer import BACKOFF_CREDIT_S, BLOCKING_BACKOFF_S, LogWriter
 from consensus.raft.messages import EntryKind, LogEntry
 from mesh.errors import DiskError
 from mesh.loop.dedicated_thread import DedicatedThread
@@ -34,7 +34,7 @@ class User:
 
     def wants(self, writer: LogWriter, write: GroupWrite) -> None:
         """As the host does."""
-        writer.want(0, write)
+        writer.queue(0, write)
         if written := writer.begin(may_wait=True):
             self.written(written)
 
@@ -94,12 +94,12 @@ async def test_a_quick_disk_is_waited_for_and_a_slow_one_is_not(monkeypatch: pyt
     async with trio.open_nursery() as nursery:
         nursery.start_soon(writer.run)
         await trio.testing.wait_all_tasks_blocked()
-        monkeypatch.setattr("consensus.log.log_writer.PATIENCE_S", 30.0)
-        writer.want(0, write(1))
+        monkeypatch.setattr("consensus.log.log_writer.BLOCKING_WAIT_S", 30.0)
+        writer.queue(0, write(1))
         assert list(writer.begin(may_wait=True)) == [0]
-        monkeypatch.setattr("consensus.log.log_writer.PATIENCE_S", 0.001)
+        monkeypatch.setattr("consensus.log.log_writer.BLOCKING_WAIT_S", 0.001)
         released.clear()
-        writer.want(0, write(2))
+        writer.queue(0, write(2))
         assert not writer.begin(may_wait=True)
         released.set()
         await user.until(lambda: user.writes == 1)
@@ -124,11 +124,11 @@ async def test_a_few_slow_writes_are_forgiven_and_then_one_in_a_while_is_waited_
         nursery.start_soon(writer.run)
         for index in range(1, 51):
             await trio.testing.wait_all_tasks_blocked()
-            now[0] += IMPATIENT_S / 10
+            now[0] += BLOCKING_BACKOFF_S / 10
             user.wants(writer, write(index))
             await user.until(partial(lambda index: user.writes == index, index))
         nursery.cancel_scope.cancel()
-    assert len(waited_at) == pytest.approx(FORGIVEN_S / IMPATIENT_S + 5, abs=1)
+    assert len(waited_at) == pytest.approx(BACKOFF_CREDIT_S / BLOCKING_BACKOFF_S + 5, abs=1)
 
 
 async def test_a_compaction_that_is_wanted_during_another_needs_no_write_to_be_done() -> None:
@@ -140,7 +140,7 @@ async def test_a_compaction_that_is_wanted_during_another_needs_no_write_to_be_d
     def compact(group: int, index: int) -> None:
         cut.append(index)
         if index == 3:
-            trio.from_thread.run_sync(writer.want_compaction, 0, 5, trio_token=token)
+            trio.from_thread.run_sync(writer.queue_compaction, 0, 5, trio_token=token)
         else:
             token.run_sync_soon(both.set)
 
@@ -150,7 +150,7 @@ async def test_a_compaction_that_is_wanted_during_another_needs_no_write_to_be_d
         nursery.start_soon(writer.run)
         user.wants(writer, write(1))
         await user.until(lambda: user.writes == 1)
-        writer.want_compaction(0, 3)
+        writer.queue_compaction(0, 3)
         assert not writer.begin(may_wait=True)
         with trio.fail_after(20):
             await both.wait()
@@ -181,9 +181,9 @@ async def test_a_full_disk_is_tried_again_and_nothing_is_said_meanwhile(monkeypa
 
 
 async def test_it_ends_when_it_is_cancelled_though_each_write_brings_the_next(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("consensus.log.log_writer.PATIENCE_S", 0.0)
+    monkeypatch.setattr("consensus.log.log_writer.BLOCKING_WAIT_S", 0.0)
     _, writer, user = writer_on(MemoryDisk())
-    user.then = lambda: writer.want(0, write(user.writes + 1))
+    user.then = lambda: writer.queue(0, write(user.writes + 1))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(writer.run)
         user.wants(writer, write(1))
@@ -203,7 +203,7 @@ async def test_a_failed_sync_ends_it_and_is_told_first(of_the_spare: bool) -> No
 
     is_failing = False
     _, writer, user = writer_on(Failing())
-    user.then = lambda: writer.want(0, write(user.writes + 1))
+    user.then = lambda: writer.queue(0, write(user.writes + 1))
     with pytest.raises(ExceptionGroup) as caught:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(writer.run)

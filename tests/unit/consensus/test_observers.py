@@ -11,7 +11,7 @@ import trio
 
 from consensus.ledger.ledger_entries import LEDGER, OpenSession
 from consensus.proposals.messages import Answer, ProposeRequest
-from consensus.proposals.proposals import PROPOSE, Give
+from consensus.proposals.proposals import PROPOSE, OnAnswers
 from consensus.replica.group_effects import Mode
 from mesh.errors import OutcomeUnknown, UpgradeNeeded
 from mesh.names import NodeId
@@ -98,9 +98,9 @@ async def test_what_arrived_over_a_link_that_was_given_up_since_is_not_taken_for
         leader, observer = mesh.members
         await observer.ledger.propose(token("before"), deadline=soon())
         proposals = leader.ledger.proposals
-        take = proposals._take
+        take = proposals._accept
 
-        def take_silently(proposer: NodeId, requests: Sequence[ProposeRequest], give: Give) -> None:
+        def take_silently(proposer: NodeId, requests: Sequence[ProposeRequest], give: OnAnswers) -> None:
             def retire(answers: Sequence[Answer]) -> None:
                 link = leader.node.peers._links.get(observer.node.id)
                 assert link is not None
@@ -109,7 +109,7 @@ async def test_what_arrived_over_a_link_that_was_given_up_since_is_not_taken_for
             take(proposer, requests, retire)
 
         with monkeypatch.context() as patched:
-            patched.setattr(proposals, "_take", take_silently)
+            patched.setattr(proposals, "_accept", take_silently)
             patched.setattr(observer.node, "dial", never)
             patched.setattr(leader.node, "dial", never)
             with pytest.raises(OutcomeUnknown):

@@ -13,7 +13,7 @@ import trio
 import trio.testing
 
 from consensus.fsm.parts import PartCopy, ReceivedPart, StoredPart
-from consensus.fsm.state_transfer import COPY, PIECE_BYTES, AskCopy, CopyPiece, StateTransfers
+from consensus.fsm.state_transfer import CHUNK_BYTES, COPY, AskCopy, CopyChunk, StateTransfers
 from consensus.ledger.ledger_entries import Done, Result
 from consensus.ledger.ledger_facts import Context
 from mesh.errors import DamagedError, ExhaustedError, FencedError
@@ -21,7 +21,7 @@ from mesh.transports.stream import Stream
 from mesh.transports.tcp import dial_tcp, split_address
 from tests.unit.mesh.nodes import Node, make_nodes, running
 
-PAYLOAD = random.Random(1).randbytes(5 * PIECE_BYTES + 17)
+PAYLOAD = random.Random(1).randbytes(5 * CHUNK_BYTES + 17)
 TERM = 3
 
 
@@ -67,11 +67,11 @@ class Tin:
 
     applied: int
     content: bytes = b""
-    wanted: tuple[int, int] | None = None
+    required_entry: tuple[int, int] | None = None
     name: str = "tin"
-    is_grown: bool = False
-    is_overdue: bool = False
-    settled: int = 0
+    needs_checkpoint: bool = False
+    is_checkpoint_overdue: bool = False
+    checkpoints: int = 0
     reads: int = 0
     on_read: Callable[[int], None] = lambda number: None
     given: list[Copy] = field(default_factory=list)
@@ -79,7 +79,7 @@ class Tin:
     def run(self, payload: bytes, context: Context) -> Result:
         return Done("")
 
-    def go_without(self, term: int) -> None:
+    def accept_data_loss(self, term: int) -> None:
         pass
 
     def batch(self) -> AbstractContextManager[None]:
@@ -111,13 +111,13 @@ class Tin:
     def on_damage(self, error: DamagedError) -> None:
         raise AssertionError("nothing reads it")
 
-    def settle(self) -> None:
-        self.settled += 1
+    def checkpoint(self) -> None:
+        self.checkpoints += 1
 
-    def mind_long_log(self) -> None:
+    def schedule_wal_truncation(self) -> None:
         pass
 
-    def give(self) -> Callable[[], PartCopy]:
+    def copier(self) -> Callable[[], PartCopy]:
         def make() -> PartCopy:
             self.given.append(Copy(self, self.content))
             return self.given[-1]
@@ -133,7 +133,7 @@ class Tin:
             raise DamagedError("this is rotten")
 
         def take() -> None:
-            self.content, self.wanted = received.content, None
+            self.content, self.required_entry = received.content, None
 
         return take
 
@@ -185,7 +185,7 @@ class Cutting:
 
         async def pass_on(stream: trio.SocketStream) -> None:
             """Both ways, until one end is closed or it is time to cut."""
-            left = self._chance.randrange(PIECE_BYTES * 5 // 4) if self.cuts > 0 else 2**40
+            left = self._chance.randrange(CHUNK_BYTES * 5 // 4) if self.cuts > 0 else 2**40
 
             async def one_way(source: trio.SocketStream, sink: trio.SocketStream) -> None:
                 nonlocal left
@@ -208,8 +208,8 @@ class Cutting:
 
 
 async def test_a_copy_comes_whole_from_whoever_is_far_enough(tmp_path: Path) -> None:
-    behind, lacking, ahead = Tin(5, b"old"), Tin(9, b"nothing", wanted=(9, TERM)), Tin(9, PAYLOAD)
-    async with sides(tmp_path, Tin(0, wanted=(7, TERM)), behind, lacking, ahead) as (asker, *_):
+    behind, lacking, ahead = Tin(5, b"old"), Tin(9, b"nothing", required_entry=(9, TERM)), Tin(9, PAYLOAD)
+    async with sides(tmp_path, Tin(0, required_entry=(7, TERM)), behind, lacking, ahead) as (asker, *_):
         await asker.completed()
         assert asker.tin.content == PAYLOAD
         assert not behind.given + lacking.given
@@ -217,11 +217,11 @@ async def test_a_copy_comes_whole_from_whoever_is_far_enough(tmp_path: Path) -> 
 
 async def test_nothing_is_fetched_before_it_is_wanted(tmp_path: Path) -> None:
     async with sides(tmp_path, Tin(7, b"mine"), Tin(9, PAYLOAD)) as (asker, other):
-        asker.copies.look()
+        asker.copies.check()
         await trio.testing.wait_all_tasks_blocked(0.05)
         assert not other.tin.given
-        asker.tin.wanted = 9, TERM
-        asker.copies.look()
+        asker.tin.required_entry = 9, TERM
+        asker.copies.check()
         await asker.completed()
         assert asker.tin.content == PAYLOAD
 
@@ -241,13 +241,13 @@ async def test_what_breaks_off_goes_on_where_it_was(tmp_path: Path) -> None:
                 trio.from_thread.run_sync(lose_the_link)
 
         other.tin.on_read = on_read
-        asker.tin.wanted = 9, TERM
-        asker.copies.look()
+        asker.tin.required_entry = 9, TERM
+        asker.copies.check()
         await asker.completed()
         assert breaks == 2
         assert asker.tin.content == PAYLOAD
         assert len(other.tin.given) == 1
-        assert other.tin.reads <= len(PAYLOAD) // PIECE_BYTES + 1 + breaks, "a break costs one piece"
+        assert other.tin.reads <= len(PAYLOAD) // CHUNK_BYTES + 1 + breaks, "a break costs one piece"
 
 
 @pytest.mark.nightly
@@ -255,15 +255,15 @@ async def test_a_copy_that_is_cut_off_at_two_hundred_random_bytes_loses_a_piece_
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consensus.fsm.state_transfer.RETRY_S", 0.01)
-    content = random.Random(2).randbytes(64 * PIECE_BYTES)
+    content = random.Random(2).randbytes(64 * CHUNK_BYTES)
     async with sides(tmp_path, Tin(0), Tin(9, content)) as (asker, other), trio.open_nursery() as nursery:
         cutting = Cutting(nursery, cuts=200)
         for side in (asker, other):
             side.node.dial = cutting.dial
             for link in side.node.peers._links.everyone():
                 link.close("the next one can be cut")
-        asker.tin.wanted = 9, TERM
-        asker.copies.look()
+        asker.tin.required_entry = 9, TERM
+        asker.copies.check()
         await asker.completed()
         nursery.cancel_scope.cancel()
     assert asker.tin.content == content
@@ -272,7 +272,7 @@ async def test_a_copy_that_is_cut_off_at_two_hundred_random_bytes_loses_a_piece_
 
 
 async def test_a_rotten_copy_is_not_taken_and_the_next_one_is(tmp_path: Path) -> None:
-    wanting = Tin(0, wanted=(9, TERM))
+    wanting = Tin(0, required_entry=(9, TERM))
     async with sides(tmp_path, wanting, Tin(9, b"rot!" + PAYLOAD), Tin(9, PAYLOAD)) as (asker, *_):
         await asker.completed()
         assert asker.tin.content == PAYLOAD
@@ -282,14 +282,14 @@ async def test_who_wants_what_was_given_up_has_to_begin_anew(tmp_path: Path) -> 
     other = Tin(9, PAYLOAD)
     fenced = pytest.RaisesExc(FencedError, match="log entry 9 was discarded")
     with pytest.RaisesGroup(fenced, flatten_subgroups=True), trio.fail_after(30):
-        async with sides(tmp_path, Tin(0, wanted=(9, TERM + 1)), other):
+        async with sides(tmp_path, Tin(0, required_entry=(9, TERM + 1)), other):
             await trio.sleep_forever()
     assert not other.given
 
 
 async def test_a_copy_that_nobody_fetches_any_more_is_let_go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("consensus.fsm.state_transfer.KEEP_S", 0.1)
-    async with sides(tmp_path, Tin(0, wanted=(9, TERM)), Tin(9, b"small")) as (asker, other):
+    async with sides(tmp_path, Tin(0, required_entry=(9, TERM)), Tin(9, b"small")) as (asker, other):
         await asker.completed()
         with trio.fail_after(30):
             await other.tin.given[0].closed.wait()
@@ -297,25 +297,25 @@ async def test_a_copy_that_nobody_fetches_any_more_is_let_go(tmp_path: Path, mon
 
 async def test_all_parts_are_made_to_last(tmp_path: Path) -> None:
     async with sides(tmp_path, Tin(9, b"mine")) as (alone,):
-        await alone.copies.settle()
-        assert alone.tin.settled == 1
+        await alone.copies.checkpoint()
+        assert alone.tin.checkpoints == 1
 
 
 async def test_nobody_is_woken_for_a_file_that_was_settled_a_moment_ago(tmp_path: Path) -> None:
-    grown = Tin(9, b"mine", is_grown=True)
+    grown = Tin(9, b"mine", needs_checkpoint=True)
     async with sides(tmp_path, grown) as (alone,):
-        while not grown.settled:
+        while not grown.checkpoints:
             await trio.testing.wait_all_tasks_blocked()
         await trio.testing.wait_all_tasks_blocked()
-        alone.copies.look()
+        alone.copies.check()
         assert trio.lowlevel.current_statistics().tasks_runnable == 0
 
 
 async def test_older_copies_give_way_to_a_new_one_unless_they_are_read(tmp_path: Path) -> None:
     async with sides(tmp_path, Tin(9, PAYLOAD), Tin(0), Tin(0), Tin(0)) as (giver, slow, quick, late):
 
-        async def ask(side: Side, index: int, copy: int = 0, piece: int = 0) -> CopyPiece:
-            asked = AskCopy("tin", index, TERM, copy, piece * PIECE_BYTES)
+        async def ask(side: Side, index: int, copy: int = 0, piece: int = 0) -> CopyChunk:
+            asked = AskCopy("tin", index, TERM, copy, piece * CHUNK_BYTES)
             return await side.node.peers.call(giver.node.id, COPY, asked, deadline=trio.current_time() + 60)
 
         first, second = await ask(slow, 7), await ask(quick, 8)
@@ -337,7 +337,7 @@ async def test_a_damaged_copy_is_not_given_again(tmp_path: Path, is_readable: bo
             raise OSError("a bad sector")
 
     giver.on_read = on_read
-    async with sides(tmp_path, Tin(0, wanted=(9, TERM)), giver) as (asker, _):
+    async with sides(tmp_path, Tin(0, required_entry=(9, TERM)), giver) as (asker, _):
         await asker.completed()
         assert asker.tin.content == PAYLOAD
         assert [copy.closed.is_set() for copy in giver.given] == [True, False]

@@ -23,7 +23,7 @@ from consensus.proposals.messages import (
     ProposeRequests,
     proposal_of,
 )
-from consensus.proposals.proposals import PROPOSE, parcels
+from consensus.proposals.proposals import PROPOSE, batches
 from consensus.proposals.proposer import Attempt
 from mesh.errors import ProtocolError
 from mesh.names import NodeId
@@ -35,7 +35,7 @@ def attempt(number: int, *, size: int = 10, deadline: float = 5.0) -> Attempt:
 
 
 def numbers(attempts: list[Attempt]) -> list[list[int]]:
-    return [[each.number for each in parcel] for parcel in parcels(attempts)]
+    return [[each.number for each in parcel] for parcel in batches(attempts)]
 
 
 def test_a_parcel_is_bounded_in_number_and_size() -> None:
@@ -85,7 +85,7 @@ async def test_a_bug_that_is_met_in_the_task_of_who_proposes_ends_the_ledger_and
             ledger = mesh.members[0].ledger
             await propose(ledger, "the one before")
             await trio.testing.wait_all_tasks_blocked()
-            monkeypatch.setattr(ledger.host, "_go_on", fail)
+            monkeypatch.setattr(ledger.host, "_perform_outputs", fail)
             try:
                 await propose(ledger, "alone")
             except KeyError:
@@ -104,7 +104,7 @@ async def test_one_request_that_nobody_could_read_hurts_no_neighbour(tmp_path: P
         answered = await observer.node.peers.call(leader.node.id, PROPOSE, asked, deadline=soon())
         first, *refused, last = answered.answers
         assert isinstance(first, Applied) and isinstance(last, Applied)
-        assert [isinstance(answer, NotTaken) and answer.for_good for answer in refused] == [True] * 3
+        assert [isinstance(answer, NotTaken) and answer.is_permanent for answer in refused] == [True] * 3
         with pytest.raises(ProtocolError, match="without a request"):
             await observer.node.peers.call(leader.node.id, PROPOSE, ProposeRequests(()), deadline=soon())
 

@@ -87,7 +87,7 @@ def test_only_what_is_sent_again_counts_as_a_retry() -> None:
     desk = Desk()
     desk.submit(1)
     assert (desk.proposer.proposals, desk.proposer.retries) == (1, 0)
-    desk.answer(desk.take(), NotTaken(B, "this node does not lead", for_good=False))
+    desk.answer(desk.take(), NotTaken(B, "this node does not lead", is_permanent=False))
     desk.answer(desk.take(), Applied(7, Done("x")))
     assert (desk.proposer.proposals, desk.proposer.retries) == (1, 1)
 
@@ -127,7 +127,7 @@ def test_a_new_leader_is_asked_at_once_while_the_old_one_keeps_silent() -> None:
 def test_whoever_does_not_lead_passes_us_on() -> None:
     desk = Desk()
     desk.submit(1)
-    desk.answer(desk.take(), NotTaken(B, "this node does not lead", for_good=False))
+    desk.answer(desk.take(), NotTaken(B, "this node does not lead", is_permanent=False))
     assert desk.take().to == B
 
 
@@ -135,7 +135,7 @@ def test_a_leader_that_does_not_lead_yet_is_asked_again_though_nothing_changes()
     """It was elected, and answers before its first entry is committed; of that moment nobody is told."""
     desk = Desk()
     desk.submit(1)
-    desk.answer(desk.take(), NotTaken(None, "this node does not lead", for_good=False))
+    desk.answer(desk.take(), NotTaken(None, "this node does not lead", is_permanent=False))
     desk.pass_time(1.0)
     second = desk.take()
     assert second.to == A
@@ -150,7 +150,7 @@ def test_two_that_name_each_other_do_not_make_us_run_in_a_circle() -> None:
         if not desk.attempts:
             break
         attempt = desk.take()
-        desk.answer(attempt, NotTaken(B if attempt.to == A else A, "not I", for_good=False))
+        desk.answer(attempt, NotTaken(B if attempt.to == A else A, "not I", is_permanent=False))
     assert not desk.attempts
     assert desk.proposer.next_deadline() > desk.now
 
@@ -218,7 +218,7 @@ def test_a_rejection_after_a_lost_attempt_is_unknown_and_its_number_is_not_reuse
     desk.answer(first, Lost())
     desk.proposer.set_leader(desk.now, B)
     desk.look()
-    desk.answer(desk.take(), NotTaken(None, "the entry is from a newer version", for_good=True))
+    desk.answer(desk.take(), NotTaken(None, "the entry is from a newer version", is_permanent=True))
     assert isinstance(desk.finished[1], Unknown)
     desk.submit(2)
     assert desk.take().request.session_id != first.request.session_id
@@ -227,7 +227,7 @@ def test_a_rejection_after_a_lost_attempt_is_unknown_and_its_number_is_not_reuse
 def test_too_large_is_told_at_once() -> None:
     desk = Desk()
     desk.submit(1)
-    desk.answer(desk.take(), NotTaken(A, "an entry is larger than 1 MiB", for_good=True))
+    desk.answer(desk.take(), NotTaken(A, "an entry is larger than 1 MiB", is_permanent=True))
     assert isinstance(desk.finished[1], Rejected)
 
 
@@ -309,7 +309,7 @@ def test_decided_means_applied_once_and_expired_means_never(seed: int) -> None:
             if fate < 0.15:
                 proposer.failed(now, attempt.number, arrived=False, reason="unreachable")
             elif fate < 0.25:
-                answers.append((attempt.number, NotTaken(rng.choice([A, B, None]), "not I", for_good=False)))
+                answers.append((attempt.number, NotTaken(rng.choice([A, B, None]), "not I", is_permanent=False)))
             else:
                 applied = ledger.apply(attempt)
                 if rng.random() < 0.2:

@@ -8,18 +8,18 @@ import pytest
 
 from consensus.log.log_mirror import LogMirror
 from consensus.raft.messages import EntryKind, LogEntry, SnapshotMeta, configuration_of
-from consensus.replica.group_serving import OutgoingSnapshot, check_asker, pull_answer
+from consensus.replica.group_serving import OutgoingSnapshot, check_request, pull_answer
 from consensus.replica.pull import (
     ANSWER_S,
-    PIECE_BYTES,
+    CHUNK_BYTES,
     WAIT_S,
-    Piece,
-    PieceRequest,
     Pull,
     PullAnswer,
+    PulledChunk,
     PulledSnapshot,
     Puller,
     PullRequest,
+    SnapshotChunkRequest,
 )
 from mesh.errors import RefusedError
 from mesh.names import MeshId, NodeId
@@ -57,7 +57,7 @@ def test_one_question_at_a_time_and_the_next_after_its_answer_was_used() -> None
     assert puller.answered(0.2, pull.number, answer()) is not None
     puller.tick(0.3)
     assert puller.take() is None
-    puller.go_on(0.3)
+    puller.schedule_next(0.3)
     assert asked(puller, 0.3).to == A
 
 
@@ -80,14 +80,14 @@ def test_a_peer_that_went_away_is_not_waited_for() -> None:
 
 def test_a_snapshot_is_fetched_piece_by_piece() -> None:
     puller = running(A)
-    payload = random.Random(1).randbytes(2 * PIECE_BYTES + 5)
-    outgoing = OutgoingSnapshot(lambda: (META, payload), PIECE_BYTES)
+    payload = random.Random(1).randbytes(2 * CHUNK_BYTES + 5)
+    outgoing = OutgoingSnapshot(lambda: (META, payload), CHUNK_BYTES)
     assert puller.answered(0.0, asked(puller, 0.0).number, answer(use_snapshot=True)) is not None
     taken: object = None
     for _ in range(3):
         pull = asked(puller, 0.0)
-        assert isinstance(pull.request, PieceRequest)
-        piece = outgoing.piece(pull.request.index, pull.request.offset, at_least=0, now=0.0)
+        assert isinstance(pull.request, SnapshotChunkRequest)
+        piece = outgoing.chunk(pull.request.index, pull.request.offset, at_least=0, now=0.0)
         taken = puller.answered(0.0, pull.number, piece)
     assert taken == PulledSnapshot(META, payload)
 
@@ -104,8 +104,8 @@ def test_an_empty_snapshot_tells_what_is_committed_and_another_peer_is_asked_nex
     puller = running(A, B)
     puller.answered(0.0, asked(puller, 0.0).number, answer(use_snapshot=True))
     first = asked(puller, 0.0)
-    assert puller.answered(0.0, first.number, Piece(META, 0, b"", done=True)) == PulledSnapshot(META, b"")
-    puller.go_on(0.0)
+    assert puller.answered(0.0, first.number, PulledChunk(META, 0, b"", done=True)) == PulledSnapshot(META, b"")
+    puller.schedule_next(0.0)
     assert puller.next_deadline() > 0.0
     assert asked(puller, puller.next_deadline()).to != first.to
 
@@ -113,8 +113,8 @@ def test_an_empty_snapshot_tells_what_is_committed_and_another_peer_is_asked_nex
 def test_a_piece_of_another_snapshot_begins_anew() -> None:
     puller = running(A)
     puller.answered(0.0, asked(puller, 0.0).number, answer(use_snapshot=True))
-    puller.answered(0.0, asked(puller, 0.0).number, Piece(META, 0, b"x" * 10, done=False))
-    other = Piece(SnapshotMeta(12, 1, NOBODY), 10, b"y", done=True)
+    puller.answered(0.0, asked(puller, 0.0).number, PulledChunk(META, 0, b"x" * 10, done=False))
+    other = PulledChunk(SnapshotMeta(12, 1, NOBODY), 10, b"y", done=True)
     assert puller.answered(0.0, asked(puller, 0.0).number, other) is None
     assert isinstance(asked(puller, 0.0).request, PullRequest)
 
@@ -122,14 +122,14 @@ def test_a_piece_of_another_snapshot_begins_anew() -> None:
 def test_a_replica_that_looks_around_asks_everyone_in_turn() -> None:
     puller = running(A, B)
     puller.stop()
-    puller.start(0.0, patient=False)
+    puller.start(0.0, long_poll=False)
     seen = set()
     now = 0.0
     for _ in range(4):
         pull = asked(puller, now)
         seen.add(pull.to)
         puller.answered(now, pull.number, answer())
-        puller.go_on(now)
+        puller.schedule_next(now)
         now += 2
     assert seen == {A, B}
 
@@ -181,6 +181,6 @@ def test_another_history_that_ends_where_the_log_was_cut_is_not_continued() -> N
 
 def test_another_mesh_and_a_later_epoch_are_refused() -> None:
     with pytest.raises(RefusedError, match="different mesh"):
-        check_asker(PullRequest(MeshId("x"), 0, 1, 0, 0, 0), MESH, 1)
+        check_request(PullRequest(MeshId("x"), 0, 1, 0, 0, 0), MESH, 1)
     with pytest.raises(RefusedError, match="not seen the latest recovery"):
-        check_asker(PullRequest(MESH, 0, 2, 0, 0, 0), MESH, 1)
+        check_request(PullRequest(MESH, 0, 2, 0, 0, 0), MESH, 1)

@@ -36,12 +36,12 @@ class Segment:
 
     def write(self, *records: Record) -> None:
         self.starts.append(self.end)
-        unit, self.chain = self.cipher.seal_unit(records, self.end, self.chain)
+        unit, self.chain = self.cipher.encrypt_unit(records, self.end, self.chain)
         self.raw[self.end : self.end + len(unit)] = unit
         self.end += len(unit)
 
     def mark(self) -> None:
-        mark, _ = self.cipher.seal_unit([Record(RecordKind.MARK, 0, 0, 0, b"")], self.end, self.chain)
+        mark, _ = self.cipher.encrypt_unit([Record(RecordKind.MARK, 0, 0, 0, b"")], self.end, self.chain)
         self.raw[self.end : self.end + len(mark)] = mark
 
     def scan(self) -> Scan:
@@ -148,9 +148,9 @@ def test_another_key_opens_nothing_and_says_so() -> None:
 
 def test_a_record_written_again_in_the_same_place_has_another_nonce() -> None:
     segment, again = Segment(), Segment(b"opening2")
-    first, _ = segment.cipher.seal_unit([entry(1)], HEADER_BYTES, HEADER.crc)
-    second, _ = segment.cipher.seal_unit([entry(1)], HEADER_BYTES, HEADER.crc)
-    third, _ = again.cipher.seal_unit([entry(1)], HEADER_BYTES, HEADER.crc)
+    first, _ = segment.cipher.encrypt_unit([entry(1)], HEADER_BYTES, HEADER.crc)
+    second, _ = segment.cipher.encrypt_unit([entry(1)], HEADER_BYTES, HEADER.crc)
+    third, _ = again.cipher.encrypt_unit([entry(1)], HEADER_BYTES, HEADER.crc)
     assert len({unit[40:52] for unit in (first, second, third)}) == 3
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.replica.slowness import AGAIN_S, AGAIN_S_MAX, HEALTHY_S, LATE_S, TIMERS, LagMonitor
+from consensus.replica.slowness import BACKOFF_S, BACKOFF_S_MAX, HEALTHY_S, LATE_S, TIMERS, LagMonitor
 
 EVERY_S = 0.15
 
@@ -15,7 +15,7 @@ def given_up(late_s: float, seconds: float) -> list[float]:
     while now < 1000.0 + seconds:
         now += EVERY_S
         slowness.note(now, late_s, leads=True)
-        if slowness.gives_up(now):
+        if slowness.should_hand_over(now):
             moments.append(now - 1000.0)
     return moments
 
@@ -23,7 +23,7 @@ def given_up(late_s: float, seconds: float) -> list[float]:
 def test_a_leader_that_is_always_late_gives_up_within_seconds_and_then_less_and_less_often() -> None:
     first, second, third, *_ = given_up(2 * LATE_S, 1000.0)
     assert first <= TIMERS * EVERY_S + 0.1 < 5.0
-    assert AGAIN_S <= second - first < third - second <= AGAIN_S_MAX
+    assert BACKOFF_S <= second - first < third - second <= BACKOFF_S_MAX
 
 
 def test_a_busy_leader_stays() -> None:
@@ -31,7 +31,7 @@ def test_a_busy_leader_stays() -> None:
     slowness = LagMonitor()
     for number in range(1000):  # late by a fifth of a second now and then
         slowness.note(float(number), 0.2 if number % 10 == 0 else 0.002, leads=True)
-        assert not slowness.gives_up(float(number))
+        assert not slowness.should_hand_over(float(number))
 
 
 @pytest.mark.parametrize(
@@ -42,5 +42,5 @@ def test_only_leading_well_for_a_while_ends_the_pause(healthy_s: float, leads: b
     slowness, given = LagMonitor(), 0
     for number, (late_s, is_leader) in enumerate((slow + healthy) * 4):
         slowness.note(number * EVERY_S, late_s, leads=is_leader)
-        given += slowness.gives_up(number * EVERY_S)
+        given += slowness.should_hand_over(number * EVERY_S)
     assert given == times

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from consensus.log.disk import NoSpace, RealDisk
-from consensus.log.snapshot_store import PIECE_BYTES, SnapshotName, SnapshotStore
+from consensus.log.snapshot_store import CHUNK_BYTES, SnapshotName, SnapshotStore
 from consensus.raft.messages import SnapshotMeta, configuration_of
 from mesh.errors import DamagedError
 from mesh.names import NodeId
@@ -26,7 +26,7 @@ def meta(index: int, term: int = 1) -> SnapshotMeta:
     return SnapshotMeta(index, term, MEMBERS)
 
 
-@pytest.mark.parametrize("size", [0, 1, PIECE_BYTES, PIECE_BYTES + 1, 3 * PIECE_BYTES])
+@pytest.mark.parametrize("size", [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES])
 def test_what_was_saved_is_loaded(tmp_path: Path, size: int) -> None:
     payload = random.Random(size).randbytes(size)
     store_on(RealDisk(tmp_path)).save(0, meta(7), payload)

@@ -10,7 +10,7 @@ import pytest
 
 from consensus.fsm import sqlite_part
 from consensus.fsm.parts import StoredPart
-from consensus.fsm.sqlite_part import ANSWER_TABLES, SqlitePart
+from consensus.fsm.sqlite_part import RESULT_TABLES, SqlitePart
 from consensus.fsm.sqlite_state import SqliteState
 from consensus.fsm.state_head import Tables
 from consensus.ledger.ledger_entries import Done, Result
@@ -20,7 +20,7 @@ from mesh.errors import DamagedError
 from mesh.names import NodeId
 
 TABLES = Tables(
-    1, (*ANSWER_TABLES, "CREATE TABLE counts (name TEXT PRIMARY KEY, number INTEGER NOT NULL) STRICT, WITHOUT ROWID")
+    1, (*RESULT_TABLES, "CREATE TABLE counts (name TEXT PRIMARY KEY, number INTEGER NOT NULL) STRICT, WITHOUT ROWID")
 )
 
 
@@ -60,7 +60,7 @@ def number(part: SqlitePart[Counts]) -> int:
 
 
 def fetch(part: SqlitePart[Counts], giver: SqlitePart[Counts]) -> None:
-    copy, received = giver.give()(), part.receive()
+    copy, received = giver.copier()(), part.receive()
     received.write(copy.read(0, copy.size_bytes))
     take = part.prepare(received)
     take()
@@ -73,11 +73,11 @@ def test_entries_that_come_again_are_answered_as_they_were(tmp_path: Path) -> No
     part = open_part(tmp_path)
     answers = [said(part, index) for index in (1, 2, 4, 5)]
     mark = part.snapshot(3)
-    part.rest()
+    part.close_file()
 
     part = open_part(tmp_path)
     part.restore(mark)
-    assert part.wanted is None
+    assert part.required_entry is None
     assert part.is_ahead(2)
     assert [said(part, index) for index in (4, 5)] == answers[2:] == [Done("3"), Done("4")]
     assert not part.is_ahead(5)
@@ -111,12 +111,12 @@ def test_a_file_that_is_behind_wants_a_copy_and_goes_on_with_it(tmp_path: Path) 
         said(ahead, index)
     mark = ahead.snapshot(3)
     behind.restore(mark)
-    assert behind.wanted == (3, 1)
+    assert behind.required_entry == (3, 1)
     assert behind.snapshot(3) == mark, "what it should have had, it tells others as well"
     assert ahead.has(3, 1)
     assert not behind.has(3, 1)
     fetch(behind, ahead)
-    assert behind.wanted is None
+    assert behind.required_entry is None
     assert behind.is_ahead(3)
     assert said(behind, 4) == Done("4")
     assert said(behind, 5) == Done("5")
@@ -138,7 +138,7 @@ def test_a_file_of_a_given_up_history_is_thrown_away(tmp_path: Path, later: list
     assert caught.value.stable_code == "damaged.state"
     part = open_part(tmp_path)
     part.restore(mark)
-    assert part.wanted == (1, 1)
+    assert part.required_entry == (1, 1)
 
 
 def test_a_rotten_file_is_never_believed_and_wanted_anew(tmp_path: Path) -> None:
@@ -147,9 +147,9 @@ def test_a_rotten_file_is_never_believed_and_wanted_anew(tmp_path: Path) -> None
     part = open_part(tmp_path / "good")
     for index in range(1, 40):
         said(part, index)
-    part.settle()
+    part.checkpoint()
     mark = part.snapshot(39)
-    part.rest()
+    part.close_file()
     (good,) = (tmp_path / "good").glob("*.state")
     wanted = 0
     for trial in range(60):
@@ -163,13 +163,13 @@ def test_a_rotten_file_is_never_believed_and_wanted_anew(tmp_path: Path) -> None
         rotten = open_part(folder)
         try:
             rotten.restore(mark)
-            if rotten.wanted is None:
+            if rotten.required_entry is None:
                 assert number(rotten) == 39
                 continue
         except DamagedError:
             rotten = open_part(folder)
             rotten.restore(mark)
-        assert rotten.wanted == (39, 1)
+        assert rotten.required_entry == (39, 1)
         wanted += 1
     assert wanted
 
@@ -178,9 +178,9 @@ def test_damage_that_only_a_change_among_others_meets_is_not_met_again_by_the_ne
     """Else each start would apply the same entries to the same page, and end."""
     part = open_part(tmp_path / "good")
     said(part, 1)
-    part.settle()
+    part.checkpoint()
     mark = part.snapshot(1)
-    part.rest()
+    part.close_file()
     (good,) = (tmp_path / "good").glob("*.state")
     met, settled = 0, shutil.ignore_patterns("*-wal", "*-shm")  # the file has all of it
     for place in range(2048, good.stat().st_size, 4096):  # in each page
@@ -193,7 +193,7 @@ def test_damage_that_only_a_change_among_others_meets_is_not_met_again_by_the_ne
             rotten.restore(mark)
         except DamagedError:
             continue
-        if rotten.wanted is not None:
+        if rotten.required_entry is not None:
             continue
         beside = open_part(tmp_path / f"beside{place}")
         try:
@@ -202,16 +202,16 @@ def test_damage_that_only_a_change_among_others_meets_is_not_met_again_by_the_ne
         except DamagedError:
             met += 1
             beside.check_damage()
-            rotten.rest()
+            rotten.close_file()
             rotten = open_part(folder)
             rotten.restore(mark)
-            assert rotten.wanted == (1, 1)
+            assert rotten.required_entry == (1, 1)
     assert met
 
 
 def test_answers_are_forgotten_but_for_the_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sqlite_part, "ANSWERS_KEPT", 20)
-    monkeypatch.setattr(sqlite_part, "FORGET_EVERY", 10)
+    monkeypatch.setattr(sqlite_part, "RESULTS_KEPT", 20)
+    monkeypatch.setattr(sqlite_part, "PRUNE_EVERY", 10)
     part = open_part(tmp_path)
     for index in range(1, 101):
         said(part, 10 * index)
@@ -233,11 +233,11 @@ def test_whoever_meets_the_damage_nobody_goes_on_with_such_a_file(tmp_path: Path
         with pytest.raises(DamagedError):
             use()
     assert len(told) == 1
-    part.rest()
+    part.close_file()
 
     part, giver = open_part(tmp_path / "part"), open_part(tmp_path / "giver")
     part.restore(mark)
-    assert part.wanted == (3, 1)
+    assert part.required_entry == (3, 1)
     assert (tmp_path / "part.damaged").exists(), "it may be the last one there is"
     for index in range(1, 4):
         said(giver, index)
@@ -256,7 +256,7 @@ def test_the_only_node_keeps_a_damaged_file(tmp_path: Path) -> None:
     said(part, 1)
     part.discard(DamagedError("a page was not what it was", code="damaged.state"))
     assert number(part) == 1
-    part.rest()
+    part.close_file()
     assert number(alone()) == 1
 
 
@@ -279,21 +279,21 @@ def test_what_was_lost_for_good_is_nobody_elses(tmp_path: Path) -> None:
         said(back, index)
     said(left, 1)
     left.restore(back.snapshot(5))
-    assert left.wanted == (5, 1)
-    left.go_without(99)
+    assert left.required_entry == (5, 1)
+    left.accept_data_loss(99)
     assert number(left) == 1, "what is there is better than nothing"
     assert not back.has(5, 99)
     back.restore(left.snapshot(5))
-    assert back.wanted == (5, 99)
+    assert back.required_entry == (5, 99)
 
 
 def test_an_entry_waits_until_a_log_that_is_too_long_was_settled_by_a_thread(tmp_path: Path) -> None:
     part = open_part(tmp_path)
     said(part, 1)
-    part._state._log_pages_max = 0
-    assert part.is_overdue
+    part._state._wal_pages_max = 0
+    assert part.is_checkpoint_overdue
     assert not part.has_room
     with pytest.raises(Unfinished):
         said(part, 2)
-    part.settle()
+    part.checkpoint()
     assert said(part, 2) == Done("2")

@@ -75,7 +75,7 @@ def is_true(writer: Writer, folder: Path) -> bool:
         return False
     assert found == writer.history[state.applied]
     assert state.applied >= writer.state.durable
-    state.rest()
+    state.close_file()
     return True
 
 
@@ -91,14 +91,14 @@ def test_a_kill_loses_nothing_that_was_committed(tmp_path: Path) -> None:
         writer.write(3)
         again = opened(killed(writer, tmp_path / "copy"))
         assert (again.applied, again.term, things(again)) == (writer.state.applied, 1, writer.history[again.applied])
-        writer.state.settle()
+        writer.state.checkpoint()
         assert writer.state.durable == writer.state.applied
 
 
 def test_a_log_that_was_cut_short_leaves_an_earlier_state_that_says_which(tmp_path: Path) -> None:
     writer = Writer(opened(tmp_path / "state"))
     writer.write(20)
-    writer.state.settle()
+    writer.state.checkpoint()
     writer.write(20)
     (log,) = writer.state.folder.glob("*-wal")
     found = []
@@ -115,14 +115,14 @@ def test_a_log_that_was_cut_short_leaves_an_earlier_state_that_says_which(tmp_pa
 def test_no_flipped_bit_is_ever_believed(tmp_path: Path, moment: str) -> None:
     writer = Writer(opened(tmp_path / "state"))
     writer.fill()
-    writer.state.settle()
+    writer.state.checkpoint()
     writer.write(20)
     if moment == "settled":
-        writer.state.settle()
+        writer.state.checkpoint()
     if moment == "half settled":
         with writer.state.view():  # what comes after it cannot be copied before it ends
             writer.write(20)
-            writer.state.settle()
+            writer.state.checkpoint()
     assert (writer.state.durable == writer.state.applied) == (moment != "written")
     files = sorted(path.name for path in writer.state.folder.iterdir() if not path.name.endswith("-shm"))
     assert len(files) == 3
@@ -142,7 +142,7 @@ def test_a_lost_write_ahead_log_is_noticed_where_it_was_needed(tmp_path: Path) -
     writer.write(60)
     with writer.state.view():
         writer.write(60)
-        writer.state.settle()
+        writer.state.checkpoint()
     copy = killed(writer, tmp_path / "copy")
     for path in copy.glob("*-wal"):
         path.unlink()
@@ -206,7 +206,7 @@ def test_equal_rows_have_one_digest_wherever_they_lie(tmp_path: Path) -> None:
 def test_a_copy_in_pieces_becomes_the_state_elsewhere(tmp_path: Path) -> None:
     writer = Writer(opened(tmp_path / "one"))
     with writer.state.batch():
-        writer.state.note = b"who votes"
+        writer.state.metadata = b"who votes"
     writer.write(50)
     other = Writer(opened(tmp_path / "other", bytes(32)), seed=1)
     other.write(5)
@@ -218,12 +218,12 @@ def test_a_copy_in_pieces_becomes_the_state_elsewhere(tmp_path: Path) -> None:
         assert received.size_bytes == copy.size_bytes
         assert other.state.prepare(received) == copy.head
         assert things(other.state) == other.history[other.state.applied]
-        other.state.become()
+        other.state.install_prepared()
     assert copy.head.applied == other.state.applied == other.state.durable == there
     assert things(other.state) == writer.history[there]
-    other.state.rest()
+    other.state.close_file()
     again = opened(other.state.folder, bytes(32))
-    assert (again.applied, again.note, things(again)) == (there, b"who votes", writer.history[there])
+    assert (again.applied, again.metadata, things(again)) == (there, b"who votes", writer.history[there])
     assert not [path for state in (writer.state, again) for path in state.folder.glob("*.copy")]
 
 
@@ -248,21 +248,21 @@ def test_an_altered_copy_is_refused_and_changes_nothing(tmp_path: Path) -> None:
 def test_a_log_that_is_long_is_begun_anew_when_nobody_writes_for_a_moment(tmp_path: Path) -> None:
     writer = Writer(opened(tmp_path / "state"))
     state = writer.state
-    while not state.is_overdue:
+    while not state.is_checkpoint_overdue:
         with state.batch():
             put(state, 0, bytes(4_000_000))
-    assert state.is_unsettled
+    assert state.needs_checkpoint
     with state.view():
         writer.write(1)
-        state.settle()
-        assert state.is_unsettled, "an older state is still being read"
-        assert not state.is_overdue, "nobody waits for that"
-    state.settle()
-    assert not state.is_unsettled
+        state.checkpoint()
+        assert state.needs_checkpoint, "an older state is still being read"
+        assert not state.is_checkpoint_overdue, "nobody waits for that"
+    state.checkpoint()
+    assert not state.needs_checkpoint
     (log,) = state.folder.glob("*-wal")
     before = log.stat().st_size
     writer.write(1)
-    assert not state.is_unsettled
+    assert not state.needs_checkpoint
     assert log.stat().st_size < before / 2, "it goes on where it was"
 
 
@@ -272,9 +272,9 @@ def test_a_long_log_is_cut_by_who_settles_and_not_by_the_next_writer(tmp_path: P
         put(state, 0, bytes(8_000_000))
     overdue = []
     for _ in range(3):
-        state.mind_long_log()
-        overdue.append(state.is_overdue)
-        state.settle()
+        state.schedule_wal_truncation()
+        overdue.append(state.is_checkpoint_overdue)
+        state.checkpoint()
     assert overdue == [False, True, False], "writers wait for the cut alone"
     (log,) = state.folder.glob("*-wal")
     assert log.stat().st_size == 0
@@ -286,15 +286,15 @@ def test_a_long_log_that_a_reader_has_kept_is_not_cut_by_the_next_writer_either(
         put(state, 0, bytes(8_000_000))
     with state.view():
         for _ in range(2):
-            state.settle()
-            state.mind_long_log()
+            state.checkpoint()
+            state.schedule_wal_truncation()
     with state.batch():
         put(state, 1, b"")
     (log,) = state.folder.glob("*-wal")
     assert log.stat().st_size > 8_000_000
     for _ in range(2):
-        state.settle()
-        state.mind_long_log()
+        state.checkpoint()
+        state.schedule_wal_truncation()
     assert log.stat().st_size == 0
 
 
@@ -303,7 +303,7 @@ def test_a_log_that_is_begun_anew_is_not_written_over(tmp_path: Path) -> None:
     state = opened(tmp_path / "state")
     with state.batch():
         put(state, 0, bytes(1_000_000))
-    state.settle()
+    state.checkpoint()
     Writer(state).write(1)
     (log,) = state.folder.glob("*-wal")
     assert log.stat().st_size < 500_000
@@ -315,16 +315,16 @@ def test_a_writer_whom_nobody_helps_settles_now_and_then(
 ) -> None:
     """Once a log has grown too long, he would wait for the disk with each batch."""
     state = opened(tmp_path / "state")
-    monkeypatch.setattr(sqlite_state, "LOG_PAGES_MAX", 200)
+    monkeypatch.setattr(sqlite_state, "WAL_PAGES_MAX", 200)
     settled = 0
 
     def settle() -> None:
         nonlocal settled
         settled += 1
-        SqliteState.settle(state)
+        SqliteState.checkpoint(state)
 
-    monkeypatch.setattr(state, "settle", settle)
-    state._log_pages_max = 200
+    monkeypatch.setattr(state, "checkpoint", settle)
+    state._wal_pages_max = 200
     writer = Writer(state)
     writer.write(1)
     with state.view() if is_read else nullcontext():
@@ -340,8 +340,8 @@ def test_a_state_at_rest_has_no_open_file(tmp_path: Path) -> None:
     writer = Writer(opened(tmp_path / "state"))
     writer.write(5)
     assert files()
-    writer.state.rest()
-    writer.state.settle()
+    writer.state.close_file()
+    writer.state.checkpoint()
     assert not files()
     assert things(writer.state) == writer.history[writer.state.applied]
     assert files()
@@ -350,7 +350,7 @@ def test_a_state_at_rest_has_no_open_file(tmp_path: Path) -> None:
 def test_where_a_state_did_not_open_another_begins(tmp_path: Path) -> None:
     writer = Writer(opened(tmp_path / "state"))
     writer.write(5)
-    writer.state.rest()
+    writer.state.close_file()
     with pytest.raises(DamagedError):
         opened(writer.state.folder, bytes(32))  # another memory of this node has another key
     shutil.rmtree(writer.state.folder)  # as `sqlite_part` sets it aside
@@ -361,12 +361,12 @@ def test_where_a_state_did_not_open_another_begins(tmp_path: Path) -> None:
 def test_older_tables_are_upgraded_and_newer_ones_refused(tmp_path: Path) -> None:
     writer = Writer(opened(tmp_path / "state"))
     writer.write(5)
-    writer.state.rest()
+    writer.state.close_file()
     newer = Tables(2, (), {1: ("ALTER TABLE things ADD COLUMN colour TEXT NOT NULL DEFAULT 'red'",)})
     again = opened(writer.state.folder, tables=newer)
     assert again.row("SELECT DISTINCT colour FROM things") == ("red",)
     assert things(again) == writer.history[again.applied]
-    again.rest()
+    again.close_file()
     with pytest.raises(UpgradeNeeded):
         opened(writer.state.folder)
 
@@ -382,9 +382,9 @@ def test_files_of_the_first_format_still_open(tmp_path: Path) -> None:
     with closing(other.receive()) as received:
         received.write((formats / "state-1.copy").read_bytes())
         other.prepare(received)
-    other.become()
+    other.install_prepared()
     for each in (state, other):
-        assert (each.applied, each.term, each.note, things(each)) == (7, 3, b"note", {1: b"one", 2: b"two"})
+        assert (each.applied, each.term, each.metadata, things(each)) == (7, 3, b"note", {1: b"one", 2: b"two"})
 
 
 def test_whoever_goes_on_after_a_failure_within_a_batch_commits_nothing(tmp_path: Path) -> None:
@@ -445,13 +445,13 @@ def test_who_settles_gives_way_to_one_who_is_just_writing(tmp_path: Path, monkey
     with state.batch():
         put(state, 2, b"two")
         state.advance(2, 1)
-        state.settle()
+        state.checkpoint()
     assert state.durable == 1
 
 
 def test_a_file_is_made_once_whoever_asks_for_it(tmp_path: Path) -> None:
     state = opened(tmp_path / "state")
-    threads = [threading.Thread(target=state.make) for _ in range(4)]
+    threads = [threading.Thread(target=state.create_file) for _ in range(4)]
     for thread in threads:
         thread.start()
     writer = Writer(state)

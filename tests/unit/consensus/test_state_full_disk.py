@@ -40,4 +40,4 @@ def test_the_first_write_can_be_retried_wherever_the_space_runs_out(tmp_path: Pa
             filler.unlink()
             write_first_entry(state)
             assert things(state) == {1: b"value"}
-            state.rest()
+            state.close_file()

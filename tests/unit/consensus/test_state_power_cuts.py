@@ -30,17 +30,17 @@ def live(folder: Path) -> Writer:
         if moment % 4 == 1:
             with state.view():  # some of what follows is copied, and the rest is not
                 writer.write(5)
-                state.settle()
+                state.checkpoint()
                 os.write(1, f"durable {state.durable}\n".encode())
         elif moment % 4 == 3:
-            state.rest()
-        state.settle()
+            state.close_file()
+        state.checkpoint()
         os.write(1, f"durable {state.durable}\n".encode())
         if moment == 8:
             with closing(state.view().copy()) as copy, closing(state.receive()) as received:
                 received.write(copy.read(0, copy.size_bytes))
                 state.prepare(received)
-                state.become()
+                state.install_prepared()
     writer.write(5)
     return writer
 
@@ -66,7 +66,7 @@ def test_whenever_the_power_is_cut_the_state_is_one_that_was(tmp_path: Path) -> 
             state = SqliteState(left, KEY, TABLES)
             assert state.applied >= durable
             assert things(state) == history[state.applied]
-            state.rest()
+            state.close_file()
     assert durable > 30
 
 

@@ -8,7 +8,7 @@ from typing import Any, cast
 
 import pytest
 
-from consensus.ledger.boot import Start
+from consensus.ledger.boot import BootRecord
 from consensus.ledger.clone_checks import CloneGuard
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import RegisterBoot
@@ -16,14 +16,14 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, MemberStatus
 from consensus.proposals.outcomes import Quorum
 from daemon.base.changes import ChangeSignal
-from daemon.cluster.fencing import FencingCheck, ResyncRequired, beside_another, register
+from daemon.cluster.fencing import FencingCheck, ResyncRequired, clone_running_error, register
 from mesh.errors import ExhaustedError, FencedError, FreecloudError, NoQuorumError, OutcomeUnknown, RefusedError
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger_state import member
 
 ME = NodeId("me")
 BOOT = BootMark(b"s" * 16, 3, b"nonce123")
-START = Start(BOOT, (BootMark(b"s" * 16, 2, b"earlier1"),), copied=True)
+START = BootRecord(BOOT, (BootMark(b"s" * 16, 2, b"earlier1"),), copied=True)
 
 
 class Answers:
@@ -34,7 +34,7 @@ class Answers:
         self.proposed: list[object] = []
         self.voters = (ME, NodeId("other"))
         self.is_leader = False
-        self.doubt = CloneGuard(ME, doubted=START.copied)
+        self.doubt = CloneGuard(ME, is_suspected=START.copied)
         self.standing = FencingCheck(BOOT)
         self.on_answer: Callable[[], None] = lambda: None
         self._answers = list(answers)
@@ -51,7 +51,9 @@ class Answers:
 
     async def register(self) -> None:
         ledger = cast(Ledger, cast(Any, self))
-        await register(ledger, ME, START, self.standing, new_store=False, doubt=self.doubt, pulse=ChangeSignal())
+        await register(
+            ledger, ME, START, self.standing, new_store=False, clone_guard=self.doubt, change_signal=ChangeSignal()
+        )
 
 
 @pytest.mark.autojump
@@ -81,7 +83,7 @@ async def test_a_copy_from_which_its_owner_opened_an_epoch_is_not_moved_aside_fo
     answers = Answers(RefusedError("a copy", code="fenced.old"), None)
 
     def recover() -> None:
-        answers.doubt.doubted = False
+        answers.doubt.is_suspected = False
 
     answers.on_answer = recover
     await answers.register()
@@ -95,8 +97,8 @@ async def test_who_hears_of_another_copy_while_the_ledger_is_asked_goes_by_the_a
 ) -> None:
     """Of two copies started at once both ended: one by this word, and by its entry the other."""
     answers = Answers(answer)
-    word = beside_another("n1")
-    answers.on_answer = lambda: heard.append(answers.standing.hear_of_another(word))
+    word = clone_running_error("n1")
+    answers.on_answer = lambda: heard.append(answers.standing.report_clone(word))
     heard: list[FencedError | None] = []
     if answer is None:
         await answers.register()
@@ -104,12 +106,12 @@ async def test_who_hears_of_another_copy_while_the_ledger_is_asked_goes_by_the_a
         with pytest.raises(FencedError, match="another copy"):
             await answers.register()
     assert (heard, len(answers.proposed)) == ([None], 1)
-    assert answers.standing.hear_of_another(word) is word
+    assert answers.standing.report_clone(word) is word
 
 
 async def test_a_log_that_was_never_registered_is_when_its_owner_has_opened_an_epoch_from_it() -> None:
     answers = Answers(RefusedError("another log", code="fenced.store"), None)
-    answers.voters, answers.is_leader, answers.doubt.doubted = (ME,), True, False
+    answers.voters, answers.is_leader, answers.doubt.is_suspected = (ME,), True, False
     await answers.register()
     assert [cast(RegisterBoot, entry).new_store for entry in answers.proposed] == [False, True]
 
@@ -130,19 +132,19 @@ def test_a_copy_of_the_ledger_that_lags_fences_nobody(known: BootMark) -> None:
     """An old copy of a home pulls the ledger before it is registered, and so does a home that was emptied twice."""
     for relearn in (True, False):
         standing = FencingCheck(BOOT)
-        assert standing.judge(None) is None
-        assert standing.judge(replace(member(1), boot=known, relearn=relearn)) is None
-        assert standing.judge(replace(member(1), boot=BOOT)) is None
+        assert standing.check_member(None) is None
+        assert standing.check_member(replace(member(1), boot=known, relearn=relearn)) is None
+        assert standing.check_member(replace(member(1), boot=BOOT)) is None
 
 
 @pytest.mark.parametrize("known", [NEWER, EMPTIED], ids=["later", "other-store"])
 def test_a_start_that_the_ledger_has_named_ends_when_another_takes_its_place(known: BootMark) -> None:
     standing = FencingCheck(BOOT)
-    assert standing.judge(replace(member(1), boot=BOOT)) is None
-    told = standing.judge(replace(member(1), boot=known, relearn=True))
+    assert standing.check_member(replace(member(1), boot=BOOT)) is None
+    told = standing.check_member(replace(member(1), boot=known, relearn=True))
     assert told is not None and told.stable_code == "fenced.clone"
 
 
 def test_a_removed_node_is_told_so_before_it_is_registered() -> None:
-    told = FencingCheck(BOOT).judge(replace(member(1), status=MemberStatus.REMOVED))
+    told = FencingCheck(BOOT).check_member(replace(member(1), status=MemberStatus.REMOVED))
     assert told is not None and told.stable_code == "fenced.removed"

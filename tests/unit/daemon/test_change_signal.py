@@ -10,8 +10,8 @@ from daemon.base.changes import ChangeSignal
 
 
 async def test_a_loop_that_beats_until_another_task_has_run_lets_that_task_run():
-    pulse, done = ChangeSignal(), trio.Event()
-    wait = pulse.reader()
+    change_signal, done = ChangeSignal(), trio.Event()
+    wait = change_signal.reader()
 
     async def other():
         done.set()
@@ -19,6 +19,6 @@ async def test_a_loop_that_beats_until_another_task_has_run_lets_that_task_run()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(other)
         for _ in range(10):
-            pulse.beat()
+            change_signal.notify()
             await wait(inf)
         assert done.is_set()

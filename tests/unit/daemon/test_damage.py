@@ -11,7 +11,7 @@ import pytest
 from consensus.ledger.records import BootMark
 from daemon.cluster.founding import founding_entry
 from daemon.cluster.membership import MeshFile, load_mesh_file, save_mesh_file
-from daemon.cluster.quarantine import KEPT_MAX, give_up, kept_damaged
+from daemon.cluster.quarantine import KEPT_MAX, quarantine, quarantined_states
 from daemon.config.config import Config
 from daemon.config.home import Home
 from mesh.errors import DamagedError
@@ -39,14 +39,14 @@ def home(tmp_path: Path) -> Home:
 def refusal(home: Home) -> DamagedError:
     before = sorted(home.root.rglob("*"))
     with pytest.raises(DamagedError) as caught:
-        give_up(home, b"", ROT, "last")
+        quarantine(home, b"", ROT, "last")
     assert sorted(home.root.rglob("*")) == before, "a refused start changes nothing"
     return caught.value
 
 
 def test_it_is_kept_whole_and_the_story_says_where(home: Home) -> None:
-    story = give_up(home, b"", ROT, "1")
-    (aside,) = kept_damaged(home)
+    story = quarantine(home, b"", ROT, "1")
+    (aside,) = quarantined_states(home)
     assert story.startswith(ROT.what) and str(aside) in story
     assert (aside / "log" / "1.log").read_bytes() == SEGMENT
     assert not list(home.log.iterdir())
@@ -67,15 +67,15 @@ def test_nothing_is_moved_under_the_key_of_another_member(home: Home) -> None:
 
 def test_so_many_are_kept_and_then_its_owner_is_asked(home: Home) -> None:
     for number in range(KEPT_MAX):
-        give_up(home, b"", ROT, str(number))
+        quarantine(home, b"", ROT, str(number))
     assert "check the disk" in refusal(home).hint
-    shutil.rmtree(kept_damaged(home)[0])
-    give_up(home, b"", ROT, "cleared")
+    shutil.rmtree(quarantined_states(home)[0])
+    quarantine(home, b"", ROT, "cleared")
 
 
 def test_lost_and_found_never_holds_more_than_it_leaves_free(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     usage = shutil.disk_usage(home.root)._replace(free=2 * len(SEGMENT))
     monkeypatch.setattr(shutil, "disk_usage", lambda path: usage)
-    give_up(home, b"", ROT, "1")
+    quarantine(home, b"", ROT, "1")
     (home.log / "1.log").write_bytes(SEGMENT)
     assert "not enough space" in refusal(home).hint

@@ -218,7 +218,7 @@ async def test_who_reads_a_file_that_another_has_replaced_gets_no_answer(tmp_pat
         with closing(state.view().copy()) as copy, closing(state.receive()) as received:
             received.write(copy.read(0, copy.size_bytes))
             state.prepare(received)
-        state.become()
+        state.install_prepared()
         with pytest.raises(psycopg.OperationalError):
             await trio.to_thread.run_sync(connection.execute, b"objects")
         assert await node.ask("objects") == str(len(FIRST_OBJECTS))

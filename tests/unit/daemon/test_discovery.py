@@ -201,7 +201,7 @@ def test_a_flag_follows_the_machine_only_if_its_address_was_the_machines(machine
 def test_without_a_record_an_address_moves_only_within_its_likely_network(machine: Machine, record: str | None) -> None:
     save_ports(machine.home, {"mesh": TCP})
     if record is not None:
-        (machine.home.root / relocation.REMEMBERED).write_text(record)
+        (machine.home.root / relocation.INTERFACES_FILE).write_text(record)
     assert machine.start("eth0 10.0.0.5/8")[1] == ()
     machine.start("eth0 192.168.1.11/24")
     assert load_ports(machine.home) == {"mesh": "192.168.1.11:6700"}

@@ -54,7 +54,7 @@ class Heard:
         self.ended.append(error.stable_code)
 
     def say(self, who: str, reason: Reason = Reason.REMOVED, epoch: int = EPOCH, index: int = APPLIED) -> list[str]:
-        self._hearsay.take(NodeId(who), LastWord(reason, epoch, index))
+        self._hearsay.handle_close(NodeId(who), LastWord(reason, epoch, index))
         return self.ended
 
 
@@ -105,7 +105,7 @@ def test_a_start_that_has_just_registered_does_not_believe_who_cannot_know_yet(r
 
 def test_a_start_that_the_ledger_names_ends_only_for_who_has_read_further() -> None:
     heard = Heard("ab", voters="ab")
-    heard.standing.named.set()
+    heard.standing.boot_applied.set()
     assert not heard.say("a", Reason.TWIN, index=APPLIED + 1)
     assert not heard.say("a", Reason.REPLACED)
     assert heard.say("a", Reason.REPLACED, index=APPLIED + 1) == ["fenced.clone"]

@@ -25,7 +25,7 @@ OTHER = NodeId("other")
 class TwoVoters:
     """A quiet mesh whose leader may hand over only when the other voter has caught up, which is told to nobody."""
 
-    pulse: ChangeSignal
+    change_signal: ChangeSignal
     leader: NodeId
     refusals: int
     voters: tuple[NodeId, ...] = field(init=False)
@@ -37,21 +37,21 @@ class TwoVoters:
         return Quorum(self.voters, self.voters, True, False)
 
     async def propose(self, entry: object, *, deadline: float) -> None:
-        self.pulse.beat()
+        self.change_signal.notify()
 
     async def call(self, node_id: NodeId, method: object, request: object, *, deadline: float) -> HandedOver:
         if self.refusals:
             self.refusals -= 1
             raise RefusedError("no other voter could take over")
         self.leader, self.voters = OTHER, (OTHER,)
-        self.pulse.beat()
+        self.change_signal.notify()
         return HandedOver(OTHER)
 
 
 @pytest.mark.autojump
 async def test_a_leader_that_cannot_hand_over_yet_is_asked_again_though_nothing_changes() -> None:
-    pulse, leaving = ChangeSignal(), member(1)
-    mesh = cast(Any, TwoVoters(pulse, leaving.node_id, refusals=2))
-    succession = VoterHandover(cast(Ledger, mesh), cast(Peers, mesh), RpcServer(), pulse)
-    await succession.retire(leaving, deadline=trio.current_time() + 10.0)
+    change_signal, leaving = ChangeSignal(), member(1)
+    mesh = cast(Any, TwoVoters(change_signal, leaving.node_id, refusals=2))
+    succession = VoterHandover(cast(Ledger, mesh), cast(Peers, mesh), RpcServer(), change_signal)
+    await succession.demote(leaving, deadline=trio.current_time() + 10.0)
     assert mesh.voters == (OTHER,)

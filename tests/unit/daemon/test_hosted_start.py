@@ -48,7 +48,7 @@ def fill(start: HostedStart, root: Path, passphrase: bytes = b"") -> Home:
 def trusted_in(home: Home) -> list[str]:
     known = load_mesh_file(home)
     assert known is not None
-    assert known.is_guest
+    assert known.is_untrusted
     return [each.node_id for each in known.members if each.trusted]
 
 

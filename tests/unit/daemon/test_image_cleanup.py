@@ -155,7 +155,7 @@ def service_of(mesh, events):
         ledger=mesh.ledger,
         home=SimpleNamespace(containers=mesh.folder / "containers"),
         identity=SimpleNamespace(node_id="me"),
-        pulse=ChangeSignal(),
+        change_signal=ChangeSignal(),
         leaders_clock=SimpleNamespace(now_ms=mesh.now_ms),
         events=SimpleNamespace(add=lambda kind, text: events.append(kind)),
         headroom=SimpleNamespace(check_addition=lambda: None, is_disk_full=lambda: False),
@@ -173,7 +173,7 @@ async def test_nothing_is_loaded_until_the_leader_finds_the_bucket(mesh):
         await mesh.store.blobs.claim([], "failed")
         mesh.ledger.state.secrets["bucket:1"] = None
         mesh.ledger.passed_ms += CLAIM_MS
-        service.core.pulse.beat()
+        service.core.change_signal.notify()
         await trio.sleep(2 * BUCKET_CHECK_S)
         assert mesh.keys("") == []
         nursery.cancel_scope.cancel()

@@ -57,7 +57,7 @@ async def test_who_is_not_trusted_learns_where_the_others_are_and_no_more(tmp_pa
             request = VerifiedJoin(invite.token_id, joiner.node_id, profile_of(joiner))
             welcomes.append(from_welcome(await desk.admit(request, soon())))
         guest, trusted_one = welcomes
-        assert (guest.is_guest, trusted_one.is_guest) == (True, False)
+        assert (guest.is_untrusted, trusted_one.is_untrusted) == (True, False)
         assert guest.keys == ()
         me, other = guest.members
         assert (me.name, me.trusted, other.node_id, other.trusted) == (guest.name, False, one.node.id, True)

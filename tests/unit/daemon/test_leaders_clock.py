@@ -46,7 +46,7 @@ async def test_it_is_the_leaders_and_goes_on_when_there_is_none(tmp_path: Path) 
 async def test_a_leader_that_does_not_answer_is_not_asked_for_every_request(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(leaders_clock, "RETRY_S", leaders_clock.ASK_EVERY_S)
+    monkeypatch.setattr(leaders_clock, "RETRY_S", leaders_clock.QUERY_EVERY_S)
     here, there = make_nodes(tmp_path, 2)
     clock = clock_of(here, following(there.id), HERE_MS)
     async with running([here]):

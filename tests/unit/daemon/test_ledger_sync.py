@@ -40,7 +40,7 @@ async def test_no_heartbeat_waits_for_whom_to_call_to_be_written_down(
         saved = trio.Event()
         monkeypatch.setattr(in_step, "save_mesh_file", save_slowly)
         others: dict[str, Any] = dict.fromkeys(
-            ("trust", "peers", "gossip", "keys", "events", "refusals", "pulse", "standing", "stop_with")
+            ("trust", "peers", "gossip", "keys", "events", "refusals", "change_signal", "fencing", "stop_with")
         )
         identity: Any = SimpleNamespace(node_id=one.node.id)
         mesh.nursery.start_soon(LedgerSync(identity=identity, home=home, ledger=one.ledger, **others).keep_mesh_file)
@@ -54,7 +54,7 @@ def test_a_member_is_told_by_its_name_before_the_ledger_was_learnt() -> None:
     attic = member(2, "attic")
     events = EventLog(lambda: 0)
     others: dict[str, Any] = dict.fromkeys(
-        ("identity", "home", "peers", "gossip", "keys", "refusals", "pulse", "standing", "stop_with")
+        ("identity", "home", "peers", "gossip", "keys", "refusals", "change_signal", "fencing", "stop_with")
     )
     ledger: Any = SimpleNamespace(state=SimpleNamespace(members={}))
     trust = TrustStore(trusted_peers({attic.node_id: attic}, frozenset()))

@@ -87,7 +87,7 @@ def test_a_large_mesh_is_asked_in_part_with_its_voters_first(monkeypatch):
             call=call, linked=frozenset, hello_of=lambda node_id: SimpleNamespace(feature_level=LINKS_LEVEL)
         ),
     )
-    monkeypatch.setattr(links, "living_in", lambda services: set(names) - {"n000"})
+    monkeypatch.setattr(links, "live_members", lambda services: set(names) - {"n000"})
     answer = trio.run(links.list_links, SimpleNamespace(services=services_double, query=lambda name: ""))
     assert len(asked) == ASKED_MAX
     assert {"n150", "n199"} <= set(answer["reported"])

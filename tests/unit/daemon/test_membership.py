@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from daemon.cluster.membership import MeshFile, load_mesh_file, others_in, save_mesh_file
+from daemon.cluster.membership import MeshFile, has_trusted_peers, load_mesh_file, save_mesh_file
 from daemon.config.home import Home
 from mesh.errors import DamagedError
 from mesh.names import MeshId
@@ -34,8 +34,8 @@ def test_a_mesh_file_with_any_one_bit_altered_is_damaged_and_never_believed(tmp_
 
 def test_no_file_an_empty_one_and_a_damaged_one_know_no_others(tmp_path: Path) -> None:
     home = Home(tmp_path)
-    assert not others_in(home)
+    assert not has_trusted_peers(home)
     save_mesh_file(home.mesh, CONTENT)
-    assert not others_in(home)
+    assert not has_trusted_peers(home)
     home.mesh.write_bytes(b"")
-    assert not others_in(home)
+    assert not has_trusted_peers(home)

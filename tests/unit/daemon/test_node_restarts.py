@@ -66,14 +66,14 @@ async def test_a_memory_that_is_refused_anew_has_a_double(lived: Callable[..., l
 async def test_what_was_learnt_from_one_left_behind_is_learnt_again(
     lived: Callable[..., list[str]], tmp_path: Path
 ) -> None:
-    given_up = ResyncRequired("it belongs to an epoch that was given up", is_given_up=True)
+    given_up = ResyncRequired("it belongs to an epoch that was given up", is_abandoned=True)
     stories = lived(ResyncRequired("it is old"), given_up, given_up, None)
     await run_node(Config(home=tmp_path / "h", name="n1"))
     assert len(stories) == 4
 
 
 async def test_not_for_ever(lived: Callable[..., list[str]], tmp_path: Path) -> None:
-    stories = lived(ResyncRequired("given up", is_given_up=True))
+    stories = lived(ResyncRequired("given up", is_abandoned=True))
     with pytest.raises(FencedError):
         await run_node(Config(home=tmp_path / "h", name="n1"))
     assert len(stories) == LIVES_MAX
@@ -106,7 +106,7 @@ async def test_damage_ends_the_last_life_for_good_unless_that_was_long(
         return supervisor.LONG_LIFE_S + 1 if is_long and len(stories) > LIVES_MAX else 0.0
 
     monkeypatch.setattr(supervisor, "time", SimpleNamespace(monotonic=monotonic))
-    monkeypatch.setattr(supervisor, "others_in", lambda home: True)
+    monkeypatch.setattr(supervisor, "has_trusted_peers", lambda home: True)
     with nullcontext() if is_long else pytest.raises(DamagedError):
         await run_node(Config(home=tmp_path / "h", name="n1"))
     assert len(stories) == LIVES_MAX + 1 + is_long
@@ -116,6 +116,6 @@ async def test_the_files_of_all_groups_may_be_damaged_at_once(
     lived: Callable[..., list[str]], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     stories = lived(*[damaged(f"parts/files.{slot}", "a page is bad") for slot in SLOTS], None)
-    monkeypatch.setattr(supervisor, "others_in", lambda home: True)
+    monkeypatch.setattr(supervisor, "has_trusted_peers", lambda home: True)
     await run_node(Config(home=tmp_path / "h", name="n1"))
     assert len(stories) == len(SLOTS) + 1

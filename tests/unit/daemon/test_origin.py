@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from consensus.ledger.boot import boot_counter, next_start, note_registered
+from consensus.ledger.boot import begin_boot, boot_counter, note_registered
 from consensus.log.disk import RealDisk
 from daemon.cluster import origin
-from daemon.cluster.origin import original_place, record_origin, renew_origin
+from daemon.cluster.origin import original_fingerprint, record_origin, renew_origin
 from daemon.config.home import Home, place_of
 from tests.tiers import missing_in_kernel
 
@@ -20,11 +20,11 @@ STORE = b"s" * 16
 
 def starts_as_a_copy(home: Home) -> bool:
     disk = RealDisk(home.root)
-    place = original_place(home, boot_counter(disk))
-    start = next_start(disk, STORE, os.urandom, place=place)
+    place = original_fingerprint(home, boot_counter(disk))
+    start = begin_boot(disk, STORE, os.urandom, fingerprint=place)
     record_origin(home, place, start.boot.counter)
     if not start.copied:
-        note_registered(disk, start.boot, place=place)
+        note_registered(disk, start.boot, fingerprint=place)
     return start.copied
 
 
@@ -43,7 +43,7 @@ def old_home(tmp_path: Path) -> Home:
     """A directory last used by a version that writes no `origin` file."""
     home = Home(tmp_path / "home")
     home.root.mkdir()
-    next_start(RealDisk(home.root), STORE, os.urandom, place=place_of(home))
+    begin_boot(RealDisk(home.root), STORE, os.urandom, fingerprint=place_of(home))
     return home
 
 
@@ -120,7 +120,7 @@ def test_a_copy_made_before_the_upgrade_is_detected(old_home: Home) -> None:
 
 
 def test_the_previous_version_still_recognises_the_directory(home: Home) -> None:
-    assert not next_start(RealDisk(home.root), STORE, os.urandom, place=place_of(home)).copied
+    assert not begin_boot(RealDisk(home.root), STORE, os.urandom, fingerprint=place_of(home)).copied
 
 
 def test_a_damaged_origin_file_is_ignored(home: Home) -> None:

@@ -13,7 +13,7 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import App, Release, ReleaseState
-from daemon.cluster.own_record import BUNDLES_MAX, OwnRecord, load_to_tell
+from daemon.cluster.own_record import BUNDLES_MAX, OwnRecord, load_to_publish
 from daemon.config.config import Config
 from gossip.record import RECORD, ReplicaHealth, ReplicaPressure, ReplicaReport
 from mesh.names import NodeId
@@ -117,9 +117,9 @@ async def test_of_many_sources_those_that_apps_need_are_told(tmp_path: Path) -> 
 
 
 def test_a_machine_that_comes_to_rest_tells_it_in_a_few_words() -> None:
-    told = [load_to_tell(260.0, None)]
+    told = [load_to_publish(260.0, None)]
     for percent in range(100, -1, -1):
-        told.append(load_to_tell(percent, told[-1]))
+        told.append(load_to_publish(percent, told[-1]))
     assert sorted(set(told), reverse=True) == [100, 80, 60, 40, 20, 0]
 
 

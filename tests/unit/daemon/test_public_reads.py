@@ -51,7 +51,7 @@ class Node:
 
     def __init__(self, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
         self.server, self.leader = server, Leader()
-        self.state = SimpleNamespace(news=0, secrets={})
+        self.state = SimpleNamespace(change_count=0, secrets={})
         secrets = SimpleNamespace(plain=lambda name: self.state.secrets[name].ciphertext)
         monkeypatch.setattr(directory, "SealedSecrets", lambda *_: secrets)
         monkeypatch.setattr(server.files.indexes, "refresh_ledger", self.leader.refresh)
@@ -67,7 +67,7 @@ class Node:
         for prefix in ("public:", "bucket:"):
             name = prefix + settings.bucket_id
             self.state.secrets[name] = SecretRecord(name, 1, encode(settings), 0)
-        self.state.news += 1
+        self.state.change_count += 1
 
     async def get(self, path: str) -> Answer:
         async with wire_to(asgi_handler(self.server.app)) as wire:
@@ -178,7 +178,11 @@ async def test_the_leader_deletes_the_settings_of_a_removed_bucket(
     async def propose(entry: RemoveSecret, *, deadline: float) -> None:
         del node.state.secrets[entry.name]
 
-    node.services.pulse, node.services.ledger.is_leader, node.services.ledger.propose = ChangeSignal(), True, propose
+    node.services.change_signal, node.services.ledger.is_leader, node.services.ledger.propose = (
+        ChangeSignal(),
+        True,
+        propose,
+    )
     assert not node.directory.bucket_at("removed.localhost")
     with trio.move_on_after(60):
         await node.directory.run()

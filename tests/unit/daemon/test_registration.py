@@ -38,7 +38,7 @@ class TakenByATwin:
         self.proposed.append(entry)
         is_taken = len(self.proposed) <= self.times
         named = replace(entry.boot, nonce=b"the twin") if is_taken else entry.boot
-        self.registration.standing.judge(replace(member(1), boot=named))
+        self.registration.fencing.check_member(replace(member(1), boot=named))
 
 
 @pytest.mark.autojump
@@ -73,13 +73,13 @@ async def test_a_start_counts_as_registered_until_its_copy_of_the_ledger_names_i
     home.prepare()
     log = cast(LogStore, SimpleNamespace(store_id=b"s" * 16, created=True))
     registration = Registration(home, member(1).node_id, log, MemberSettings())
-    ledger, standing = NamesItLater(), registration.standing
+    ledger, standing = NamesItLater(), registration.fencing
     async with trio.open_nursery() as nursery:
         assert not standing.is_registered
         nursery.start_soon(registration.run, cast(Ledger, cast(Any, ledger)), ChangeSignal(), pytest.fail)
         await wait_all_tasks_blocked()
         assert standing.is_registered
-        standing.judge(replace(member(1), boot=ledger.boots[0]))
+        standing.check_member(replace(member(1), boot=ledger.boots[0]))
     assert not standing.is_registered
 
 
@@ -98,9 +98,9 @@ class NeedsTheVote:
 
     async def propose(self, entry: RegisterBoot | ChangeMember, *, deadline: float) -> None:
         if isinstance(entry, RegisterBoot):
-            self.registration.standing.judge(replace(member(1), boot=entry.boot))
+            self.registration.fencing.check_member(replace(member(1), boot=entry.boot))
         else:
-            self.voted.append(not self.registration.doubt.doubted)
+            self.voted.append(not self.registration.clone_guard.is_suspected)
 
 
 @pytest.mark.autojump
@@ -109,7 +109,7 @@ async def test_a_moved_home_votes_as_soon_as_it_is_named_even_on_where_it_listen
     home.prepare()
     log = cast(LogStore, SimpleNamespace(store_id=b"s" * 16, created=False))
     registration = Registration(home, member(1).node_id, log, MemberSettings(("192.0.2.7:6700",)))
-    registration.doubt.doubted = True
+    registration.clone_guard.is_suspected = True
     ledger = NeedsTheVote(registration, {member(1).node_id: member(1)})
     errors: list[FreecloudError] = []
     await registration.run(cast(Ledger, cast(Any, ledger)), ChangeSignal(), errors.append)

@@ -216,7 +216,7 @@ async def test_a_build_stays_while_its_replica_starts_and_counts_as_unsaved_once
 async def test_a_build_is_dropped_when_its_withdrawn_replica_has_exited():
     builds = tuple(SavedObject(name, "web", 10, b"p" * 32) for name in ("old", "new"))
     writer, replicas = FolderWriter(MemoryBucket(), "far", FOLDER, builds, lambda: 1000), {7: "web", 8: "web"}
-    core = MagicMock(pulse=ChangeSignal())
+    core = MagicMock(change_signal=ChangeSignal())
     call = core.peers.call = AsyncMock(return_value=BuildList(FOLDER, (("old", "web"), ("new", "web")), (7, 8)))
     collector = BuildCollector(
         core,
@@ -231,7 +231,7 @@ async def test_a_build_is_dropped_when_its_withdrawn_replica_has_exited():
         nursery.start_soon(collector.run)
         await trio.sleep(1)
         del replicas[7]
-        core.pulse.beat()
+        core.change_signal.notify()
         await trio.sleep(70)
         assert writer.objects.keys() == {"old", "new"}
         call.return_value = BuildList(FOLDER, (("new", "web"),), (8,))

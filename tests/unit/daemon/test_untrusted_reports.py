@@ -112,7 +112,7 @@ def test_the_leader_marks_out_only_untrusted_nodes_that_have_replicas():
         assert views.set_untrusted(MemberView(node, MemberState.DOWN, 0, 7.0, None, 0.0, ""))
         assert not views.set_untrusted(MemberView(node, MemberState.DOWN, 0, 7.0, None, 1.0, ""))
     assert views.view().keys() == {PLAIN, HOSTED}
-    assert views.sights(state) == {HOSTED: MemberObservation(GossipStatus.DOWN, 7.0 + HOSTED_GRACE_S)}
+    assert views.observations(state) == {HOSTED: MemberObservation(GossipStatus.DOWN, 7.0 + HOSTED_GRACE_S)}
 
 
 class Links:
@@ -130,7 +130,7 @@ class Links:
 
     def change(self, **values) -> None:
         vars(self).update(values)
-        self._changes.beat()
+        self._changes.notify()
 
     def linked(self):
         return frozenset(self.up)

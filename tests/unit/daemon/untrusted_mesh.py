@@ -38,7 +38,7 @@ def assign(state: LedgerState, manifest: Manifest, node: NodeId) -> Assignment:
     facts.releases[name, number] = Release(name, number, f"{name}-source", 1, encode_manifest(manifest), "", 0, ())
     facts.apps[name] = App(name, number, 0, 1, ReleaseState.STABLE, "", 0, number + 1)
     state.applied += 1
-    state.news += 1
+    state.change_count += 1
     made = facts.assignments[f"{name}-{number}"] = Assignment(
         f"{name}-{number}", name, number, node, state.applied, 0, ""
     )

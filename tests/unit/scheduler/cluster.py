@@ -146,7 +146,7 @@ class Cluster:
             releases=dict(facts.releases),
             assignments=dict(facts.assignments),
             outs=dict(facts.outs),
-            memories=dict(facts.memories),
+            memories=dict(facts.log_resets),
             members=dict(facts.members),
             gossip={node: self.heard(node) for node in facts.members},
             seen=self.seen,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from consensus.ledger.ledger_entries import RemoveApp, RemoveMember, ScaleApp
-from consensus.ledger.records import Memory, ReleaseState
+from consensus.ledger.records import LogReset, ReleaseState
 from gossip.members import MemberState
 from gossip.record import ReplicaHealth
 from scheduler.manifest.manifest import Manifest, Resources, Rollout, Spread
@@ -446,7 +446,7 @@ def test_a_new_leader_waits_before_it_starts_an_exclusive_replica() -> None:
 def test_an_exclusive_replica_starts_anew_later_where_its_node_lost_its_memory() -> None:
     cluster = running(ONE, count=1)
     node = cluster.of("one")[0].node
-    cluster.facts.memories[node] = Memory(node, cluster.index + 1)
+    cluster.facts.log_resets[node] = LogReset(node, cluster.index + 1)
     plan = cluster.act()
     assert "a clone of it may still be running this replica" in unassigns(plan)[0].reason
     assert not cluster.act().entries

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.ledger.records import Assignment, Memory, Release
+from consensus.ledger.records import Assignment, LogReset, Release
 from gossip.record import ReplicaHealth
 from mesh.names import NodeId
 from scheduler.agent.backoff import JITTER, Backoff
@@ -202,7 +202,7 @@ def test_a_node_that_is_out_runs_nothing_exclusive() -> None:
 
 def test_a_node_that_lost_its_memory_runs_nothing_exclusive_of_before() -> None:
     both = [assignment("web-1", 5), assignment("web-2", 9)]
-    mine = assigned_to(HERE, both, outs=(), memories={HERE: Memory(HERE, 7)}, is_exclusive=lambda one: True)
+    mine = assigned_to(HERE, both, outs=(), memories={HERE: LogReset(HERE, 7)}, is_exclusive=lambda one: True)
     assert [*mine] == ["web-2"]
 
 

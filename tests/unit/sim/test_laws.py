@@ -61,7 +61,7 @@ def members(*known: Any) -> dict[NodeId, Any]:
 def test_who_holds_a_partition_keeps_it_until_it_has_moved() -> None:
     old = next_layout(None, [Holder(ONE.node_id, 1, "")], 1)
     moving = next_layout(old, [Holder(ONE.node_id, 0, ""), Holder(TWO.node_id, 1, "")], 1)
-    stolen = replace(moving, places=tuple(Place(place.heirs, (), 2) for place in moving.places))
+    stolen = replace(moving, places=tuple(Place(place.incoming, (), 2) for place in moving.places))
     before, after, ended = ({"table": table} for table in (old, moving, moving.finished(moving.moving())))
     check(state(layout=before), state(layout=after))
     check(state(layout=after), state(layout=ended))

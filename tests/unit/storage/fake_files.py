@@ -48,7 +48,7 @@ class FakeLedger:
     async def propose(self, entry: ForPart, *, deadline: float) -> Committed:
         self.applied += 1
         context = Context(self.applied, 1, 1_000_000 + self.passed_ms + self.applied, NodeId("a" * 52))
-        if entry.sealed_under not in (0, self.seals):
+        if entry.key_generation not in (0, self.seals):
             raise ConflictError("this was sealed under an old key", code="key.old")
         result = self.index.run(entry.payload, context)
         if self.fails is not None:
@@ -61,7 +61,7 @@ class FakeLedger:
     def age(self) -> float:
         return 0.0
 
-    def is_newest(self) -> bool:
+    def has_lease(self) -> bool:
         return False
 
     async def read_barrier(self, *, deadline: float) -> int:
@@ -116,7 +116,7 @@ class FakeKeys:
         self._ledger.seals = generation
         for generations in self.known.values():
             generations.insert(0, generation)
-        self._ledger.watchers.tell(LedgerChanged(self._ledger.applied))
+        self._ledger.watchers.notify(LedgerChanged(self._ledger.applied))
 
 
 class FakeObjects:

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.log.disk import AT_ONCE, NoSpace
+from consensus.log.disk import NOWAIT, NoSpace
 from mesh.errors import DamagedError, DiskError, MissingError
 from storage.chunks.chunk_folders import FOLDERS, RealFolders
 from storage.chunks.chunk_index import ChunkEntry
@@ -124,7 +124,7 @@ def test_putting_again_writes_nothing(is_packed: bool) -> None:
 
 def without_waiting(content: bytes) -> bytes | None:
     """Return what a read that must not wait gives for cached content. Portable builds of Python lack such reads."""
-    return None if AT_ONCE is None else content
+    return None if NOWAIT is None else content
 
 
 def test_a_small_chunk_is_had_at_once_if_nothing_has_to_be_waited_for(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import trio
 
-from daemon.cluster.voters_clock import reached_by_most
+from daemon.cluster.voters_clock import majority_time
 from mesh.errors import UsageError
 from mesh.job import Jobs
 from storage.index.index_entries import DeleteMarker, Expiry, SetExpiry, StoredObject
@@ -58,7 +58,7 @@ def test_a_small_jump_does_not_pave_the_way_for_a_large_one() -> None:
     [([7], 1, 7), ([7, 90], 2, 7), ([7], 2, None), ([90, 7, 8], 3, 8), ([90, 7], 3, 7), ([90, 90, 7, 8, 9], 5, 9)],
 )
 def test_one_wrong_clock_of_several_moves_nothing(times: list[int], clocks: int, reached: int | None) -> None:
-    assert reached_by_most(times, clocks) == reached
+    assert majority_time(times, clocks) == reached
 
 
 def test_each_rule_is_for_its_prefix_and_its_kind_of_version() -> None:

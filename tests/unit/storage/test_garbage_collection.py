@@ -231,8 +231,10 @@ async def test_repair_goes_on_with_a_full_disk(tmp_path: Path, monkeypatch: pyte
 
 @pytest.mark.autojump
 async def test_it_is_looked_at_once_what_a_node_lacks_that_has_returned(tmp_path: Path) -> None:
-    pulse, present = ChangeSignal(), {(NodeId("other"), b"first start")}
-    upkeep = upkeep_of(LazyChunkStore(tmp_path), Needed(), wait=pulse.reader(), present=lambda: frozenset(present))
+    change_signal, present = ChangeSignal(), {(NodeId("other"), b"first start")}
+    upkeep = upkeep_of(
+        LazyChunkStore(tmp_path), Needed(), wait=change_signal.reader(), present=lambda: frozenset(present)
+    )
     upkeep.repair = repair = AsyncMock()  # type: ignore[method-assign]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(upkeep.run)
@@ -240,7 +242,7 @@ async def test_it_is_looked_at_once_what_a_node_lacks_that_has_returned(tmp_path
         for now, rounds in ((set(), 0), ({(NodeId("other"), b"second start")}, 1)):
             repair.reset_mock()
             present = now
-            pulse.beat()
+            change_signal.notify()
             await trio.sleep(2 * RETURN_S)
             assert repair.await_count == rounds
         nursery.cancel_scope.cancel()

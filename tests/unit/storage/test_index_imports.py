@@ -63,7 +63,7 @@ def test_later_versions_sort_after_the_imported_ones(tmp_path: Path) -> None:
     index.run(ONE)
     index.run(SetVersioning("photos", Versioning.ON))
     index.run(SetExpiry("photos", (Expiry("x", 60, None, 0),)))
-    index.state.rest()
+    index.state.close_file()
     index = Index(tmp_path)
     index.run(put("a", "newer"))
     index.run(DeleteObject("photos", "a", ()))

@@ -63,9 +63,9 @@ async def test_who_watches_the_ledger_hears_nothing_of_objects(tmp_path: Path) -
             with trio.fail_after(20):  # changes that come close together are told together, a moment later
                 while (await changes.receive()).index < member.ledger.state.applied:
                     pass
-            news = member.ledger.state.news
+            news = member.ledger.state.change_count
             await change(member, put("a", "1"))
-            assert member.ledger.state.news == news, "it would be told in that moment"
+            assert member.ledger.state.change_count == news, "it would be told in that moment"
             with pytest.raises(trio.WouldBlock):
                 changes.receive_nowait()
 
@@ -102,7 +102,7 @@ async def test_who_has_lost_its_file_fetches_another_and_keeps_its_log(
         await member.stop()
         harm(member.home)
         await member.start(mesh.nursery)
-        assert index_of(member).wanted is not None
+        assert index_of(member).required_entry is not None
         assert await keys(member) == EXPECTED
         assert member.boot.store_id == store_id, "what it has promised is not forgotten"
         await change(member, put("new", "1"))

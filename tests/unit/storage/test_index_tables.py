@@ -91,7 +91,7 @@ class Both:
         return result
 
     def open_again(self) -> None:
-        self.state.rest()
+        self.state.close_file()
         self.state = SqliteState(self.state.folder, bytes(32), INDEX_TABLES)
         self.tables = IndexTables(self.state)
 
@@ -127,7 +127,7 @@ class SideBySide(RuleBasedStateMachine):
         self.both = Both(Path(self.home.name) / "state")
 
     def teardown(self) -> None:
-        self.both.state.rest()
+        self.both.state.close_file()
         self.home.cleanup()
 
     @initialize()
@@ -271,7 +271,7 @@ class SideBySide(RuleBasedStateMachine):
 
     @rule()
     def settle(self) -> None:
-        self.both.state.settle()
+        self.both.state.checkpoint()
         assert self.both.state.durable == self.both.state.applied
 
     @rule()
@@ -345,7 +345,7 @@ def test_what_a_program_without_versions_wrote_is_as_it_was(tmp_path: Path) -> N
         old.run_each("INSERT INTO buckets VALUES (?, ?, ?, ?, ?, ?, ?)", buckets)
         old.run_each("INSERT INTO objects VALUES (?, ?, ?)", objects)
         old.advance(new.applied, 1)
-    old.rest()
+    old.close_file()
     old = SqliteState(tmp_path / "old", bytes(32), INDEX_TABLES)
     digests = [state.view().digest() for state in (new.state, old)]
     assert digests[0] == digests[1]

@@ -91,7 +91,7 @@ class AgainstDictionaries(RuleBasedStateMachine):
         self.quota = 0
 
     def teardown(self) -> None:
-        self.index.state.rest()
+        self.index.state.close_file()
         self.folder.cleanup()
 
     def contents(self) -> list[Content]:
@@ -183,7 +183,7 @@ class AgainstDictionaries(RuleBasedStateMachine):
 
     @rule()
     def reopen(self) -> None:
-        self.index.state.rest()
+        self.index.state.close_file()
         self.index = Index(Path(self.folder.name))
 
     @invariant()

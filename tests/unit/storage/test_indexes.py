@@ -66,8 +66,8 @@ class Filer:
         self.part = open_index(self.member.home / name, bytes(32), name=name)
         return self.part
 
-    async def change(self, change: Change, sealed_under: int = 0) -> None:
-        await self.indexes.change("photos", change, sealed_under=sealed_under, deadline=soon())
+    async def change(self, change: Change, key_generation: int = 0) -> None:
+        await self.indexes.change("photos", change, key_generation=key_generation, deadline=soon())
 
     async def keys(self) -> list[str]:
         await self.indexes.refresh("photos")
@@ -171,13 +171,13 @@ async def test_a_row_that_was_changed_in_one_copy_of_a_group_is_found(tmp_path: 
 
 
 async def test_an_idle_group_closes_its_file_each_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(service, "REST_AFTER_S", 0.05)
+    monkeypatch.setattr(service, "CLOSE_AFTER_S", 0.05)
     async with filers(tmp_path, 1) as (mesh, (one,)):
         await allow_groups(mesh)
         await one.change(MakeBucket("photos", "1"))
         await one.change(put("a", "1"))
-        rest, (tell, rested) = one.part.rest, trio.open_memory_channel[None](10)
-        monkeypatch.setattr(one.part, "rest", lambda: (rest(), tell.send_nowait(None)))
+        rest, (tell, rested) = one.part.close_file, trio.open_memory_channel[None](10)
+        monkeypatch.setattr(one.part, "close_file", lambda: (rest(), tell.send_nowait(None)))
         for _ in range(2):
             with trio.fail_after(20):
                 await rested.receive()
@@ -193,7 +193,7 @@ async def test_a_copy_is_left_old_for_lost_voters_not_for_an_election(
         await allow_groups(mesh)
         await one.change(MakeBucket("photos", "1"))
         hosted, me, failure = one.groups.hosted[SLOT], (one.member.node.id,), NoQuorumError("nobody leads")
-        monkeypatch.setattr(hosted, "is_newest", lambda: False)
+        monkeypatch.setattr(hosted, "has_lease", lambda: False)
         monkeypatch.setattr(hosted.group, "age", lambda now: 77.0)
         for reached, age_s in ((me, 0), ((), 77)):
             monkeypatch.setattr(hosted, "quorum", partial(Quorum, me, reached, False, False))
@@ -219,19 +219,19 @@ async def test_an_index_that_is_being_fetched_holds_up_nothing_in_other_groups(t
 async def test_an_observer_that_slept_throws_away_no_chunk_and_no_key_of_what_it_has_missed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sleeping, "OBSERVING_S", 0.1)
+    monkeypatch.setattr(sleeping, "OBSERVER_IDLE_S", 0.1)
     monkeypatch.setattr(liveness, "COMPARE_EVERY_S", 1e9)
 
     async def put_unheard(byte: bytes) -> None:
         """Under the first key; all of its chunk's name is this byte."""
         while not hosted.group.is_asleep:
-            await observer.groups.wait_news(soon())
+            await observer.groups.wait_change(soon())
         await writer.change(replace(put(byte.decode(), "1"), content=Content(5, 0, byte * 72, 1)))
         with pytest.raises(MissingError):
             observer.files.find("photos", byte.decode())
 
     async with filers(tmp_path, 4) as (mesh, (writer, *_, observer)):
-        monkeypatch.setattr(reconciler, "wished_voters", lambda slot, ledger, voters: voters)
+        monkeypatch.setattr(reconciler, "desired_voters", lambda slot, ledger, voters: voters)
         await allow_groups(mesh)
         await writer.change(MakeBucket("photos", "1"))
         for generation in (1, 2):

@@ -15,7 +15,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 import trio
 
-from consensus.groups.liveness import NUDGE_EVERY_S, Liveness, Notice, Rouse
+from consensus.groups.liveness import WAKE_PART_TIME_EVERY_S, Liveness, Notice, WakeUp
 from consensus.layout.state import LayoutState, Mirrored, Offer, for_layout
 from consensus.layout.table import PARTITIONS
 from consensus.ledger.ledger_entries import ChangeMember, ForPart
@@ -142,7 +142,7 @@ async def test_a_read_does_not_wait_for_a_quorum_that_is_known_to_be_lost(tmp_pa
         indexes = Indexes(own, one.groups, is_down=lambda each: each == other)
         assert await indexes.refresh("photos", or_old=True) == 0, "gossip is wrong, because the other voter answers"
         own.quorum = lambda: SimpleNamespace(reached=(one.member.node.id,))  # a double of a silent link
-        own.is_newest, own.read_barrier = bool, AsyncMock()
+        own.has_lease, own.read_barrier = bool, AsyncMock()
         assert await indexes.refresh("photos", or_old=True) > 0
         own.read_barrier.assert_not_awaited()
 
@@ -151,9 +151,9 @@ def test_a_leader_wakes_part_time_observers_only_when_it_applies_entries() -> No
     liveness = Liveness(IDS[1])
     liveness.set_neighbours([IDS[2]], [IDS[3]])
     assert liveness.next_deadline() == inf
-    for now in (0.0, NUDGE_EVERY_S / 2, NUDGE_EVERY_S):
+    for now in (0.0, WAKE_PART_TIME_EVERY_S / 2, WAKE_PART_TIME_EVERY_S):
         liveness.note_applied(now, 7)
-    assert liveness.take_output().send == ((IDS[3], Notice(Rouse((7,)))),) * 2
+    assert liveness.take_output().send == ((IDS[3], Notice(WakeUp((7,)))),) * 2
 
 
 @pytest.mark.autojump
@@ -271,7 +271,7 @@ async def test_an_index_that_arrives_as_a_file_is_scanned(tmp_path: Path) -> Non
         pair.ledger.index = behind
         assert await pair.report() == Mirrored(0, 1000, 0, False)
         behind.restore(source.snapshot(source.applied))
-        with closing(source.give()()) as copy, closing(behind.receive()) as received:
+        with closing(source.copier()()) as copy, closing(behind.receive()) as received:
             received.write(copy.read(0, copy.size_bytes))
             behind.prepare(received)()
         assert (await pair.report(), pair.laptop.holds(name)) == (Mirrored(2, 1000, 0, False), True)

@@ -45,7 +45,7 @@ def test_while_its_partition_moves_the_heirs_need_a_quorum_too() -> None:
     places = ChunkPlacement(moving, ALL)
     assert set(places.seats(NAME)) == set(NODES)
     assert places.holders(NAME) == (A, B, C)
-    assert set(moving.heirs(partition_of_chunk(NAME))) == {C, D, E}
+    assert set(moving.incoming(partition_of_chunk(NAME))) == {C, D, E}
     assert not places.is_safe(NAME, {A, B}, 2), "if the move ended now, none of its holders would have it"
     assert not places.is_safe(NAME, {D, E}, 2)
     assert places.is_safe(NAME, {A, C, D}, 3)

@@ -24,7 +24,7 @@ STEP_S = 0.02
 class NoPart:
     """Nothing is said to it: these groups agree on `Seals` alone."""
 
-    name, wanted, applied = "none", None, 0
+    name, required_entry, applied = "none", None, 0
 
     def is_ahead(self, applied: int) -> bool:
         return False
@@ -110,7 +110,7 @@ class Sleepers:
         return next((name for name in self._liveness if self.group(name, number).is_leader), "")
 
     def write(self, generation: int) -> None:
-        """Have the leader of the first group append this; it is to be found in `GroupState.seals`."""
+        """Have the leader of the first group append this; it is to be found in `GroupState.key_floor`."""
         proposal = Proposal(NodeId(self.leader()), b"", 0, 0, for_group(Seals(1, generation)))
         assert not self.group(self.leader()).propose(self.now, {generation: LEDGER.encode(proposal)})
 
@@ -132,7 +132,7 @@ class Sleepers:
         liveness, groups = self._liveness[name], [self.group(name, number) for number in self.clusters]
         if self._seen.get(name) != (seen := [(group.is_asleep, group.leader, group.mode) for group in groups]):
             self._seen[name] = seen
-            liveness.look(self.now)
+            liveness.refresh(self.now)
         if liveness.next_deadline() <= self.now:
             liveness.tick(self.now)
         for to, notice in liveness.take_output().send:

@@ -30,10 +30,10 @@ async def test_a_first_try_that_found_no_room_costs_no_entry(tmp_path: Path, mon
             await allow_groups(mesh)
             await before.change(MakeBucket("photos", "1"))
             while not (hosted := before.groups.hosted[SLOT]).group.is_asleep:
-                await before.groups.wait_news(soon())
+                await before.groups.wait_change(soon())
             nursery.cancel_scope.cancel()
         await member.stop()
-        before.part.rest()
+        before.part.close_file()
         shutil.rmtree(member.home / part_of(SLOT))
         member.founder = False
         await member.start(mesh.nursery)

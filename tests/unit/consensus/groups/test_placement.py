@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from consensus.groups import SLOTS
-from consensus.groups.placement import wished_voters
+from consensus.groups.placement import desired_voters
 from consensus.layout.change import Holder, next_layout
 from consensus.layout.state import SetLayout, for_layout
 from consensus.layout.table import COPIES
@@ -35,7 +35,7 @@ def grow(ledger: LedgerState, zones: str) -> LedgerState:
 
 
 def wishes(ledger: LedgerState) -> list[frozenset[NodeId]]:
-    return [wished_voters(slot, ledger) for slot in SLOTS]
+    return [desired_voters(slot, ledger) for slot in SLOTS]
 
 
 @pytest.mark.parametrize(("members", "voters"), [(1, 1), (2, 2), (3, 3), (4, 3), (5, 5), (9, 5)])
@@ -57,7 +57,7 @@ def test_no_zone_has_a_majority_where_that_can_be_had(zones: str) -> None:
 def test_who_is_out_stays_only_where_nobody_could_take_its_place(members: int, stays: bool) -> None:
     ledger = grow(LedgerState(), "z" * members)
     ledger._facts.outs[FIRST] = Out(FIRST, 0, "down")
-    assert {FIRST in wished_voters(slot, ledger, {FIRST}) for slot in SLOTS} == {stays}
+    assert {FIRST in desired_voters(slot, ledger, {FIRST}) for slot in SLOTS} == {stays}
     assert not any(FIRST in wish for wish in wishes(ledger)), "who is out does not become a voter"
 
 

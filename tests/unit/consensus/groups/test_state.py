@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from consensus.groups.directory import GroupRecord
-from consensus.groups.state import SESSIONS_OF_ONE_MAX, Enrol, GroupState, Seals, enrolled, for_group, genesis
+from consensus.groups.state import SESSIONS_PER_NODE_MAX, Enrol, GroupState, Seals, enrolled, for_group, genesis
 from consensus.ledger.ledger_entries import LEDGER, Done, Entry, ForPart, OpenSession, Proposal, RemoveApp, Result
 from mesh.errors import DamagedError, UpgradeNeeded
 from mesh.names import NodeId
@@ -21,8 +21,8 @@ RECORD = GroupRecord(1, 1, ((A, b"first"),), A, 1)
 PART = part_of(1)
 
 
-def bucket(name: str, sealed_under: int = 0) -> ForPart:
-    return ForPart(PART, FILES.encode(MakeBucket(name, name)), sealed_under)
+def bucket(name: str, key_generation: int = 0) -> ForPart:
+    return ForPart(PART, FILES.encode(MakeBucket(name, name)), key_generation)
 
 
 class Script:
@@ -53,7 +53,7 @@ class Script:
 def script(tmp_path: Path) -> Iterator[Script]:
     made = Script(tmp_path / "one")
     yield made
-    made.part.rest()
+    made.part.close_file()
 
 
 def test_a_request_runs_once_and_only_in_its_own_session(script: Script) -> None:
@@ -66,7 +66,7 @@ def test_a_request_runs_once_and_only_in_its_own_session(script: Script) -> None
 
 def test_who_opens_too_many_sessions_loses_its_own_oldest(script: Script) -> None:
     others = script.session(B)
-    first, second, *_ = [script.session() for _ in range(SESSIONS_OF_ONE_MAX + 1)]
+    first, second, *_ = [script.session() for _ in range(SESSIONS_PER_NODE_MAX + 1)]
     assert script.say(bucket("one"), first, 1) == "session.unknown"
     assert script.say(bucket("one"), second, 1) == script.say(bucket("two"), others, 1, by=B) == ""
 
@@ -104,12 +104,12 @@ def test_a_snapshot_has_all_but_the_file(script: Script, tmp_path: Path) -> None
     assert script.say(RemoveApp("web"), session, 1) == "unreadable"
     copy.state.restore(script.state.snapshot())
     assert copy.state.snapshot() == script.state.snapshot()
-    assert (copy.state.stores, copy.state.seals, copy.state.is_whole) == (script.state.stores, (1, 3), True)
+    assert (copy.state.stores, copy.state.key_floor, copy.state.is_in_sync) == (script.state.stores, (1, 3), True)
     assert copy.say(bucket("photos", 2), session, 1) == "key.old", "it knows the session, too"
     script.say(bucket("photos"), session, 1)
     copy.state.restore(script.state.snapshot())
     assert not copy.state.is_complete
-    assert not copy.state.is_whole
+    assert not copy.state.is_in_sync
     with pytest.raises(DamagedError):
         copy.state.check(script.state.snapshot()[:-1])
-    copy.part.rest()
+    copy.part.close_file()

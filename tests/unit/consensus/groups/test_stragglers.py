@@ -11,7 +11,7 @@ from consensus.log.log_records import GroupWrite
 from consensus.log.log_store import LogOptions
 from consensus.raft.messages import EntryKind, LogEntry
 from consensus.replica.group_serving import KEEP_S
-from consensus.replica.pull import PieceRequest
+from consensus.replica.pull import SnapshotChunkRequest
 from tests.unit.consensus.cluster import OPTIONS, founded
 from tests.unit.consensus.memory_disk import MemoryDisk, PowerCut
 from tests.unit.consensus.test_log_store import entries, open_store, segments
@@ -33,7 +33,7 @@ def test_an_idle_group_sheds_its_entries_and_starts_again_without_them() -> None
     assert node.group is not None
     last = node.group.log.last
     assert node.store.stragglers() == {0: last}
-    node.group.shed(last)
+    node.group.compact_early(last)
     cluster.run(1)
     assert len(segments(node.log_disk)) <= 2
     assert not node.store.stragglers()
@@ -48,10 +48,10 @@ def test_what_is_kept_for_a_peer_that_fetches_a_snapshot_is_shed_afterwards() ->
     cluster.propose(b"one")
     group = cluster["a"].group
     assert group is not None
-    group.serve_piece(cluster.now, PieceRequest(group.status().mesh_id, 0, group.epoch, 0, 0))
+    group.serve_chunk(cluster.now, SnapshotChunkRequest(group.status().mesh_id, 0, group.epoch, 0, 0))
     cluster.propose(b"two")
     last = group.log.last
-    group.shed(last)
+    group.compact_early(last)
     cluster.run(1)
     assert group.log.base < last
     cluster.run(KEEP_S)

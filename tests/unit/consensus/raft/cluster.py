@@ -524,7 +524,7 @@ class Cluster:
     def check_leases(self) -> None:
         """Who may answer reads without asking has all that anybody could have been told."""
         for node in self.nodes.values():
-            if node.raft is not None and node.raft.newest_until > self.now:
+            if node.raft is not None and node.raft.lease_until > self.now:
                 self.leases_seen += 1
                 newest = max(other.applied_to for other in self.nodes.values())
                 if node.applied_to < newest:

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 
 from consensus.raft.config import RaftConfig
 from consensus.raft.messages import (
-    UNASKED,
+    NO_REPLY,
     Appended,
     Body,
     Configuration,
@@ -33,7 +33,7 @@ from consensus.raft.messages import (
     VoteRequest,
     configuration_of,
 )
-from consensus.raft.outputs import AT_REST, Event, Output, Persist, RaftRole, RaftStatus
+from consensus.raft.outputs import NO_OUTPUT, Event, Output, Persist, RaftRole, RaftStatus
 from consensus.raft.raft import Raft
 from mesh.names import NodeId
 
@@ -96,7 +96,7 @@ class Dialogue:
             rng=random.Random(seed),
             now=-(config.promise_s if started_s_ago is None else started_s_ago),
             may_vote=may_vote,
-            reached=self.reached,
+            limit_hits=self.reached,
         )
         self.said: list[tuple[NodeId, Body, int]] = []
         self.events: list[Event] = []
@@ -122,7 +122,7 @@ class Dialogue:
             if beating and (said := self.raft.beat(self.now)):
                 self.beats += 1
                 self.said += [(to, said.envelope.body, said.envelope.term) for to in said.to]
-                assert self.take() == AT_REST
+                assert self.take() == NO_OUTPUT
             else:
                 self.raft.tick(self.now)
                 self.take()
@@ -227,5 +227,5 @@ class Dialogue:
         """These followers answer the newest heartbeat that each was sent, if it wants an answer."""
         for number in numbers:
             for body in self.said_to(number, Heartbeat)[-1:]:
-                if isinstance(body, Heartbeat) and body.round != UNASKED:
+                if isinstance(body, Heartbeat) and body.round != NO_REPLY:
                     self.hear(number, HeartbeatReply(body.round))

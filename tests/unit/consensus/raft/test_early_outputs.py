@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.raft.messages import Append, Appended, Body, Envelope, Heartbeat
-from consensus.raft.outputs import AT_REST
+from consensus.raft.outputs import NO_OUTPUT
 from tests.unit.consensus.raft.dialogue import EPOCH, GROUP, Dialogue, entry, mark
 
 
@@ -49,7 +49,7 @@ def test_nothing_is_applied_ahead_of_the_news_that_leadership_has_ended() -> Non
 
 def test_nothing_is_applied_ahead_while_the_state_machine_cannot() -> None:
     talk = leader_that_has_committed()
-    talk.raft.hold(talk.now, is_held=True)
+    talk.raft.set_paused(talk.now, is_paused=True)
     assert talk.raft.take_committed() == ()
 
 
@@ -59,7 +59,7 @@ def test_a_followers_write_is_handed_out_once_and_its_acknowledgement_with_it() 
     persist, after = talk.raft.take_write()
     assert persist is not None and persist.entries == (entry(1, 1),)
     assert [outgoing.envelope.body for outgoing in after] == [Appended(1)]
-    assert talk.raft.take_write() == (None, ()) and talk.take() == AT_REST
+    assert talk.raft.take_write() == (None, ()) and talk.take() == NO_OUTPUT
 
 
 def test_nothing_is_written_ahead_of_the_news_of_another_leader() -> None:

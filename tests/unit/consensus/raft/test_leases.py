@@ -44,17 +44,17 @@ def prove(talk: Dialogue) -> None:
 
 def test_a_lease_begins_when_its_round_did() -> None:
     talk = proved_leader()
-    assert talk.raft.newest_until == pytest.approx(talk.now - 0.05 + CONFIG.lease_s)
+    assert talk.raft.lease_until == pytest.approx(talk.now - 0.05 + CONFIG.lease_s)
 
 
 def test_there_is_no_lease_before_a_round_nor_by_an_answer_to_an_earlier_one() -> None:
     talk = Dialogue()
     talk.become_ready_leader()
-    assert talk.raft.newest_until == -inf
+    assert talk.raft.lease_until == -inf
     talk.raft.read_index(talk.now, 7)
     talk.take()
     talk.hear(2, HeartbeatReply(0))
-    assert talk.raft.newest_until == -inf
+    assert talk.raft.lease_until == -inf
 
 
 def test_a_leader_that_has_not_applied_what_it_may_have_told_has_no_lease() -> None:
@@ -62,9 +62,9 @@ def test_a_leader_that_has_not_applied_what_it_may_have_told_has_no_lease() -> N
     talk.propose(b"x")
     talk.wrote()
     talk.hear(2, Appended(2))
-    assert talk.raft.newest_until == -inf
+    assert talk.raft.lease_until == -inf
     talk.apply()
-    assert talk.raft.newest_until > talk.now
+    assert talk.raft.lease_until > talk.now
 
 
 def test_the_lease_ends_with_the_word_that_another_may_lead_and_does_not_come_back() -> None:
@@ -72,15 +72,15 @@ def test_the_lease_ends_with_the_word_that_another_may_lead_and_does_not_come_ba
     talk.hear(2, Appended(1))
     talk.hear(3, Appended(1))
     talk.raft.transfer(talk.now)
-    assert talk.raft.newest_until == -inf
+    assert talk.raft.lease_until == -inf
     talk.pass_time(1.5)  # nobody has taken over
     talk.hear(2, Appended(1))
     prove(talk)
-    assert talk.raft.newest_until == -inf
+    assert talk.raft.lease_until == -inf
 
     talk = proved_leader()
     talk.raft.step_down(talk.now, "it is slow")
-    assert talk.raft.newest_until == -inf
+    assert talk.raft.lease_until == -inf
 
 
 def test_voters_that_have_answered_help_nobody_else_though_the_leaders_link_was_closed() -> None:
@@ -146,9 +146,9 @@ def test_what_was_promised_under_other_voters_counts_by_those_who_decide_now() -
     for number in (4, 5):
         talk.hear(number, Appended(1), sender=mark(number))
     prove(talk)
-    assert talk.raft.newest_until > talk.now
+    assert talk.raft.lease_until > talk.now
     talk.change((1, 2, 3, 4, 5))
-    assert talk.raft.newest_until == -inf
+    assert talk.raft.lease_until == -inf
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))

@@ -35,7 +35,7 @@ def write_briskly(talk: Dialogue, count: int, *, observer: int | None = None) ->
     for _ in range(count):
         talk.raft.propose(talk.now, [b"x"])
         if observer is not None:
-            talk.raft.tell_soon(name(observer))
+            talk.raft.send_commit_soon(name(observer))
         talk.take()
         talk.wrote()
         talk.pass_time(BRISK_S)
@@ -119,7 +119,7 @@ def test_a_single_entry_is_told_no_later_for_having_been_committed() -> None:
 def test_an_observer_that_reads_ends_the_putting_off() -> None:
     talk = brisk_leader()
     write_briskly(talk, 4)
-    talk.raft.tell_soon(None)
+    talk.raft.send_commit_soon(None)
     write_briskly(talk, 3)
     assert sent(talk, 3) == 7
 
@@ -161,7 +161,7 @@ def test_of_five_two_are_sent_entries_at_once() -> None:
 def test_who_proposes_is_sent_what_it_waits_for() -> None:
     talk = leader()
     talk.raft.propose(talk.now, [b"a"])
-    talk.raft.tell_soon(name(3))
+    talk.raft.send_commit_soon(name(3))
     talk.take()
     assert (sent(talk, 2), sent(talk, 3)) == (0, 1)
 

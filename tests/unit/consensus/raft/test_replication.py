@@ -6,7 +6,7 @@ import pytest
 
 from consensus.raft.config import RaftConfig
 from consensus.raft.messages import (
-    UNASKED,
+    NO_REPLY,
     Append,
     Appended,
     AppendRefused,
@@ -145,15 +145,15 @@ def test_whoever_waits_for_an_entry_is_told_at_once_that_it_is_committed() -> No
     talk = Dialogue()
     talk.become_ready_leader()
     talk.raft.propose(talk.now, [b"x"])
-    talk.raft.tell_soon(name(2))
-    talk.raft.tell_soon(name(3))
+    talk.raft.send_commit_soon(name(2))
+    talk.raft.send_commit_soon(name(3))
     talk.take()
     talk.wrote()
     told = [len(talk.said_to(number, Heartbeat)) for number in (2, 3)]
     talk.hear(2, Appended(2))
-    assert talk.said_to(2, Heartbeat)[told[0] :] == [Heartbeat(2, UNASKED)]
+    assert talk.said_to(2, Heartbeat)[told[0] :] == [Heartbeat(2, NO_REPLY)]
     talk.hear(3, Appended(2))  # it had not written it when it was committed
-    assert talk.said_to(3, Heartbeat)[told[1] :] == [Heartbeat(2, UNASKED)]
+    assert talk.said_to(3, Heartbeat)[told[1] :] == [Heartbeat(2, NO_REPLY)]
 
 
 def test_a_new_leader_appends_a_noop_of_its_term() -> None:
@@ -313,7 +313,7 @@ def test_a_heartbeats_commit_index_is_never_above_what_its_receiver_acknowledged
     talk = Dialogue()
     talk.become_ready_leader(2)
     talk.pass_time(0.15)
-    assert Heartbeat(1, UNASKED) in talk.said_to(2, Heartbeat)
+    assert Heartbeat(1, NO_REPLY) in talk.said_to(2, Heartbeat)
     assert set(talk.said_to(3, Heartbeat)) == {Heartbeat(0, 0)}
 
 
@@ -327,7 +327,7 @@ def test_a_follower_that_has_all_is_asked_for_an_answer_by_every_fourth_heartbea
         beats += talk.said_to(2, Heartbeat)
         talk.ack_heartbeats(2, 3)
     assert talk.status.ready
-    assert beats[-8:].count(Heartbeat(1, UNASKED)) == 6
+    assert beats[-8:].count(Heartbeat(1, NO_REPLY)) == 6
 
 
 def test_an_answer_that_was_lost_is_asked_for_until_it_comes() -> None:
@@ -339,20 +339,20 @@ def test_an_answer_that_was_lost_is_asked_for_until_it_comes() -> None:
     assert set(talk.said_to(2, Heartbeat)) == {Heartbeat(1, 0)}
     talk.hear(2, HeartbeatReply(0))
     talk.pass_time(0.15)
-    assert talk.said_to(2, Heartbeat)[-1] == Heartbeat(1, UNASKED)
+    assert talk.said_to(2, Heartbeat)[-1] == Heartbeat(1, NO_REPLY)
     assert talk.said_to(3, Heartbeat)[-1] == Heartbeat(1, 0)
 
 
 def test_who_is_not_asked_says_nothing() -> None:
     talk = Dialogue()
-    talk.hear(2, Heartbeat(0, UNASKED), term=1)
+    talk.hear(2, Heartbeat(0, NO_REPLY), term=1)
     assert talk.status.leader == name(2)
     talk.says_nothing_of(HeartbeatReply)
 
 
 def test_heartbeats_at_rest_and_their_answers_leave_nothing_to_do() -> None:
     follower = Dialogue()
-    beat = Envelope(GROUP, EPOCH, 1, mark(2), Heartbeat(0, UNASKED))
+    beat = Envelope(GROUP, EPOCH, 1, mark(2), Heartbeat(0, NO_REPLY))
     assert follower.raft.receive(0, beat)  # of a new leader
     follower.take()
     follower.wrote()

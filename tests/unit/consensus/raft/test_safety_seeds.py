@@ -50,7 +50,7 @@ def world(seed: int, rng: random.Random) -> Cluster:
             batch_entries_max=rng.choice([1, 4, 64]),
             inflight_messages_max=rng.choice([1, 3, 256]),
             log_keep_entries=rng.choice([0, 3, 10_000]),
-            snapshots_at_once=rng.choice([1, 2]),
+            snapshots_max=rng.choice([1, 2]),
         ),
         loss=rng.choice([0.0, 0.05, 0.2]),
         duplicates=rng.choice([0.0, 0.2]),

@@ -218,7 +218,7 @@ def test_any_snapshot_that_reconnects_a_follower_is_good() -> None:
 
 
 def test_nobody_who_is_away_is_sent_a_snapshot_or_keeps_the_place_of_another() -> None:
-    talk = Dialogue((1, 2, 3, 4, 5), config=RaftConfig(log_keep_entries=0, snapshots_at_once=1))
+    talk = Dialogue((1, 2, 3, 4, 5), config=RaftConfig(log_keep_entries=0, snapshots_max=1))
     talk.become_ready_leader(2, 3)
     talk.raft.snapshot_taken(talk.now, talk.raft.snapshot_meta(1))
     talk.take()

@@ -35,7 +35,7 @@ def write(talk: Dialogue, count: int = 1, *, pause_s: float = PAUSE_S, observer:
 def propose(talk: Dialogue, *, observer: int | None = None) -> None:
     talk.raft.propose(talk.now, [b"x"])
     if observer is not None:
-        talk.raft.tell_soon(name(observer))
+        talk.raft.send_commit_soon(name(observer))
     talk.take()
     talk.wrote()
 
@@ -148,7 +148,7 @@ def test_a_follower_that_reads_does_not_wait_for_the_next_entry() -> None:
 
 def test_nor_does_an_observer_that_reads() -> None:
     talk = steady_leader()
-    talk.raft.tell_soon(None)
+    talk.raft.send_commit_soon(None)
     talk.pass_time(1.01 * LATER_S)
     assert lacking(talk) == 0
     write(talk)

@@ -46,7 +46,7 @@ async def exporting(
         identity=SimpleNamespace(node_id="id"),
         config=SimpleNamespace(name="n1"),
         home=Home(folder),
-        pulse=ChangeSignal(),
+        change_signal=ChangeSignal(),
         events=EventLog(wall_ms),
         tasks=BackgroundTasks(lambda kind, text: pytest.fail(text)),
     )

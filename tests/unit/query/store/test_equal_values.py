@@ -32,7 +32,7 @@ def test_another_node_can_be_given_a_copy(tmp_path: Path) -> None:
     with closing(here.view().copy()) as copy, closing(there.receive()) as received:
         received.write(copy.read(0, copy.size_bytes))
         assert there.prepare(received).applied == copy.head.applied
-    here.rest()
+    here.close_file()
 
 
 def test_a_table_of_the_first_version_has_the_indexes_that_it_had() -> None:

@@ -20,7 +20,7 @@ TRANSACTION = b"t" * 16
 def started(folder: Path, *terms: int) -> SqlitePart[StoreTables]:
     part = open_store(folder, bytes(32))
     part.restore(struct.pack(">QQ", 20, 1))
-    part.recall_gap(terms)
+    part.restore_gap(terms)
     return part
 
 
@@ -30,11 +30,11 @@ def recovered(folder: Path) -> Done:
     last = part.run(NEXT, at(10))
     assert isinstance(last, Done)
     assert part.run(SQL.encode(Stage(TRANSACTION, 0, ())), at(11)) == Done("")
-    part.rest()
+    part.close_file()
     part = started(folder, 1)
-    part.go_without(OPENING)
+    part.accept_data_loss(OPENING)
     assert isinstance(part.run(NEXT, at(21)), Refused)
-    part.rest()
+    part.close_file()
     number = int(last.detail.split()[0]) + 1
     return Done(f"{number} {number}")
 
@@ -43,17 +43,17 @@ def test_the_rest_of_the_old_epoch_has_no_effect_at_any_start(tmp_path: Path) ->
     expected = recovered(tmp_path)
     for _ in range(2):
         part = started(tmp_path, 1, OPENING)
-        assert part.wanted is None
+        assert part.required_entry is None
         assert all(isinstance(part.run(NEXT, at(index)), Refused) for index in (21, 22))
         assert part.run(NEXT, at(25, OPENING + 1)) == expected
         assert isinstance(part.run(SQL.encode(Commit((), (), staged=TRANSACTION)), at(26, OPENING + 1)), Refused)
         assert not part.is_ahead(26)
-        part.rest()
+        part.close_file()
 
 
 def test_an_epoch_that_never_reached_the_log_gives_up_nothing(tmp_path: Path) -> None:
     expected = recovered(tmp_path)
     part = started(tmp_path, 1)
-    assert (part.wanted, part.gap_term) == ((20, 1), 0)
-    part.go_without(opening_term(3))
+    assert (part.required_entry, part.gap_term) == ((20, 1), 0)
+    part.accept_data_loss(opening_term(3))
     assert part.run(NEXT, at(25, opening_term(3) + 1)) == expected

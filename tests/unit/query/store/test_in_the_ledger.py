@@ -89,7 +89,7 @@ async def test_what_several_nodes_move_at_the_same_time_is_never_lost(
                 state = store_of(member)._state
                 assert state.row("SELECT sum(c2) FROM t20000") == (SUM,)
                 with state.view() as view:
-                    digests.add(view.digest(leave_out=frozenset({"answers"})).digest)
+                    digests.add(view.digest(exclude=frozenset({"answers"})).digest)
         assert len(digests) == 1
 
 

@@ -57,7 +57,7 @@ def test_it_takes_many_steps_and_is_seen_whole(script: Script) -> None:
 
 
 def test_steps_follow_each_other_while_their_stint_lasts(script: Script, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(script.store.part, "_stint_s", 3600.0)
+    monkeypatch.setattr(script.store.part, "_slice_s", 3600.0)
     entry = SQL.encode(Commit((), (script.insert(NUMBERS, *((number,) for number in range(MANY))),)))
     assert run(script, entry) == (Done(""), 0)
 
@@ -92,7 +92,7 @@ def test_a_new_foreign_key_of_a_large_table_is_looked_at_bit_by_bit(script: Scri
 def test_a_node_that_ends_in_the_middle_begins_it_anew(script: Script) -> None:
     entry = SQL.encode(Commit((), (script.insert(NUMBERS, *((number,) for number in range(MANY))),)))
     assert run(script, entry, times=5)[0] is None
-    script.store.part.rest()
+    script.store.part.close_file()
     assert run(script, entry)[0] == Done("")
     assert len(script.rows(NUMBERS)) == MANY
 
@@ -110,12 +110,12 @@ def until_its_commit(script: Script, entry: bytes, error: Exception | None = Non
                 raise error
         return False
 
-    script.store.part._stint_s = 0.001
+    script.store.part._slice_s = 0.001
     script.store.part._state.connection.set_commit_hook(stand_still)
     while not reached.is_set():
         assert run(script, entry, times=1)[0] is None
     assert run(script, entry, times=3)[0] is None, "the loop has its turns"
-    script.store.part._stint_s = 3600.0
+    script.store.part._slice_s = 3600.0
     return may_end
 
 
@@ -128,7 +128,7 @@ def test_its_commit_does_not_hold_the_loop_and_counts_once(script: Script, meanw
     if meanwhile == "read":
         assert part.snapshot(49) == before
     elif meanwhile == "rest":
-        part.rest()
+        part.close_file()
     elif meanwhile == "restore":
         part.restore(before)
     assert run(script, entry) == (Done(""), 0)

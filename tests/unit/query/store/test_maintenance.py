@@ -96,12 +96,12 @@ async def test_an_index_goes_on_being_filled_after_a_restart(script: Script, tmp
 
 async def test_a_copy_of_an_index_that_lacks_rows_gets_them_elsewhere(script: Script, tmp_path: Path) -> None:
     script.put(BY_NAME)
-    copy, other = script.store.part.give()(), Script(tmp_path / "other")
+    copy, other = script.store.part.copier()(), Script(tmp_path / "other")
     with closing(other.store.part.receive()) as received:
         received.write(copy.read(0, copy.size_bytes))
         other.store.part._state.prepare(received)
     copy.close()
-    other.store.part._state.become()
+    other.store.part._state.install_prepared()
     other.store = StandaloneStore(tmp_path / "other")
     other.commit(script.delete(PEOPLE, 3, 7))
     await fill(other)

@@ -56,12 +56,12 @@ def test_a_reader_elsewhere_sees_whole_transactions_and_leaves_the_file_alone(tm
         while len(seen) < 10 and number < 200:
             for _ in range(20):
                 transfer(script, number := number + 1)
-            script.store.part.settle()
+            script.store.part.checkpoint()
             if how != "endless":
                 seen.add(int(reader.stdout.readline()))
         reader.kill()
     transfer(script, 3)
-    script.store.part.settle()
+    script.store.part.checkpoint()
     assert script.reader.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
     before = script.rows(ACCOUNTS)
     assert sum(balance for _, balance in before) == SUM

@@ -31,9 +31,9 @@ from cli.backup.databases_roles import Role, create_roles, finish_roles, read_ro
 from cli.backup.databases_session import OWNER, Session, explained, sqlstate
 from cli.backup.sections import Context, Counts, unknown_entry
 from cli.db import shards
-from cli.db.dumped_objects import OWN_SCHEMAS
 from cli.db.postgres.dumps import LEVEL as POSTGRES_LEVEL
 from cli.db.postgres.dumps import managed_databases
+from daemon.sql.dump.dumped_objects import OWN_SCHEMAS
 from mesh.errors import ConflictError, FreecloudError
 
 FIRST_DATABASES = (OWNER, "postgres")

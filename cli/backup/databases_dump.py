@@ -12,9 +12,9 @@ from cli.backup.archive import SectionWriter
 from cli.backup.databases_grants import FUNCTION_NAME, Access
 from cli.backup.databases_session import BLOCK_BYTES, OWNER
 from cli.backup.sections import Context, Counts
-from cli.db import dumped_objects
-from cli.db.dumped_objects import Ask, Row, comment, identifier
-from cli.db.dumping import CONSTRAINTS, Dump, copy_line
+from daemon.sql.dump import dumped_objects
+from daemon.sql.dump.dumped_objects import Ask, Row, comment, identifier
+from daemon.sql.dump.dumping import CONSTRAINTS, Dump, copy_line
 
 EXTENSIONS = """\
 SELECT quote_ident(e.extname), e.extnamespace::regnamespace, coalesce(r.rolname, current_user), r.rolsuper

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from itertools import groupby
 
 from cli.backup.databases_session import OWNER
-from cli.db import default_privileges
-from cli.db.dumped_objects import KEPT_FUNCTIONS, OWN_SCHEMAS, Ask, identifier, literal
+from daemon.sql.dump import default_privileges
+from daemon.sql.dump.dumped_objects import KEPT_FUNCTIONS, OWN_SCHEMAS, Ask, identifier, literal
 
 FUNCTION_NAME = """\
 quote_ident(n.nspname) || '.' || quote_ident(p.proname) || '(' || pg_get_function_identity_arguments(p.oid) || ')'"""

@@ -15,11 +15,11 @@ from cli.backup.databases_grants import FUNCTION_NAME
 from cli.backup.databases_roles import Role, search_path
 from cli.backup.databases_session import OWNER, Session, explained, sqlstate
 from cli.backup.sections import Context, unknown_entry
-from cli.db import default_privileges
-from cli.db.definition_order import in_dependency_order
-from cli.db.dumped_objects import KEPT_FUNCTIONS, OWN_SCHEMAS, identifier, literal
-from cli.db.restoring import NOT_COMPUTABLE
-from cli.db.row_batches import Batches
+from daemon.sql.dump import default_privileges
+from daemon.sql.dump.definition_order import in_dependency_order
+from daemon.sql.dump.dumped_objects import KEPT_FUNCTIONS, OWN_SCHEMAS, identifier, literal
+from daemon.sql.dump.row_batches import Batches
+from daemon.sql.dump.syntax import NOT_COMPUTABLE
 from mesh.errors import FreecloudError
 
 INVOKERS = f"""\

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, TypedDict, cast
 
 from cli.backup.databases_session import OWNER, Session, sqlstate
-from cli.db.dumped_objects import Ask, identifier, literal
+from daemon.sql.dump.dumped_objects import Ask, identifier, literal
 from mesh.errors import FreecloudError
 
 

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from cli.db import dumping
-from cli.db.dumped_objects import Row
 from daemon.config.home import Home
+from daemon.sql.dump import dumping
+from daemon.sql.dump.dumped_objects import Row
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import FailedError, FreecloudError
 

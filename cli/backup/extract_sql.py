@@ -15,11 +15,11 @@ from cli.backup.archive import Entry, Json
 from cli.backup.databases_session import BLOCK_BYTES
 from cli.backup.extract_table import ABSENT, INDEX, QUALIFIED, TableSelection, function_names
 from cli.backup.sections import Counts, not_in_backup, unknown_entry
-from cli.db.definition_order import in_dependency_order
-from cli.db.dumped_objects import identifier, tolerating
-from cli.db.dumping import BEFORE_ROWS, END, NO_ROWS_MORE, SETTINGS
-from cli.db.other_engines import sharding_as_comment
-from cli.db.restoring import NAME
+from daemon.sql.dump.definition_order import in_dependency_order
+from daemon.sql.dump.dumped_objects import identifier, tolerating
+from daemon.sql.dump.dumping import BEFORE_ROWS, END, NO_ROWS_MORE, SETTINGS
+from daemon.sql.dump.other_engines import sharding_as_comment
+from daemon.sql.dump.syntax import NAME
 from mesh.errors import MissingError
 
 EXTENSION = re.compile(rf"(?:(?:ALTER|SET) ROLE {NAME}(?: SUPERUSER)?; )*CREATE EXTENSION ({NAME} WITH SCHEMA {NAME});")

@@ -12,10 +12,10 @@ import re
 from collections.abc import Iterable
 
 from cli.backup.sections import not_in_backup
-from cli.db.definition_order import relations_needed
-from cli.db.dumped_objects import literal, tolerating
-from cli.db.other_engines import without_sharding
-from cli.db.restoring import NAME
+from daemon.sql.dump.definition_order import relations_needed
+from daemon.sql.dump.dumped_objects import literal, tolerating
+from daemon.sql.dump.other_engines import without_sharding
+from daemon.sql.dump.syntax import NAME
 from mesh.errors import UsageError
 
 QUALIFIED = rf"{NAME}\.{NAME}"

@@ -17,14 +17,15 @@ from typing import IO, TYPE_CHECKING
 
 from cli import output
 from cli.db import local_backup
-from cli.db.dumping import AS_CSV, BEGIN, END, Contents, Dump, between_statements
-from cli.db.other_engines import check_source, is_freecloud
 from cli.db.postgres.dumps import CONVERT, PlainDump, as_dump, managed_databases, upload
 from cli.db.restoring import is_built_in_dump, restore_from
+from cli.db.source_check import check_source
 from cli.options import LINUX_ONLY, home_of, is_linux
 from daemon.base.escaping import one_line
 from daemon.postgres.dump_script import CUSTOM
 from daemon.sql.csv_lines import csv_line
+from daemon.sql.dump.dumping import AS_CSV, BEGIN, END, Contents, Dump, between_statements
+from daemon.sql.dump.other_engines import is_freecloud
 from mesh.errors import ConflictError, FreecloudError, Kind, MissingError, UnavailableError, UsageError
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.db.other_engines import is_freecloud
+from daemon.sql.dump.other_engines import is_freecloud
 from mesh.errors import FreecloudError, UnavailableError, UsageError
 
 if TYPE_CHECKING:

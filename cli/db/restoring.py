@@ -12,15 +12,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.db.definition_order import in_dependency_order
-from cli.db.dumping import AS_CSV, BEFORE_ROWS, END, NO_ROWS_MORE, SETTINGS, literal
-from cli.db.other_engines import is_freecloud, with_sharding, without_sharding
-from cli.db.row_batches import Batches, rows_in
 from cli.db.scripts import Statement, statements_in
 from cli.db.statements import mistake_at
 from cli.db.text_input import as_utf8
 from daemon.base.escaping import one_line
 from daemon.postgres.dump_extensions import EXTEND_SESSION_PATH, EXTEND_STORED_PATH, HIDDEN_SCHEMAS
+from daemon.sql.dump.definition_order import in_dependency_order
+from daemon.sql.dump.dumping import AS_CSV, BEFORE_ROWS, END, NO_ROWS_MORE, SETTINGS, literal
+from daemon.sql.dump.other_engines import is_freecloud, with_sharding, without_sharding
+from daemon.sql.dump.row_batches import Batches, rows_in
+from daemon.sql.dump.syntax import NOT_COMPUTABLE, TABLE
 from mesh.errors import DamagedError, FreecloudError, UsageError
 
 if TYPE_CHECKING:
@@ -34,8 +35,6 @@ IS_DUMP = re.compile(r"^SET search_path = '';|^-- PostgreSQL database dump\r?$",
 
 FROM_FILE = re.compile(rf"(?:^-- (\d+) bytes\s+)?^\\copy (.*) FROM '([\w.-]+)' {re.escape(AS_CSV)};\Z", re.S | re.M)
 OWNS = re.compile(r'^-- (app_[a-z0-9_]+) owns ("(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u[0-9a-f]{4})*")\r?$', re.M)
-NAME = r'(?:"(?:[^"]|"")*"|[^\s".(]+)'
-TABLE = re.compile(rf"{NAME}(?:\.{NAME})?")
 FROM_STDIN = re.compile(r"(?:\s|--[^\n]*\n)*+COPY (.*) FROM stdin;", re.S | re.I)
 DEFINITION = re.compile(r"\s*(?:CREATE|ALTER|COMMENT|REVOKE|SET(?! search_path)) .*;", re.S)
 DEFINITIONS_MAX = 100_000
@@ -53,8 +52,6 @@ FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespa
 WHERE NOT prosecdef AND n.nspname = {0} AND pg_get_userbyid(proowner) = {0}"""
 """An app's functions that run with the privileges of their caller."""
 
-NOT_COMPUTABLE = ("0A", "21", "22", "23", "2F", "3F", "42", "54", "55000", "P0")
-"""SQLSTATEs, and classes of them, with which the query of a materialized view fails by its own fault."""
 
 TAKEN = ("42P06", "42P07")
 """The SQLSTATEs of a schema and of a relation that is there already."""

@@ -19,13 +19,13 @@ from pathlib import Path
 
 from cli import output
 from cli.db.backup import OWNER, session_of
-from cli.db.other_engines import is_freecloud
 from cli.db.result_table import ResultTable
 from cli.db.scripts import statements_in
 from cli.db.statements import TABLES, TABLES_IN_DETAIL, add_extension_hint, check_text, mistake_in
 from cli.db.text_input import stdin_lines
 from cli.options import home_of
 from daemon.base.escaping import one_line
+from daemon.sql.dump.other_engines import is_freecloud
 from daemon.sql.query_parts import READERS, ResultBatcher
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import FreecloudError, RefusedError, UsageError

@@ -1,6 +1,6 @@
 """Moves an app's tables from the built-in engine to the managed server.
 
-The node that was asked does the work, and `cli.db.postgres.move_child` reads, writes and compares the tables for it.
+The node that was asked does the work, and `daemon.postgres.move_child` reads, writes and compares the tables for it.
 The node renews the move in the cluster state, and the leader fails a move that is no longer renewed.
 """
 
@@ -32,7 +32,7 @@ from mesh.names import NodeId
 from mesh.rpc.failures import leaves_of
 from scheduler.manifest.manifest import Manifest, decode_manifest
 
-PROGRAM = (sys.executable, "-P", "-m", "cli.db.postgres.move_child")
+PROGRAM = (sys.executable, "-P", "-m", "daemon.postgres.move_child")
 
 EXIT_S, PLAN_S, COMMIT_S = 60.0, 120.0, 120.0
 STALL_S = 3600.0

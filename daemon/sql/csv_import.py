@@ -1,4 +1,4 @@
-"""Passes an uploaded CSV file to `cli.db.importing.child`, which loads it as `freecloud db import` does.
+"""Passes an uploaded CSV file to `daemon.sql.importing.child`, which loads it as `freecloud db import` does.
 
 Inferring the types takes seconds of CPU time, so it does not run in the daemon.
 """
@@ -16,7 +16,7 @@ from daemon.base.children import Child, spawn
 from daemon.documents.database import ImportedUpload
 from mesh.errors import ExhaustedError, OutcomeUnknown
 
-PROGRAM = (sys.executable, "-P", "-m", "cli.db.importing.child")
+PROGRAM = (sys.executable, "-P", "-m", "daemon.sql.importing.child")
 FILE_MIB_MAX = 100
 IMPORTS_MAX = 2
 IMPORT_S = 1800.0

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from cli.db.backup import SCHEMA, save
-from cli.db.dumping import BEGIN, END, Dump
 from cli.db.restoring import restore_from
+from daemon.sql.dump.dumping import BEGIN, END, Dump
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import DamagedError, FreecloudError
 from tests.postgres import Postgres

@@ -16,11 +16,11 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cli.db import row_batches
 from cli.db.backup import SCHEMA, begin_dump, save
-from cli.db.dumping import END
 from cli.db.restoring import IN_PART, UNCHANGED, restore_from
 from daemon.sql.csv_lines import csv_line
+from daemon.sql.dump import row_batches
+from daemon.sql.dump.dumping import END
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import DamagedError, FreecloudError, UsageError
 from tests.conformance.served_sessions import PORT, USER, serving_sessions

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.db import dumping
+from daemon.sql.dump import dumping
 from mesh.errors import FreecloudError
 from tests.conformance import test_backup_between_engines as engines
 from tests.conformance.test_backup_between_engines import SHARDING, Connect, back_up, run

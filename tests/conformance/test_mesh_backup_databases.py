@@ -17,8 +17,8 @@ import trio
 from cli.backup import databases, databases_dump, databases_session
 from cli.backup.archive import Entry, SectionWriter
 from cli.backup.sections import Context
-from cli.db import row_batches
 from daemon.config.home import Home
+from daemon.sql.dump import row_batches
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import ConflictError, FailedError, FreecloudError, UpgradeNeeded
 from query.errors import SqlError

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import io
 import tempfile
 from collections.abc import Callable
-from contextlib import redirect_stderr, suppress
+from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal
 from pathlib import Path
 
-from cli.db.importing.columns import NAME_BYTES_MAX, NULLS, Column, unique_names
-from cli.db.importing.command import _examine
-from cli.db.importing.sheet import Sheet
-from cli.output import Progress
+from daemon.sql.importing.columns import NAME_BYTES_MAX, NULLS, Column, unique_names
+from daemon.sql.importing.loading import NoProgress, _examine
+from daemon.sql.importing.sheet import Sheet
 from mesh.errors import UsageError
 
 OPTIONS = {b"0": (0, ""), b"2": (2, ""), b"n": (None, "numeric"), b"d": (None, "date")}
@@ -43,7 +41,7 @@ WORDS = (
     b"\xef\xbb\xbf",
     b"9" * 19,
 )
-PARSERS = {f"cli/db/importing/{name}.py": "" for name in ("sheet", "values", "columns")}
+PARSERS = {f"daemon/sql/importing/{name}.py": "" for name in ("sheet", "values", "columns")}
 READERS: dict[str, Callable[[str], object]] = {
     "bigint": lambda text: int(text).to_bytes(8, signed=True),
     "numeric": Decimal,
@@ -57,13 +55,14 @@ READERS: dict[str, Callable[[str], object]] = {
 def parse(raw: bytes) -> None:
     """Check that no value is dropped, and that each fits the type that was chosen for its column."""
     header_line, known_type = OPTIONS.get(raw[:1], (None, ""))
-    with tempfile.NamedTemporaryFile(buffering=0) as file, redirect_stderr(io.StringIO()), suppress(UsageError):
+    warnings: list[str] = []
+    with tempfile.NamedTemporaryFile(buffering=0) as file, suppress(UsageError):
         file.write(raw[1:])
-        sheet = Sheet(Path(file.name), "a.csv", encoding=None, delimiter=None, header_line=header_line)
+        sheet = Sheet(Path(file.name), "a.csv", warnings.append, encoding=None, delimiter=None, header_line=header_line)
         names = unique_names(sheet.header)
         assert len({name for name in names if 0 < len(name.encode()) <= NAME_BYTES_MAX}) == len(sheet.header)
         columns = [Column(name, known_type, None, None) for name in names]
-        _examine(sheet, columns, Progress())
+        _examine(sheet, columns, NoProgress(), warnings.append)
         for _, cells in sheet.rows():
             for column, cell in zip(columns, cells, strict=True):
                 if (value := column.convert(cell)) is None:

@@ -1,48 +1,29 @@
-"""`freecloud db import`: reads a CSV file once to infer column types, and again to load it in one transaction."""
+"""`freecloud db import`."""
 
 from __future__ import annotations
 
 import argparse
-import re
 import shutil
 import sys
 import tempfile
-import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from cli import output
 from cli.db.backup import session_of
-from cli.db.dumping import literal
-from cli.db.importing.columns import Column, plain_name, unique_names
-from cli.db.importing.sheet import Row, Sheet
-from cli.db.restoring import TABLE
-from mesh.errors import FreecloudError, MissingError, UsageError
-
-if TYPE_CHECKING:
-    from daemon.documents.database import Imported, ImportedColumn
-    from daemon.sql.sql_session import SqlSession
-
-COLUMNS = """\
-SELECT attname, format_type(atttypid, NULL) FROM pg_catalog.pg_attribute
-WHERE attrelid = to_regclass({}) AND attnum > 0 AND NOT attisdropped ORDER BY attnum"""
-
-TOTAL = re.compile(r"(grand |sub)?totals?:?|sum:?|summe:?|gesamt:?", re.IGNORECASE)
-ROWS_AT_ONCE = 1000
-PROGRESS_S = 2.0
-ESCAPES = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
+from daemon.sql.importing.loading import ImportOptions, delimiter_of, import_sheet, open_sheet, table_of
+from mesh.errors import MissingError, UsageError
 
 
 def run(options: argparse.Namespace) -> int:
-    table, progress = table_of(options), output.Progress()
-    _layout_of(options)  # a wrong flag is reported before stdin is read
+    chosen = _import_options(options)
+    table, progress = table_of(chosen), output.Progress()
+    delimiter_of(chosen)  # a wrong flag is reported before stdin is read
     with _file_of(options.file) as path, closing(session_of(options)) as session:
-        sheet = open_sheet(path, options)
+        sheet = open_sheet(path, chosen, output.warn)
         try:
-            imported = import_sheet(sheet, session, table, options, progress)
+            imported = import_sheet(sheet, session, table, chosen, progress, output)
         finally:
             progress.end()
     if options.json:
@@ -55,70 +36,11 @@ def run(options: argparse.Namespace) -> int:
     return 0
 
 
-def open_sheet(path: Path, options: argparse.Namespace) -> Sheet:
-    delimiter, header_line = _layout_of(options)
-    return Sheet(path, options.file, encoding=_encoding_of(options), delimiter=delimiter, header_line=header_line)
-
-
-def import_sheet(
-    sheet: Sheet, session: SqlSession, table: str, options: argparse.Namespace, progress: output.Progress
-) -> Imported:
-    """Create the table if it is missing, and add the sheet's rows. `table` is a name as SQL writes it."""
-    known = {str(name): str(type_) for name, type_ in session.rows(COLUMNS.format(literal(table)))}
-    names = _match(sheet, known, table) if known else unique_names(sheet.header)
-    texts = {plain_name(name) for name in options.text}
-    if unknown := texts - {plain_name(name) for name in names}:
-        raise UsageError(f"--text names no column: {min(unknown)}", hint=f"the columns are {', '.join(names)}")
-    types = ["text" if not known and name in texts else known.get(name, "") for name in names]
-    columns = [Column(name, type_, options.decimal, options.dates) for name, type_ in zip(names, types, strict=True)]
-    total = _examine(sheet, columns, progress)
-    used = [place for place, column in enumerate(columns) if sheet.header[place].strip() or not column.is_empty]
-    if known and (unnamed := [place for place in used if names[place] not in known]):
-        raise UsageError(f"column {unnamed[0] + 1} of {sheet.name} has values, but matches no column of {table}")
-    made = {names[place]: known.get(names[place]) or columns[place].new_type() for place in used}
-    quoted = ['"' + name.replace('"', '""') + '"' for name in made]
-    list(session.rows("BEGIN"))
-    if not known:
-        definitions = ", ".join(f"{name} {type_}" for name, type_ in zip(quoted, made.values(), strict=True))
-        list(session.rows(f"CREATE TABLE {table} ({definitions})"))
-    rows = _with_progress(sheet.rows(), progress, f"imported {{}} of {total:,} rows")
-    count = _copy(session, f"COPY {table} ({', '.join(quoted)}) FROM STDIN", _blocks(rows, columns, used), sheet)
-    shown = "".join(str(name) for (name,) in session.rows(f"SELECT {literal(table)}::regclass::text"))
-    list(session.rows("COMMIT"))
-    progress.end()
-    _report(sheet, columns)
-    listed: list[ImportedColumn] = [{"name": name, "type": type_} for name, type_ in made.items()]
-    return {"table": shown, "created": not known, "rows": count, "columns": listed}
-
-
-def _layout_of(options: argparse.Namespace) -> tuple[str | None, int | None]:
-    """Return the delimiter and the header's line. None means that it is detected."""
-    delimiter = {"tab": "\t", "\\t": "\t"}.get(options.delimiter, options.delimiter)
-    if delimiter is not None and (len(delimiter) != 1 or delimiter in '"\r\n'):
-        raise UsageError("--delimiter must be one character, or `tab`")
+def _import_options(options: argparse.Namespace) -> ImportOptions:
     if options.header_line is not None and options.header_line < 1:
         raise UsageError("--header-line must be 1 or more")
-    return delimiter, 0 if options.no_header else options.header_line
-
-
-def table_of(options: argparse.Namespace) -> str:
-    if options.table is not None:
-        if not TABLE.fullmatch(options.table) or re.search(r"[^\w.$]", re.sub(r'"[^"]*"', "", options.table)):
-            raise UsageError(f"invalid table name {options.table!r}", hint="write it as in SQL, in double quotes")
-        return str(options.table)
-    if not (name := plain_name(Path(options.file).stem)):
-        raise UsageError("the table needs a name", hint="use --table")
-    return f'"{name}"'
-
-
-def _encoding_of(options: argparse.Namespace) -> str | None:
-    if options.encoding is None:
-        return None
-    try:
-        "a".encode(options.encoding)
-    except LookupError as error:
-        raise UsageError(f"unknown encoding {options.encoding!r}", hint="try cp1250, cp1251 or shift_jis") from error
-    return str(options.encoding)
+    flags = {name: getattr(options, name) for name in ImportOptions._fields}
+    return ImportOptions(**flags)._replace(header_line=0 if options.no_header else options.header_line)
 
 
 @contextmanager
@@ -136,76 +58,3 @@ def _file_of(name: str) -> Iterator[Path]:
         shutil.copyfileobj(file, copy)
         copy.flush()
         yield Path(copy.name)
-
-
-def _match(sheet: Sheet, known: dict[str, str], table: str) -> list[str]:
-    """Find the table's column for each heading. Without a header, columns match by position."""
-    if not any(sheet.header):
-        return [*known, *[""] * len(sheet.header)][: len(sheet.header)]
-    names = []
-    for heading, default in zip(sheet.header, unique_names(sheet.header), strict=True):
-        alike = [name for name in known if plain_name(name) == default]
-        if heading in known and heading not in names:
-            names.append(heading)
-        elif len(alike) == 1 or not heading.strip():
-            names.append(alike[0] if alike else "")
-        else:
-            hint = f"its columns are {', '.join(known)}; rename the heading, or choose another --table"
-            raise UsageError(f"the table {table} has no column {heading!r}", hint=hint)
-    return names
-
-
-def _examine(sheet: Sheet, columns: Sequence[Column], progress: output.Progress) -> int:
-    total, line, cells = 0, 0, [""]
-    for line, cells in _with_progress(sheet.rows(), progress, "checked {} rows"):
-        total += 1
-        for column, cell in zip(columns, cells, strict=True):
-            column.take(line, cell)
-    if TOTAL.fullmatch(cells[0].strip()):
-        output.warn(f"line {line} looks like a row of totals, and is imported like any other")
-    evidence = {column.evidence() for column in columns}
-    for column in columns:
-        column.decide(evidence, sheet.delimiter)
-    return total
-
-
-def _with_progress(rows: Iterator[Row], progress: output.Progress, text: str) -> Iterator[Row]:
-    due = time.monotonic() + PROGRESS_S / 4
-    for count, row in enumerate(rows):
-        if count % ROWS_AT_ONCE == 0 and count and time.monotonic() >= due:
-            progress.show(text.format(f"{count:,}"))
-            due = time.monotonic() + PROGRESS_S
-        yield row
-
-
-def _blocks(rows: Iterator[Row], columns: Sequence[Column], used: Sequence[int]) -> Iterator[bytes]:
-    """Yield the rows in COPY's text format, in which each row is one line."""
-    while batch := list(islice(rows, ROWS_AT_ONCE)):
-        converted = ([columns[place].convert(cells[place]) for place in used] for _, cells in batch)
-        lines = ("\t".join("\\N" if each is None else each.translate(ESCAPES) for each in row) for row in converted)
-        data = "".join(f"{line}\n" for line in lines).encode()
-        yield from (data[at : at + (1 << 16)] for at in range(0, len(data), 1 << 16))
-
-
-def _copy(session: SqlSession, statement: str, blocks: Iterator[bytes], sheet: Sheet) -> int:
-    tag = ""
-    for said in session.ask(statement, blocks):
-        if isinstance(said, FreecloudError):
-            if found := re.search(r", line (\d+)", said.fields.get("W", "")):
-                line, _ = next(islice(sheet.rows(), int(found[1]) - 1, None), (0, []))
-                output.note(f"line {line} of {sheet.name} was refused")
-            said.hint = "; ".join(filter(None, ("nothing was imported", said.hint)))
-            raise said
-        tag = getattr(said, "tag", tag)
-    return int(tag.removeprefix("COPY "))
-
-
-def _report(sheet: Sheet, columns: Sequence[Column]) -> None:
-    """Tell the user of each decision that they might not expect."""
-    for line, cells in sheet.titles:
-        output.note(f"skipped line {line}, above the header: {' '.join(cells).strip()[:60]}")
-    if sheet.short_lines:
-        output.warn(f"some rows lack their last values, which are NULL; see line {sheet.short_lines[0]}")
-    for column in columns:
-        for note in column.notes:
-            output.note(note)

@@ -4,11 +4,11 @@ import io
 
 import pytest
 
-from cli.db.dumping import SETTINGS
 from cli.db.postgres.dumps import as_dump
 from cli.db.restoring import is_built_in_dump
 from daemon.postgres import dump_script
 from daemon.postgres.dump_script import Splitter, Statement
+from daemon.sql.dump.dumping import SETTINGS
 from mesh.errors import DamagedError, ExhaustedError, UsageError
 
 STATEMENTS = [

@@ -8,9 +8,9 @@ The statements follow a dump's objects, because they must not apply to those.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 
-from cli.db.dumped_objects import OWN_SCHEMAS, Ask, identifier, tolerating
+from daemon.sql.dump.dumped_objects import OWN_SCHEMAS, Ask, identifier, tolerating
+from mesh.dataclass import dataclass
 
 KINDS = {"r": "TABLES", "S": "SEQUENCES", "f": "FUNCTIONS", "T": "TYPES", "n": "SCHEMAS"}
 

@@ -11,8 +11,8 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
-from cli import output
-from cli.db.importing.values import is_number_or_date
+from daemon.base.reporting import Warn
+from daemon.sql.importing.values import is_number_or_date
 from mesh.errors import UsageError
 
 DELIMITERS = "\t;,|"
@@ -50,10 +50,10 @@ class Sheet:
     """
 
     def __init__(
-        self, path: Path, name: str, *, encoding: str | None, delimiter: str | None, header_line: int | None
+        self, path: Path, name: str, warn: Warn, *, encoding: str | None, delimiter: str | None, header_line: int | None
     ) -> None:
         self._path, self.name = path, name
-        self._encoding = encoding or self._find_encoding()
+        self._encoding = encoding or self._find_encoding(warn)
         self._skips_spaces = False
         csv.field_size_limit(CELL_CHARS_MAX)
         declared = DECLARED_DELIMITER.fullmatch(next(self._lines(), ""))
@@ -89,7 +89,7 @@ class Sheet:
                 del cells[width:]
             yield line, cells
 
-    def _find_encoding(self) -> str:
+    def _find_encoding(self, warn: Warn) -> str:
         with self._path.open("rb") as file:
             start = file.read(1024)
             if start.startswith(NOT_TEXT):
@@ -107,7 +107,7 @@ class Sheet:
                     decoder.decode(block)
                 decoder.decode(b"", final=True)
                 return "utf-8"
-        output.warn(f"{self.name} is not UTF-8, so it is read as Windows-1252; if letters look wrong, use --encoding")
+        warn(f"{self.name} is not UTF-8, so it is read as Windows-1252; if letters look wrong, use --encoding")
         return "cp1252"
 
     def _lines(self) -> Iterator[str]:

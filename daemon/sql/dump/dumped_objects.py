@@ -8,8 +8,9 @@ When it dumps a real PostgreSQL server, it includes only the objects that freecl
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
 from itertools import groupby
+
+from mesh.dataclass import dataclass
 
 Row = tuple[str | None, ...]
 Ask = Callable[[str], Iterator[Row]]

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Container, Generator, Iterator
-from dataclasses import dataclass
 from graphlib import CycleError, TopologicalSorter
 
-from cli.db import default_privileges, dumped_objects
-from cli.db.definition_order import in_dependency_order
-from cli.db.dumped_objects import Ask, Definition, Row, comment
-from cli.db.dumped_objects import literal as literal
+from daemon.sql.dump import default_privileges, dumped_objects
+from daemon.sql.dump.definition_order import in_dependency_order
+from daemon.sql.dump.dumped_objects import Ask, Definition, Row, comment
+from daemon.sql.dump.dumped_objects import literal as literal
+from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 
 Functions = dict[str | None, Definition]

@@ -7,7 +7,7 @@ import unicodedata
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from cli.db.importing.values import has_short_year, read_boolean, read_moment, read_number
+from daemon.sql.importing.values import has_short_year, read_boolean, read_moment, read_number
 from mesh.errors import UsageError
 
 NAME_BYTES_MAX = 63

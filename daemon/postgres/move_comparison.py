@@ -6,7 +6,7 @@ import hashlib
 from collections import Counter, deque
 from collections.abc import Iterator
 
-from cli.db.dumping import Contents, Dump, copy_line
+from daemon.sql.dump.dumping import Contents, Dump, copy_line
 
 DATA = ("SELECT pg_catalog.setval(", "INSERT INTO ")
 """The statements of a dump that hold data: a sequence's position, and a row of a table without stored columns."""

@@ -2,8 +2,8 @@
 
 import pytest
 
-from cli.db.dumping import Contents
-from cli.db.postgres.comparison import Summary, first_difference
+from daemon.postgres.move_comparison import Summary, first_difference
+from daemon.sql.dump.dumping import Contents
 
 ROWS = [("1", "a"), ("1", "a"), ("2", None)]
 

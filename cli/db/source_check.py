@@ -1,14 +1,11 @@
-"""Finds the features that only PostgreSQL or only freecloud's SQL engine has, so dumps can move between the two."""
+"""Checks that `freecloud db backup` can save a database of PostgreSQL, and names the objects that it omits."""
 
 # ruff: noqa: S608 - the queries are assembled from constants
 
 from __future__ import annotations
 
-import json
-import re
-
 from cli import output
-from cli.db.dumped_objects import (
+from daemon.sql.dump.dumped_objects import (
     KEPT_EXTENSIONS,
     KEPT_FUNCTIONS,
     KEPT_TRIGGERS,
@@ -17,7 +14,7 @@ from cli.db.dumped_objects import (
     OWN_SCHEMAS,
     Ask,
 )
-from mesh.errors import FreecloudError, UsageError
+from mesh.errors import UsageError
 
 OWN_RELATIONS = f"""\
 SELECT oid FROM pg_catalog.pg_class WHERE relnamespace IN ({OWN_SCHEMAS})
@@ -51,20 +48,6 @@ LEFT_OUT = {
 }
 """The kinds of objects that a backup omits, and where the catalog lists them."""
 
-_OPTION = r"shard_\w+\s*=\s*(?:\w+|E?'(?:[^']|'')*')"
-_SHARDING = re.compile(rf"(?<=\))\s*WITH \({_OPTION}(?:,\s*{_OPTION})*\)(?=;\Z)")
-_SHARDING_COMMENT = re.compile(r'\n-- sharded ("(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u[0-9a-f]{4})*")\r?\n(?=;\Z)')
-
-
-def is_freecloud(ask: Ask) -> bool:
-    """Return whether the session reaches this project's engine. Call it outside a transaction."""
-    try:
-        return bool(list(ask("SHOW freecloud.read_age_max")))
-    except FreecloudError as error:
-        if not error.stable_code.startswith("sql.42"):
-            raise
-        return False
-
 
 def check_source(ask: Ask) -> set[str | None]:
     """Prepare to back up a PostgreSQL database, and warn about the objects that the backup omits.
@@ -82,18 +65,3 @@ def check_source(ask: Ask) -> set[str | None]:
     if omitted := [output.count(int(str(n)), kind) for kind, n in zip(LEFT_OUT, counts, strict=True) if n != "0"]:
         output.warn(f"the backup omits {', '.join(omitted)}; use pg_dump to keep them")
     return {oid for (oid,) in ask(OF_EXTENSIONS.format("pg_class"))}
-
-
-def without_sharding(create_table: str) -> str:
-    """Remove the sharding parameters that `db backup` and `pg_dump` write at the end of CREATE TABLE."""
-    return _SHARDING.sub("", create_table)
-
-
-def sharding_as_comment(create_table: str) -> str:
-    """Move the sharding parameters into a comment, which PostgreSQL ignores. JSON keeps them in one line."""
-    return _SHARDING.sub(lambda found: f"\n-- sharded {json.dumps(found[0].strip())}\n", create_table)
-
-
-def with_sharding(create_table: str) -> str:
-    """Undo `sharding_as_comment`."""
-    return _SHARDING_COMMENT.sub(lambda found: f" {json.loads(found[1])}", create_table)

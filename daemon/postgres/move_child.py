@@ -21,14 +21,13 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
-from cli.db import default_privileges
-from cli.db.dumped_objects import OF_EXTENSIONS, OWN_SCHEMAS, identifier, literal
-from cli.db.dumping import SETTINGS, Contents, Dump
-from cli.db.other_engines import without_sharding
-from cli.db.postgres.comparison import Summary, first_difference
-from cli.db.restoring import BLOCK_BYTES
 from daemon.base import child_job
 from daemon.postgres.dump_extensions import EXTEND_SESSION_PATH, EXTEND_STORED_PATH
+from daemon.postgres.move_comparison import Summary, first_difference
+from daemon.sql.dump import default_privileges
+from daemon.sql.dump.dumped_objects import OF_EXTENSIONS, OWN_SCHEMAS, identifier, literal
+from daemon.sql.dump.dumping import SETTINGS, Contents, Dump
+from daemon.sql.dump.other_engines import without_sharding
 from daemon.sql.replica_secrets import role_of
 from daemon.sql.sql_access import OWNER
 from daemon.sql.sql_session import SqlSession
@@ -38,6 +37,7 @@ SAME_TEXT = f"{SETTINGS} SET TimeZone = 'UTC'; SET bytea_output = hex;"
 """With these settings, both engines write a value as the same text."""
 
 LOCK_KEY, LOCK_S, NAMES_MAX = 0x6D6F7665, 30, 20
+BLOCK_BYTES = 64 * 1024
 MARK = "copied by freecloud db move: "
 
 _RELATIONS = "pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace"
@@ -267,5 +267,9 @@ def _listed(names: list[str]) -> str:
     return ", ".join(names[:NAMES_MAX]) + f" and {len(names) - NAMES_MAX} more" * (len(names) > NAMES_MAX)
 
 
-if __name__ == "__main__":
+def main() -> None:
     child_job.run_job(run, "the process that copies the tables")
+
+
+if __name__ == "__main__":
+    main()

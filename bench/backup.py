@@ -31,7 +31,7 @@ from bench.processes import processes, resident_mb, tree
 from bench.samples import NotMeasuredError
 from cli.backup.passphrase import VARIABLE
 from cli.storage.parallel import in_parallel
-from cli.storage.paths import path_of
+from daemon.files.object_paths import path_of
 from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import COMMAND, Cluster, Daemon
 

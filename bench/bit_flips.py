@@ -14,9 +14,9 @@ from collections import Counter
 
 from bench.harness import Claim, Figure, Run, main
 from bench.meshes import mesh, moment, scratch, unmeasured
-from cli.storage.paths import path_of
 from daemon.cluster.quarantine import quarantined_states
 from daemon.config.home import Home
+from daemon.files.object_paths import path_of
 from mesh.errors import FreecloudError
 from storage.index.indexes import slot_of
 from tests.e2e.bit_flips import rot, start_again

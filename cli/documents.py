@@ -11,6 +11,7 @@ from typing import Any, Literal, NotRequired, TypedDict
 from daemon.documents import (
     alerts,
     apps,
+    backup,
     backup_schedule,
     cdn,
     credentials,
@@ -172,19 +173,6 @@ class Backup(TypedDict):
     path: str  # local path
     tables: int  # number of tables
     rows: int  # total number of rows
-
-
-class MeshBackup(TypedDict):
-    """An archive of a whole mesh."""
-
-    location: str  # File or URL of the archive
-    id: str  # Random id of the archive
-    mesh: str  # Id of the mesh that was backed up
-    created_at: str  # Start of the backup (ISO 8601, UTC)
-    version: str  # Version of freecloud that wrote it
-    size_bytes: int  # Size of the archive
-    counts: dict[str, int]  # Totals by kind, such as apps, tables and objects
-    warnings: list[str]  # Anything that was left out or needs attention, one sentence each
 
 
 class BackupExtract(TypedDict):
@@ -389,9 +377,9 @@ PRINTED: dict[str, Any] = {
     "db shards pin": shards.ShardPinned,
     "db shards unpin": shards.ShardPinned,
     "db shards forget": shards.ShardsForgotten,
-    "backup create": MeshBackup,
-    "backup verify": MeshBackup,
-    "backup restore": MeshBackup,
+    "backup create": backup.MeshBackup,
+    "backup verify": backup.MeshBackup,
+    "backup restore": backup.MeshBackup,
     "backup extract": BackupExtract,
     "backup list": BackupArchives,
     "backup schedule set": backup_schedule.BackupScheduleState,

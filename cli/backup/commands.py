@@ -13,13 +13,14 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from cli.backup import listing, locations, passphrase, schedule
+from cli.backup import listing, location_flags, passphrase, schedule
 from cli.options import LINUX_ONLY, home_of, is_linux, verb, verbs
+from daemon.base.sizes import format_size
 from mesh.errors import UsageError
 
 if TYPE_CHECKING:
-    from cli.backup.sections import Context
-    from cli.documents import MeshBackup
+    from daemon.backup.archiving.sections import Context
+    from daemon.documents.backup import MeshBackup
 
 EXTRACT_EXAMPLE = """freecloud backup extract /mnt/usb --table users -o u.sql
   freecloud backup extract /mnt/usb --folder pics -o pics
@@ -34,7 +35,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         ("restore", "restore an archive into a new, empty mesh", restore),
     ):
         command = verb(place, word, summary, run, f"freecloud backup {word} mesh.fcbackup")
-        locations.add_flags(command, writing=run is create)
+        location_flags.add_flags(command, writing=run is create)
         passphrase.add_flag(command)
         if run is restore:
             summary = "leave out the buckets' expiry rules, so that objects that are due by now stay"
@@ -69,19 +70,19 @@ def _configure_extract(place: Any) -> None:
     parser.add_argument("--bucket", metavar="NAME", help="bucket to write, or the file's or folder's (default: files)")
     parser.add_argument("--data-only", action="store_true", help="write the table's rows without its definition")
     parser.add_argument("--deleted", action="store_true", help="also take the last version of deleted objects")
-    locations.add_flags(parser, writing=False)
+    location_flags.add_flags(parser, writing=False)
     passphrase.add_flag(parser)
 
 
 def create(options: argparse.Namespace) -> int:
-    from cli.backup import operations
-    from cli.backup.encryption import ArchiveKey
+    from daemon.backup.archiving import operations
+    from daemon.backup.archiving.encryption import ArchiveKey
 
     if options.location == "-" and options.json:
         raise UsageError("--json needs a file", why="the backup itself goes to stdout")
     with _context(options) as context:
         name = operations.file_name(operations.mesh_id(context.client), time.time())
-        location = locations.destination(options, name)
+        location = location_flags.destination(options, name)
         signal.signal(signal.SIGTERM, signal.default_int_handler)  # unwinding removes the unfinished archive
         try:
             report = operations.create(location, ArchiveKey.new(passphrase.new(options)), context)
@@ -91,17 +92,17 @@ def create(options: argparse.Namespace) -> int:
 
 
 def verify(options: argparse.Namespace) -> int:
-    from cli.backup import operations
+    from daemon.backup.archiving import operations
 
     with _Progress() as progress:
-        report = operations.verify(locations.source(options), partial(passphrase.existing, options), progress.show)
+        report = operations.verify(location_flags.source(options), partial(passphrase.existing, options), progress.show)
     for warning in report["warnings"]:
         output.warn(f"when this backup was made: {warning}")
     return _print(options, report, "verified")
 
 
 def restore(options: argparse.Namespace) -> int:
-    from cli.backup import operations
+    from daemon.backup.archiving import operations
 
     if options.location == "-":
         why = "the archive is verified first, so it is read twice"
@@ -109,7 +110,8 @@ def restore(options: argparse.Namespace) -> int:
     with _context(options) as context:
         context = replace(context, no_expiry=options.no_expiry, no_apps=options.no_apps)
         context = replace(context, skipped_databases=frozenset(options.skip_database))
-        report = operations.restore(locations.source(options), cache(partial(passphrase.existing, options)), context)
+        location = location_flags.source(options)
+        report = operations.restore(location, cache(partial(passphrase.existing, options)), context)
     return _print(options, report, "restored")
 
 
@@ -147,7 +149,7 @@ class _Progress:
 
 @contextmanager
 def _context(options: argparse.Namespace) -> Iterator[Context]:
-    from cli.backup.sections import Context
+    from daemon.backup.archiving.sections import Context
     from daemon.client import Client
 
     command, hint = f"`freecloud backup {options.verb}`", "run it on a trusted node's machine, for example over SSH"
@@ -162,15 +164,13 @@ def _context(options: argparse.Namespace) -> Iterator[Context]:
 
 
 def _print(options: argparse.Namespace, report: MeshBackup, done: str) -> int:
-    from cli.storage.paths import size
-
     if options.json:
         output.result(report)
     elif options.verb == "create" and options.location == "-":
-        output.note(f"backed up {size(report['size_bytes'])}")
+        output.note(f"backed up {format_size(report['size_bytes'])}")
     else:
         output.line(f"{done} {report['location']}")
         counts = {name.replace("_", " "): str(count) for name, count in report["counts"].items() if count}
-        facts = {"created": report["created_at"], "mesh": report["mesh"], "size": size(report["size_bytes"])}
+        facts = {"created": report["created_at"], "mesh": report["mesh"], "size": format_size(report["size_bytes"])}
         output.fields(facts | counts)
     return 0

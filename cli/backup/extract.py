@@ -16,21 +16,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from cli import output
-from cli.backup import (
-    extract_files,
-    extract_images,
-    extract_sql,
-    extract_volumes,
-    locations,
-    operations,
-    passphrase,
-    postgres,
-)
-from cli.backup.archive import Entry, Reader
-from cli.backup.databases_session import OWNER
+from cli.backup import extract_files, extract_images, extract_sql, extract_volumes, location_flags, passphrase
 from cli.backup.extract_files import Wanted
-from cli.backup.sections import SECTIONS, Counts, unknown_entry
-from cli.storage.paths import BUCKET, size
+from cli.storage.paths import BUCKET
+from daemon.backup.archiving import locations, operations, postgres
+from daemon.backup.archiving.archive import Entry, Reader
+from daemon.backup.archiving.databases_session import OWNER
+from daemon.backup.archiving.sections import SECTIONS, Counts, unknown_entry
+from daemon.base.sizes import format_size
 from mesh.errors import ConflictError, MissingError, UsageError
 
 if TYPE_CHECKING:
@@ -43,7 +36,7 @@ def run(options: argparse.Namespace, progress: Callable[[str], None], warn: Call
     section = _section_for(options)
     is_folder = {"files": options.file is None, "volumes": not _wants_tar(options)}.get(section, False)
     _check_output(options, is_folder=is_folder)
-    location = locations.source(options)
+    location = location_flags.source(options)
     warnings: list[str] = []
     warn = operations.recording(warn, warnings)
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # unwinding removes the unfinished output
@@ -68,9 +61,9 @@ def show(options: argparse.Namespace, report: BackupExtract) -> int:
         output.result(report)
     else:
         if "dumps" in counts:
-            what = f"a dump in pg_dump's custom format ({size(counts['bytes'])})"
+            what = f"a dump in pg_dump's custom format ({format_size(counts['bytes'])})"
         elif "files" in counts:
-            what = f"{output.count(counts['files'], 'file')} ({size(counts['bytes'])})"
+            what = f"{output.count(counts['files'], 'file')} ({format_size(counts['bytes'])})"
         else:
             what = f"{output.count(counts['rows'], 'row')} in {output.count(counts['tables'], 'table')}"
         where = "" if options.output == "-" else f" to {options.output}"

@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO
 
-from cli.backup.archive import Entry
-from cli.backup.files_api import BUCKET, DIGEST_BYTES, MARKER, OBJECT
-from cli.backup.sections import NAMES_SHOWN, Counts, not_in_backup, unknown_entry
 from cli.storage import file_names
 from cli.storage.attributes import Attributes, has_modes
+from daemon.backup.archiving.archive import Entry
+from daemon.backup.archiving.files_api import BUCKET, DIGEST_BYTES, MARKER, OBJECT
+from daemon.backup.archiving.sections import NAMES_SHOWN, Counts, not_in_backup, unknown_entry
 from mesh.errors import DamagedError, MissingError
 
 BLOCK_BYTES = 1 << 20

@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Any, BinaryIO
 
-from cli.backup.archive import Entry
-from cli.backup.images import BLOB, IMAGE, ImageManifest, content_of, hex_of, parse_manifest, short
-from cli.backup.sections import Counts, not_in_backup
-from cli.backup.volumes_format import BLOCK_BYTES, BrokenOff
+from daemon.backup.archiving.archive import Entry
+from daemon.backup.archiving.images import BLOB, IMAGE, ImageManifest, content_of, hex_of, parse_manifest, short
+from daemon.backup.archiving.sections import Counts, not_in_backup
+from daemon.backup.archiving.volumes_format import BLOCK_BYTES, BrokenOff
 from mesh.errors import MissingError, UsageError
 
 

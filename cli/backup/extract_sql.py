@@ -11,10 +11,10 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import BinaryIO
 
-from cli.backup.archive import Entry, Json
-from cli.backup.databases_session import BLOCK_BYTES
 from cli.backup.extract_table import ABSENT, INDEX, QUALIFIED, TableSelection, function_names
-from cli.backup.sections import Counts, not_in_backup, unknown_entry
+from daemon.backup.archiving.archive import Entry, Json
+from daemon.backup.archiving.databases_session import BLOCK_BYTES
+from daemon.backup.archiving.sections import Counts, not_in_backup, unknown_entry
 from daemon.sql.dump.definition_order import in_dependency_order
 from daemon.sql.dump.dumped_objects import identifier, tolerating
 from daemon.sql.dump.dumping import BEFORE_ROWS, END, NO_ROWS_MORE, SETTINGS

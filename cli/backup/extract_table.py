@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from cli.backup.sections import not_in_backup
+from daemon.backup.archiving.sections import not_in_backup
 from daemon.sql.dump.definition_order import relations_needed
 from daemon.sql.dump.dumped_objects import literal, tolerating
 from daemon.sql.dump.other_engines import without_sharding

@@ -17,12 +17,12 @@ from itertools import dropwhile
 from pathlib import Path
 from typing import BinaryIO
 
-from cli.backup.archive import Entry
 from cli.backup.extract_files import BAD_NAME
-from cli.backup.sections import Counts, not_in_backup, unknown_entry
-from cli.backup.volumes_format import BLOCK_BYTES, MISSING, VOLUME, BrokenOff, label_of, tar_of
 from cli.storage import file_names
 from cli.storage.attributes import has_modes
+from daemon.backup.archiving.archive import Entry
+from daemon.backup.archiving.sections import Counts, not_in_backup, unknown_entry
+from daemon.backup.archiving.volumes_format import BLOCK_BYTES, MISSING, VOLUME, BrokenOff, label_of, tar_of
 from mesh.errors import DamagedError, MissingError
 
 Warn = Callable[[str], None]

@@ -6,8 +6,10 @@ import argparse
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from cli.backup import catalog, locations
+from cli.backup import location_flags
 from cli.options import verb
+from daemon.backup.archiving import catalog, locations
+from daemon.base.sizes import format_size
 
 if TYPE_CHECKING:
     from cli.documents import BackupArchive, BackupArchives
@@ -17,19 +19,17 @@ def configure(place: Any) -> None:
     summary = "list the archives in a folder or under an S3 prefix"
     parser = verb(place, "list", summary, list_archives, "freecloud backup list s3://backups/home/")
     parser.add_argument("location", help="a folder, or s3://BUCKET/PREFIX/")
-    locations.add_s3_flags(parser)
+    location_flags.add_s3_flags(parser)
 
 
 def list_archives(options: argparse.Namespace) -> int:
-    from cli.storage.paths import size
-
-    place = locations.directory(options)
+    place = location_flags.directory(options)
     found = catalog.archives(place.files())
     if options.json:
         document: BackupArchives = {"archives": [_document(place, each) for each in found]}
         output.result(document)
     else:
-        rows = [[each.name, each.created_at or "?", each.mesh or "?", size(each.size_bytes)] for each in found]
+        rows = [[each.name, each.created_at or "?", each.mesh or "?", format_size(each.size_bytes)] for each in found]
         output.table(["name", "created", "mesh", "size"], rows, empty=f"no backups in {place.name}")
         for each in found:
             if each.is_incomplete:

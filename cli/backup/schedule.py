@@ -8,8 +8,9 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from cli.backup import locations, passphrase
+from cli.backup import location_flags, passphrase
 from cli.options import about, client_of, duration_ms, node_of, verb, verbs
+from daemon.base.sizes import format_size
 from mesh.errors import ConflictError, FailedError, FreecloudError, Kind, RefusedError, UpgradeNeeded, UsageError
 
 if TYPE_CHECKING:
@@ -42,7 +43,7 @@ def configure(place: Any) -> None:
     setter.add_argument("--keep", type=int, default=KEEP, metavar="N", help=keep)
     node = "trusted node that makes the backups (default: this node for a folder, any for a bucket)"
     about(setter, "--on", "node", metavar="NODE", help=node)
-    locations.add_s3_flags(setter)
+    location_flags.add_s3_flags(setter)
     passphrase.add_flag(setter)
     verb(inner, "show", "show the schedule and its last results", show, "freecloud backup schedule show")
     runner = verb(inner, "run", "back up now, to the schedule's destination", run, "freecloud backup schedule run")
@@ -52,15 +53,15 @@ def configure(place: Any) -> None:
 
 
 def set_schedule(options: argparse.Namespace) -> int:
-    from cli.backup import operations
-    from cli.backup.encryption import ArchiveKey
+    from daemon.backup.archiving import operations
+    from daemon.backup.archiving.encryption import ArchiveKey
 
     if node_of(options):
         hint = "run it on a trusted node's machine, for example over SSH"
         raise UsageError("`freecloud backup schedule set` does not work with a remote node", hint=hint)
     every_s = None if options.every is None else duration_ms(options.every) // 1000
     request: dict[str, Any] = {"every_s": every_s, "cron": options.cron, "keep": options.keep, "node": options.on}
-    is_bucket, client = locations.is_s3(options), client_of(options)
+    is_bucket, client = location_flags.is_s3(options), client_of(options)
     if options.location == "-":
         raise UsageError("scheduled backups cannot go to stdout", hint="name a folder, or s3://BUCKET/PREFIX/")
     operations.mesh_id(client)
@@ -136,13 +137,11 @@ def _follow(client: Client, state: BackupScheduleState) -> BackupScheduleState:
 
 
 def _activity(schedule: BackupSchedule) -> str:
-    from cli.storage.paths import size
-
     if (running := schedule["running"]) is None:
         return f"waiting for {schedule['node'] or 'a node'} to start the backup"
     text = f"backing up on {running['node']}"
     if (progress := schedule["progress"]) and progress["written_bytes"]:
-        text += f", {size(progress['written_bytes'])} written: {progress['step']}".removesuffix(": ")
+        text += f", {format_size(progress['written_bytes'])} written: {progress['step']}".removesuffix(": ")
     return text
 
 
@@ -156,9 +155,9 @@ def remove(options: argparse.Namespace) -> int:
 
 
 def _bucket(options: argparse.Namespace) -> dict[str, Any]:
-    from cli.backup import s3_locations
+    from cli.backup import s3_flags
 
-    prefix, _ = s3_locations.resolve(options, writing=True, is_prefix=True)
+    prefix, _ = s3_flags.resolve(options, writing=True, is_prefix=True)
     access, ca_pem = prefix.access, prefix.access.ca_pem
     if "session_token" in access.credential:
         output.warn("AWS_SESSION_TOKEN is set, so the credential is temporary; backups will fail when it expires")
@@ -180,8 +179,6 @@ def _print(options: argparse.Namespace, state: BackupScheduleState) -> None:
 
 
 def _fields(schedule: BackupSchedule) -> dict[str, str]:
-    from cli.storage.paths import size
-
     fields = {
         "location": schedule["location"] + (f" at {schedule['endpoint']}" if schedule["endpoint"] else ""),
         "when": f"every {_interval(schedule['every_s'])}" if schedule["every_s"] else f"{schedule['cron']} (UTC)",
@@ -198,7 +195,7 @@ def _fields(schedule: BackupSchedule) -> dict[str, str]:
         fields["requested"] = requested_at
     fields["last success"] = "none yet"
     if success := schedule["last_success"]:
-        fields["last success"] = f"{success['started_at']} on {success['node']}, {size(success['size_bytes'])}"
+        fields["last success"] = f"{success['started_at']} on {success['node']}, {format_size(success['size_bytes'])}"
         fields["last archive"] = success["location"]
     if error := schedule["last_error"]:
         fields["last error"] = f"{error['at']} on {error['node']}: {error['message']}"

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from cli.options import client_of, verb, verbs
-from cli.storage.paths import size
+from daemon.base.sizes import format_size
 
 if TYPE_CHECKING:
     from daemon.documents.image_store import ImagesPruned, StoredImage, StoredImages
@@ -29,7 +29,7 @@ def list_images(options: argparse.Namespace) -> int:
     rows = [_row(image) for image in listed["images"]]
     output.table(["digest", "image", "arch", "size", "state", "releases"], rows, empty="no images")
     if listed["unused_bytes"]:
-        unused = f"{size(listed['unused_bytes'])} of {size(listed['size_bytes'])}"
+        unused = f"{format_size(listed['unused_bytes'])} of {format_size(listed['size_bytes'])}"
         output.note(f"unused: {unused}; deleted after a day, or now with `freecloud images prune`")
     return 0
 
@@ -40,7 +40,7 @@ def prune(options: argparse.Namespace) -> int:
         output.result(pruned)
         return 0
     if pruned["freed_bytes"]:
-        output.line(f"deleted {output.count(len(pruned['deleted']), 'image')} ({size(pruned['freed_bytes'])})")
+        output.line(f"deleted {output.count(len(pruned['deleted']), 'image')} ({format_size(pruned['freed_bytes'])})")
     else:
         output.line("nothing to delete")
     if pruned["spared"]:
@@ -60,7 +60,7 @@ def _row(image: StoredImage) -> list[str]:
         digest,
         ", ".join(names) or "-",
         image["architecture"],
-        size(image["size_bytes"]),
+        format_size(image["size_bytes"]),
         image["state"],
         releases or "-",
     ]

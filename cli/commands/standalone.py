@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from cli import output
 from cli.commands.hosted import make_output_private
 from cli.options import client_of
-from cli.storage.paths import size
+from daemon.base.sizes import format_size
 from daemon.client import Client, segment
 from daemon.edge.hosted import OFF, STANDALONE
 from mesh.errors import FreecloudError, MissingError, RefusedError, UsageError
@@ -65,7 +65,7 @@ def bucket_fields(bucket: NodeBucket) -> dict[str, str]:
     fields = {
         "starts from": f"remote {bucket['remote']}, read with {bucket['public_url'] or 'a read-only credential'}",
         "bucket": ": ".join(filter(None, (bucket["state"], bucket["reason"]))),
-        "saved apps": f"{', '.join(bucket['saved_apps']) or '-'} ({size(bucket['size_bytes'])})",
+        "saved apps": f"{', '.join(bucket['saved_apps']) or '-'} ({format_size(bucket['size_bytes'])})",
     }
     return fields | ({"not saved yet": ", ".join(bucket["unsaved_apps"])} if bucket["unsaved_apps"] else {})
 

@@ -15,8 +15,8 @@ from cli import output
 from cli.commands.top_figures import fetch_top
 from cli.layout import GAP, padded, width
 from cli.options import client_of, common
-from cli.storage.paths import size
 from daemon.base.escaping import one_line
+from daemon.base.sizes import format_size
 from mesh.errors import OutcomeUnknown, UnavailableError
 
 if TYPE_CHECKING:
@@ -197,7 +197,7 @@ def _share(used: float | None, total: float | None) -> str:
 
 
 def _bytes(value: float | None) -> str:
-    return "-" if value is None else size(int(value))
+    return "-" if value is None else format_size(int(value))
 
 
 def _rate(value: float | None) -> str:

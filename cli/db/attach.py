@@ -12,6 +12,7 @@ from urllib.parse import unquote
 
 from cli import output
 from cli.options import client_of, size_bytes, verb
+from daemon.base.sizes import format_size
 from mesh.errors import DeadlineError, UsageError
 from mesh.text_files import read_text, text_of
 
@@ -72,7 +73,7 @@ def attach(options: argparse.Namespace) -> int:
         output.result(answer)
         return 0
     name, size = answer["instance"]["name"], answer["instance"]["size_bytes"]
-    role = "a database" if size is None else f"a holder of up to {_size(size)} of shards"
+    role = "a database" if size is None else f"a holder of up to {format_size(size)} of shards"
     output.sentence(f"attached {name} ({answer['version']}) as {role}")
     if size is None and not options.replace:
         output.note(f"connect with `freecloud db shell --database {name}`")
@@ -163,12 +164,6 @@ def detach(options: argparse.Namespace) -> int:
     return 0
 
 
-def _size(size: int) -> str:
-    from cli.storage import paths  # slow to import, and other `db` commands do not need it
-
-    return paths.size(size)
-
-
 def list_instances(options: argparse.Namespace) -> int:
     answer: DbInstances = client_of(options).get(PATH)
     if options.json:
@@ -177,7 +172,7 @@ def list_instances(options: argparse.Namespace) -> int:
     rows = []
     for each in answer["instances"]:
         host = f"[{each['host']}]" if ":" in each["host"] else each["host"]
-        size = "-" if each["size_bytes"] is None else _size(each["size_bytes"])
+        size = "-" if each["size_bytes"] is None else format_size(each["size_bytes"])
         server = f"{host}:{each['port']}/{each['database']}"
         role = each["role"] + ", direct" * each.get("allow_direct", False)
         rows.append([each["name"], role, each["state"], server, size, ", ".join(each["apps"]) or "-"])

@@ -17,10 +17,11 @@ from typing import IO, TYPE_CHECKING
 
 from cli import output
 from cli.db import local_backup
-from cli.db.postgres.dumps import CONVERT, PlainDump, as_dump, managed_databases, upload
+from cli.db.postgres.dumps import CONVERT, PlainDump, as_dump
 from cli.db.restoring import is_built_in_dump, restore_from
 from cli.db.source_check import check_source
 from cli.options import LINUX_ONLY, home_of, is_linux
+from daemon.backup.archiving.postgres_api import managed_databases, upload
 from daemon.base.escaping import one_line
 from daemon.postgres.dump_script import CUSTOM
 from daemon.sql.csv_lines import csv_line

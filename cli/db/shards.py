@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from cli import output
 from cli.db.statements import carry_out, check_text, common_to_sql
 from cli.options import Run, client_of, verb, verbs
+from daemon.base.sizes import format_size
 from mesh.errors import ConflictError, MissingError, UsageError
 
 if TYPE_CHECKING:
@@ -142,9 +143,7 @@ def _number(number: int | None) -> str:
 
 
 def _size(size: int | None) -> str:
-    from cli.storage import paths  # slow to import, and other `db` commands do not need it
-
-    return "-" if size is None else paths.size(size)
+    return "-" if size is None else format_size(size)
 
 
 def pin(options: argparse.Namespace) -> int:

@@ -12,8 +12,10 @@ from typing import TYPE_CHECKING, Any
 from cli import confirmation, output
 from cli.options import about, client_of, duration_ms, verb, verbose, verbs
 from cli.storage import buckets, cdn, keys, public, remotes
-from cli.storage.paths import BUCKET, listed, path_of, size, tell
+from cli.storage.paths import BUCKET, listed, tell
+from daemon.base.sizes import format_size
 from daemon.client import Client, segment
+from daemon.files.object_paths import path_of
 from mesh.errors import MissingError, UsageError
 
 if TYPE_CHECKING:
@@ -194,7 +196,7 @@ def list_objects(options: argparse.Namespace) -> int:
             output.result(page)
             continue
         found = [[prefix, "-", "-"] for prefix in page["prefixes"]]
-        found += [[each["key"], size(each["size_bytes"]), each["modified_at"]] for each in page["objects"]]
+        found += [[each["key"], format_size(each["size_bytes"]), each["modified_at"]] for each in page["objects"]]
         rows += sorted(found)
     if not options.json:
         output.table(["key", "size", "modified"], rows, empty="no objects found")
@@ -210,8 +212,8 @@ def list_buckets(options: argparse.Namespace) -> int:
         [
             bucket["name"],
             str(bucket["objects"]),
-            size(bucket["size_bytes"]),
-            "-" if bucket["quota_bytes"] is None else size(bucket["quota_bytes"]),
+            format_size(bucket["size_bytes"]),
+            "-" if bucket["quota_bytes"] is None else format_size(bucket["quota_bytes"]),
             KEPT_VERSIONS[bucket["versioning"]].format(bucket["old_versions"]),
             ", ".join(each["prefix"] or "all" for each in bucket["expiry"]) or "-",
             public.access_text(bucket),
@@ -227,7 +229,7 @@ def list_buckets(options: argparse.Namespace) -> int:
     )
     for bucket in answer["buckets"]:
         if count := bucket.get("incomplete_uploads"):
-            name, taken = bucket["name"], size(bucket["incomplete_upload_bytes"])
+            name, taken = bucket["name"], format_size(bucket["incomplete_upload_bytes"])
             what = f"{name} includes {taken} in {output.count(count, 'incomplete upload')}"
             output.note(f"{what}; see `freecloud storage uploads --bucket {name}`")
     if stale := [each["name"] for each in answer["buckets"] if each.get("group") in answer.get("stale_groups", [])]:
@@ -253,7 +255,8 @@ def show_status(options: argparse.Namespace) -> int:
 def _status_fields(status: FilesStatus, *, is_verbose: bool) -> dict[str, str]:
     holders = status["holders"]
     moves = [
-        f"about {size(each['awaited_bytes'])} to {each['node']}" + f" ({each['awaited']} partitions)" * is_verbose
+        f"about {format_size(each['awaited_bytes'])} to {each['node']}"
+        + f" ({each['awaited']} partitions)" * is_verbose
         for each in holders
         if each["awaited"]
     ]
@@ -271,7 +274,7 @@ def _status_fields(status: FilesStatus, *, is_verbose: bool) -> dict[str, str]:
     fields = {
         "copies": f"{status['copies']} of each chunk{short}",
         "nodes": ", ".join(f"{each['node']} ({each['zone'] or 'no zone'})" for each in holders) or "-",
-        "on this node": f"{output.count(status['pieces_here'], 'chunk')}, {size(status['bytes_here'])}",
+        "on this node": f"{output.count(status['pieces_here'], 'chunk')}, {format_size(status['bytes_here'])}",
         "to be freed": _pending_text(status),
         "rebalancing": "; ".join(moves) or "no",
         "missing copies": "; ".join(missing) or "0",
@@ -303,8 +306,8 @@ def _pending_text(status: FilesStatus) -> str:
         return "unknown" if pending is None else "0"
     if status["is_short_of_space"]:
         when = "once running uploads have ended and every node responds (up to 30 minutes after a node restarts)"
-        return f"{size(pending)} of removed files; the disk is short, so this is freed {when}"
-    return f"{size(pending)} of removed files, within 2 hours"
+        return f"{format_size(pending)} of removed files; the disk is short, so this is freed {when}"
+    return f"{format_size(pending)} of removed files, within 2 hours"
 
 
 def _groups_text(groups: Sequence[GroupState]) -> str:

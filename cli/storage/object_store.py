@@ -10,12 +10,13 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
-from cli.storage import part_uploads, paths
+from cli.storage import part_uploads
 from cli.storage.attributes import Attributes, is_folder
 from cli.storage.etags import Checksum
 from cli.storage.local_tree import read_error
 from cli.storage.parallel import Reached
 from daemon.client import Client, segment
+from daemon.files.object_paths import path_of
 from mesh.errors import FreecloudError, UsageError
 
 if TYPE_CHECKING:
@@ -76,7 +77,7 @@ class ObjectStore:
 
     def put_file(self, path: Path, key: str, previous: Attributes, reached: Reached) -> StoredObject:
         """Upload a file. On a system without modes, the object keeps the mode in `previous`."""
-        place = paths.path_of(self.bucket, key)
+        place = path_of(self.bucket, key)
         try:
             with path.open("rb") as content:
                 status = os.fstat(content.fileno())
@@ -99,7 +100,7 @@ class ObjectStore:
 
     def put_folder(self, key: str, attributes: Attributes) -> StoredObject:
         """Store a folder marker."""
-        place, headers = paths.path_of(self.bucket, key), attributes.headers(is_folder=True)
+        place, headers = path_of(self.bucket, key), attributes.headers(is_folder=True)
         stored: StoredObject = self.client.send_file("PUT", place, io.BytesIO(), kind=FOLDER_TYPE, headers=headers)
         return stored
 
@@ -107,9 +108,7 @@ class ObjectStore:
         """Change an object's mode and time alone. Returns None if the content has to be uploaded instead."""
         headers = attributes.headers(is_folder=is_folder(stored)) | {"If-Match": f'"{stored["etag"]}"'}
         try:
-            changed: StoredObject = self.client.call(
-                "PATCH", paths.path_of(self.bucket, stored["key"]), headers=headers
-            )
+            changed: StoredObject = self.client.call("PATCH", path_of(self.bucket, stored["key"]), headers=headers)
         except FreecloudError as error:
             if error.stable_code in ("precondition", "object.missing", "feature.behind"):
                 return None
@@ -117,11 +116,11 @@ class ObjectStore:
         return changed
 
     def remove(self, key: str) -> None:
-        self.client.delete(paths.path_of(self.bucket, key))
+        self.client.delete(path_of(self.bucket, key))
 
     def read(self, stored: StoredObject, first: int) -> closing[Generator[bytes, None, None]]:
         """Stream an object from a byte offset. Raises the error `precondition` if it has been replaced."""
-        return closing(self.client.rest(paths.path_of(self.bucket, stored["key"]), stored["etag"], first))
+        return closing(self.client.rest(path_of(self.bucket, stored["key"]), stored["etag"], first))
 
     def has_content_of(self, stored: StoredObject, path: Path) -> bool:
         """Return whether a local file has exactly the object's bytes."""

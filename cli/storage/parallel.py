@@ -12,7 +12,7 @@ from time import monotonic
 from typing import Generic, TypeVar
 
 from cli import output
-from cli.storage.paths import size
+from daemon.base.sizes import format_size
 from mesh.errors import FailedError, FreecloudError
 
 AT_ONCE = 4
@@ -145,7 +145,7 @@ class _Work(Generic[Item, Result]):
             count, moved = self._done, self._done_bytes + sum(self._underway.values())
         files = f"{count} of {len(self._sizes)} {done}"
         if self._all_bytes:
-            return f"{files}, {size(moved)} of {size(self._all_bytes)}"
+            return f"{files}, {format_size(moved)} of {format_size(self._all_bytes)}"
         return files if len(self._sizes) > 1 else ""
 
 

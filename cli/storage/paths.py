@@ -1,4 +1,4 @@
-"""Object paths, listings and formatting shared by the storage commands."""
+"""The default bucket, listings and output shared by the storage commands."""
 
 from __future__ import annotations
 
@@ -17,11 +17,6 @@ BUCKET = "files"
 """The default bucket. It is created on first use."""
 
 
-def path_of(bucket: str, key: str) -> str:
-    """Return the API path of an object. Slashes in the key stay slashes."""
-    return f"/v1/buckets/{segment(bucket)}/{segment(key).replace('%2F', '/')}"
-
-
 def make_if_missing(client: Client) -> None:
     """Create the default bucket unless it exists."""
     if buckets.find(client, BUCKET) is None:
@@ -34,16 +29,6 @@ def listed(client: Client, bucket: str, prefix: str) -> Iterator[StoredObject]:
         page: ObjectPage = client.get(f"/v1/buckets/{segment(bucket)}", prefix=prefix, after=after)
         yield from page["objects"]
         after = page["after"]
-
-
-def size(size_bytes: int) -> str:
-    """Format a size for people: 512 B, 3.4 KiB, 12 MiB."""
-    value, unit = float(size_bytes), "B"
-    for larger in ("KiB", "MiB", "GiB", "TiB"):
-        if value < 1000:
-            break
-        value, unit = value / 1024, larger
-    return f"{value:.0f} {unit}" if unit == "B" or value >= 9.95 else f"{value:.1f} {unit}"
 
 
 def tell(options: argparse.Namespace, document: Any, text: str) -> None:

@@ -17,8 +17,8 @@ from cli import output
 from cli.options import client_of, size_bytes
 from cli.providers import prompts
 from cli.providers.vault_prompt import open_vault
-from cli.storage.paths import size
 from cli.storage.remote_names import PATH, SECRET
+from daemon.base.sizes import format_size
 from daemon.client import Client
 from daemon.files.remotes.login import RemoteLogin, login_in, new_login
 from daemon.providers.vault import Vault, find_node, vault_status
@@ -66,7 +66,9 @@ def add(options: argparse.Namespace) -> int:
         raise
     remote = _wait_for_keeper(client, name)
     place = f"{remote['prefix']} in bucket {remote['bucket']}"
-    output.note(f"added remote {name}: up to {size(remote['cap_bytes'])} of encrypted chunks are copied to {place}")
+    output.note(
+        f"added remote {name}: up to {format_size(remote['cap_bytes'])} of encrypted chunks are copied to {place}"
+    )
     names = " and ".join(keeper["name"] for keeper in remote["keepers"])
     output.note(f"{names} can read its credential while the vault is locked, and so can anyone with that node's key")
     if len(keepers) == 1 and len(vault_status(client)["nodes"]) > 1:

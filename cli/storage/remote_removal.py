@@ -18,9 +18,9 @@ from cli import output
 from cli.options import client_of
 from cli.providers import prompts
 from cli.providers.vault_prompt import open_vault
-from cli.storage.paths import size
 from cli.storage.remote_login import find_remote
 from cli.storage.remote_names import PATH
+from daemon.base.sizes import format_size
 from daemon.client import Client, segment
 from daemon.files.remotes.login import RemoteLogin, login_in
 from daemon.providers.vault import vault_status
@@ -71,7 +71,7 @@ def _describe(remote: Remote | None) -> str:
         return "the mesh's chunks at the provider"
     chunks = "the mesh's chunks"
     if remote["chunks"] is not None and remote["used_bytes"] is not None:
-        chunks = f"{output.count(remote['chunks'], 'chunk')} ({size(remote['used_bytes'])})"
+        chunks = f"{output.count(remote['chunks'], 'chunk')} ({format_size(remote['used_bytes'])})"
     return f"{chunks} under {remote['prefix']} in bucket {remote['bucket']} at {remote['endpoint']}"
 
 

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import about, client_of, size_bytes, verb, verbs
-from cli.storage.paths import size
 from cli.storage.remote_names import PATH, SECRET
+from daemon.base.sizes import format_size
 from daemon.client import segment
 
 if TYPE_CHECKING:
@@ -94,7 +94,7 @@ def set_cap(options: argparse.Namespace) -> int:
     if options.json:
         output.result(changed)
     else:
-        output.note(f"the cap of remote {changed['name']} is now {size(changed['cap_bytes'])}")
+        output.note(f"the cap of remote {changed['name']} is now {format_size(changed['cap_bytes'])}")
     return 0
 
 
@@ -117,11 +117,11 @@ def list_remotes(options: argparse.Namespace) -> int:
 
 
 def _row(remote: Remote) -> list[str]:
-    used = "?" if remote["used_bytes"] is None else size(remote["used_bytes"])
+    used = "?" if remote["used_bytes"] is None else format_size(remote["used_bytes"])
     counts = ["?" if count is None else str(count) for count in (remote["chunks"], remote["waiting"])]
     keepers = [
         each["name"] + ("" if each["active"] else " (standby)" if each["up"] else " (down)")
         for each in remote["keepers"]
     ]
-    known = remote["name"], remote["kind"], remote["bucket"], f"{used} of {size(remote['cap_bytes'])}"
+    known = remote["name"], remote["kind"], remote["bucket"], f"{used} of {format_size(remote['cap_bytes'])}"
     return [*known, *counts, remote["state"], ", ".join(keepers) or "-"]

@@ -6,7 +6,7 @@ from collections import Counter
 from typing import Literal
 
 from cli import output
-from cli.storage.paths import size
+from daemon.base.sizes import format_size
 from mesh.errors import FreecloudError
 
 Outcome = Literal["file", "folder", "updated", "removed", "unchanged", "excluded", "unsupported"]
@@ -40,7 +40,7 @@ class Summary:
     def _text(self) -> str:
         """Return a text such as "3 files (1.2 MiB), 1 folder, 4 skipped (3 unchanged, 1 excluded), 0 failed"."""
         counts = self._counts
-        parts = [f"{output.count(counts['file'], 'file')} ({size(self._bytes)})"]
+        parts = [f"{output.count(counts['file'], 'file')} ({format_size(self._bytes)})"]
         if counts["folder"]:
             parts.append(output.count(counts["folder"], "folder"))
         if counts["updated"]:

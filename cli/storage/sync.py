@@ -24,6 +24,7 @@ from cli.storage.object_store import ObjectStore
 from cli.storage.parallel import Reached, try_each
 from cli.storage.summary import Outcome, Summary
 from cli.storage.sync_plan import DownPlan, Step, Sync, plan_down, plan_up
+from daemon.base.sizes import format_size
 from mesh.errors import FailedError, MissingError, NoQuorumError, UsageError
 
 if TYPE_CHECKING:
@@ -159,7 +160,7 @@ def _confirm(sync: Sync, options: argparse.Namespace, steps: list[Step]) -> None
 def _deletion(sync: Sync, options: argparse.Namespace, removals: list[Step]) -> str:
     """Return a text such as "2 local files (3 KiB) and 1 folder from photos"."""
     sizes = [step.size_bytes for step in removals if not step.is_folder]
-    files = f"{output.count(len(sizes), 'local file' if options.down else 'object')} ({paths.size(sum(sizes))})"
+    files = f"{output.count(len(sizes), 'local file' if options.down else 'object')} ({format_size(sum(sizes))})"
     parts = [files] if sizes else []
     if folders := len(removals) - len(sizes):
         parts.append(output.count(folders, "folder"))

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from cli.options import client_of
-from cli.storage.paths import size
+from daemon.base.sizes import format_size
 from daemon.client import Client, segment
 from mesh.errors import MissingError
 
@@ -31,11 +31,11 @@ def run(options: argparse.Namespace) -> int:
         page: UploadPage = {"uploads": uploads, "after": ""}
         output.result(page)
     elif aborts:
-        freed = size(sum(upload["size_bytes"] for upload in uploads))
+        freed = format_size(sum(upload["size_bytes"] for upload in uploads))
         output.note(f"aborted {output.count(len(uploads), 'upload')} ({freed})")
     else:
         rows = [
-            [each["key"], str(each["parts"]), size(each["size_bytes"]), each["expires_at"], each["id"]]
+            [each["key"], str(each["parts"]), format_size(each["size_bytes"]), each["expires_at"], each["id"]]
             for each in uploads
         ]
         empty = f"bucket {options.bucket} has no incomplete uploads"

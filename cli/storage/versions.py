@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from cli.options import client_of
-from cli.storage import paths
+from daemon.base.sizes import format_size
 from daemon.client import Client, segment
 from mesh.errors import MissingError
 
@@ -57,7 +57,7 @@ def show(options: argparse.Namespace) -> int:
 
 
 def _row(version: ObjectVersion) -> list[str]:
-    size = "removed" if version["size_bytes"] is None else paths.size(version["size_bytes"])
+    size = "removed" if version["size_bytes"] is None else format_size(version["size_bytes"])
     return [version["key"], version["version"], size, version["modified_at"], "current" if version["is_newest"] else ""]
 
 

@@ -1,4 +1,4 @@
-"""Lists what a mesh has and no backup holds, for the warnings of a restore in `cli.backup.follow_ups`."""
+"""Lists what a mesh has and no backup holds, for the warnings of a restore in `daemon.backup.archiving.follow_ups`."""
 
 from __future__ import annotations
 

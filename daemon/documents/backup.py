@@ -24,3 +24,16 @@ class RestoreTarget(TypedDict):
     archive_id: str | None  # Backup whose restore has begun and not finished; null if there is none
     finished: list[str]  # Sections of that backup that are restored completely
     holds: list[str]  # Cluster state that a restore could overwrite, one phrase for each kind; empty in a new mesh
+
+
+class MeshBackup(TypedDict):
+    """An archive of a whole mesh."""
+
+    location: str  # File or URL of the archive
+    id: str  # Random id of the archive
+    mesh: str  # Id of the mesh that was backed up
+    created_at: str  # Start of the backup (ISO 8601, UTC)
+    version: str  # Version of freecloud that wrote it
+    size_bytes: int  # Size of the archive
+    counts: dict[str, int]  # Totals by kind, such as apps, tables and objects
+    warnings: list[str]  # Anything that was left out or needs attention, one sentence each

@@ -18,11 +18,12 @@ from typing import Any
 
 import pytest
 
-from cli.backup import operations
-from cli.backup.locations import File
 from cli.backup.passphrase import VARIABLE
-from cli.backup.sections import Context
-from cli.storage.paths import listed, path_of
+from cli.storage.paths import listed
+from daemon.backup.archiving import operations
+from daemon.backup.archiving.locations import File
+from daemon.backup.archiving.sections import Context
+from daemon.files.object_paths import path_of
 from mesh.errors import FreecloudError
 from tests.e2e import bank_app
 from tests.e2e.background_worker import AtWork

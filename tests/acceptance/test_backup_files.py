@@ -17,13 +17,13 @@ from typing import Any
 
 import pytest
 
-from cli.backup import files, files_api
-from cli.backup.archive import Reader, SectionWriter, Writer
-from cli.backup.encryption import ArchiveKey
-from cli.backup.sections import Context, Counts
-from cli.storage.paths import path_of
+from daemon.backup.archiving import files, files_api
+from daemon.backup.archiving.archive import Reader, SectionWriter, Writer
+from daemon.backup.archiving.encryption import ArchiveKey
+from daemon.backup.archiving.sections import Context, Counts
 from daemon.client import Client
 from daemon.config.home import Home
+from daemon.files.object_paths import path_of
 from mesh.errors import ConflictError, FreecloudError, UnreachableError, UsageError
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.s3 import create_key, s3_client

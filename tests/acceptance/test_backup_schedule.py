@@ -14,11 +14,11 @@ from typing import Any
 
 import pytest
 
-from cli.backup import catalog
-from cli.backup.s3_locations import Access, Prefix
-from cli.backup.schedule_child import check, scheduled_name
-from cli.storage.paths import path_of
 from cli.storage.remote_removal import _delete_chunks
+from daemon.backup.archiving import catalog
+from daemon.backup.archiving.s3_locations import Access, Prefix
+from daemon.backup.schedule.child import check, scheduled_name
+from daemon.files.object_paths import path_of
 from daemon.files.remotes.login import RemoteLogin
 from daemon.version import FEATURE_LEVEL
 from storage.backends import s3
@@ -113,7 +113,7 @@ def test_a_deletion_in_a_bucket_with_versioning_frees_the_space(node: Daemon, mo
     node.client.call("PATCH", "/v1/buckets/versioned", body={"versioning": "on"})
     key, settings = create_key(node), {"endpoint": endpoint_of(node), "bucket": "versioned"}
     credential = {name: key[name] for name in ("access_key_id", "secret_access_key")}
-    check(Prefix(Access(settings, credential), "our home/é+/"))
+    check(Prefix(Access(settings, credential), "our home/é+/", print))
     assert stored() == []
     login = RemoteLogin("s3", settings, "mesh/", credential)
     live, hidden = (login.key_of(bytes([byte]) * 32) for byte in (1, 2))
@@ -337,7 +337,7 @@ def test_a_released_node_runs_the_schedule_but_gets_no_request(tmp_path: Path) -
 
 def round_trip(node: Daemon, service: Any) -> None:
     """Use a real server: several parts, a leftover, the commands, and a restore."""
-    prefix, content = Prefix(Access(service.settings, service.credential), "our home/"), os.urandom(40 << 20)
+    prefix, content = Prefix(Access(service.settings, service.credential), "our home/", print), os.urandom(40 << 20)
     check(prefix)
     with prefix.at("large").create() as write:
         write(content)

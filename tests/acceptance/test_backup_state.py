@@ -17,9 +17,9 @@ from typing import Any
 import psycopg
 import pytest
 
-from cli.backup import apps, operations
-from cli.backup.locations import File
-from cli.backup.sections import Context
+from daemon.backup.archiving import apps, operations
+from daemon.backup.archiving.locations import File
+from daemon.backup.archiving.sections import Context
 from daemon.client import Client
 from daemon.providers.login import log_in_with_token
 from daemon.providers.vault import open_with_passphrase

@@ -9,10 +9,10 @@ from contextlib import contextmanager
 import pytest
 
 from bench.meshes import scratch
-from cli.backup import operations, volumes
-from cli.backup.locations import File
 from cli.backup.passphrase import VARIABLE
-from cli.backup.sections import Context
+from daemon.backup.archiving import operations, volumes
+from daemon.backup.archiving.locations import File
+from daemon.backup.archiving.sections import Context
 from tests.e2e.cluster import cluster, wait_until
 from tests.tiers import sized
 from tests.tools.restic import require_restic

@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from cli.storage.paths import path_of
+from daemon.files.object_paths import path_of
 from mesh.errors import FreecloudError
 from tests.e2e import contending_clients, mounts
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until

@@ -26,7 +26,6 @@ from typing import Any
 import apsw
 import pytest
 
-from cli.db.postgres.dumps import managed_databases
 from consensus.fsm.parts import CHECK
 from consensus.groups.directory import GROUPS_LEVEL
 from consensus.groups.state import GroupState, genesis
@@ -41,6 +40,7 @@ from consensus.log.snapshot_store import SnapshotStore
 from consensus.raft.messages import EntryKind
 from consensus.replica.epochs import LEDGER_GROUP
 from daemon.apps.domains.certificates import Certificates
+from daemon.backup.archiving.postgres_api import managed_databases
 from daemon.cluster.membership import load_mesh_file
 from daemon.config.home import Home, load_ports
 from daemon.config.network_settings import load_network_settings

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from cli.storage.paths import path_of
 from consensus.layout.table import PARTITIONS
+from daemon.files.object_paths import path_of
 from tests.e2e import mounts
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.contending_clients import HASTY

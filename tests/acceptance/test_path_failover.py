@@ -16,7 +16,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from cli.storage.paths import path_of
+from daemon.files.object_paths import path_of
 from mesh.errors import FreecloudError
 from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Daemon, wait_until

@@ -12,8 +12,9 @@ from typing import Any
 
 import pytest
 
-from cli.storage.paths import make_if_missing, path_of
+from cli.storage.paths import make_if_missing
 from daemon.config.home import Home
+from daemon.files.object_paths import path_of
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, wait_until
 from tests.e2e.dialog import dialog
 from tests.e2e.firebase import FirebaseDouble

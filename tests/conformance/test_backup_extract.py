@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from cli.backup.archive import Entry, Reader
 from cli.backup.extract_sql import write_script
 from cli.db.restoring import restore_from
+from daemon.backup.archiving.archive import Entry, Reader
 from daemon.config.home import Home
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import MissingError, UsageError

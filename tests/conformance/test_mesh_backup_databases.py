@@ -14,9 +14,9 @@ from typing import Any, cast
 import pytest
 import trio
 
-from cli.backup import databases, databases_dump, databases_session
-from cli.backup.archive import Entry, SectionWriter
-from cli.backup.sections import Context
+from daemon.backup.archiving import databases, databases_dump, databases_session
+from daemon.backup.archiving.archive import Entry, SectionWriter
+from daemon.backup.archiving.sections import Context
 from daemon.config.home import Home
 from daemon.sql.dump import row_batches
 from daemon.sql.sql_session import SqlSession

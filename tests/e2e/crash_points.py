@@ -15,8 +15,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from cli.storage.paths import path_of
 from daemon.config.home import Home
+from daemon.files.object_paths import path_of
 from mesh.errors import FreecloudError
 from tests.e2e import strace
 from tests.e2e.cluster import Cluster, Daemon, Done, wait_until

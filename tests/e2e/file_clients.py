@@ -12,8 +12,8 @@ import random
 import time
 from collections.abc import Sequence
 
-from cli.storage.paths import path_of
 from consensus.groups import SLOTS
+from daemon.files.object_paths import path_of
 from mesh.errors import ConflictError, ExhaustedError, FreecloudError, MissingError, NoQuorumError
 from tests.e2e.background_worker import AtWork
 from tests.e2e.cluster import Daemon, wait_until

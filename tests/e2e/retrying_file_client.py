@@ -7,7 +7,7 @@ import random
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from cli.storage.paths import path_of
+from daemon.files.object_paths import path_of
 from mesh.errors import FreecloudError
 from storage.chunks.chunks import CHUNK_BYTES
 from storage.index.content import WITHIN_BYTES_MAX

@@ -6,8 +6,8 @@ import io
 from contextlib import suppress
 from unittest.mock import patch
 
-from cli.backup.archive import RECORD, Reader
-from cli.backup.encryption import HEADER_BYTES, MEMORY_KIB, PASSES, ArchiveKey, Encryptor
+from daemon.backup.archiving.archive import RECORD, Reader
+from daemon.backup.archiving.encryption import HEADER_BYTES, MEMORY_KIB, PASSES, ArchiveKey, Encryptor
 from mesh.errors import FreecloudError
 
 KEY = ArchiveKey(bytes(16), MEMORY_KIB, PASSES, bytes(32))
@@ -25,7 +25,7 @@ EXAMPLES = (
     *(b"X" + bytes((at, 2)) for at in (0, 17, 30, HEADER_BYTES, HEADER_BYTES + 2, HEADER_BYTES + 9, 255)),
 )
 WORDS = (b"D\0\0\0\0", b"E\0\0\0\2{}", b"S\0\0\0\1" + b"1", b"null", b"[", b"\xff")
-PARSERS = {"cli/backup/archive.py": "Writer", "cli/backup/encryption.py": "Encryptor"}
+PARSERS = {"daemon/backup/archiving/archive.py": "Writer", "daemon/backup/archiving/encryption.py": "Encryptor"}
 
 
 def parse(raw: bytes) -> None:

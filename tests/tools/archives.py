@@ -13,7 +13,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from cli.backup.archive import Reader
+from daemon.backup.archiving.archive import Reader
 from tests.e2e.cluster import Daemon
 from tests.e2e.pebble import wait_for_certificate
 from tests.e2e.sql import ask

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import client_of, verb
+from daemon.base.sizes import format_size
 from mesh.errors import FreecloudError, RefusedError, UsageError
 
 if TYPE_CHECKING:
@@ -60,8 +61,6 @@ def _has_server(client: Client) -> bool:
 
 
 def list_databases(options: argparse.Namespace) -> int:
-    from cli.storage.paths import size  # slow to import, and other `db` commands do not need it
-
     answer: PostgresDatabases = client_of(options).call("GET", PATH, timeout=LIST_S)
     for warning in answer["warnings"]:
         output.warn(warning)
@@ -71,7 +70,7 @@ def list_databases(options: argparse.Namespace) -> int:
     rows = []
     for each in answer["databases"]:
         apps = each["used_by"] or [f"none (kept for {each['app']})" if each["app"] else "-"]
-        used = "-" if each["size_bytes"] is None else size(each["size_bytes"])
+        used = "-" if each["size_bytes"] is None else format_size(each["size_bytes"])
         rows.append([each["name"], each["state"], used, ", ".join(apps), ", ".join(each["extensions"]) or "-"])
     output.table(["name", "state", "size", "apps", "extensions"], rows, empty="no PostgreSQL databases")
     return 0

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import about, client_of, verb
-from cli.storage.paths import size
+from daemon.base.sizes import format_size
 from mesh.errors import FreecloudError, Kind, RefusedError, UnreachableError, UpgradeNeeded, UsageError
 
 if TYPE_CHECKING:
@@ -93,7 +93,7 @@ def _archive_fields(archive: PostgresArchive) -> dict[str, str]:
 
 
 def _row(member: PostgresMember) -> list[str]:
-    lag = "-" if member["lag_bytes"] is None else size(member["lag_bytes"])
+    lag = "-" if member["lag_bytes"] is None else format_size(member["lag_bytes"])
     return [member["node"], member["role"], member["state"], lag, member["problem"] or "-"]
 
 

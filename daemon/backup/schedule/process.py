@@ -1,4 +1,4 @@
-"""Runs `cli.backup.schedule_child`, the child process that makes a backup, or tests or lists its destination."""
+"""Runs `daemon.backup.schedule.child`, the child process that makes a backup, or tests or lists its destination."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from daemon.cluster.core import NodeCore
 from mesh.errors import DeadlineError, FailedError, FreecloudError
 from mesh.job import Jobs
 
-PROGRAM = (sys.executable, "-P", "-m", "cli.backup.schedule_child")
+PROGRAM = (sys.executable, "-P", "-m", "daemon.backup.schedule.child")
 CHECK_S, LIST_S = 50.0, 30.0
 STALL_S = 3 * 3600.0
 """Longer than all attempts at one part of an upload, so that the child can report the cause itself."""

@@ -21,8 +21,9 @@ from typing import Any
 
 import pytest
 
-from cli.storage.paths import listed, path_of
+from cli.storage.paths import listed
 from daemon.config.home import Home
+from daemon.files.object_paths import path_of
 from mesh.errors import FreecloudError
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, wait_until
 from tests.e2e.terminal import in_terminal

@@ -12,9 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from cli.backup import catalog, locations, s3_locations, schedule_child
-from cli.backup.s3_locations import Access, Prefix
+from cli import output
+from cli.backup import location_flags, s3_flags
 from cli.main import parser_of
+from daemon.backup.archiving import catalog, locations
+from daemon.backup.archiving.s3_locations import Access, Prefix
+from daemon.backup.schedule import child
 from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
 from storage.backends import s3_streams, transport
 from storage.backends.base import CredentialRefused, RemoteUnreachable
@@ -47,7 +50,7 @@ def service():
 
 @pytest.fixture
 def prefix(service):
-    return Prefix(Access(service.settings, service.credential), "my home/é+/")
+    return Prefix(Access(service.settings, service.credential), "my home/é+/", output.warn)
 
 
 def put(place, name="a", content=CONTENT):
@@ -157,7 +160,7 @@ def test_an_object_is_not_overwritten_or_read_across_versions(service, prefix):
 
 
 def test_only_the_leftovers_of_the_mesh_s_scheduled_runs_are_discarded(service, prefix, tmp_path):
-    own, foreign = schedule_child.scheduled_name(MESH, 0), schedule_child.scheduled_name(OTHER, 0)
+    own, foreign = child.scheduled_name(MESH, 0), child.scheduled_name(OTHER, 0)
     names = [own, foreign, own.replace(catalog.SCHEDULED, "")]
     for place in (prefix, locations.Folder(tmp_path)):
         writers = [place.at(name).create() for name in names]
@@ -173,8 +176,8 @@ def test_only_the_leftovers_of_the_mesh_s_scheduled_runs_are_discarded(service, 
 
 
 def test_retention_deletes_only_the_mesh_s_oldest_scheduled_archives():
-    own = [schedule_child.scheduled_name(MESH, day * 86_400) for day in range(4)]
-    others = [schedule_child.scheduled_name(OTHER, 0), own[0].replace(catalog.SCHEDULED, ""), "mine.fcbackup"]
+    own = [child.scheduled_name(MESH, day * 86_400) for day in range(4)]
+    others = [child.scheduled_name(OTHER, 0), own[0].replace(catalog.SCHEDULED, ""), "mine.fcbackup"]
     found = catalog.archives(dict.fromkeys(own + others, 1))
     assert catalog.expired(found, MESH, own[3], 2) == own[:2]
     assert catalog.expired(found, MESH, own[3], 9) == []
@@ -184,20 +187,20 @@ def test_retention_deletes_only_the_mesh_s_oldest_scheduled_archives():
 def test_a_folder_stands_for_its_newest_archive_unless_that_is_a_guess(tmp_path: Path, capsys):
     options = options_of(str(tmp_path))
     with pytest.raises(MissingError, match="no backup in"):
-        locations.source(options)
+        location_flags.source(options)
     (tmp_path / "z.fcbackup").touch()
-    assert locations.source(options).name.endswith("z.fcbackup")
+    assert location_flags.source(options).name.endswith("z.fcbackup")
     (tmp_path / "y.fcbackup").touch()
     with pytest.raises(UsageError, match="no time"):
-        locations.source(options)
-    newest = schedule_child.scheduled_name(MESH, 2e9).replace(catalog.SCHEDULED, "")
-    for name in (schedule_child.scheduled_name(MESH, 1e9), newest):
+        location_flags.source(options)
+    newest = child.scheduled_name(MESH, 2e9).replace(catalog.SCHEDULED, "")
+    for name in (child.scheduled_name(MESH, 1e9), newest):
         (tmp_path / name).touch()
-    assert locations.source(options).name == str(tmp_path / newest)
+    assert location_flags.source(options).name == str(tmp_path / newest)
     assert newest in capsys.readouterr().err
-    (tmp_path / schedule_child.scheduled_name(OTHER, 0)).touch()
+    (tmp_path / child.scheduled_name(OTHER, 0)).touch()
     with pytest.raises(UsageError, match="aaaaaaaa, bbbbbbbb"):
-        locations.source(options)
+        location_flags.source(options)
 
 
 @pytest.fixture
@@ -210,15 +213,15 @@ def variables(service, monkeypatch):
 @pytest.mark.parametrize("ending", ["", f"/{BUCKET}", f"/{BUCKET}/"])
 def test_archives_under_a_doubled_bucket_name_are_found(service, ending):
     def read(name=""):
-        with locations.source(
+        with location_flags.source(
             options_of(f"s3://{BUCKET}/home/{name}", "--endpoint", service.url + ending)
         ).open() as file:
             return file.read()
 
-    old, new = (schedule_child.scheduled_name(MESH, time) for time in (1, 2))
+    old, new = (child.scheduled_name(MESH, time) for time in (1, 2))
     service.objects[f"{BUCKET}/home/{old}"] = b"old"
     assert read() == b"old"
-    service.objects |= {f"home/{new}": b"new", f"{BUCKET}/home/{schedule_child.scheduled_name(OTHER, 3)}": b"other"}
+    service.objects |= {f"home/{new}": b"new", f"{BUCKET}/home/{child.scheduled_name(OTHER, 3)}": b"other"}
     assert (read(), read(new), read(old)) == (b"new", b"new", b"old")
     service.intercept = lambda each: s3_error(403, "AccessDenied", "") if BUCKET in each.raw_query else None
     assert read() == b"new", "with a key that is limited to the prefix"
@@ -258,13 +261,13 @@ def test_the_flags_take_precedence_over_the_aws_variables(monkeypatch, tmp_path)
     variables = {"ENDPOINT_URL": "http://127.0.0.1:1", "DEFAULT_REGION": "one", "ACCESS_KEY_ID": "ID"}
     for name, value in (variables | {"SECRET_ACCESS_KEY": "secret", "SESSION_TOKEN": "token"}).items():
         monkeypatch.setenv(f"AWS_{name}", value)
-    place, name = s3_locations.resolve(options_of("s3://b/x/y"), writing=False)
+    place, name = s3_flags.resolve(options_of("s3://b/x/y"), writing=False)
     assert (place.name, name) == ("s3://b/x/", "y")
     assert place.access.settings == {"bucket": "b", "endpoint": "http://127.0.0.1:1", "region": "one"}
     assert place.access.credential == {"access_key_id": "ID", "secret_access_key": "secret", "session_token": "token"}
     (tmp_path / "key").write_bytes(b"\xef\xbb\xbfother\r\n")
     flags = "--endpoint", "http://127.0.0.1:2", "--access-key-id", "ID2", "--secret-file", str(tmp_path / "key")
-    place, name = s3_locations.resolve(options_of("s3://b", *flags), writing=False)
+    place, name = s3_flags.resolve(options_of("s3://b", *flags), writing=False)
     assert (place.name, name, place.access.settings["endpoint"]) == ("s3://b/", "", "http://127.0.0.1:2")
     assert place.access.credential == {"access_key_id": "ID2", "secret_access_key": "other"}
 
@@ -279,12 +282,12 @@ def test_aws_ca_bundle_names_the_issuer_to_trust(monkeypatch, tmp_path):
     options = options_of(f"s3://{double.settings['bucket']}", "--endpoint", double.url)
     with double:
         with pytest.raises(RemoteUnreachable, match="must trust the issuer"):
-            locations.directory(options).files()
+            location_flags.directory(options).files()
         monkeypatch.setenv("AWS_CA_BUNDLE", str(issued.key))
         with pytest.raises(UsageError, match="invalid CA bundle"):
-            locations.directory(options)
+            location_flags.directory(options)
         monkeypatch.setenv("AWS_CA_BUNDLE", str(authority.root))
-        schedule_child.check(locations.directory(options))
+        child.check(location_flags.directory(options))
         assert (double.objects, double.uploads) == ({}, {})
 
 
@@ -304,4 +307,4 @@ def test_aws_ca_bundle_names_the_issuer_to_trust(monkeypatch, tmp_path):
 )
 def test_a_wrong_location_is_explained(words, message):
     with pytest.raises(UsageError, match=message):
-        locations.source(options_of(*words))
+        location_flags.source(options_of(*words))

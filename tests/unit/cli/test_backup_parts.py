@@ -11,12 +11,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from cli.backup import commands, drill, target
-from cli.backup.archive import Entry, Reader
+from cli.backup import commands
 from cli.backup.extract_files import Wanted, write_file, write_folder
 from cli.backup.passphrase import VARIABLE
-from cli.backup.sections import Context
 from cli.main import parser_of
+from daemon.backup.archiving import drill, target
+from daemon.backup.archiving.archive import Entry, Reader
+from daemon.backup.archiving.sections import Context
 from mesh.errors import ConflictError, DamagedError, FreecloudError, MissingError
 from tests.tools import backup_homes, homes
 from tests.tools.archives import ARCHIVES, PASSPHRASE

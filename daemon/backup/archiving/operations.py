@@ -1,0 +1,148 @@
+"""Creates, verifies and restores backup archives, for both the CLI commands and scheduled backups."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from itertools import groupby
+from typing import TYPE_CHECKING, Any, BinaryIO
+
+from daemon.backup.archiving import drill, images, postgres, sections, target, volumes
+from daemon.backup.archiving.archive import Reader, SectionWriter, Writer
+from daemon.backup.archiving.encryption import ArchiveKey
+from daemon.backup.archiving.locations import Location
+from daemon.backup.archiving.records import mesh_level
+from daemon.backup.archiving.sections import Context, Counts
+from daemon.version import FEATURE_LEVEL, VERSION
+from mesh.errors import ConflictError, NoQuorumError, UpgradeNeeded
+
+if TYPE_CHECKING:
+    from daemon.client import Client
+    from daemon.documents.backup import MeshBackup
+
+SUFFIX = ".fcbackup"
+WARNINGS_MAX = 1000
+ELECTION_S = 15.0
+LEVEL = 21
+"""The feature level of the first daemons that have the backup routes."""
+
+
+def mesh_id(client: Client) -> str:
+    """Return the id of the node's mesh, or raise if it cannot make or take a backup now."""
+    deadline = time.monotonic() + ELECTION_S
+    while not (status := client.get("/v1/status"))["quorum"]["has_quorum"]:
+        if time.monotonic() > deadline:
+            raise NoQuorumError("the mesh has no quorum", hint="see `freecloud status`")
+        time.sleep(0.2)
+    if (level := status["mesh"]["feature_level"]) < LEVEL:
+        why = f"they need feature level {LEVEL}, and the mesh is at {level}"
+        hint = "upgrade every node; until then, use `freecloud db backup` and `freecloud storage sync --down`"
+        raise UpgradeNeeded("this mesh does not support whole-mesh backups", why=why, hint=hint)
+    return str(status["mesh"]["id"])
+
+
+def file_name(mesh: str, now: float) -> str:
+    """Name an archive so that those of one mesh sort by time."""
+    return f"freecloud-{mesh[:8]}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(now))}{SUFFIX}"
+
+
+def create(location: Location, key: ArchiveKey, context: Context) -> MeshBackup:
+    manifest = {
+        "id": secrets.token_hex(16),
+        "mesh": mesh_id(context.client),
+        "created_at": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
+        "version": VERSION,
+        "feature_level": FEATURE_LEVEL,
+    }
+    warnings: list[str] = []
+    context = replace(context, archive_id=str(manifest["id"]), warn=recording(context.warn, warnings))
+    context = replace(context, mesh_level=mesh_level(context.client))
+    counts: Counts = {}
+    with location.create() as write:
+        writer = Writer(write, key, manifest)
+        for name in sections.SECTIONS:
+            counts |= sections.load(name).save(SectionWriter(writer, name), context)
+        postgres.check_unchanged(context)
+        summary = {"counts": counts, "warnings": warnings}
+        writer.finish(summary)
+    return _report(location, manifest, summary, writer.size_bytes)
+
+
+def read(source: BinaryIO, passphrase: Callable[[], str]) -> Reader:
+    """Start reading an archive, unless a newer version wrote it."""
+    reader = Reader(source, passphrase)
+    if (level := reader.manifest["feature_level"]) > FEATURE_LEVEL:
+        why = f"it was written at feature level {level}, and this version supports {FEATURE_LEVEL}"
+        raise UpgradeNeeded("cannot read this backup", why=why, hint="upgrade freecloud")
+    return reader
+
+
+def verify(location: Location, passphrase: Callable[[], str], progress: Callable[[str], None]) -> MeshBackup:
+    """Read and authenticate a whole archive. This needs no node."""
+    with location.open() as source:
+        reader = read(source, passphrase)
+        for entry in reader.entries():
+            if entry.section not in sections.SECTIONS:
+                raise sections.unknown_entry(entry)
+            while True:
+                progress(f"verifying: {reader.size_bytes >> 20} MiB")
+                if not entry.body.read(1 << 20):
+                    break
+    return _report(location, reader.manifest, reader.summary, reader.size_bytes)
+
+
+def restore(location: Location, passphrase: Callable[[], str], context: Context) -> MeshBackup:
+    """Verify the archive and check the mesh, and only then restore. The archive is read twice."""
+    mesh_id(context.client)
+    report = verify(location, passphrase, context.progress)
+    for warning in report["warnings"]:
+        context.warn(f"when this backup was made: {warning}")
+    volumes.check_level(context, report["counts"])
+    images.check_level(context, report["counts"])
+    postgres.check_level(context, report["counts"])
+    archive_id = report["id"] + (target.NO_APPS if context.no_apps else "")
+    resuming = target.is_resuming(context.client, archive_id)
+    warn = recording(context.warn, report["warnings"])
+    context = replace(context, archive_id=archive_id, resuming=resuming, warn=warn)
+    for name in sections.SECTIONS:
+        sections.load(name).check_target(context, resuming=resuming)
+    with location.open() as source:
+        reader = Reader(source, passphrase)
+        if reader.manifest["id"] != report["id"]:
+            raise ConflictError(f"{location.name} was replaced while it was being verified")
+        target.begin(context)
+        finished = target.finished_sections(context)
+        entries = drill.isolated(reader.entries(), context) if context.no_apps else reader.entries()
+        entries = postgres.without_skipped(entries, context) if context.skipped_databases else entries
+        for name, section in groupby(entries, lambda entry: entry.section):
+            if name not in finished:  # apps that have started since may have written to it
+                sections.load(name).restore(section, context)
+                target.mark_finished(context, name)
+    target.finish(context)
+    if context.no_apps:
+        report["counts"] |= dict.fromkeys(drill.COUNTS, 0)
+    return report
+
+
+def recording(warn: Callable[[str], None], warnings: list[str]) -> Callable[[str], None]:
+    def record(text: str) -> None:
+        if len(warnings) < WARNINGS_MAX:
+            warnings.append(text)
+        warn(text)
+
+    return record
+
+
+def _report(location: Location, manifest: dict[str, Any], summary: dict[str, Any], size_bytes: int) -> MeshBackup:
+    return {
+        "location": location.name,
+        "id": manifest["id"],
+        "mesh": manifest["mesh"],
+        "created_at": manifest["created_at"],
+        "version": manifest["version"],
+        "size_bytes": size_bytes,
+        "counts": summary["counts"],
+        "warnings": summary["warnings"],
+    }

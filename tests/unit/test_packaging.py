@@ -21,6 +21,9 @@ from tests.unit.test_house import PACKAGES, ROOT
 pytestmark = pytest.mark.slow
 
 STARTED_BY_RELEASES = (
+    "cli.backup.schedule_child",
+    "cli.db.importing.child",
+    "cli.db.postgres.move_child",
     "cli.project.git_child",
     "daemon.arrow_writer",
     "daemon.cdn.child",

@@ -1,4 +1,5 @@
 """The `freecloud` command. It parses options, calls the daemon and prints the result.
 
-The entry point is `cli.main`. Commands reach the daemon only through its API.
+The entry point is `cli.main`. Commands reach a running node only through its API and its SQL socket. The logic that
+they share with the daemon's child processes is in `daemon`.
 """

@@ -1,1 +1,1 @@
-"""`freecloud db import`: load a CSV file as a spreadsheet saved it."""
+"""`freecloud db import`, around `daemon.sql.importing`."""

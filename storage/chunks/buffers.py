@@ -16,7 +16,7 @@ class ChunkBuffer(threading.local):
         self._held = bytearray()
 
     def of(self, size_bytes: int) -> memoryview:
-        """So much of it, with anything in it; good until the next call in this thread."""
+        """Return `size_bytes` of the buffer, with arbitrary contents. The view is valid until the next call."""
         if len(self._held) < size_bytes:
             self._held = bytearray(size_bytes)
         return memoryview(self._held)[:size_bytes]

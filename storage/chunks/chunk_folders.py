@@ -32,13 +32,13 @@ class ChunkFolders(Protocol):
     """The interface to the directories that hold a node's chunk files. The test simulator keeps them in memory."""
 
     def existing(self) -> tuple[str, ...]:
-        """The names of those that were ever used, sorted."""
+        """Return the sorted names of the folders that exist."""
 
     def folder(self, name: str) -> Disk:
-        """One of them, made if it isn't there. Any thread may ask."""
+        """Return a folder, creating it if necessary. Any thread may call this."""
 
     def free_bytes(self) -> int:
-        """What may still be written, in all of them together."""
+        """Return the free space that all folders share."""
 
 
 class RealFolders:
@@ -57,7 +57,7 @@ class RealFolders:
         self._making = threading.Lock()
         self._are_made = False
         if self.existing():
-            self._make_all()  # now, for who reads a chunk may be unable to wait for a disk
+            self._make_all()  # now, because a reader may be unable to wait for the disk
 
     def existing(self) -> tuple[str, ...]:
         if self._are_made:
@@ -102,7 +102,7 @@ def file_name(name: bytes, generation: int) -> str:
 
 
 def generations(files: Iterable[str]) -> dict[bytes, list[int]]:
-    """The chunks among these files, each with its generations in ascending order: one, unless an index was wrong."""
+    """Map each chunk among these files to its ascending generations. There is one, unless an index was wrong."""
     found: dict[bytes, list[int]] = {}
     for file in files:
         if parsed := _FILE.fullmatch(file):
@@ -113,7 +113,7 @@ def generations(files: Iterable[str]) -> dict[bytes, list[int]]:
 
 
 def leftovers(files: Iterable[str], chunks: Collection[bytes]) -> Iterator[str]:
-    """What nobody needs of these files: damaged copies that a good one replaced."""
+    """Yield the damaged copies among these files that a good copy has replaced."""
     for file in files:
         if file.endswith(DAMAGED) and generations((file.removesuffix(DAMAGED),)).keys() & set(chunks):
             yield file

@@ -20,8 +20,8 @@ class NewChunk:
     name: bytes  # BLAKE3 of the ciphertext
     ciphertext: bytes
     generation: int = 0
-    is_compared: bool = False  # the name was made of these bytes just now: here, or where a last copy comes from
-    may_wait: bool = False  # nobody counts on this copy: a large one need not be durable before it is settled
+    is_compared: bool = False  # the name was just computed from these bytes, here or by the sender
+    may_wait: bool = False  # no quorum counts this copy, so a large one need not be durable until it is synced
 
     def has_its_name(self) -> bool:
         return self.is_compared or name_of(self.ciphertext) == self.name
@@ -41,7 +41,7 @@ class ChunkEntry:
 
     stored_bytes: int
     generation: int
-    checked_s: int  # wall time when its bytes were last compared with its name; 0: not since the index was made
+    checked_s: int  # wall time of the last verification; 0: none since the index was built
     place: Place | None = None  # None: it has a file of its own
 
 
@@ -56,28 +56,28 @@ class ChunkIndex(Protocol):
 
     @property
     def is_current(self) -> bool:
-        """Whether it knows all chunks. If not, it was not left in order, and is to be filled from the folders."""
+        """Whether the index lists all chunks. If not, it was not closed cleanly and must be rebuilt."""
 
     def earlier(self, prefix: bytes) -> dict[bytes, ChunkEntry]:
-        """What was known of chunks before a crash. Perhaps outdated, but a chunk's size never changes."""
+        """Return the entries from before a crash. They may be outdated, but a chunk's size never changes."""
 
     def forget_earlier(self) -> None:
-        """It has been filled, and is current."""
+        """Mark the rebuild as finished, and delete the index from before the crash."""
 
     def get(self, name: bytes) -> ChunkEntry | None:
-        """What is known of a chunk, if anything is."""
+        """Return a chunk's entry, or None."""
 
     def get_at_once(self, name: bytes) -> ChunkEntry | None:
-        """`get`, if nobody else is in the index just now."""
+        """Like `get`, but return None if another thread is using the index."""
 
     def get_many(self, names: Sequence[bytes]) -> dict[bytes, ChunkEntry]:
-        """Those that are known."""
+        """Return the entries of those chunks that the index lists."""
 
     def starting_with(self, prefix: bytes) -> dict[bytes, ChunkEntry]:
-        """All whose names begin so."""
+        """Return the entries of all chunks whose names have this prefix."""
 
     def change(self, changes: Mapping[bytes, ChunkEntry | None]) -> None:
-        """Note what these chunks have become, all of them or none; None: it is gone.
+        """Update these entries atomically. None deletes an entry.
 
         Raises:
             NoSpace: Nothing changed.
@@ -85,7 +85,7 @@ class ChunkIndex(Protocol):
         """
 
     def totals(self, segment: int | None = None) -> ChunkTotals:
-        """The sums over all, or over those that lie in this segment."""
+        """Return the totals of all chunks, or of those in one segment."""
 
     def close(self, *, is_in_order: bool = True) -> None:
-        """Leave it in order, so that the next start can rely on it: if it is current, and the folders are in order."""
+        """Close the index. The next start relies on it only if it is current and `is_in_order` is set."""

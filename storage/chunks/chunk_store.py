@@ -34,16 +34,16 @@ from storage.chunks.packed_segments import PackedSegments
 from storage.chunks.plain_chunks import PlainChunks
 
 PACKED_BYTES_MAX = 128 * 1024
-"""Of ciphertext. A larger chunk has a file of its own."""
+"""The largest ciphertext that is packed into a segment. A larger chunk has its own file."""
 
 PACKED = "packed"
-"""The folder of the segments, beside those of the files."""
+"""The folder of the segments, beside the folders of the chunk files."""
 
 CLOSE_S = 3.0
-"""For chunks that are not durable yet: whoever stops a daemon does not wait long."""
+"""The time that `close` spends syncing chunks that are not durable yet, so that the daemon stops promptly."""
 
 Opened = Callable[[bytes | bytearray], Plain]
-"""Makes something of a chunk's bytes."""
+"""Decrypts a chunk."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +81,7 @@ class ChunkStore:
         self._wall_clock = wall_clock
         self._packed_bytes_max = packed_bytes_max
         self._locks = tuple(threading.Lock() for _ in range(FOLDERS))
-        self._damaged = [0] * FOLDERS  # one count a lock
+        self._damaged = [0] * FOLDERS  # one counter per lock
         self._failure: str | None = None
         self._plain = PlainChunks(folders, index, self._now_s)
         self._packed = PackedChunks(segments or PackedSegments(folders.folder(PACKED)), index, self._now_s)
@@ -92,33 +92,34 @@ class ChunkStore:
 
     @classmethod
     def open(cls, folder: Path, *, reserve_bytes: int) -> ChunkStore:
-        """The store in this folder; an empty one becomes a new store.
+        """Open the store in a folder, or create one if the folder is empty.
 
-        After a crash it first makes its index anew, which takes seconds for a hundred thousand chunks.
+        After a crash the index is rebuilt first, which takes seconds for a hundred thousand chunks.
 
         Raises:
             DiskError: The disk failed.
             NoSpace: There is no room even for an empty index.
         """
-        from storage.chunks.lmdb_index import LmdbIndex  # at first need: a node without files does without LMDB
+        # Imported late, so that a node without files does not load LMDB.
+        from storage.chunks.lmdb_index import LmdbIndex
 
         folders = RealFolders(folder)
         index = LmdbIndex(folder / "index")
         try:
             return cls(folders, index, reserve_bytes=reserve_bytes)
         except FreecloudError:
-            index.close()  # as it is: the next try may be in this process
+            index.close()  # the next attempt may be in this process
             raise
 
     def put(
         self, name: bytes, ciphertext: bytes, *, generation: int = 0, is_compared: bool = False, may_wait: bool = False
     ) -> None:
-        """Store a chunk durably. One that is there already is left alone, if it is intact.
+        """Store a chunk durably. An intact existing copy is not rewritten.
 
         Args:
             name: BLAKE3 of the ciphertext.
-            ciphertext: What a `ChunkCipher` made.
-            generation: A copy that is there with a lower one gets this one.
+            ciphertext: The output of a `ChunkCipher`.
+            generation: An existing copy with a lower generation is raised to this one.
             is_compared, may_wait: See `NewChunk`.
 
         Raises:
@@ -131,10 +132,10 @@ class ChunkStore:
             raise refused
 
     def put_many(self, chunks: Sequence[NewChunk]) -> list[DamagedError | NoSpace | None]:
-        """`put` for each of these, with one sync for all that are small and new.
+        """Store several chunks, with one sync for all small new ones.
 
         Returns:
-            For each of them None, or what `put` would have raised.
+            For each chunk, None or the error that `put` would have raised.
 
         Raises:
             DiskError: The process must end.
@@ -160,35 +161,35 @@ class ChunkStore:
         return [outcomes.get(number, refused) for number in range(len(chunks))]
 
     def unsynced(self) -> list[bytes]:
-        """The chunks that a power cut may take. It waits for nobody."""
+        """List the chunks that a power cut could lose. This never blocks."""
         return self._plain.unsynced()
 
     def settle(self, name: bytes) -> None:
-        """Make one of those durable, if it is still there. Raises DiskError if the process must end."""
-        with self._changing((name,)), suppress(NoSpace):  # for the index; the next look at it notes that again
+        """Make an unsynced chunk durable, if it still exists. Raises DiskError if the process must end."""
+        with self._changing((name,)), suppress(NoSpace):  # from the index; the next lookup corrects it
             self._plain.settle(name)
 
     def get(self, name: bytes) -> bytes:
-        """The ciphertext of that name, compared with it.
+        """Return a chunk's verified ciphertext.
 
         Raises:
-            MissingError: It isn't here.
-            DamagedError: It was, and is not what was stored. It has been set aside: fetch another copy and `put` it.
+            MissingError: The chunk is not stored here.
+            DamagedError: The copy was corrupt and has been quarantined. Fetch another copy and `put` it.
             DiskError: The process must end.
         """
         known = self._index.get(name)
         if known is not None:
-            # Moved, removed or rotten meanwhile: another look, with nobody changing it, says which.
+            # If the chunk was moved, removed or corrupted meanwhile, the locked read below finds out which.
             with suppress(MissingError, DamagedError):
                 return self._part_with(known).get(name, known)
         return self._get_for_sure(name)
 
     def get_opened(self, name: bytes, opened: Opened) -> Plain:
-        """What `opened` makes of a chunk. Raises as `get`.
+        """Read a chunk and return the result of `opened`. Raises as `get`.
 
         Args:
-            opened: It raises DamagedError for any other bytes than those that were sealed. So these are compared with
-                the name only if it complains, which saves as much time again.
+            opened: Must raise DamagedError for altered bytes. The chunk's hash is then checked only after such an
+                the error, which halves the time.
         """
         known = self._index.get(name)
         if known is not None:
@@ -197,8 +198,7 @@ class ChunkStore:
         return opened(self._get_for_sure(name))
 
     def get_opened_at_once(self, name: bytes, opened: Opened) -> Plain | None:
-        """What `get_opened` returns, if neither a disk nor another thread has to be waited for; None says no more than
-        that `get_opened` has to be asked."""
+        """Like `get_opened`, but return None instead of waiting for the disk or another thread."""
         known = self._index.get_at_once(name)
         sealed = None if known is None else self._part_with(known).get_at_once(name, known)
         with suppress(DamagedError):
@@ -206,15 +206,15 @@ class ChunkStore:
         return None
 
     def get_at_once(self, name: bytes) -> bytes | None:
-        """What `get` returns, for a caller who must not wait, neither for a disk nor for another thread.
+        """Like `get`, but never wait for the disk or another thread.
 
-        None says only that `get` has to be asked: it is so for large chunks, too.
+        None means only that the caller must use `get`, as it always must for a large chunk.
         """
         known = self._index.get_at_once(name)
         return None if known is None or known.place is None else self._packed.get_at_once(name, known)
 
     def has(self, names: Sequence[bytes]) -> dict[bytes, int]:
-        """Those of these chunks that are here, with their generations."""
+        """Return the generation of each of these chunks that is stored here."""
         return {name: entry.generation for name, entry in self._index.get_many(names).items()}
 
     def size_of(self, names: Sequence[bytes]) -> int:
@@ -222,13 +222,13 @@ class ChunkStore:
         return sum(entry.stored_bytes for entry in self._index.get_many(names).values())
 
     def unread_for(self, names: Sequence[bytes], seconds: float) -> list[bytes]:
-        """Those of these chunks that nobody has compared with their names for so long, or that the index has lost."""
+        """List the chunks that have not been verified for `seconds`, or that the index has lost."""
         known = self._index.get_many(names)
         since = self._now_s() - seconds
         return [name for name in names if name not in known or known[name].checked_s <= since]
 
     def check(self, name: bytes) -> None:
-        """Read a chunk for the sake of reading it, and note when. Raises what `get` raises."""
+        """Verify a chunk, and record the time. Raises as `get`."""
         if self._index.get(name) is None:
             with self._changing((name,)):
                 self._plain.compare(name)  # the name came from the folder, so the index has lost it
@@ -241,14 +241,14 @@ class ChunkStore:
                 self._index.change({name: replace(known, checked_s=self._now_s())})
 
     def delete(self, name: bytes, *, generation: int | None = None) -> bool:
-        """Remove a chunk, and say whether it was here in this generation or an older one.
+        """Delete a chunk, and return whether it was stored in this generation or an older one.
 
         Args:
-            name: Which.
-            generation: What is here with a higher one was stored since, and stays. None: whatever is here.
+            name: The chunk's name.
+            generation: A copy with a higher generation was stored later, and is kept. None deletes any copy.
 
         Raises:
-            NoSpace: It is still here, for the index has no room to note that it is not.
+            NoSpace: The chunk was not deleted, because the index has no room to record that.
             DiskError: The process must end.
         """
         with self._changing((name,)):
@@ -262,11 +262,11 @@ class ChunkStore:
             return True
 
     def names(self, *, after: bytes = b"", last: bytes = b"") -> Iterator[bytes]:
-        """All chunks that are here, in order, a 256th at a time.
+        """Yield the names of all chunks in order, reading one folder at a time.
 
         Args:
-            after: Where an earlier round stopped.
-            last: None behind this; b"": to the end.
+            after: Start after this name, at which an earlier scan stopped.
+            last: Stop after this name; b"" means no limit.
         """
         for first in range(after[0] if after else 0, last[0] + 1 if last else FOLDERS):
             prefix = bytes((first,))
@@ -276,16 +276,16 @@ class ChunkStore:
             yield from sorted(name for name in found if name > after and (not last or name <= last))
 
     def sparse_segments(self) -> list[int]:
-        """Those of which so little is in use that it is worth moving, to have the rest back."""
+        """List the segments that have so few live chunks that compacting them is worthwhile."""
         return self._packed.sparse_segments()
 
     def compact(self, segment: int) -> Iterator[int]:
-        """Move what is in use in a segment, and remove it.
+        """Move a segment's live chunks to another segment, and delete it.
 
-        Each step moves at most a MiB or so and says how much it was; whoever asks for the next one decides when.
+        Each step moves about a MiB at most and yields its size, so that the caller sets the pace.
 
         Raises:
-            NoSpace: There is no room even for that; what has moved has moved.
+            NoSpace: The disk is full. The chunks that have already moved stay moved.
             DiskError: The process must end.
         """
         for records in self._packed.parts(segment):
@@ -299,13 +299,13 @@ class ChunkStore:
         return ChunkStatistics(totals.chunks, totals.stored_bytes, sum(self._damaged) + self._packed.damaged)
 
     def room_bytes(self) -> int:
-        """What it still takes until the reserve begins; below zero, that has begun."""
+        """Return the free space above the reserve. It is negative once the reserve is in use."""
         return self._folders.free_bytes() - self._reserve_bytes
 
     def close(self) -> None:
-        """Leave the index in order. Nobody may be in a call, and nobody may call any more."""
+        """Close the store cleanly. No other call may be in progress or follow."""
         until = time.monotonic() + CLOSE_S
-        with suppress(DiskError):  # for what is left the next start has to look at the folders
+        with suppress(DiskError):  # the next start finds the remaining chunks in the folders
             for name in takewhile(lambda _: time.monotonic() < until, self.unsynced()):
                 self.settle(name)
         self._packed.close()
@@ -315,9 +315,9 @@ class ChunkStore:
 
     @contextmanager
     def _changing(self, names: Sequence[bytes]) -> Iterator[None]:
-        """Nobody else changes these chunks. A failure in it ends the store."""
+        """Lock these chunks against other writers. A DiskError in the block disables the store."""
         with ExitStack() as stack:
-            for first in sorted({name[0] for name in names}):  # in order, so that no two wait for each other
+            for first in sorted({name[0] for name in names}):  # in order, to avoid deadlocks
                 stack.enter_context(self._locks[first])
             if self._failure is not None:
                 raise DiskError(
@@ -330,11 +330,11 @@ class ChunkStore:
                 raise
 
     def _is_large(self, chunk: NewChunk) -> bool:
-        """Then it has a file of its own, and is compared with its name on its way there."""
+        """Return whether a chunk gets its own file, in which case it is verified while it is written."""
         return len(chunk.ciphertext) > self._packed_bytes_max
 
     def _part_with(self, known: ChunkEntry) -> PlainChunks | PackedChunks:
-        """Which part of the store has this chunk."""
+        """Return the part of the store that holds this chunk."""
         return self._plain if known.place is None else self._packed
 
     def _get_for_sure(self, name: bytes) -> bytes:
@@ -349,7 +349,7 @@ class ChunkStore:
                 raise
 
     def _look(self, name: bytes, generation: int = 0) -> ChunkEntry | None:
-        """What the index knows of a chunk, once it agrees with the folder about it."""
+        """Return a chunk's index entry, first correcting the index if it disagrees with the folder."""
         known = self._index.get(name)
         if known is not None and known.place is not None:
             return known
@@ -359,7 +359,7 @@ class ChunkStore:
         return self._index.get(name)
 
     def _put_alone(self, chunk: NewChunk) -> None:
-        """One that is here already, or large."""
+        """Store a chunk that is large or already exists."""
         self._plain.settle(chunk.name)
         known = self._look(chunk.name, chunk.generation)
         if known is not None and self._is_intact(chunk.name, known):
@@ -371,7 +371,7 @@ class ChunkStore:
         self._put_new((chunk,))
 
     def _put_new(self, chunks: Sequence[NewChunk]) -> None:
-        """Some that are not here, either one or all of them small."""
+        """Store new chunks: either one large chunk, or any number of small ones."""
         self._refuse_below_reserve(sum(len(chunk.ciphertext) for chunk in chunks))
         if self._is_large(chunks[0]):
             self._plain.put(chunks[0])
@@ -379,7 +379,7 @@ class ChunkStore:
             self._packed.put(chunks)
 
     def _is_intact(self, name: bytes, known: ChunkEntry) -> bool:
-        """Whether this copy can stay; if not, it has been set aside."""
+        """Return whether the stored copy is intact, and quarantine it if it is not."""
         try:
             self._part_with(known).get(name, known)
         except DamagedError:
@@ -405,7 +405,7 @@ class ChunkStore:
 
 
 def _refusal(store: Callable[[], None]) -> DamagedError | NoSpace | None:
-    """What it was refused for, if it was."""
+    """Call `store`, and return the error if it fails."""
     try:
         store()
     except (DamagedError, NoSpace) as error:

@@ -9,11 +9,12 @@ from typing import TypeVar
 from mesh.loop.threads import Threads
 
 WORK_THREADS_MAX = 2
-"""For all of that on this node. One processor is left to the loop: with two threads on two, sixteen uploads are a tenth
-slower."""
+"""The limit per node. One processor is left to the event loop: with two threads on two processors, sixteen uploads are
+a tenth slower.
+"""
 
 SHORT_BYTES = 32 * 1024
-"""What takes less time than the way to a thread and back (160 µs)."""
+"""Work on this many bytes takes less time than a round trip to a thread (160 µs)."""
 
 ResultT = TypeVar("ResultT")
 
@@ -26,9 +27,9 @@ class ChunkWork:
         self._spare = Threads(1)
 
     async def do(self, size_bytes: int, act: Callable[[], ResultT]) -> ResultT:
-        """What comes of it; in a thread, if it may take long for so many bytes."""
+        """Return the result of `act`, which runs in a thread if `size_bytes` is large."""
         return act() if size_bytes <= SHORT_BYTES else await self._threads.run(act)
 
     async def do_beside(self, size_bytes: int, act: Callable[[], ResultT]) -> ResultT:
-        """The same on the processor that is left to the loop, by who knows that the loop has nothing to do."""
+        """Like `do`, but use the event loop's processor. Call it only while the loop is idle."""
         return act() if size_bytes <= SHORT_BYTES else await self._spare.run(act)

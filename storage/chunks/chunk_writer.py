@@ -16,7 +16,7 @@ from storage.chunks.chunk_store import PACKED_BYTES_MAX
 from storage.chunks.lazy_store import LazyChunkStore
 
 TOGETHER = 64
-"""Chunks at most, 8 MiB: nobody waits longer for those of others than for a few of his own."""
+"""The most chunks in one batch (8 MiB), which bounds how long a writer waits for other writers' chunks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,19 +35,19 @@ class ChunkWriter:
     def __init__(self, store: LazyChunkStore) -> None:
         self._store = store
         self._coming: deque[_PendingWrite] = deque()
-        self._batch: list[_PendingWrite] = []  # under way
+        self._batch: list[_PendingWrite] = []  # being written
         self._wanted = trio.Event()
         self._thread = DedicatedThread("chunks")
-        self._is_idle = False  # the task waits, and nothing is under way
+        self._is_idle = False  # the task is waiting and no write is in progress
         self._has_ended = False
 
     @staticmethod
     def takes(sealed: bytes) -> bool:
-        """Whether it is small: a large chunk has a file and syncs of its own, and keeps others waiting."""
+        """Return whether a chunk is small. A large one needs its own file and syncs, and would delay the batch."""
         return len(sealed) <= PACKED_BYTES_MAX
 
     async def put(self, name: bytes, sealed: bytes) -> None:
-        """Keep a chunk durably. Raises as `LazyChunkStore.put`, and UnavailableError when the node ends."""
+        """Store a chunk durably. Raises as `LazyChunkStore.put`, and UnavailableError at shutdown."""
         if self._has_ended:
             raise _ending()
         coming = _PendingWrite(name, sealed)
@@ -60,7 +60,7 @@ class ChunkWriter:
             raise refused
 
     async def run(self) -> None:
-        """Write, until cancelled; what is under way then is finished first.
+        """Write batches until cancelled, finishing the current one first.
 
         Raises:
             DiskError: The process must end.
@@ -70,7 +70,7 @@ class ChunkWriter:
             await self._wanted.wait()
             async with self._thread:
                 while True:
-                    await trio.lowlevel.checkpoint_if_cancelled()  # while chunks come there is always a next batch
+                    await trio.lowlevel.checkpoint_if_cancelled()  # batches may follow each other indefinitely
                     if self._coming:
                         self._begin()
                     else:
@@ -92,7 +92,7 @@ class ChunkWriter:
         self._thread.start(partial(self._put, self._batch))
 
     def _put(self, batch: list[_PendingWrite]) -> list[FreecloudError | None]:
-        """In the thread."""
+        """Write a batch. This runs in the writer's thread."""
         if len(batch) > 1:
             return self._store.put_many([(coming.name, coming.sealed) for coming in batch])
         try:

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 CHUNK_BYTES = 1024 * 1024
-"""Of plaintext. Garage and Ceph's gateway cut at 1 and 4 MiB; a larger one would make a range of a file dear."""
+"""The plaintext size of a chunk. Garage and Ceph's gateway use 1 and 4 MiB; more would make range reads costly."""
 
 KEY_BYTES = 32
 NAME_BYTES = 32
@@ -44,21 +44,21 @@ _HEADER = struct.Struct("<BI")
 _GCM_TAG_BYTES = 16
 OVERHEAD_BYTES = _NONCE_BYTES + _HEADER.size + _GCM_TAG_BYTES
 SEALED_BYTES_MAX = CHUNK_BYTES + OVERHEAD_BYTES
-"""No ciphertext is longer; it fits a bulk message between members."""
+"""The largest ciphertext. It fits in a bulk message between members."""
 
 _packing_room, _sealing_room = ChunkBuffer(), ChunkBuffer()
 _small = SmallCompressor()
 
 _LEVEL = 1
-"""Of zstd. Level 3 takes five times as long for some 5 % less; here a disk waits."""
+"""The zstd level. Level 3 takes five times as long and saves only about 5% more."""
 
 _SAMPLE_BYTES = 4096
 _WORTH_IT = 15 / 16
-"""What compression must come down to: below that, each reader's time to expand it costs more than the room."""
+"""The ratio that compression must reach. A smaller saving is not worth each reader's time to decompress."""
 
 
 Plain = bytes | memoryview
-"""What a chunk says, which nobody can change; to cut the header off a MiB would be to copy it."""
+"""A chunk's immutable plaintext. It may be a view, because slicing the header off a MiB of bytes would copy it."""
 
 
 class Packing(IntEnum):
@@ -73,7 +73,7 @@ class ChunkRef:
     """The object index's reference to a chunk: enough to locate it, decrypt it and detect duplicates."""
 
     name: bytes  # BLAKE3 of the ciphertext
-    tag: bytes  # keyed hash of the plaintext; never told to who may not read the bucket
+    tag: bytes  # keyed hash of the plaintext; shown only to readers of the bucket
     size_bytes: int  # of the plaintext
     stored_bytes: int  # of the ciphertext
 
@@ -103,15 +103,15 @@ class ChunkCipher:
         self._nonce_key = _derived(key, "freecloud storage v1: nonce of a chunk")
 
     def tag_of(self, plaintext: bytes | memoryview) -> bytes:
-        """By which the bucket knows whether it has this content already, before anything is sealed."""
+        """Return the keyed hash of a plaintext, which identifies equal contents in a bucket before encryption."""
         return blake3(plaintext, key=self._tag_key).digest()
 
     def seal(self, plaintext: bytes, *, block_bytes: int = BLOCK_BYTES) -> EncryptedChunk:
-        """The chunk as it is stored.
+        """Compress, encrypt and name a chunk.
 
         Args:
             plaintext: At most `CHUNK_BYTES`.
-            block_bytes: It is filled up to a multiple of this.
+            block_bytes: The ciphertext is padded to a multiple of this.
         """
         assert len(plaintext) <= CHUNK_BYTES
         frame = _compressed(plaintext)
@@ -122,7 +122,7 @@ class ChunkCipher:
         _HEADER.pack_into(packed, 0, packing, len(body))
         packed[_HEADER.size : end] = body
         packed[end:] = bytes(len(packed) - end)
-        # Of the very bytes that are sealed, so that whoever opens a plain chunk need not look whether it is of them.
+        # Hash the very bytes that are encrypted, so that a reader of an uncompressed chunk need not check the tag.
         tag = self.tag_of(packed[_HEADER.size : end] if frame is None else plaintext)
         # The key belongs to this content alone, so any nonce would do, if a content were always packed alike. It is
         # not: another release of zstd makes other bytes of it, and two texts under one key and one nonce give both
@@ -136,13 +136,13 @@ class ChunkCipher:
         return EncryptedChunk(ChunkRef(name_of(ciphertext), tag, len(plaintext), stored_bytes), ciphertext)
 
     def open(self, ref: ChunkRef, ciphertext: bytes | bytearray) -> Plain:
-        """The plaintext that `ref` stands for, and never another one.
+        """Decrypt a chunk, and verify that it is the plaintext that `ref` identifies.
 
-        Its name is not compared: whoever fetched it did so, and GCM and the tag say more.
+        The name is not checked here: the fetch did that, and GCM and the tag prove more.
 
         Raises:
-            DamagedError: These are not the bytes that were sealed, or not with this bucket's key.
-            UpgradeNeeded: A newer program packed them.
+            DamagedError: The ciphertext was altered, or was encrypted with another key.
+            UpgradeNeeded: A newer version compressed the chunk.
         """
         if len(ciphertext) != ref.stored_bytes or len(ciphertext) < OVERHEAD_BYTES or ref.size_bytes > CHUNK_BYTES:
             raise damaged(ref.name, f"it has {len(ciphertext)} bytes")
@@ -158,14 +158,14 @@ class ChunkCipher:
         if packing == Packing.PLAIN:
             if length != ref.size_bytes:
                 raise damaged(ref.name, "its contents do not match its name")
-            return body  # GCM has vouched for them, under a key that belongs to these bytes alone
+            return body  # GCM has authenticated them, under a key that belongs to these bytes alone
         if packing == Packing.ZSTD:
             plaintext = _expanded(ref, body)
         else:
             raise UpgradeNeeded(
                 f"chunk {ref.name.hex()} was compressed by a newer version of freecloud", hint="upgrade this node"
             )
-        # What was altered between hashing and packing, in the memory of the node that took the file, ends here.
+        # This detects corruption in the uploading node's memory between hashing and compression.
         if len(plaintext) != ref.size_bytes or self.tag_of(plaintext) != ref.tag:
             raise damaged(ref.name, "its contents do not match its name")
         return plaintext
@@ -175,7 +175,7 @@ class ChunkCipher:
 
 
 class ChunkCutter:
-    """Cuts a stream into chunks: pieces of any size go in, whole chunks come out.
+    """Splits a stream of arbitrary writes into chunks.
 
     It holds less than one chunk between two calls.
     """
@@ -185,7 +185,7 @@ class ChunkCutter:
         self._held_bytes = 0
 
     def add(self, piece: bytes) -> list[bytes]:
-        """The chunks that this piece completes, in order."""
+        """Return the chunks that these bytes complete, in order."""
         chunks: list[bytes] = []
         rest = memoryview(piece)
         while self._held_bytes + len(rest) >= CHUNK_BYTES:
@@ -197,9 +197,9 @@ class ChunkCutter:
         return chunks
 
     def finish(self) -> bytes:
-        """What is left, as the last and shorter chunk; empty if nothing is."""
+        """Return the remaining bytes as the last, shorter chunk, which may be empty."""
         if len(self._pieces) == 1 and type(whole := self._pieces[0].obj) is bytes and len(whole) == self._held_bytes:
-            chunk = whole  # it came as it is wanted
+            chunk = whole  # avoids a copy
         else:
             chunk = b"".join(self._pieces)
         self._pieces.clear()
@@ -213,17 +213,17 @@ class ChunkCutter:
 
 
 def name_of(ciphertext: bytes | bytearray) -> bytes:
-    """The name of a sealed chunk; no key is needed for it."""
+    """Return the name of an encrypted chunk. This needs no key."""
     return blake3(ciphertext).digest()
 
 
 def damaged(name: bytes, why: str) -> DamagedError:
-    """What to raise for a copy of this chunk that isn't what was sealed; another one may be."""
+    """Return the error for a corrupt copy of a chunk. Another copy may be intact."""
     return DamagedError(f"chunk {name.hex()} is damaged", why=why, code="damaged.chunk")
 
 
 def misnamed(name: bytes) -> DamagedError:
-    """What to raise for bytes that are to be stored under this name, and have another one."""
+    """Return the error for bytes whose hash differs from the name under which they are to be stored."""
     return damaged(name, "its checksum does not match")
 
 
@@ -232,19 +232,19 @@ def _derived(key: bytes, purpose: str) -> bytes:
 
 
 def _padded_bytes(size_bytes: int, block_bytes: int) -> int:
-    """Whole blocks, but never more than a full chunk that did not shrink."""
+    """Round up to whole blocks, but not beyond the size of a full incompressible chunk."""
     return min(-(-size_bytes // block_bytes) * block_bytes, SEALED_BYTES_MAX)
 
 
 def _compressed(plaintext: bytes) -> bytes | None:
-    """A zstd frame, or None where it would not be worth it: pictures, films and archives are compressed already."""
-    import zstandard  # at first need: a node without files does without it
+    """Return a zstd frame, or None if the saving is too small, as for images, videos and archives."""
+    import zstandard  # imported late, so that a node without files does not load it
 
     if _small.compressor is None:
         _small.compressor = zstandard.ZstdCompressor(level=_LEVEL, write_content_size=True)
     compressor = _small.compressor
     if len(plaintext) > 4 * _SAMPLE_BYTES:
-        # Some KiB from the beginning, the middle and the end tell it in a hundredth of the time.
+        # Samples from the start, middle and end predict the ratio in a hundredth of the time.
         last = len(plaintext) - _SAMPLE_BYTES
         sample = b"".join(plaintext[start : start + _SAMPLE_BYTES] for start in (0, last // 2, last))
         if len(compressor.compress(sample)) > len(sample) * _WORTH_IT:
@@ -257,7 +257,7 @@ def _compressed(plaintext: bytes) -> bytes | None:
 def _expanded(ref: ChunkRef, frame: memoryview) -> bytes:
     import zstandard
 
-    # The decompressor takes as much memory as the frame says it needs, so what it says is looked at first (attack 13).
+    # The decompressor allocates the size that the frame declares, so that size is checked first.
     try:
         if zstandard.frame_content_size(frame) != ref.size_bytes:
             raise damaged(ref.name, "its decompressed size is wrong")

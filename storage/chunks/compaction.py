@@ -13,7 +13,7 @@ from storage.chunks.lazy_store import LazyChunkStore
 
 LOOK_EVERY_S = 3600.0
 REST = 4
-"""So many times as long as a part took it rests: a fifth of what the disk can do."""
+"""The pause after each batch, as a multiple of its duration. Compaction thus uses a fifth of the disk's time."""
 
 
 class Compaction:
@@ -30,7 +30,7 @@ class Compaction:
         self._compacting = trio.Lock()
 
     async def run(self) -> None:
-        """Look for room that can be given back, until cancelled. A full disk passes: the node goes on with it.
+        """Compact periodically until cancelled. A full disk is not fatal.
 
         Raises:
             DiskError: The process must end.
@@ -41,7 +41,7 @@ class Compaction:
             await trio.sleep(LOOK_EVERY_S)
 
     async def round(self) -> int:
-        """Empty all segments of which little is in use; returns how many."""
+        """Compact all sparse segments, and return their number."""
         async with self._compacting:
             return await self._round()
 

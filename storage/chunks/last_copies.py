@@ -19,7 +19,7 @@ import trio
 from storage.chunks.lazy_store import LazyChunkStore
 
 UNSYNCED_S = 30.0
-"""At least, and less than twice that. Linux begins to write what is so old; to sync it costs little then."""
+"""A chunk stays unsynced for one to two times this long. Linux has begun to write it by then, so the sync is cheap."""
 
 
 class LastCopies:
@@ -36,12 +36,12 @@ class LastCopies:
         self._came = trio.Event()
 
     async def put(self, name: bytes, sealed: bytes) -> None:
-        """Raises as `LazyChunkStore.put`."""
+        """Store a chunk without fsync. Raises as `LazyChunkStore.put`."""
         await self._on_disk(lambda: self._store.put(name, sealed, is_compared=True, may_wait=True))
         self._came.set()
 
     async def run(self) -> None:
-        """Make them durable, until cancelled. Raises DiskError if the process must end."""
+        """Sync the stored chunks until cancelled. Raises DiskError if the process must end."""
         while True:
             await self._came.wait()
             self._came = trio.Event()

@@ -13,7 +13,7 @@ from storage.chunks.chunks import Plain
 from storage.replication.placement import before, partition_of_chunk
 
 RESERVE_BYTES = 256 * 1024 * 1024
-"""Of the disk, which no chunk takes: the node's own log and state come first."""
+"""The disk space that chunks leave free for the node's Raft log and state."""
 
 
 class LazyChunkStore:
@@ -25,7 +25,10 @@ class LazyChunkStore:
         self._store: ChunkStore | None = None
 
     def put(self, name: bytes, sealed: bytes, *, is_compared: bool = False, may_wait: bool = False) -> None:
-        """Keep a chunk durably. One that is here already counts as put anew: whoever judges it by its age begins again.
+        """Store a chunk durably. An existing chunk gets a new generation, which restarts its grace period in garbage
+        collection.
+
+        Raises as `ChunkStore.put`.
 
         Raises as `ChunkStore.put`.
         """
@@ -34,7 +37,7 @@ class LazyChunkStore:
         store.put(name, sealed, generation=generation, is_compared=is_compared, may_wait=may_wait)
 
     def put_many(self, chunks: Sequence[tuple[bytes, bytes]]) -> list[FreecloudError | None]:
-        """`put` for each of these pairs of name and bytes; what it would have raised, or None.
+        """Store several (name, ciphertext) pairs. Return for each None, or the error that `put` would have raised.
 
         Raises:
             DiskError: The process must end.
@@ -44,7 +47,7 @@ class LazyChunkStore:
         return [*store.put_many([NewChunk(name, sealed, known.get(name, -1) + 1) for name, sealed in chunks])]
 
     def renew(self, name: bytes) -> None:
-        """Read a chunk, and count it as put anew. Raises as `get` and `put`."""
+        """Verify a chunk and give it a new generation. Raises as `get` and `put`."""
         self.put(name, self.get(name), is_compared=True)
 
     def unsynced(self) -> list[bytes]:
@@ -60,7 +63,7 @@ class LazyChunkStore:
         return store.get(name)
 
     def get_each_opened(self, wanted: Mapping[bytes, Opened]) -> dict[bytes, Plain]:
-        """`ChunkStore.get_opened` for those of these that are here."""
+        """Call `ChunkStore.get_opened` for each of these chunks that is stored here."""
         return {name: self._opened().get_opened(name, wanted[name]) for name in self.has(list(wanted))}
 
     def get_opened_at_once(self, name: bytes, opened: Opened) -> Plain | None:
@@ -91,7 +94,7 @@ class LazyChunkStore:
         return iter(()) if store is None else store.names(after=after, last=last)
 
     def names_in(self, partitions: Sequence[int], after: bytes, limit: int) -> tuple[bytes, ...]:
-        """Up to so many of those in these partitions, which ascend; all behind `after`."""
+        """Return up to `limit` names after `after` in these partitions, which must be ascending."""
         found: list[bytes] = []
         for partition in partitions:
             if after and partition < partition_of_chunk(after):
@@ -109,7 +112,7 @@ class LazyChunkStore:
         return self._opened().compact(segment)
 
     def statistics(self) -> ChunkStatistics:
-        """For the loop: it knows of nothing until the store is open."""
+        """Return the statistics without blocking. They are zero until the store is open."""
         return ChunkStatistics(0, 0, 0) if self._store is None else self._store.statistics()
 
     def stored_bytes(self) -> int | None:
@@ -119,7 +122,7 @@ class LazyChunkStore:
         return self.statistics().stored_bytes
 
     def count(self) -> ChunkStatistics:
-        """`statistics` of what earlier starts have kept, too; after a crash it may take long to open that."""
+        """Open the store if it has chunks, and return its statistics. After a crash this may take long."""
         self._opened_if_used()
         return self.statistics()
 

@@ -37,10 +37,10 @@ MAP_BYTES_MIN = 16 * 1024 * 1024
 """Address space, not memory; holds some 100,000 chunks."""
 
 FULL = 0.8
-"""Of the map, when it is doubled: in a full one even a removal fails."""
+"""The fill ratio at which the map is doubled. In a full map even a deletion fails."""
 
 CHANGE_BYTES_MAX = 512
-"""More than one entry can take, with its share of the tree above it and of the pages that a commit copies."""
+"""An upper bound for one entry, including its share of the tree and of the pages that a commit copies."""
 
 _OPEN = b"open"
 _READING = b"reading an earlier one"
@@ -48,7 +48,7 @@ _ENTRY = struct.Struct("<QIQ")
 _PACKED_ENTRY = struct.Struct("<QIQII")  # … and its place
 _TOTALS = struct.Struct("<QQ")
 _CRC = struct.Struct("<I")
-_TOTALS_KEY = b"totals"  # shorter than any name, so it is none
+_TOTALS_KEY = b"totals"  # shorter than any chunk name
 _SEGMENT_KEY = struct.Struct(">7sI")  # and so are these
 
 
@@ -62,8 +62,8 @@ class LmdbIndex:
     def __init__(self, folder: Path) -> None:
         self._path = folder / FILE
         self._disk = RealDisk(folder)
-        self._lock = threading.Lock()  # the map may grow only while nobody reads; a call takes some 10 µs
-        self._is_sound = True  # nothing altered was met in it so far
+        self._lock = threading.Lock()  # the map may grow only while no thread reads; a call takes about 10 µs
+        self._is_sound = True  # no corruption has been found so far
         self._earlier: lmdb.Environment | None = None
         mark = self._mark()
         self.is_current = self._path.exists() and mark == self._closed_mark()
@@ -86,13 +86,13 @@ class LmdbIndex:
         try:
             return self._starting_with(self._earlier, prefix)
         except lmdb.Error:
-            return {}  # the folders know it all
+            return {}  # the folders have the same information
 
     def forget_earlier(self) -> None:
         if self._earlier is not None:
             self._earlier.close()
             self._earlier = None
-            self._is_sound = True  # what was altered was altered there
+            self._is_sound = True  # any corruption was in the old index
             self._disk.remove(EARLIER)
             replace_file(self._disk, MARK, _OPEN)
         self.is_current = True
@@ -108,7 +108,7 @@ class LmdbIndex:
             with self._environment.begin() as transaction:
                 return self._entry(name, transaction.get(name))
         except lmdb.Error:
-            return None  # whoever waits is told
+            return None  # the blocking call reports the error
         finally:
             self._lock.release()
 
@@ -156,7 +156,7 @@ class LmdbIndex:
         elif self.is_current and is_in_order:
             replace_file(self._disk, MARK, self._closed_mark())
 
-    # --- what is believed --------------------------------------------------------------------------------------
+    # --- validation --------------------------------------------------------------------------------------------
 
     def _mark(self) -> bytes:
         try:
@@ -174,7 +174,7 @@ class LmdbIndex:
             if not cursor.set_range(prefix):
                 return found
             for key, value in cursor:
-                if not key.startswith(prefix) or key <= before:  # in a tree of old and new pages one can go in circles
+                if not key.startswith(prefix) or key <= before:  # a tree of old and new pages may have a cycle
                     break
                 before = key
                 entry = self._entry(key, value) if len(key) == NAME_BYTES else None
@@ -193,7 +193,7 @@ class LmdbIndex:
 
     @staticmethod
     def _count(sums: dict[bytes, list[int]], entry: ChunkEntry | None, sign: int) -> None:
-        """Add a chunk to the sums that it belongs to, or take it out of them."""
+        """Add a chunk to its totals, or subtract it."""
         if entry is None:
             return
         for key in (_TOTALS_KEY,) if entry.place is None else (_TOTALS_KEY, _segment_key(entry.place.segment)):
@@ -206,7 +206,7 @@ class LmdbIndex:
         return ChunkTotals(*_TOTALS.unpack(packed)) if packed is not None else ChunkTotals(0, 0)
 
     def _intact(self, key: bytes, value: bytes | None, shape: struct.Struct) -> bytes | None:
-        """The value without its checksum; None for one that is altered, as if it weren't there."""
+        """Return the value without its checksum, or None if it is missing or corrupt."""
         if value is None:
             return None
         packed = value[: shape.size]
@@ -222,7 +222,7 @@ class LmdbIndex:
         map_bytes = MAP_BYTES_MIN
         while map_bytes * FULL <= size_bytes:
             map_bytes *= 2
-        # Without LMDB's own locks: the home has one daemon, and in it the lock above lets one in at a time.
+        # LMDB's own locks are not needed: one daemon uses the state directory, and `_lock` serializes its threads.
         return lmdb.open(
             str(self._path), map_size=map_bytes, subdir=False, sync=False, lock=False, readahead=False, mode=FILE_MODE
         )
@@ -246,7 +246,7 @@ class LmdbIndex:
 
     @contextmanager
     def _inside(self) -> Iterator[None]:
-        """One call at a time, and its failures in the house's words."""
+        """Serialize access to LMDB, and translate its errors."""
         with self._lock:
             try:
                 yield

@@ -18,10 +18,10 @@ from storage.chunks.packed_records import Record, State
 from storage.chunks.packed_segments import PackedSegments
 
 SPARSE = 0.5
-"""Of a segment is in use, or less: then what is left moves, so that the rest is free again."""
+"""A segment is compacted once at most this share of it is in use."""
 
 MOVED_BYTES = 1024 * 1024
-"""At a time: whoever changes one of these chunks waits that long."""
+"""The size of one compaction batch. Writers of its chunks wait until it has moved."""
 
 
 class PackedChunks:
@@ -41,7 +41,7 @@ class PackedChunks:
         self.damaged = 0  # found while others were moved
 
     def put(self, chunks: Sequence[NewChunk]) -> None:
-        """Store what isn't there, durably and with one sync.
+        """Store new chunks durably, with one sync.
 
         Raises:
             NoSpace: Nothing was stored.
@@ -51,7 +51,7 @@ class PackedChunks:
             self._add(chunks)
 
     def get(self, name: bytes, known: ChunkEntry, *, is_compared: bool = True) -> bytes:
-        """The chunk's bytes, which are small and compared in any case. Raises DamagedError or DiskError."""
+        """Return the chunk's ciphertext. Small chunks are always verified. Raises DamagedError or DiskError."""
         return self._segments.read(name, _place(known), known.stored_bytes)
 
     def get_at_once(self, name: bytes, known: ChunkEntry) -> bytes | None:
@@ -71,14 +71,14 @@ class PackedChunks:
             self._mark({name: known}, State.DEAD)
 
     def mend(self, name: bytes, known: ChunkEntry) -> None:
-        """Have a scan find this chunk, whose own bytes are right, if it wouldn't."""
+        """Rewrite the record header of an intact chunk, if a scan would not find it."""
         found = self._segments.record(_place(known))
         if found is None or (found.name, found.state, found.generation) != (name, State.ALIVE, known.generation):
             with self._lock:
                 self._mark({name: known}, State.ALIVE)
 
     def set_aside(self, name: bytes, known: ChunkEntry) -> None:
-        """Forget a chunk that is not what it was."""
+        """Discard a corrupt chunk."""
         self.drop(name, known)
 
     def close(self) -> None:
@@ -108,7 +108,7 @@ class PackedChunks:
     # --- after a crash -----------------------------------------------------------------------------------------
 
     def fill_index(self) -> None:
-        """Tell the index, which knows of none, of all that lie here. What the crash has torn goes."""
+        """Add all packed chunks to the empty index, and discard those that a crash has torn."""
         segments = self._segments.segments()
         for segment in segments:
             records = list(self._segments.records(segment))
@@ -125,7 +125,7 @@ class PackedChunks:
                     changes[record.name] = self._survivor(record.name, twin, entry)
                 else:
                     changes[record.name] = entry
-            self._segments.mark(segment, ())  # whoever wrote there may have died before its sync; it is relied on now
+            self._segments.mark(segment, ())  # syncs the segment, because its writer may have crashed before doing so
             self._index.change(changes)
         if segments:
             self._segments.leave_alone()
@@ -136,7 +136,7 @@ class PackedChunks:
         return ChunkEntry(record.stored_bytes, record.generation, checked_s, Place(segment, record.offset))
 
     def _survivor(self, name: bytes, one: ChunkEntry, other: ChunkEntry) -> ChunkEntry:
-        """Which of two records of a chunk stays: one that is whole, and of those the newer one."""
+        """Keep one of two records of a chunk, preferring an intact one and then the newer one."""
         loser, winner = sorted((one, other), key=lambda entry: (self._is_intact(name, entry), entry.generation))
         self._mark({name: loser}, State.DEAD)
         return winner
@@ -159,20 +159,20 @@ class PackedChunks:
         ]
 
     def parts(self, segment: int) -> Iterator[list[Record]]:
-        """What is in use in a segment, a little at a time. Each part is to be moved before the next is asked for."""
+        """Yield a segment's live records in batches. Move each batch before taking the next."""
         yield from _in_parts(record for record in self._segments.records(segment) if record.state is State.ALIVE)
         if self._index.totals(segment).chunks:
             yield from _in_parts(self._headless(segment))
 
     def _headless(self, segment: int) -> Iterator[Record]:
-        """What the index alone knows to be there: something has altered its header."""
+        """Yield the chunks of a segment that only the index lists, because their headers are corrupt."""
         for prefix in range(256):
             for name, entry in self._index.starting_with(bytes((prefix,))).items():
                 if entry.place is not None and entry.place.segment == segment:
                     yield Record(entry.place.offset, entry.place.offset, name, entry.stored_bytes, entry.generation)
 
     def move(self, segment: int, records: Iterable[Record]) -> int:
-        """Store what is still in use of these behind all others; returns how many bytes that was.
+        """Append those records that are still live to the last segment, and return their size in bytes.
 
         Raises:
             NoSpace: Nothing moved.
@@ -204,7 +204,7 @@ class PackedChunks:
             return sum(len(chunk.ciphertext) for chunk in moving)
 
     def remove(self, segment: int) -> None:
-        """Give back the room of a segment whose parts have all moved."""
+        """Delete a segment whose live chunks have all moved."""
         with self._lock:
             if not self._index.totals(segment).chunks:
                 self._segments.remove(segment)

@@ -33,7 +33,7 @@ class State(IntEnum):
     """Whether a chunk's record in a segment file is in use or is garbage. Stored in one byte: never renumber."""
 
     ALIVE = 1
-    DEAD = 2  # deleted, moved to another segment, or not what it was
+    DEAD = 2  # deleted, moved to another segment, or corrupt
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,12 +49,12 @@ class Record:
 
     @property
     def end(self) -> int:
-        """Where the next record begins."""
+        """The offset of the next record."""
         return self.offset + record_bytes(self.stored_bytes)
 
 
 def record_bytes(stored_bytes: int) -> int:
-    """What a chunk takes in a segment."""
+    """Return the space that a chunk takes in a segment."""
     return -(-(HEADER_BYTES + stored_bytes) // ALIGNMENT) * ALIGNMENT
 
 
@@ -66,10 +66,10 @@ def pack_header(record: Record, segment: int) -> bytes:
 
 
 def parse_header(header: bytes, segment: int, offset: int) -> Record | None:
-    """The record that begins there, if one does.
+    """Return the record that has this header, or None if the header is invalid.
 
     Raises:
-        UpgradeNeeded: One does, and a newer program wrote it.
+        UpgradeNeeded: A newer version wrote the record.
     """
     if len(header) != HEADER_BYTES or not header.startswith(_MAGIC):
         return None
@@ -85,11 +85,11 @@ def parse_header(header: bytes, segment: int, offset: int) -> Record | None:
 
 
 def find_record(window: bytes, segment: int, offset: int) -> Record | None:
-    """The first record whose header lies in these bytes.
+    """Return the first record whose header is in `window`.
 
     Args:
-        window: A piece of the segment, of whole multiples of `ALIGNMENT`.
-        offset: Where it begins; one, too.
+        window: Part of the segment. Its length is a multiple of `ALIGNMENT`.
+        offset: The offset of `window`, also a multiple of `ALIGNMENT`.
     """
     at = window.find(_MAGIC)
     while at >= 0:

@@ -28,13 +28,13 @@ from storage.chunks.packed_records import (
 )
 
 SEGMENT_BYTES = 64 * 1024 * 1024
-"""As much is moved at most, to get rid of what was deleted in it."""
+"""The size limit of a segment, which bounds the work of compacting one."""
 
 STEP_BYTES = 1024 * 1024
-"""By which a segment grows: the room that one costs beyond what is in it."""
+"""The amount by which a segment grows, and so the most space that it wastes."""
 
 SEARCHED_BYTES = 64 * 1024
-"""At a time, for the next record behind what makes no sense."""
+"""The size of one read in the search for the next record after a corrupt header."""
 
 _FILE = re.compile(r"([0-9a-f]{8})\.chunks")
 
@@ -64,11 +64,11 @@ class PackedSegments:
         self._disk = disk
         self._segment_bytes = segment_bytes
         self._step_bytes = step_bytes
-        self._last: _Last | None = None  # looked for when it is first needed
-        self._may_go_on = True  # in the last segment of an earlier process
+        self._last: _Last | None = None  # opened on first use
+        self._may_go_on = True  # whether to append to an earlier process's last segment
 
     def segments(self) -> list[int]:
-        """Their numbers, the last one being filled."""
+        """Return the segment numbers. The last segment is the one being filled."""
         return [int(found[1], 16) for file in self._disk.list() if (found := _FILE.fullmatch(file))]
 
     def size_bytes(self, segment: int) -> int:
@@ -78,7 +78,7 @@ class PackedSegments:
     # --- writing -----------------------------------------------------------------------------------------------
 
     def append(self, chunks: Sequence[NewChunk]) -> list[Place]:
-        """Store these with one sync; they are durable when it returns where they lie.
+        """Store chunks durably with one sync, and return their locations.
 
         Raises:
             NoSpace: None of them was stored.
@@ -109,7 +109,7 @@ class PackedSegments:
         return places
 
     def mark(self, segment: int, records: Iterable[Record]) -> None:
-        """Write the headers of these records anew, durably: nothing else of a record ever changes.
+        """Rewrite the headers of these records durably. No other part of a record ever changes.
 
         Raises:
             DiskError: The process must end.
@@ -124,10 +124,10 @@ class PackedSegments:
                 self._disk.fsync(file)
         except MissingError:
             if self._last is not None and self._last.segment == segment:
-                self.close()  # somebody has removed it: what goes there now would be gone, too
+                self.close()  # the file was deleted, so further appends would be lost too
 
     def _is_readable(self, file: File, record: Record) -> bool:
-        """Whether a scan can find this header. One that can't be read can't be written either: it shares a page."""
+        """Return whether a scan can read this header. An unreadable page cannot be written either."""
         try:
             return bool(self._disk.read(file, record.offset, HEADER_BYTES))
         except DiskError as error:
@@ -136,13 +136,15 @@ class PackedSegments:
             raise
 
     def leave_alone(self) -> None:
-        """Add nothing to the segments there are, after a crash: who knows what lies behind their last records. Returns
-        when it is durable which there are."""
+        """Stop appending to the existing segments after a crash, because their tails may hold garbage.
+
+        The list of segments is durable when this returns.
+        """
         self._may_go_on = False
         self._disk.sync_folder()
 
     def remove(self, segment: int) -> None:
-        """Forget a segment that is not the last one. Its records are all dead, so it may come back after a crash."""
+        """Delete a segment other than the last. Its records are all dead, so it may safely reappear after a crash."""
         self._disk.remove(_file_name(segment))
 
     def close(self) -> None:
@@ -151,7 +153,7 @@ class PackedSegments:
             self._last = None
 
     def _last_with_room(self, needed_bytes: int) -> _Last:
-        """The segment where so many bytes are to go."""
+        """Return the segment to which `needed_bytes` can be appended, creating one if necessary."""
         last = self._last or (self._found_last() if self._may_go_on else None)
         if last is None or (last.end and last.end + needed_bytes > self._segment_bytes):
             self.close()
@@ -161,7 +163,7 @@ class PackedSegments:
         return last
 
     def _found_last(self) -> _Last | None:
-        """As an earlier process left it."""
+        """Open the last segment that an earlier process left."""
         segments = self.segments()
         if not segments:
             return None
@@ -176,7 +178,7 @@ class PackedSegments:
         try:
             self._disk.preallocate(last.file, wanted_bytes)
         except NoSpace:
-            if not last.end:  # an empty one is of no use to anybody
+            if not last.end:  # remove an empty segment
                 self.close()
                 self._disk.remove(_file_name(last.segment))
             raise
@@ -185,10 +187,10 @@ class PackedSegments:
     # --- reading -----------------------------------------------------------------------------------------------
 
     def read(self, name: bytes, place: Place, stored_bytes: int) -> bytes:
-        """The ciphertext that lies there, if it has its name.
+        """Return the verified ciphertext at a location.
 
         Raises:
-            DamagedError: These are other bytes, or nothing is there.
+            DamagedError: The bytes are corrupt or missing.
         """
         try:
             with self._opened(place.segment) as file:
@@ -204,7 +206,7 @@ class PackedSegments:
         return found
 
     def read_at_once(self, name: bytes, place: Place, stored_bytes: int) -> bytes | None:
-        """`read`, if no disk has to be waited for. None says nothing of the chunk."""
+        """Like `read`, but return None if the disk would block or the chunk does not verify."""
         try:
             with self._opened(place.segment) as file:
                 found = self._disk.read_cached(file, place.offset + HEADER_BYTES, stored_bytes)
@@ -213,12 +215,12 @@ class PackedSegments:
         return bytes(found) if found is not None and name_of(found) == name else None
 
     def record(self, place: Place) -> Record | None:
-        """What a scan would find there."""
+        """Return the record that a scan would find at a location."""
         with self._opened(place.segment) as file:
             return parse_header(self._readable(file, place.offset, HEADER_BYTES), place.segment, place.offset)
 
     def records(self, segment: int) -> Iterator[Record]:
-        """Those of a segment in order, the dead ones, too."""
+        """Yield a segment's records in order, including dead ones."""
         with self._opened(segment) as file:
             size_bytes = self._disk.size(file)
             offset = 0
@@ -232,7 +234,7 @@ class PackedSegments:
                 offset = record.end
 
     def _next_record(self, file: File, segment: int, offset: int, size_bytes: int) -> Record | None:
-        """The first one behind what makes no sense."""
+        """Return the first valid record after a corrupt header."""
         for start in range(offset, size_bytes, SEARCHED_BYTES):
             record = find_record(self._readable(file, start, SEARCHED_BYTES), segment, start)
             if record is not None:
@@ -240,7 +242,7 @@ class PackedSegments:
         return None
 
     def _readable(self, file: File, offset: int, size_bytes: int) -> bytes:
-        """The bytes there, with zeroes for what the disk cannot read: one bad sector must not hide a whole segment."""
+        """Read a range, with zeroes for unreadable blocks, so that one bad sector does not hide a whole segment."""
         try:
             return self._disk.read(file, offset, size_bytes)
         except DiskError as error:

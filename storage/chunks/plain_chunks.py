@@ -23,7 +23,7 @@ from storage.chunks.chunk_index import ChunkEntry, ChunkIndex, NewChunk
 from storage.chunks.chunks import SEALED_BYTES_MAX, damaged, misnamed, name_of
 
 UNSYNCED_MAX = 1024
-"""Chunks that wait to be made durable. A start after a crash reads them all: a GiB, in some seconds."""
+"""The most chunks that may wait for a sync. A start after a crash reads them all: a GiB, in a few seconds."""
 
 
 class PlainChunks:
@@ -42,11 +42,11 @@ class PlainChunks:
         self._unsynced: dict[bytes, None] = {}  # they have their temporary names
 
     def put(self, chunk: NewChunk) -> None:
-        """Store what isn't there; without room for all of it, nothing stays.
+        """Store a new chunk. If the disk fills up, nothing is left behind.
 
         Raises:
-            DamagedError: Its bytes have another name.
-            NoSpace, DiskError: As the disk says.
+            DamagedError: The ciphertext does not match its name.
+            NoSpace, DiskError: The write failed.
         """
         disk = self._disk(chunk.name)
         file = file_name(chunk.name, chunk.generation)
@@ -67,11 +67,11 @@ class PlainChunks:
         self.forget_damaged(chunk.name)
 
     def unsynced(self) -> list[bytes]:
-        """Those that wait for `settle`; anybody may ask at any time."""
+        """List the chunks that wait for `settle`. Any thread may call this."""
         return list(self._unsynced)
 
     def settle(self, name: bytes) -> None:
-        """Make a chunk durable, if it waits for that."""
+        """Make a chunk durable, if it is unsynced."""
         if name not in self._unsynced:
             return
         known, disk = self._index.get(name), self._disk(name)
@@ -84,12 +84,12 @@ class PlainChunks:
         del self._unsynced[name]
 
     def get(self, name: bytes, known: ChunkEntry, *, is_compared: bool = True) -> bytes:
-        """The chunk's bytes, compared with its name or not. Raises MissingError, DamagedError or DiskError."""
+        """Return the chunk's ciphertext, verified if `is_compared`. Raises MissingError, DamagedError or DiskError."""
         disk = self._disk(name)
         file = disk.open(self._file(name, known.generation))
         try:
-            # One byte more than any chunk has: whatever length a damaged inode claims, no memory is taken for it.
-            # Who opens it finds out whether the index was right, and spares a call for each MiB.
+            # The read is capped just above the largest chunk, in case a damaged inode claims a huge length.
+            # An unverified read trusts the index's size to save a call; decryption detects a wrong one.
             size_bytes = disk.size(file) if is_compared else known.stored_bytes
             ciphertext = disk.read(file, 0, min(size_bytes, SEALED_BYTES_MAX + 1))
         except DiskError as error:
@@ -103,7 +103,7 @@ class PlainChunks:
         return ciphertext
 
     def get_at_once(self, name: bytes, known: ChunkEntry) -> bytes | bytearray | None:
-        """The chunk's bytes, not compared, if no disk has to be waited for. None says nothing of the chunk."""
+        """Return the chunk's unverified ciphertext, or None if the read would block or fails."""
         disk = self._disk(name)
         try:
             file = disk.open(self._file(name, known.generation))
@@ -115,7 +115,7 @@ class PlainChunks:
             disk.close(file)
 
     def renew(self, name: bytes, known: ChunkEntry, generation: int) -> None:
-        """Give a chunk that is settled this generation, durably."""
+        """Give a synced chunk this generation, durably."""
         disk = self._disk(name)
         disk.rename(file_name(name, known.generation), file_name(name, generation))
         disk.sync_folder()
@@ -130,8 +130,8 @@ class PlainChunks:
         self._index.change({name: None})
 
     def set_aside(self, name: bytes, known: ChunkEntry) -> None:
-        """Forget a chunk that is not what it was; its file stays until a good copy comes."""
-        # In its folder, and not by copying: there may be no room, and its sectors may be the ones that can't be read.
+        """Quarantine a corrupt chunk. Its file stays until a good copy arrives."""
+        # Rename instead of copying, because the disk may be full or the sectors unreadable.
         disk = self._disk(name)
         disk.rename(self._file(name, known.generation), name.hex() + DAMAGED)
         self._unsynced.pop(name, None)
@@ -145,10 +145,10 @@ class PlainChunks:
         return _size_bytes(self._disk(name), self._file(name, generation)) is not None
 
     def names(self, prefix: str) -> set[bytes]:
-        """Those in the folder of this name, if there is one."""
+        """Return the names of the chunks in the folder `prefix`, if it exists."""
         if prefix not in self._folders.existing():
             return set()
-        unsynced = self._unsynced_in(bytes.fromhex(prefix))  # first: one may get its name in between
+        unsynced = self._unsynced_in(bytes.fromhex(prefix))  # first, because a chunk may be renamed in between
         return {*unsynced, *generations(self._folders.folder(prefix).list())}
 
     def compare_all(self) -> None:
@@ -157,9 +157,9 @@ class PlainChunks:
             self.compare(bytes.fromhex(prefix))
 
     def compare(self, name: bytes) -> None:
-        """Bring the index in line with the folder of this chunk.
+        """Update the index to match the folder of this chunk.
 
-        What the index knows to be packed stays so, also if there is a file of it: then the index had once lost it.
+        A chunk that the index lists as packed stays so. It may also have a file, if the index once lost it.
         """
         disk, prefix = self._disk(name), name[:1]
         known = self._index.starting_with(prefix)
@@ -183,7 +183,7 @@ class PlainChunks:
             if entry is None or (entry.place is None and entry.generation != several[-1]):
                 changes[found] = _entry(disk, found, several[-1], earlier.get(found))
         if changes:
-            disk.sync_folder()  # whoever renamed it may have died before this, and from now on it is relied on
+            disk.sync_folder()  # the process that renamed the file may have crashed before this sync
         changes.update(dict.fromkeys(known.keys() - packed))
         if changes:
             self._index.change(changes)
@@ -199,25 +199,27 @@ class PlainChunks:
 
 
 def _write(disk: Disk, file: str, chunk: NewChunk, *, may_wait: bool) -> None:
-    """A new file, whose bytes are durable unless they may wait; one that an interrupted call has left is gone."""
+    """Write a new file, replacing any leftover of an interrupted call, and sync it unless `may_wait`."""
     disk.remove(file)
     opened = disk.create(file)
     try:
         disk.pwrite(opened, 0, chunk.ciphertext)
         if not may_wait and not chunk.is_compared:
-            disk.evict(opened)  # the disk begins with them while they are compared
+            disk.evict(opened)  # starts the writeback while the hash is computed
         if not chunk.has_its_name():
             raise misnamed(chunk.name)
         if not may_wait:
             disk.fsync(opened)
-            disk.evict(opened)  # they are for later, and to keep them all costs new memory for each
+            disk.evict(opened)  # caching every chunk would need fresh memory for each
     finally:
         disk.close(opened)
 
 
 def _name(disk: Disk, file: str) -> None:
-    """Durable under its temporary name, by which `compare` finds it if a crash takes the next one back. The system
-    makes both durable at once, and would need as long again for the other name."""
+    """Make a file durable under its temporary name, and rename it.
+
+    The rename is not synced, which would double the time. If a crash undoes it, `compare` finds the temporary file.
+    """
     disk.sync_folder()
     disk.rename(file + TEMPORARY, file)
 
@@ -232,9 +234,9 @@ def _sync(disk: Disk, file: str) -> None:
 
 
 def _finish(disk: Disk, file: str) -> None:
-    """Give what was being written the name that it was to have, if all of it is there."""
+    """Give a temporary file its final name if it is complete, or else delete it."""
     final = file.removesuffix(TEMPORARY)
-    _sync(disk, file)  # first: it may be whole in the system's memory alone, also after a sync that failed
+    _sync(disk, file)  # first, because it may be complete only in the page cache
     try:
         is_whole = [name_of(read_file(disk, file))] == list(generations((final,)))
     except DiskError as error:
@@ -248,7 +250,7 @@ def _finish(disk: Disk, file: str) -> None:
 
 
 def _entry(disk: Disk, name: bytes, generation: int, earlier: ChunkEntry | None) -> ChunkEntry:
-    """What the index is to know of a file that it doesn't know."""
+    """Build the index entry of a file that the index does not list."""
     if earlier is not None:
         return replace(earlier, generation=generation, place=None)
     return ChunkEntry(_size_bytes(disk, file_name(name, generation)) or 0, generation, 0)

@@ -19,27 +19,28 @@ from storage.chunks.chunks import CHUNK_BYTES, ChunkRef, EncryptedChunk
 _REF = struct.Struct(">32s32sII")
 
 INLINE_REFS_MAX = 64
-"""In the record itself: 64 MiB of contents, 4.5 KiB of memory on every node."""
+"""The most references in an index record: 64 MiB of contents, and 4.5 KiB of memory on every node."""
 
 LIST_REFS = 8192
-"""In one chunk of references, which is full of them but for a third: a round number of bytes each stands for."""
+"""The references in one list chunk. They do not fill it, so that each list covers a round number of bytes."""
 
 
 WITHIN_BYTES_MAX = 8 * 1024
-"""Of an object that lies in the index. Every trusted node has that, but one write does instead of two, one after the
-other; the next larger ones would take more of the ledger's time than they save."""
+"""The largest object that is stored inline in the index. Every trusted node then has a copy, but an upload needs one
+write instead of two in sequence. Larger objects would cost more Raft time than they save.
+"""
 
 
 def pack_refs(refs: Sequence[ChunkRef]) -> bytes:
-    """72 bytes each."""
+    """Encode references in 72 bytes each."""
     return b"".join([_REF.pack(ref.name, ref.tag, ref.size_bytes, ref.stored_bytes) for ref in refs])
 
 
 def unpack_refs(packed: bytes) -> tuple[ChunkRef, ...]:
-    """What `pack_refs` wrote.
+    """Decode the result of `pack_refs`.
 
     Raises:
-        DamagedError: It is cut short.
+        DamagedError: The list is truncated.
     """
     if len(packed) % _REF.size:
         raise DamagedError("an object's chunk list is truncated")
@@ -47,12 +48,12 @@ def unpack_refs(packed: bytes) -> tuple[ChunkRef, ...]:
 
 
 def pack_chunk(sealed: EncryptedChunk) -> bytes:
-    """A chunk and what opens it, for a record that holds both."""
+    """Encode a chunk with its reference, for an inline object."""
     return pack_refs([sealed.ref]) + sealed.ciphertext
 
 
 def unpack_chunk(packed: bytes) -> EncryptedChunk:
-    """What `pack_chunk` wrote. Raises DamagedError if it is cut short."""
+    """Decode the result of `pack_chunk`. Raises DamagedError if it is truncated."""
     if len(packed) <= _REF.size:
         raise DamagedError("an inline object is truncated")
     (ref,) = unpack_refs(packed[: _REF.size])
@@ -60,18 +61,18 @@ def unpack_chunk(packed: bytes) -> EncryptedChunk:
 
 
 def reach_bytes(depth: int) -> int:
-    """How much of an object one reference at this depth stands for; the last one may stand for less."""
+    """Return how many bytes of an object one reference at this depth covers. The last one may cover fewer."""
     return CHUNK_BYTES * int(LIST_REFS**depth)
 
 
 def within(refs: Sequence[ChunkRef], depth: int, first: int, end: int) -> Iterator[tuple[ChunkRef, int, int]]:
-    """The references that a range needs.
+    """Yield the references that a byte range needs.
 
     Args:
-        first, end: Of the range, in bytes from the beginning of what `refs` stand for; `end` is not part of it.
+        first, end: The range, relative to the start of the data that `refs` cover; `end` is exclusive.
 
     Yields:
-        A reference, and the part of the range that lies in it, in bytes from its own beginning.
+        A reference, and the part of the range that it covers, relative to its own start.
     """
     reach = reach_bytes(depth)
     places = range(first // reach, min(len(refs), -(-end // reach))) if first < end else ()

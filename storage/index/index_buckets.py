@@ -22,7 +22,7 @@ CREATE_SETTINGS = (
     "ALTER TABLE buckets ADD COLUMN old_versions INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE buckets ADD COLUMN settings BLOB NOT NULL DEFAULT x''",
 )
-"""Records stay as they are: what an older program wrote has to be the same on every node."""
+"""Existing records are not rewritten, because rows from an older version must be equal on every node."""
 
 _COLUMNS = "number, record, objects, size_bytes, weight, sealed, old_versions, settings"
 _FIND = f"SELECT {_COLUMNS} FROM buckets WHERE name = ?"  # noqa: S608  # a constant of this file
@@ -35,20 +35,20 @@ _COUNT = "UPDATE buckets SET objects = ?, size_bytes = ?, weight = ?, sealed = ?
 UNSET = BucketSettings()
 
 FOUND_MAX = 64
-"""Buckets that are remembered: each request asks for its own a few times."""
+"""The number of cached buckets. Each request looks its bucket up several times."""
 
 
 @dataclass(frozen=True, slots=True)
 class BucketFacts:
     """A bucket's current settings and usage counters."""
 
-    number: int  # by which its objects are found
+    number: int  # the key of its rows in the object tables
     name: str
     bucket_id: str
     created_ms: int
     objects: int
     size_bytes: int  # of all objects' contents, old versions' and incomplete uploads' too
-    weight: int  # of the records of all of them
+    weight: int  # the size of all their records
     quota_bytes: int  # of the contents; 0: none
     sealed: SealCounts
     old_versions: int
@@ -62,12 +62,12 @@ class Buckets:
         self._state = state
         self._weight: int | None = None  # None: not added up yet
         self._changed: dict[str, BucketFacts] = {}  # since the batch began
-        self._found: dict[str, BucketFacts] = {}  # as they stand in the table
+        self._found: dict[str, BucketFacts] = {}  # cached rows
         self._known_at = state.generation
         state.before_commit(self._write_changed)
 
     def find(self, name: str) -> BucketFacts | None:
-        """The bucket of this name."""
+        """Return the bucket of this name, or None."""
         self._forget_undone()
         if name in self._changed:
             return self._changed[name]
@@ -79,13 +79,13 @@ class Buckets:
         return found
 
     def each(self, first: str = "") -> Generator[BucketFacts, None, None]:
-        """All from this name on, by name, as they were before this batch. To be used up before anything changes."""
+        """Yield the buckets from the name `first` on, as of the start of this batch. Finish before any change."""
         with closing(self._state.rows(_EACH, (first,))) as rows:
             yield from map(_facts, rows)
 
     @property
     def weight(self) -> int:
-        """Of all records."""
+        """The total size of all records."""
         self._forget_undone()
         if self._weight is None:
             assert not self._changed, "the first to change a bucket has asked for the weight before"
@@ -93,7 +93,7 @@ class Buckets:
         return self._weight
 
     def make(self, name: str, bucket_id: str, created_ms: int, quota_bytes: int, number: int | None = None) -> None:
-        """Without a `number` it gets the one behind the highest."""
+        """Create a bucket. Without a `number` it gets the one after the highest."""
         record = BucketRecord(name, bucket_id, created_ms, quota_bytes, ())
         self._state.run(_MAKE, (number, name, INDEX.encode(record)))
 
@@ -105,7 +105,7 @@ class Buckets:
         self._state.run(_REMOVE, (bucket.number,))
 
     def set(self, bucket: BucketFacts) -> None:
-        """Its quota and its settings are these now."""
+        """Store a bucket's quota and settings."""
         record = BucketRecord(bucket.name, bucket.bucket_id, bucket.created_ms, bucket.quota_bytes, ())
         settings = b"" if bucket.settings == UNSET else INDEX.encode(bucket.settings)
         self._state.run(_SET, (INDEX.encode(record), settings, bucket.number))
@@ -114,7 +114,7 @@ class Buckets:
             self._changed[bucket.name] = bucket
 
     def count(self, bucket: BucketFacts, gone: Past | None, come: Past | None, *, objects: int) -> None:
-        """One version of an object has gone, or come, or both, and there are so many objects more."""
+        """Update the counters after one version was removed, added or both. `objects` is the change in their number."""
         weight = weight_of(come) - weight_of(gone)
         self._weight = self.weight + weight
         self._changed[bucket.name] = BucketFacts(  # `replace` takes three times as long
@@ -183,12 +183,12 @@ def _facts(row: tuple[Value, ...]) -> BucketFacts:
 
 
 def time_in(bucket: BucketFacts, context: Context) -> int:
-    """When something is put or removed there: what expires must not seem old because a leader's clock is behind."""
+    """Return the timestamp for a change in a bucket. A leader's slow clock must not make new objects look old."""
     return max(context.time_ms, bucket.settings.reached_ms)
 
 
 def wrong_content(bucket: BucketFacts, content: Content) -> str:
-    """Why this could not be written down, or not be read again; "" if it could."""
+    """Return why this content could not be stored or read back, or "" if it could."""
     if content.size_bytes < 0 or bucket.size_bytes + content.size_bytes > SIZE_MAX:
         return f"no bucket holds {content.size_bytes} bytes more"
     if not 0 <= content.generation <= SIZE_MAX:

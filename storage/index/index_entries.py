@@ -18,19 +18,19 @@ from mesh.versioned import Codec, Limits
 T = TypeVar("T")
 
 FILES = Codec()
-"""Of entries: each is one message of the ledger."""
+"""The codec of Raft entries."""
 
 INDEX = Codec(Limits(total_bytes_max=1024 * 1024 * 1024, bytes_max=64 * 1024, items_max=10_000_000))
-"""Of what stands in the tables."""
+"""The codec of the records in the tables."""
 
 WITHIN = -1
-"""The depth of a content that lies in the index itself."""
+"""The depth of content that is stored inline in the index."""
 
 FIRST_KEY = 0
-"""The generation of what was sealed while a bucket had one key for ever: the oldest that it has now."""
+"""The generation of objects from before keys were rotated. It stands for the bucket's oldest key."""
 
 Fields = tuple[tuple[str, str], ...]
-"""HTTP fields that come back with the object: names in lower case, in the order of the names."""
+"""The HTTP headers that are returned with an object, with lowercase names, sorted by name."""
 
 
 @FILES.message("files.content")
@@ -40,9 +40,9 @@ class Content:
     """An object's size, its chunk references, and the generation of the key that encrypts it."""
 
     size_bytes: int
-    depth: int  # 0: `refs` are of its chunks; more: of chunks that list the next level; WITHIN: they hold the bytes
+    depth: int  # 0: `refs` name the chunks; above 0: they name lists; `WITHIN`: they hold the data
     refs: bytes  # as `content.pack_refs` writes them, or `content.pack_chunk`
-    generation: int = 0  # of the bucket's key that opens them
+    generation: int = 0  # of the bucket's key that decrypts them
 
 
 @FILES.message("files.make-bucket")
@@ -51,7 +51,7 @@ class MakeBucket:
     """Create a bucket. Rejected as `conflict` if the name is taken."""
 
     name: str
-    bucket_id: str  # by which its keys are found
+    bucket_id: str  # identifies its keys
     quota_bytes: int = 0  # of all its objects' contents; 0: as much as there is room
 
 
@@ -81,9 +81,9 @@ class SetQuota:
 class Versioning(Enum):
     """Whether a bucket keeps overwritten and deleted objects. As in S3, a bucket never returns to `NEVER`."""
 
-    NEVER = "never"  # it is gone, as in a bucket that nobody asked to keep anything
-    ON = "on"  # it stays as an old version
-    OFF = "off"  # it stays if it was put while this was on
+    NEVER = "never"  # the old contents are deleted
+    ON = "on"  # they are kept as an old version
+    OFF = "off"  # they are kept if they were written while versioning was on
 
 
 @FILES.message("files.set-versioning")
@@ -100,8 +100,8 @@ class Expiry:
     """A lifecycle rule that deletes objects or old versions under a key prefix. An age of None means no expiry."""
 
     prefix: str
-    after_s: int | None  # since it was put an object is removed, as if somebody did
-    old_after_s: int | None  # since another one took its place an old version is removed, for good
+    after_s: int | None  # the age at which an object is deleted
+    old_after_s: int | None  # the time after its replacement at which an old version is deleted permanently
     old_kept: int  # as many old versions of each object stay, however old they are
 
 
@@ -139,7 +139,7 @@ class PutObject:
     """
 
     bucket: str
-    bucket_id: str  # the bytes are sealed under a key of it: another one of that name cannot open them
+    bucket_id: str  # a later bucket of the same name has other keys, and could not decrypt the chunks
     key: str
     etag: str
     content_type: str
@@ -298,7 +298,7 @@ class DeleteMarker:
 
 
 Past = StoredObject | DeleteMarker
-"""What a version can be."""
+"""The record of a version."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -321,7 +321,7 @@ class BucketSettings:
 
     versioning: Versioning = Versioning.NEVER
     expiry: tuple[Expiry, ...] = ()
-    reached_ms: int = 0  # the time at the last `Expire`: a leader whose clock is behind it does not know better
+    reached_ms: int = 0  # the time of the last `Expire`, and the earliest timestamp of later changes
 
 
 @INDEX.message("files.imported-bucket-settings")
@@ -355,7 +355,7 @@ def opened(record: object, expected: type[T], codec: Codec = INDEX) -> T:
     assert isinstance(record, bytes), "the table is STRICT"
     try:
         found: object = codec.decode(record)
-    except ProtocolError as error:  # the page did open: it is what was written
+    except ProtocolError as error:  # the page decrypted, so these bytes are what was written
         raise DamagedError("cannot read a record of the file index", why=str(error), code="damaged.state") from error
     assert isinstance(found, expected), "nothing else is written there"
     return found

@@ -8,10 +8,10 @@ from storage.index.index_entries import DeleteMarker, Expiry, Past, StoredObject
 from storage.index.index_rules import wrong_key
 
 EXPIRIES_MAX = 100
-"""Of one bucket: each is looked at for each of its objects."""
+"""The most rules per bucket. Each is evaluated for every object."""
 
 OLD_KEPT_MAX = 100
-"""As S3 has it. So many newer versions are counted for each old one."""
+"""The same limit as in S3. Up to this many newer versions are counted for each old one."""
 
 SECONDS_MAX = 100 * 366 * 24 * 3600
 
@@ -19,27 +19,27 @@ SECONDS_MAX = 100 * 366 * 24 * 3600
 def is_due(
     expiries: Sequence[Expiry], past: Past, following: Past | None, newer: int, now_ms: int, *, is_alone: bool
 ) -> bool:
-    """Whether any of these wants it removed.
+    """Return whether a version has expired under any of these rules.
 
     Args:
-        expiries: Of its bucket.
-        past: What the version is.
-        following: The version that took its place. None: it is the newest.
-        newer: How many came after it; more than `OLD_KEPT_MAX` need not be counted.
-        now_ms: What time it is.
-        is_alone: It is the only one that its key has.
+        expiries: The bucket's rules.
+        past: The version's record.
+        following: The version that replaced it; None if it is the newest.
+        newer: The number of later versions; more than `OLD_KEPT_MAX` need not be counted.
+        now_ms: The current time.
+        is_alone: The key has no other version.
     """
     wanted = [each for each in expiries if past.key.startswith(each.prefix)]
     if following is not None:
-        kept = newer - 1  # the newest is no old one
+        kept = newer - 1  # the newest is not an old version
         return any(_is_over(each.old_after_s, following, now_ms) and kept >= each.old_kept for each in wanted)
-    if isinstance(past, DeleteMarker):  # it tells of nothing any more
+    if isinstance(past, DeleteMarker):  # a marker expires only when no other version is left
         return is_alone and any(_is_over(each.old_after_s, past, now_ms) for each in wanted)
     return any(_is_over(each.after_s, past, now_ms) for each in wanted)
 
 
 def may_be_due(expiries: Sequence[Expiry], version: Version, now_ms: int) -> bool:
-    """Whether it is worth a look at what came after it; as that is younger, nothing is due before this says so."""
+    """Return whether a version may have expired. Its successor is younger, so False is final."""
     past = version.past
     is_object = version.is_newest and isinstance(past, StoredObject)
     return any(
@@ -53,7 +53,7 @@ def _is_over(after_s: int | None, since: Past, now_ms: int) -> bool:
 
 
 def wrong_expiry(expiries: Sequence[Expiry]) -> str:
-    """Why no bucket can have these; "" if it can."""
+    """Return why these rules are invalid, or "" if they are valid."""
     if len(expiries) > EXPIRIES_MAX:
         return f"it has {len(expiries)} rules, and may have {EXPIRIES_MAX}"
     if len({each.prefix for each in expiries}) < len(expiries):

@@ -18,14 +18,14 @@ from storage.index.index_entries import INDEX, WITHIN, Content, DeleteMarker, Pa
 from storage.index.index_rules import is_nameless
 
 NUMBER_MAX = 2**63 - 1
-"""What a column holds."""
+"""The largest integer that SQLite stores."""
 
 CREATE_OBJECTS = (
     """CREATE TABLE objects (
         bucket INTEGER NOT NULL, key BLOB NOT NULL, record BLOB NOT NULL, PRIMARY KEY (bucket, key)
     ) STRICT, WITHOUT ROWID""",
 )
-"""Records are written by `INDEX`. A key is UTF-8: its bytes have the order of its characters, in all planes."""
+"""`INDEX` encodes the records. Keys are UTF-8, whose byte order equals code point order."""
 
 CREATE_VERSIONS = (
     "ALTER TABLE objects ADD COLUMN version INTEGER NOT NULL DEFAULT 0",
@@ -39,7 +39,7 @@ CREATE_WITHIN = (
     "ALTER TABLE objects ADD COLUMN within BLOB NOT NULL DEFAULT x''",
     "ALTER TABLE versions ADD COLUMN within BLOB NOT NULL DEFAULT x''",
 )
-"""The bytes of small objects, which their records lack: in the last column, so that a listing does not read them."""
+"""The data of inline objects. It is in the last column instead of the record, so that listings do not read it."""
 
 _FIND = "SELECT record, version, within FROM objects WHERE bucket = ? AND key = ?"
 _PUT = """INSERT INTO objects VALUES (?, ?, ?, ?, ?)
@@ -74,10 +74,10 @@ _EACH_OF_ONE = """SELECT key, version, record, within, 0 FROM versions WHERE buc
 _EACH_OLD = """SELECT key, version, record, within, 0 FROM versions WHERE bucket = ? AND key > ? AND key < ?
     ORDER BY key, version DESC"""
 FOUND_MAX = 128
-"""Objects that are remembered, 8 KiB each at most: who puts one is told what became of it, and few are read often."""
+"""The number of cached objects, of at most 8 KiB each. An upload reads its object back, and few others are hot."""
 
 _END = b"\xff"
-"""Behind all keys: no character begins so."""
+"""Sorts after all keys, because no UTF-8 character starts with this byte."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,8 +85,8 @@ class Page:
     """One page of a bucket listing, in key order."""
 
     objects: tuple[StoredObject, ...]
-    prefixes: tuple[str, ...]  # what keys share up to the delimiter, which is part of it; each stands for one or more
-    after: str  # to be asked for more with; "" if this was all
+    prefixes: tuple[str, ...]  # common prefixes, including the delimiter; each stands for one or more keys
+    after: str  # the cursor of the next page; "" on the last page
 
 
 class ObjectTables:
@@ -99,13 +99,13 @@ class ObjectTables:
         state.on_close(self._found.clear)
 
     def find(self, bucket: BucketFacts, key: str) -> StoredObject | None:
-        """The object of this key."""
+        """Return the object with this key, or None."""
         stored, _ = self.newest(bucket, key) or (None, 0)
         assert not isinstance(stored, DeleteMarker), "such lie among the old versions"
         return stored
 
     def newest(self, bucket: BucketFacts, key: str) -> tuple[Past, int] | None:
-        """It, and the number of its version."""
+        """Return the object with this key and its version number, or None."""
         self._forget_undone()
         found = self._found.get((bucket.number, key))
         if found is None and (row := self._state.row(_FIND, (bucket.number, _key(key)))) is not None:
@@ -124,12 +124,12 @@ class ObjectTables:
             self._known_at = self._state.generation
 
     def _forget(self, bucket: BucketFacts, key: str) -> None:
-        """It is about to be another one."""
+        """Drop an object from the cache before it changes."""
         self._forget_undone()
         self._found.pop((bucket.number, key), None)
 
     def find_version(self, bucket: BucketFacts, key: str, number: int | None) -> tuple[Past, int] | None:
-        """The version of this number, or the nameless one; what it is, and its number."""
+        """Return the record and number of a version. The number None selects the null version."""
         place, now = (bucket.number, _key(key)), self.newest(bucket, key)
         if now is not None and (is_nameless(now[1]) if number is None else now[1] == number):
             return now
@@ -140,7 +140,7 @@ class ObjectTables:
         return None if row is None else _numbered(row)
 
     def newer(self, bucket: BucketFacts, key: str, number: int, *, limit: int) -> tuple[Past | None, int]:
-        """The version that came next after this one, and how many have; no more than `limit` are counted."""
+        """Return the version that follows this one, and the number of later versions, counted up to `limit`."""
         place = bucket.number, _key(key), number
         following, counted = self._state.row(_NEXT, place), self._state.row(_NEWER, (*place, limit))
         assert counted is not None and isinstance(counted[0], int), "a count is a number"
@@ -150,50 +150,50 @@ class ObjectTables:
         return newest[0] if following is None else _past(following[0]), min(counted[0] + 1, limit)
 
     def has_older(self, bucket: BucketFacts, key: str, number: int) -> bool:
-        """Whether there is a version from before this one."""
+        """Return whether the key has an earlier version than this one."""
         return self._state.row(_OLDER, (bucket.number, _key(key), number)) is not None
 
     # --- changing ---------------------------------------------------------------------------------------------
 
     def put(self, bucket: BucketFacts, stored: StoredObject, number: int) -> None:
-        """Have this be the object, and what it was gone."""
+        """Make this the current object, overwriting the previous one."""
         record, within = _written(stored)
         self._forget(bucket, stored.key)
         self._state.run(_PUT, (bucket.number, _key(stored.key), record, number, within))
         self._remember(bucket, stored.key, (stored, number))
 
     def delete(self, bucket: BucketFacts, key: str) -> None:
-        """Have what the object was be gone."""
+        """Delete the current object's row."""
         self._forget(bucket, key)
         self._state.run(_DELETE, (bucket.number, _key(key)))
 
     def keep(self, bucket: BucketFacts, key: str) -> None:
-        """Have what the object is, if there is one, stay as an old version; it is to be put or deleted next."""
+        """Copy the current object, if any, to the old versions. The caller then replaces or deletes it."""
         self._state.run(_KEEP, (bucket.number, _key(key)))
 
     def put_old(self, bucket: BucketFacts, past: Past, number: int) -> None:
-        """Have this be an old version."""
+        """Add an old version."""
         record, within = _written(past)
         self._state.run(_PUT_OLD, (bucket.number, _key(past.key), record, number, within))
 
     def delete_nameless(self, bucket: BucketFacts, key: str) -> None:
-        """Of the old versions."""
+        """Delete the null version from the old versions."""
         self._state.run(_DELETE_NAMELESS, (bucket.number, _key(key)))
 
     def delete_version(self, bucket: BucketFacts, key: str, number: int) -> None:
-        """Whether it is the object or an old one."""
+        """Delete a version, whether it is current or old."""
         self._forget(bucket, key)
         for statement in _DELETE_VERSION:
             self._state.run(statement, (bucket.number, _key(key), number))
 
     def rewrite(self, bucket: BucketFacts, stored: StoredObject, number: int) -> None:
-        """Have this version say so, whether it is the object or an old one."""
+        """Replace the record of a version, whether it is current or old."""
         self._forget(bucket, stored.key)
         for statement in _REWRITE:
             self._state.run(statement, (*_written(stored), bucket.number, _key(stored.key), number))
 
     def give_back(self, bucket: BucketFacts, key: str) -> bool:
-        """Have the last of the old versions be the object, of which there is none; False if it says that it is none."""
+        """Make the latest old version current, for a key without an object. Return False if none can be."""
         row = self._state.row(_FIND_LAST, (bucket.number, _key(key)))
         past, number = (None, 0) if row is None else _numbered(row)
         if not isinstance(past, StoredObject):
@@ -202,7 +202,7 @@ class ObjectTables:
         self.put(bucket, past, number)
         return True
 
-    # --- looking through them ---------------------------------------------------------------------------------
+    # --- listing -----------------------------------------------------------------------------------------------
 
     def list_page(
         self, bucket: BucketFacts, *, prefix: str = "", delimiter: str = "", after: str = "", limit: int
@@ -243,7 +243,7 @@ class ObjectTables:
             return list(islice(found, limit))
 
     def _each(self, bucket: int, first: bytes, end: bytes, below: int) -> Generator[Version, None, None]:
-        """Those from the key `first` to before `end`; of the first, those with numbers `below`."""
+        """Yield the versions of the keys from `first` to before `end`; for `first`, only those under `below`."""
         last: Value = None if below == NUMBER_MAX else first
         with (
             closing(self._state.rows(_EACH_NEWEST, (bucket, first, end))) as newest,
@@ -264,7 +264,7 @@ def _numbered(row: tuple[Value, ...]) -> tuple[Past, int]:
 
 
 def _past(record: Value, within: Value = b"") -> Past:
-    """What a record says; of a small object whose bytes are not given, all but these."""
+    """Decode a version's record. An inline object lacks its data unless `within` is given."""
     past: object = opened(record, object)
     assert isinstance(past, StoredObject | DeleteMarker), "nothing else is written there"
     if within and isinstance(past, StoredObject):
@@ -274,28 +274,28 @@ def _past(record: Value, within: Value = b"") -> Past:
 
 
 def _written(past: Past) -> tuple[bytes, bytes]:
-    """Its record, and its bytes if they lie in the index."""
+    """Return a version's encoded record, and its data if that is stored inline."""
     if not isinstance(past, StoredObject) or past.content.depth != WITHIN:
         return INDEX.encode(past), b""
     return INDEX.encode(_with_refs(past, b"")), past.content.refs
 
 
 def _with_refs(stored: StoredObject, refs: bytes) -> StoredObject:
-    """As `replace` would make it, in a third of the time: it is so with each small object."""
+    """Replace an object's references. This runs for each inline object, and is three times as fast as `replace`."""
     content = Content(stored.content.size_bytes, stored.content.depth, refs, stored.content.generation)
     told = stored.key, stored.etag, stored.content_type, stored.fields
     return StoredObject(*told, content, stored.modified_ms)
 
 
 def _place(row: tuple[Value, ...]) -> tuple[bytes, int]:
-    """In the order of the keys, later versions first."""
+    """Return the sort key of a row: by key, and then later versions first."""
     key, number, *_ = row
     assert isinstance(key, bytes) and isinstance(number, int), "the table is STRICT"
     return key, -number
 
 
 def _key(key: str) -> bytes:
-    """As it is written and ordered. What a caller looks for may hold what no entry can (half of a pair)."""
+    """Encode a key for storage and ordering. A key that is looked up may contain a lone surrogate."""
     return key.encode(errors="surrogatepass")
 
 
@@ -305,5 +305,5 @@ def _text(key: Value) -> str:
 
 
 def _behind(start: bytes) -> bytes:
-    """The first bytes behind all that begin so; the last one of a character is never the last there is."""
+    """Return the first bytes after all with the prefix `start`. UTF-8 has no 0xff, so this cannot overflow."""
     return start[:-1] + bytes((start[-1] + 1,))

@@ -20,30 +20,30 @@ class IndexReader:
         self._objects = ObjectTables(state)
 
     def bucket(self, name: str) -> BucketFacts | None:
-        """The bucket of this name."""
+        """Return the bucket of this name, or None."""
         return self._buckets.find(name)
 
     def known_bucket(self, name: str) -> BucketFacts:
-        """The same; raises MissingError if there is none."""
+        """Return the bucket of this name. Raises MissingError if there is none."""
         bucket = self.bucket(name)
         if bucket is None:
             raise MissingError(f"no bucket {name!r}", hint="see `freecloud storage buckets`", code="bucket.missing")
         return bucket
 
     def buckets(self) -> Iterator[BucketFacts]:
-        """All of them, by name, as they were before this batch. To be used up before anything changes."""
+        """Yield all buckets by name, as of the start of this batch. Finish before any change."""
         return self._buckets.each()
 
     def find(self, bucket: BucketFacts, key: str) -> StoredObject | None:
-        """The object of this key."""
+        """Return the object with this key, or None."""
         return self._objects.find(bucket, key)
 
     def find_version(self, bucket: BucketFacts, key: str, number: int | None) -> tuple[Past, int] | None:
-        """The version of this number, or the nameless one; what it is, and its number."""
+        """Return the record and number of a version. The number None selects the null version."""
         return self._objects.find_version(bucket, key, number)
 
     def is_due(self, bucket: BucketFacts, key: str, number: int, now_ms: int) -> bool:
-        """Whether the bucket wants this version removed by now."""
+        """Return whether a version has expired under the bucket's rules."""
         found = self._objects.find_version(bucket, key, number)
         if found is None:
             return False
@@ -54,26 +54,26 @@ class IndexReader:
     def list_page(
         self, bucket: BucketFacts, *, prefix: str = "", delimiter: str = "", after: str = "", limit: int
     ) -> Page:
-        """Up to `limit` objects and prefixes; small objects come without their bytes.
+        """List up to `limit` objects and common prefixes. Inline objects are returned without their data.
 
         Args:
-            bucket: In which.
-            prefix: Only keys that begin so.
-            delimiter: Keys that have it behind the prefix are told as one, up to it; "" tells each. Not U+10FFFF.
-            after: Only keys, and prefixes, behind this.
-            limit: At most `KEYS_MAX` hold up the loop for no longer than a heartbeat may take.
+            bucket: The bucket to list.
+            prefix: List only keys with this prefix.
+            delimiter: Keys that contain it after the prefix are grouped into a common prefix. It must not be U+10FFFF.
+            after: List only keys and prefixes after this one.
+            limit: At most `KEYS_MAX`, so that the event loop is not blocked for longer than a heartbeat.
         """
         return self._objects.list_page(bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit)
 
     def versions(
         self, bucket: BucketFacts, *, prefix: str = "", after: tuple[str, int] = ("", 0), limit: int
     ) -> list[Version]:
-        """Up to `limit` versions of objects, what they are now among them; by key, later ones first.
+        """List up to `limit` current and old versions by key, later ones first.
 
         Args:
-            bucket: In which.
-            prefix: Only keys that begin so.
-            after: Only what comes behind the version of this key and number.
+            bucket: The bucket to list.
+            prefix: List only keys with this prefix.
+            after: List only versions after the one with this key and number.
             limit: As for `list_page`.
         """
         return self._objects.versions(bucket, prefix=prefix, after=after, limit=limit)
@@ -81,10 +81,10 @@ class IndexReader:
     def all_versions(
         self, *, after: tuple[str, str, int] = ("", "", 0), limit: int
     ) -> list[tuple[BucketFacts, Version]]:
-        """The same for all buckets, by name; `after` begins with the bucket's.
+        """List the versions of all buckets, by bucket name. `after` starts with the bucket's name.
 
-        Whoever looks through all of them, as for the chunks that are in use, lets others work between two calls. He
-        misses none that stays: one that becomes an old version keeps its place in this order.
+        A full scan, such as the garbage collector's, yields to other tasks between calls. It misses no surviving
+        version, because a version keeps its position in this order when it becomes an old one.
         """
         name, key, number = after
         found: list[tuple[BucketFacts, Version]] = []

@@ -10,10 +10,10 @@ from mesh.errors import Kind
 from storage.index.index_entries import BucketSettings, ImportedSettings, Past, StoredObject, Versioning
 
 PART = "files"
-"""Of the ledger; that of a group has its slot behind it (`part_of`)."""
+"""The index's name in the cluster state. An index group appends its slot (`part_of`)."""
 
 BUCKET_NAME = re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]")
-"""What every client of S3 takes, without the dots that certificates do not."""
+"""The names that every S3 client accepts, without dots, which break wildcard certificates."""
 
 SYSTEM_PREFIX = "_"
 """Starts the name of a system bucket, which holds the mesh's own data, such as the snapshots of volumes."""
@@ -24,20 +24,20 @@ SYSTEM_BUCKETS_LEVEL = 24
 """The feature level of `MakeSystemBucket`."""
 
 KEY_BYTES_MAX = 1024
-"""As S3 has it."""
+"""The same limit as in S3."""
 
 WEIGHT_MAX = 1024 * 1024 * 1024
-"""Of the records of all objects of one group, as `weight_of` counts them: some four million small files."""
+"""The limit on the records of one group, as `weight_of` counts them: about four million small files."""
 
 OBJECT_OVERHEAD_BYTES = 200
 
 NAMELESS = "null"
-"""Of versions that were put while none were kept. The word is that of S3, whose clients know it."""
+"""S3's id for a version that was written while versioning was off."""
 
 VERSION_NAME = re.compile(r"[0-9a-f]{12}")
 
 SIZE_MAX = 2**63 - 1
-"""Of all contents of a bucket: what a column holds."""
+"""The limit on a bucket's total size: the largest integer that SQLite stores."""
 
 S3_INDEX_LEVEL = 19
 """The feature level of the entries for multipart uploads, and of `SetMetadata`."""
@@ -50,7 +50,7 @@ IMPORTED_NUMBER_MAX = 2**48
 
 
 def part_of(slot: int) -> str:
-    """The name of a group's index, in its log and on the disk."""
+    """Return the name of a group's index, in its log and on disk."""
     return f"{PART}.{slot}"
 
 
@@ -86,21 +86,21 @@ def over_quota(name: str, quota_bytes: int) -> Refused:
 
 
 def size_of(past: Past | None) -> int:
-    """Of its contents."""
+    """Return the size of a version's contents."""
     return past.content.size_bytes if isinstance(past, StoredObject) else 0
 
 
 def is_over_quota(quota_bytes: int, held_bytes: int, replaced: Past | None, size_bytes: int) -> bool:
-    """Whether an object of this size is too much for a bucket that holds so many bytes, `replaced` among them.
+    """Return whether an object of this size exceeds the quota of a bucket that holds `held_bytes`.
 
-    What makes it smaller never is, also where a quota was set below what is there.
+    `held_bytes` includes `replaced`. A write that shrinks the bucket is allowed even if the bucket is over its quota.
     """
     grown = size_bytes - size_of(replaced)
     return 0 < quota_bytes < held_bytes + grown and grown > 0
 
 
 def wrong_quota(quota_bytes: int) -> str:
-    """Why no bucket can have this one; "" if it can."""
+    """Return why a quota is invalid, or "" if it is valid."""
     return "" if 0 <= quota_bytes <= SIZE_MAX else f"it is 0 to {SIZE_MAX} bytes"
 
 
@@ -109,7 +109,7 @@ def another_by_now(key: str) -> Refused:
 
 
 def amount(size_bytes: int) -> str:
-    """So many bytes, exactly, in the largest unit that has a whole number of them."""
+    """Format a size exactly, in the largest unit that divides it."""
     for shift, unit in ((40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")):
         if size_bytes and not size_bytes % (1 << shift):
             return f"{size_bytes >> shift} {unit}"
@@ -117,7 +117,7 @@ def amount(size_bytes: int) -> str:
 
 
 def wrong_key(key: str) -> str:
-    """Why this can be no object's key; "" if it can. Keys are names and never paths: `..` and `//` mean themselves."""
+    """Return why a key is invalid, or "" if it is valid. Keys are not paths, so `..` and `//` are literal."""
     size = len(key.encode(errors="surrogatepass"))
     if not 1 <= size <= KEY_BYTES_MAX:
         return f"it has {size} bytes, and may have 1 to {KEY_BYTES_MAX}"
@@ -127,9 +127,9 @@ def wrong_key(key: str) -> str:
 
 
 def version_number(versioning: Versioning, index: int) -> int:
-    """Of what is put or removed by this entry: a log's indexes rise, so later versions have higher numbers.
+    """Return the number of the version that the entry at this log index makes. Later versions have higher numbers.
 
-    An even number has no name of its own: an object has at most one such version, and the next one takes its place.
+    An even number is a null version, which has no id of its own. An object has at most one, and the next replaces it.
     """
     return 0 if versioning is Versioning.NEVER else 2 * index + (versioning is Versioning.ON)
 
@@ -148,15 +148,15 @@ def is_nameless(number: int) -> bool:
 
 
 def version_name(number: int) -> str:
-    """What people call a version of this number; later ones sort behind earlier ones."""
+    """Return the id of the version with this number. Later ids sort after earlier ones."""
     return NAMELESS if is_nameless(number) else f"{number >> 1:012x}"
 
 
 def number_of(name: str) -> int | None:
-    """Of the version that is called so; None for `NAMELESS`, which any even number is.
+    """Return the number of the version with this id; None for `NAMELESS`, which stands for any even number.
 
     Raises:
-        ValueError: None can be called so.
+        ValueError: The id is invalid.
     """
     if name == NAMELESS:
         return None
@@ -179,7 +179,7 @@ def wrong_versioning() -> Refused:
 
 
 def weight_of(past: Past | None) -> int:
-    """Bytes of memory that a version's record takes, roughly."""
+    """Return the approximate memory that a version's record takes, in bytes."""
     if isinstance(past, StoredObject):
         fields = sum(len(name) + len(value) for name, value in past.fields)
         return OBJECT_OVERHEAD_BYTES + len(past.key) + len(past.content_type) + len(past.content.refs) + fields
@@ -189,7 +189,7 @@ def weight_of(past: Past | None) -> int:
 def unmet_condition(
     known: StoredObject | None, if_match: tuple[str, ...], if_none_match: tuple[str, ...]
 ) -> Refused | None:
-    """Why the write may not happen (RFC 9110 13.1.1, 13.1.2)."""
+    """Return the refusal if a write's precondition fails (RFC 9110 13.1.1, 13.1.2)."""
     etag = None if known is None else known.etag
     if if_match and (etag is None or (if_match != ("*",) and etag not in if_match)):
         found = "there is none" if etag is None else f"its tag is {etag}"

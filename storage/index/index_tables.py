@@ -72,20 +72,20 @@ if TYPE_CHECKING:
     from storage.index.index_uploads import UploadTables
 
 KEYS_MAX = 1000
-"""On one page."""
+"""The most keys on one page."""
 
 FIRST_TABLES = (*RESULT_TABLES, *CREATE_BUCKETS, *CREATE_OBJECTS)
 SECOND_TABLES = (*CREATE_SETTINGS, *CREATE_VERSIONS)
 INDEX_TABLES = Tables(3, (*FIRST_TABLES, *SECOND_TABLES, *CREATE_WITHIN), {1: SECOND_TABLES, 2: CREATE_WITHIN})
 
 WHOLE_INDEX = b"\x93\xabfiles.index"
-"""How a snapshot began that held the index itself; no mark does."""
+"""The prefix of an old-format snapshot that holds the whole index. No snapshot marker starts with it."""
 
 
 def open_index(
     folder: Path, key: bytes, *, name: str = PART, has_others: Callable[[], bool] = lambda: True
 ) -> SqlitePart[IndexTables]:
-    """The part that is kept there; blocks. For `has_others` and what is raised see `SqlitePart`."""
+    """Open the index in a folder; blocks. See `SqlitePart` for `has_others` and the errors."""
     return IndexPart(name, folder, partial(_open_state, key=key), IndexTables, has_others=has_others)
 
 
@@ -98,7 +98,7 @@ def _open_state(folder: Path, key: bytes) -> SqliteState:
 
             convert_tables(state)
 
-    state.on_opened(convert)  # a copy from elsewhere may have the first tables, too
+    state.on_opened(convert)  # a peer's copy may have the earliest tables too
     return state
 
 
@@ -170,7 +170,7 @@ class IndexTables(IndexReader):
         """See `PartTables`."""
         try:
             change: object = FILES.decode(payload)
-        except ProtocolError as error:  # the same on every node; it was never written by this program
+        except ProtocolError as error:  # deterministic on every node; this version never writes such an entry
             return self._run_first(payload, context) or refused(
                 "unreadable", "this entry about files cannot be read", str(error)
             )
@@ -204,7 +204,7 @@ class IndexTables(IndexReader):
         return refused("unreadable", f"a {type(change).__name__} changes nothing")
 
     def _run_first(self, payload: bytes, context: Context) -> Result | None:
-        """An entry of the first programs with files; None if it is none."""
+        """Apply an entry in the earliest format. Return None if it is not one."""
         from storage.index.migrate_v1 import number_of, read_entry
 
         change = read_entry(payload)
@@ -219,7 +219,7 @@ class IndexTables(IndexReader):
             return usage("no bucket can have this quota", why)
         if self.bucket(change.name) is not None:
             return conflict(f"there is a bucket {change.name} already", "")
-        if context.feature_level >= GROUPS_LEVEL:  # this is the ledger's
+        if context.feature_level >= GROUPS_LEVEL:  # set only for the index in the cluster state
             return refused("bucket.elsewhere", "new buckets lie in groups of their own", hint="try again")
         self._buckets.make(change.name, change.bucket_id, context.time_ms, change.quota_bytes, number)
         return done(change.name)
@@ -313,7 +313,7 @@ class IndexTables(IndexReader):
         *,
         has_room: bool = False,
     ) -> Result:
-        """Have this be the object instead of `known`, if there is room for it. Only for applying an entry."""
+        """Store an object in place of `known`, if the limits allow it. Call this only while applying an entry."""
         gone = self._gone_with_next(bucket, stored.key, known)
         if not has_room and is_over_quota(bucket.quota_bytes, bucket.size_bytes, gone, stored.content.size_bytes):
             return over_quota(bucket.name, bucket.quota_bytes)
@@ -344,7 +344,7 @@ class IndexTables(IndexReader):
         return done()
 
     def _gone_with_next(self, bucket: BucketFacts, key: str, known: StoredObject | None) -> Past | None:
-        """The version that will be gone when this key has another one; `known` is the object as it is."""
+        """Return the version that the next write of this key will discard. `known` is the current object."""
         match bucket.settings.versioning:
             case Versioning.NEVER:
                 return known
@@ -355,7 +355,7 @@ class IndexTables(IndexReader):
                 return None if nameless is None else nameless[0]
 
     def _make_way(self, bucket: BucketFacts, key: str) -> None:
-        """Before an object is put or deleted, make an old version of what it is, and have what is gone then be gone."""
+        """Before a write or delete, keep the current object as an old version, and discard a replaced null version."""
         if bucket.settings.versioning is not Versioning.NEVER:
             self._objects.keep(bucket, key)
         if bucket.settings.versioning is Versioning.OFF:
@@ -376,7 +376,7 @@ class IndexTables(IndexReader):
         return done()
 
     def _expire(self, change: Expire, context: Context) -> Result:
-        """What was put, or restored, in the same moment is another version, or too young."""
+        """Delete the listed versions that have expired. One that was written or restored meanwhile is not affected."""
         now_ms, expired = min(change.now_ms, context.time_ms), 0
         bucket = self.bucket(change.bucket)
         if bucket is None:

@@ -38,21 +38,21 @@ from storage.index.index_tables import IndexPart, IndexTables
 from storage.replication.redundancy import Log, Redundancy
 
 FRESH_S = 2.0
-"""For the leader to say how new a copy has to be. It does so in milliseconds, or there is none."""
+"""The timeout of one read barrier. A leader answers in milliseconds, so a longer wait means that there is none."""
 
 FRESH_S_MAX = 8.0
-"""As long as this node knows one: a loaded machine, or one whose leader has just died."""
+"""The total timeout while this node knows a leader, which may be overloaded or have just died."""
 
 STRANGERS_MAX = 16
-"""So many refreshes within `FRESH_S` are made for callers who have proved nothing."""
+"""The most refreshes within `FRESH_S` for unauthenticated callers."""
 
 Opened = Callable[[], AbstractContextManager[IndexTables]]
-"""One index of this node, for a moment. Raises UnavailableError if it has none for now."""
+"""Opens one of this node's indexes briefly. Raises UnavailableError while the index is being fetched."""
 
 
 @lru_cache(FOUND_MAX)
 def slot_of(bucket_name: str) -> int:
-    """Of the group that a bucket of this name lies in, for ever: the one on whose arc of the ring the name falls."""
+    """Return the slot of a bucket's group: the arc of the hash ring that its name falls on. It never changes."""
     return SLOTS[partition_of(bucket_name.encode(errors="surrogatepass")) // ARC]
 
 
@@ -63,7 +63,7 @@ def _adds_data(change: Change) -> bool:
 
 
 def _has_no_quorum(log: Log, *, is_late: bool) -> bool:
-    """Of one whose barrier has failed. While enough voters of a group answer, they are given the time to elect."""
+    """Return whether a failed read barrier means a lost quorum. Reachable voters get time to elect a leader."""
     if not isinstance(log, HostedGroup):
         return log.leader is None
     quorum = log.quorum()
@@ -98,7 +98,7 @@ class Indexes:
     # --- this node's copies -----------------------------------------------------------------------------------
 
     def of(self, bucket_name: str) -> AbstractContextManager[IndexTables]:
-        """The one that a bucket of this name is in, if there is such a bucket.
+        """Open the index that holds, or would hold, the bucket of this name.
 
         Raises:
             MissingError: There is no such index, and hence no such bucket.
@@ -112,7 +112,7 @@ class Indexes:
         return self._opened(log)
 
     def each(self) -> Iterator[Opened]:
-        """Those that have ever had anything; the others stay closed."""
+        """Yield the indexes that have ever had an entry. The others stay closed."""
         logs: list[Log] = [self._ledger, *(() if self._groups is None else self._groups.hosted.values())]
         parts = [(log, self._part_of(log)) for log in logs]
         return (partial(self._opened, log) for log, part in parts if part.applied or part.required_entry is not None)
@@ -123,7 +123,7 @@ class Indexes:
         return {cast(IndexPart, self._part_of(log)): partial(self._opened, log) for log in logs}
 
     def buckets_at_hand(self) -> list[BucketFacts]:
-        """By name, without those in `unavailable`: not for who concludes anything from what is missing."""
+        """List the buckets by name, except those of `unavailable` indexes. So a missing bucket proves nothing."""
         found: list[BucketFacts] = []
         for opened in self.each():
             with suppress(UnavailableError), opened() as index:
@@ -131,7 +131,7 @@ class Indexes:
         return sorted(found, key=lambda bucket: bucket.name)
 
     def unavailable(self) -> list[int]:
-        """The slots of those that this node has no copy of for now; 0: the ledger's."""
+        """List the slots of the indexes that this node has no copy of yet. Slot 0 is the cluster state's."""
         logs: dict[int, Log | None] = {0: self._ledger}
         if self._groups is not None:
             logs |= {slot: self._groups.hosted.get(slot) for slot in self._ledger.state.directory.groups}
@@ -140,11 +140,11 @@ class Indexes:
         )
 
     def group_of(self, bucket_name: str) -> int:
-        """The slot of the group that a bucket lies in; 0: in the ledger."""
+        """Return the slot of a bucket's group, or 0 if the bucket is in the cluster state."""
         return 0 if self._log_of(bucket_name) is self._ledger else slot_of(bucket_name)
 
     def _log_of(self, bucket_name: str) -> Log | None:
-        """As this node knows it; None: a group that was not founded."""
+        """Return the Raft group of a bucket according to this node, or None if that group has not been created."""
         mesh = self._ledger.state.mesh
         if self._groups is None or mesh is None or mesh.feature_level < GROUPS_LEVEL:
             return self._ledger
@@ -171,13 +171,13 @@ class Indexes:
     # --- bringing them up to date -----------------------------------------------------------------------------
 
     async def refresh(self, bucket_name: str, *, or_old: bool = False) -> float:
-        """Bring a bucket up to what was finished before this call. A ledger that has no leader is left as it is.
+        """Catch up with all completed writes to a bucket. A cluster state without a leader is left as it is.
 
         Args:
-            or_old: So is a group that has lost its quorum; for who only reads, and tells the age.
+            or_old: Also accept the stale copy of a group that has lost its quorum. For reads that report its age.
 
         Returns:
-            0, or the age in seconds of the copy that was left; inf: it is of before this start.
+            0, or the age of the stale copy in seconds; inf if it predates this boot.
 
         Raises:
             UnavailableError: No leader has answered in time.
@@ -189,11 +189,11 @@ class Indexes:
         return age_s if log is None else await self._refresh(log, or_old=or_old)
 
     async def refresh_ledger(self) -> float:
-        """The same for the ledger, and the keys in it."""
+        """Refresh the cluster state, which holds the bucket keys."""
         return await self._refresh(self._ledger, or_old=True)
 
     async def refresh_all(self) -> dict[int, float]:
-        """The same for all buckets, and no group fails it. Returns the ages of the copies that were left, by slot."""
+        """Refresh all buckets, tolerating groups without a quorum. Return the ages of the stale copies, by slot."""
         ages = {0: await self.refresh_ledger()}
 
         async def refresh(groups: Groups, slot: int) -> None:
@@ -210,7 +210,7 @@ class Indexes:
         return {slot: age_s for slot, age_s in ages.items() if age_s}
 
     async def refresh_for_stranger(self, bucket_name: str) -> None:
-        """The ledger and a bucket, if that is soon done and was not asked for too often: anybody can ask for it."""
+        """Refresh the cluster state and a bucket for an unauthenticated caller, within a time and rate limit."""
         now = trio.current_time()
         if now - self._strangers_at[0] < FRESH_S:
             return
@@ -221,7 +221,10 @@ class Indexes:
                 await self._refresh(hosted, or_old=True)
 
     async def catch_up_groups(self, *, deadline: float) -> None:
-        """Behind a barrier of the ledger, one of all groups; raises as that. For who may not go by an old copy."""
+        """Run a read barrier on every group, for a caller that must not see a stale copy.
+
+        Call it after a read barrier on the cluster state. It raises the same errors.
+        """
         if self._groups is not None and (failures := await self._groups.read_barriers(deadline=deadline)):
             raise failures[min(failures)]
 
@@ -253,19 +256,22 @@ class Indexes:
         return len(living) < len(voters) and not is_quorum(configuration, [*living, *log.quorum().reached])
 
     def _age_of(self, log: Log) -> float:
-        """Of a copy whose barrier has failed. A leader that sleeps does not notice being cut off; the ledger does."""
+        """Return a copy's age after its read barrier failed.
+
+        A sleeping leader does not notice a partition, so the cluster state's age counts too.
+        """
         own_s = log.group.age(trio.current_time()) if isinstance(log, HostedGroup) else 0.0
         return max(FRESH_S, own_s, self._ledger.age() if self._ledger.leader is None else 0.0)
 
     def _at_hand(self, bucket_name: str) -> Log | None:
-        """`_log_of`; the ledger while its own index is being fetched, for that is what has to be waited for."""
+        """Like `_log_of`, but return the cluster state while its own index is being fetched."""
         try:
             return self._log_of(bucket_name)
         except UnavailableError:
             return self._ledger
 
     async def _group_of(self, bucket_name: str, deadline: float) -> HostedGroup | None:
-        """Of a bucket that is not in the ledger; it may have been named just now."""
+        """Open the group of a bucket that is not in the cluster state. The group may have just been created."""
         if self._groups is None or self._at_hand(bucket_name) is self._ledger:
             return None
         return await self._groups.open(slot_of(bucket_name), deadline=deadline)
@@ -273,7 +279,7 @@ class Indexes:
     # --- changing ---------------------------------------------------------------------------------------------
 
     async def change(self, bucket_name: str, change: Change, *, key_generation: int = 0, deadline: float) -> Committed:
-        """Have the index of this bucket take this. Raises as `Ledger.propose`; for `key_generation` see `ForPart`."""
+        """Commit a change to a bucket's index. Raises as `Ledger.propose`; for `key_generation` see `ForPart`."""
         is_refused = False
         try:
             return await self._change(bucket_name, change, key_generation, deadline)
@@ -292,7 +298,8 @@ class Indexes:
             except FreecloudError as error:
                 if self._groups is None or error.stable_code not in ("bucket.missing", "bucket.elsewhere"):
                     raise
-                await self._ledger.read_barrier(deadline=deadline)  # it was removed there, or groups have come since
+                # The bucket was removed there, or groups were enabled since.
+                await self._ledger.read_barrier(deadline=deadline)
                 if self._at_hand(bucket_name) is self._ledger:
                     raise
         if not isinstance(log, HostedGroup):
@@ -324,9 +331,9 @@ class Indexes:
         return hosted
 
     async def retire_keys(self, bucket_name: str, *, deadline: float) -> float:
-        """Have this copy know all that will ever lie under the keys before the generation that is returned.
+        """Return a key generation such that this node's index has all objects that will ever use older keys.
 
-        The ledger takes nothing under an old key by itself, so there a barrier is enough for all but the newest.
+        The cluster state itself refuses data under an old key, so there a read barrier covers all keys but the newest.
         """
         await self._ledger.read_barrier(deadline=deadline)
         hosted = await self._group_of(bucket_name, deadline)

@@ -8,13 +8,13 @@ from collections.abc import Mapping
 from storage.index.index_entries import Past, StoredObject
 
 SealCounts = tuple[tuple[int, int], ...]
-"""(generation of the key, objects and parts), by generation; none that opens nothing."""
+"""Pairs of a key generation and its number of objects and parts, sorted. Unused generations are omitted."""
 
 _ONE = struct.Struct(">QQ")
 
 
 def counted(counts: SealCounts, before: Past | None, now: Past | None) -> SealCounts:
-    """The same when one version is another now."""
+    """Return the counts after one version has replaced another."""
     old, new = _generation(before), _generation(now)
     if old == new:
         return counts
@@ -30,15 +30,15 @@ def added(counts: SealCounts, differences: Mapping[int, int]) -> SealCounts:
 
 
 def _generation(past: Past | None) -> int | None:
-    """Of the key that opens it; None if there is nothing to open."""
+    """Return the generation of a version's key, or None if the version has no contents."""
     return past.content.generation if isinstance(past, StoredObject) else None
 
 
 def pack_counts(counts: SealCounts) -> bytes:
-    """16 bytes each."""
+    """Encode counts in 16 bytes each."""
     return b"".join([_ONE.pack(*each) for each in counts])
 
 
 def unpack_counts(packed: bytes) -> SealCounts:
-    """What `pack_counts` wrote."""
+    """Decode the result of `pack_counts`."""
     return tuple([(generation, objects) for generation, objects in _ONE.iter_unpack(packed)])

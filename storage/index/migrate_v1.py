@@ -34,7 +34,7 @@ from storage.index.key_usage import pack_counts
 FIRST = Codec(INDEX.limits)
 
 NO_TERM = 0
-"""Of the mark of an index that was taken out of a snapshot, which does not say what its last entry was."""
+"""The term in the marker of an index taken from a snapshot, which does not record its last entry."""
 
 _ADD_BUCKET = "INSERT INTO buckets (number, name, record, objects, size_bytes, weight, sealed) VALUES (?,?,?,?,?,?,?)"
 _ADD_OBJECT = "INSERT INTO objects (bucket, key, record) VALUES (?, ?, ?)"
@@ -106,12 +106,15 @@ class _Index:
 
 
 def number_of(name: str) -> int:
-    """Of a bucket of those days. Others are counted as they are made, but a snapshot does not tell that order."""
+    """Return the number of a bucket from the earliest format.
+
+    Other buckets are numbered in order of creation, but a snapshot does not record that order.
+    """
     return int.from_bytes(hashlib.sha256(name.encode()).digest()[:8]) >> 2
 
 
 def read_entry(payload: bytes) -> MakeBucket | PutObject | None:
-    """What an entry says that today's codec cannot read; None if it is none of those days."""
+    """Decode an entry in the earliest format. Return None if it is not one."""
     try:
         entry: object = FIRST.decode(payload)
     except (ProtocolError, UpgradeNeeded):
@@ -122,7 +125,7 @@ def read_entry(payload: bytes) -> MakeBucket | PutObject | None:
 
 
 def read_snapshot(payload: bytes) -> tuple[_Bucket, ...]:
-    """Raises DamagedError if it is no index."""
+    """Decode an index from a snapshot. Raises DamagedError if it is invalid."""
     try:
         return FIRST.decode(payload, _Index).buckets
     except ProtocolError as error:
@@ -130,9 +133,9 @@ def read_snapshot(payload: bytes) -> tuple[_Bucket, ...]:
 
 
 def fill(state: SqliteState, payload: bytes, at: int) -> None:
-    """Have the tables be what a snapshot at this entry held; blocks.
+    """Replace the tables with the contents of a snapshot at index `at`; blocks.
 
-    What they were is dropped, at each start until there is a newer snapshot: all that came since is in the log.
+    This repeats at each start until there is a newer snapshot, which is safe because all later changes are in the log.
     """
     buckets = read_snapshot(payload)
     state.reset()
@@ -147,11 +150,11 @@ def fill(state: SqliteState, payload: bytes, at: int) -> None:
 
 
 def convert_tables(state: SqliteState) -> None:
-    """Make today's of the first tables, which have had all upgrades by now. Blocks; a crash leaves one or the other."""
+    """Convert the earliest tables, after all schema upgrades, to the current ones. It blocks, and is atomic."""
     state.connection.create_scalar_function("of_today", _record_of_today, 1)
     with state.batch():
         rows = list(state.rows("SELECT number, record, objects, size_bytes, weight FROM buckets"))
-        for statement in ("DROP TABLE buckets", *CREATE_BUCKETS, *CREATE_SETTINGS):  # a digest minds the columns' order
+        for statement in ("DROP TABLE buckets", *CREATE_BUCKETS, *CREATE_SETTINGS):  # column order affects digests
             state.run(statement)
         for number, record, objects, size_bytes, weight in rows:
             assert isinstance(record, bytes) and isinstance(objects, int), "the table is STRICT"

@@ -39,11 +39,12 @@ from storage.replication.untrusted_calls import GUEST_ASK, Named
 
 EVERY_S = 6 * 3600.0
 AGAIN_S = 600.0
-"""While something is lost: a node may have come back with it."""
+"""The interval between audits while objects are lost, because a node may return with their chunks."""
 
 SPARED_S = 600.0
-"""So long it is remembered that a member can be spared. What is put since the count began has a copy on one other node,
-and nobody knows on which: so that holds only while none of them has gone, is silent, has started anew, or drains."""
+"""How long a successful removal check stays valid. Chunks written since the audit began have a copy on one other,
+unknown node, so it is valid only while no member is removed, silent, restarted or draining.
+"""
 
 NAMED_MAX = 1000
 BATCH = 512
@@ -52,10 +53,10 @@ ASK_S = 5.0
 GIVE_S = 60.0
 
 Owner = tuple[str, str, int]
-"""Of a chunk: bucket, key, and the number of an old version; -1 for the current one, `PART` for an upload."""
+"""A chunk's bucket, key and old version number; -1 for the current version, and `PART` for an upload."""
 
 Readers = Callable[[set[NodeId], set[NodeId]], set[NodeId]]
-"""Who of those that say they have a chunk is to read it, before that is believed; it is told who answers, too."""
+"""Takes the nodes that claim a chunk and the responsive nodes, and returns those that must verify their copy."""
 
 
 @dataclass(slots=True)
@@ -65,23 +66,23 @@ class Count:
     answering: set[NodeId]
     stale: list[int]  # groups without a quorum: they may have objects that this node does not know
     readers: Readers
-    guests: set[NodeId]  # that have not failed to give what they were asked for
+    guests: set[NodeId]  # untrusted nodes that have not failed a request
     part_time: set[NodeId]  # that are awake, and have not failed to answer
     only_part_time: set[bytes] = field(default_factory=set)  # chunks of this batch that were found only there
     objects: int = 0
     chunks: int = 0
-    short: int = 0  # chunks with fewer copies than there could be, among those who answer
+    short: int = 0  # chunks with fewer copies than possible on the responsive nodes
     lost: int = 0  # objects that need a chunk which none of those has
     named: list[Owner] = field(default_factory=list)  # the first of these
     unlisted: int = 0  # other objects, whose list of chunks could not be read this time
-    rescued: int = 0  # chunks that only a guest had
+    rescued: int = 0  # chunks that only an untrusted node had
     returned: int = 0  # chunks that only a part-time node had
     restored: int = 0  # chunks that only a remote had
     silent_remotes: set[str] = field(default_factory=set)
     last_lost: Owner | None = None
 
     def lose(self, owner: Owner) -> None:
-        """What is lost of one object is told in a row."""
+        """Count an object as lost. Its lost chunks are reported consecutively."""
         if owner != self.last_lost:
             self.lost, self.last_lost = self.lost + 1, owner
             if len(self.named) < NAMED_MAX:
@@ -97,11 +98,11 @@ class RemovalCheck:
 
 
 Counted = Callable[[Count, Mapping[bytes, set[NodeId]]], Awaitable[None]]
-"""Told of some more chunks, and who has each."""
+"""Receives each batch of audited chunks, with the nodes that have them."""
 
 
 def _readers_for(member: NodeId, having: set[NodeId], answering: set[NodeId]) -> set[NodeId]:
-    """One that is silent may have whatever lacks a copy."""
+    """Choose the nodes that must verify a chunk. A silent member may have any chunk that lacks a copy."""
     may_have = member in having if member in answering else len(having) < COPIES
     return having - {member} if may_have else set()
 
@@ -143,7 +144,7 @@ class ReplicaAudit:
         self._spared: dict[NodeId, tuple[RemovalCheck, float]] = {}  # and until when that holds
         self._spared_among: object = None
         self.lost = 0
-        """As in `Count`, at the last one here."""
+        """The number of lost objects at this node's last audit."""
 
     async def run(self, is_part_time: Callable[[], bool] = bool) -> None:
         """Audit periodically until cancelled. A part-time node does not, because offline it would report losses."""
@@ -156,7 +157,7 @@ class ReplicaAudit:
                     due = trio.current_time() + EVERY_S
 
     async def take(self, counted: Counted | None = None, readers: Readers = lambda *_: set()) -> Count:
-        """Count all; of a group that has no quorum, what this node knows.
+        """Audit all chunks. For a group without a quorum, use this node's copy of the index.
 
         Raises:
             UnavailableError: This node has no copy of some index for now.
@@ -193,7 +194,9 @@ class ReplicaAudit:
         return count
 
     async def spare(self, member: NodeId) -> RemovalCheck:
-        """Give others what too few have beside this member. If it is silent, all that nobody has may be with it.
+        """Copy the chunks that would have too few copies without this member to other nodes.
+
+        If the member is silent, it is assumed to have every chunk that no other node has.
 
         Raises:
             UnavailableError: As `take`; or the member answers, and may have chunks of objects that are not known here.
@@ -235,7 +238,7 @@ class ReplicaAudit:
         guests: Sequence[NodeId] = (),
         sealed: bytes | None = None,
     ) -> bool:
-        """Whether enough of those others have this chunk, by now; who is given it is added to `having`."""
+        """Copy a chunk until enough of `others` have it, and return whether they do. Updates `having`."""
         wanted = max(1, min(ENOUGH, len(others))) - len(having & others)
         if wanted <= 0:
             return True
@@ -243,7 +246,7 @@ class ReplicaAudit:
         sealed = sealed or await first_given(self._peers, name, sorted(having), guests, deadline=deadline)
         for node_id in dict.fromkeys([*self._places().order(name), *sorted(lacking)]):
             if sealed is not None and wanted and node_id in lacking:
-                with suppress(FreecloudError):  # the next one; what nobody takes is counted
+                with suppress(FreecloudError):  # try the next node; the caller counts a chunk that none accepts
                     await self._copies.give(node_id, name, sealed, deadline=deadline)
                     having.add(node_id)
                     wanted -= 1
@@ -257,7 +260,7 @@ class ReplicaAudit:
         waiting: list[tuple[Owner, bytes | None]],
         counted: Counted | None,
     ) -> None:
-        """The chunks of one version to those that are to be asked for; None stands for those of an unreadable list."""
+        """Queue the chunks of one version for counting. None stands for the chunks of an unreadable list."""
         if not isinstance(version.past, StoredObject):
             return
         count.objects += version.number != PART
@@ -276,7 +279,7 @@ class ReplicaAudit:
                 await self._count(count, waiting, counted)
 
     async def _count(self, count: Count, waiting: list[tuple[Owner, bytes | None]], counted: Counted | None) -> None:
-        """Their holders are asked, and everybody for those that have too few copies there."""
+        """Count the copies of the queued chunks: ask their holders, and all nodes if the holders have too few."""
         places, copies = self._places(), min(COPIES, len(self._members()))
         held: dict[bytes, set[NodeId]] = {name: set() for _, name in waiting if name is not None}
         await self._ask({name: places.holders(name) for name in held}, held, count.answering)
@@ -306,7 +309,7 @@ class ReplicaAudit:
     async def _ask(
         self, whom: Mapping[bytes, Collection[NodeId]], held: Mapping[bytes, set[NodeId]], answering: set[NodeId]
     ) -> None:
-        """Add who has each to `held`. Who is silent is not waited for again."""
+        """Add the nodes that have each chunk to `held`. A silent node is not asked again."""
         by_node: dict[NodeId, list[bytes]] = defaultdict(list)
         for name, nodes in whom.items():
             for node_id in answering.intersection(nodes):
@@ -327,7 +330,7 @@ class ReplicaAudit:
                 nursery.start_soon(ask, node_id, names)
 
     async def _read(self, held: Mapping[bytes, set[NodeId]], count: Count) -> None:
-        """Take those out of `held` who cannot read what they said they have; they have set it aside then."""
+        """Remove the nodes that cannot read their copies from `held`. They have then quarantined those copies."""
 
         async def read(node_id: NodeId, names: Iterator[bytes]) -> None:
             for name in names:
@@ -368,7 +371,7 @@ class ReplicaAudit:
             count.part_time.remove(node_id)  # it has fallen asleep, and is not asked again
 
     async def _rescue(self, guest: NodeId, names: list[bytes], held: Mapping[bytes, set[NodeId]], count: Count) -> None:
-        """Give trusted nodes those of these chunks that a guest has."""
+        """Copy those of these chunks that an untrusted node has to trusted nodes."""
         count.guests.remove(guest)
         try:
             told = await self._peers.call(guest, GUEST_ASK, Named(tuple(names)), deadline=trio.current_time() + ASK_S)

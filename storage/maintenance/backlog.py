@@ -15,7 +15,7 @@ from storage.maintenance.repair import RepairWorker
 from storage.replication.chunk_calls import DEBTS, AskDebts, Debt, NodeDebts
 
 ASK_S = 2.0
-"""Somebody waits at a terminal."""
+"""The timeout for each node. It is short, because a user is waiting."""
 
 
 class RepairBacklog:
@@ -39,7 +39,7 @@ class RepairBacklog:
         return self._upkeep.owed().total()
 
     async def of(self, nodes: Iterable[NodeId]) -> dict[NodeId, NodeDebts]:
-        """What those of these nodes say that answer in time."""
+        """Return the backlogs of those nodes that answer in time."""
         told: dict[NodeId, NodeDebts] = {}
         deadline = trio.current_time() + ASK_S
 
@@ -47,9 +47,9 @@ class RepairBacklog:
             try:
                 told[node_id] = await self._peers.call(node_id, DEBTS, AskDebts(), deadline=deadline)
             except (UnavailableError, OutcomeUnknown):
-                return  # whoever asked is shown who is silent
+                return  # the caller reports the silent nodes
             except FreecloudError:
-                told[node_id] = NodeDebts((), None)  # it is there, and an older program
+                told[node_id] = NodeDebts((), None)  # it is alive, but runs an older version
 
         async with trio.open_nursery() as nursery:
             for node_id in nodes:

@@ -27,32 +27,32 @@ from storage.objects.service import VERSIONS_LEVEL, Files
 LOOK_EVERY_S = 3600.0
 PAGE = 200
 AT_ONCE = 50
-"""Are removed by one entry, which holds up all others for some milliseconds."""
+"""The versions that one entry deletes. It delays all other entries for a few milliseconds."""
 
 CHANGE_S = 30.0
 REST = 1.0
-"""As long as an entry took it rests: half of what the ledger can do is left to others."""
+"""The pause after each entry, as a multiple of its duration. Half of the group's capacity is left to clients."""
 
 JUMP_MS = 60_000
-"""No clock drifts so far between two looks."""
+"""No clock drifts this far between two scans."""
 
 BELIEVED_AFTER_S = 24 * 3600.0
-"""Time for somebody to notice that the clocks of the mesh are wrong."""
+"""The time that an operator has to notice that the mesh's clocks are wrong."""
 
 
 class SteadyTime:
     """A wall clock that ignores a forward jump until it has lasted for a day, because the jump may be a mistake."""
 
     def __init__(self) -> None:
-        self._ahead_ms: int | None = None  # of the time since the machine's start
-        self._jump: tuple[int, float] | None = None  # how far ahead it has been at least, and since when
+        self._ahead_ms: int | None = None  # the wall clock minus the time since boot
+        self._jump: tuple[int, float] | None = None  # the smallest offset since a jump, and when the jump was seen
 
     def told(self, wall_ms: int, boottime_s: float) -> int:
-        """Milliseconds since the epoch.
+        """Return the accepted Unix time in milliseconds.
 
         Args:
-            wall_ms: As the clock has it.
-            boottime_s: Of a clock that nobody can set, and that goes on while the machine sleeps.
+            wall_ms: The wall clock's reading.
+            boottime_s: The reading of a monotonic clock that includes system suspend.
         """
         since_boot_ms = int(boottime_s * 1000)
         ahead_ms = wall_ms - since_boot_ms
@@ -99,18 +99,18 @@ class Expirer:
         self._asked = trio.Event()
 
     async def set(self, bucket_name: str, expiry: tuple[Expiry, ...], *, deadline: float) -> None:
-        """Have this be what goes by itself in a bucket, from now on.
+        """Replace a bucket's expiry rules, and start a scan.
 
         Raises:
-            UsageError: No bucket can have this.
-            MissingError: There is none of this name.
+            UsageError: The rules are invalid.
+            MissingError: The bucket does not exist.
         """
         self._files.check_level(VERSIONS_LEVEL)
         await self._files.change(bucket_name, SetExpiry(bucket_name, expiry), deadline)
         self._asked.set()
 
     async def run(self) -> None:
-        """Look when it is time, or somebody has asked, until cancelled."""
+        """Scan periodically and on request, until cancelled."""
         while True:
             with trio.move_on_after(LOOK_EVERY_S):
                 await self._asked.wait()
@@ -119,15 +119,15 @@ class Expirer:
                 if is_asked or self._ledger.is_leader:
                     await self.round()
                 else:
-                    await self._look()  # whoever comes to lead has to know which jump of the clocks is new
+                    await self._look()  # a future leader must know how old a clock jump is
             except FreecloudError as error:
                 self._note("files.expiry", f"some expired objects could not be deleted yet: {without_names(error)}")
 
     async def round(self) -> int:
-        """Remove all that is due; returns how many versions were.
+        """Delete all expired versions, and return their number.
 
         Raises:
-            FreecloudError: Not now; what is left is there the next time.
+            FreecloudError: The scan failed; the next one deletes the rest.
         """
         removed = 0
         failure: FreecloudError | None = None
@@ -144,7 +144,7 @@ class Expirer:
             except MissingError:
                 continue  # the bucket has gone
             except FreecloudError as error:
-                failure = error  # the next one may lie in a group that has a quorum
+                failure = error  # the next bucket may be in a group that has a quorum
                 continue
             removed += expired
             if expired:
@@ -154,7 +154,7 @@ class Expirer:
         return removed
 
     async def _look(self) -> tuple[list[BucketFacts], int]:
-        """Where anything expires, and what time it is; nowhere, if nobody can say that."""
+        """Return the buckets in which something can expire, and the time. Return no buckets if the time is unknown."""
         buckets = self._files.indexes.buckets_at_hand()
         wanted = [bucket for bucket in buckets if bucket.settings.expiry or self._has_uploads(bucket)]
         wall_ms = await self._now_ms() if wanted else None

@@ -26,17 +26,16 @@ from storage.replication.replicator import ChunkReplicator
 from storage.replication.throttle import Throttle
 
 TOGETHER = 32
-"""Partitions that are asked for at once: an empty node is done with few calls, and the names of a full one's, some
-30,000, take few MiB."""
+"""The partitions listed in one request. An empty node needs few calls, and a full one's 30,000 names take a few MiB."""
 
 AHEAD = 4
-"""Chunks on their way here at once: while one is written, others come."""
+"""The chunks that are fetched concurrently, so that downloads overlap with disk writes."""
 
 TELL_S = 5.0
-"""What has arrived is told so often while more is on its way. Each word of it is an entry in the ledger."""
+"""The interval between progress reports during a long move. Each report is a Raft entry."""
 
 AGAIN_S = 5.0
-"""After something did not come: a holder that is away, a disk that is full."""
+"""The pause after a failed fetch, as when a holder is down or the disk is full."""
 
 LIST_S = 30.0
 FETCH_S = 60.0
@@ -80,11 +79,11 @@ class PartitionMover:
         self._throttle = throttle
         self._jobs = jobs
         self._note = note
-        self._taken = 0  # chunks, since it was last told
-        self._going: tuple[Job, float] | None = None  # and since when, as long as all of it comes
+        self._taken = 0  # chunks fetched since the last report
+        self._going: tuple[Job, float] | None = None  # the job and its start time, while no fetch has failed
 
     def left_s(self) -> float | None:
-        """Until all that is to come here has, at the pace so far; None: there is none yet, or something is stuck."""
+        """Estimate the remaining time from the rate so far. Return None if there is no rate yet, or a move is stuck."""
         if not self._ledger.state.layout.awaited(self._me):
             return 0.0
         if self._going is None or not self._going[0].done:
@@ -93,7 +92,7 @@ class PartitionMover:
         return (trio.current_time() - began) * (job.total - job.done) / job.done
 
     async def run(self) -> None:
-        """Take over what the layout gives to this node, until cancelled.
+        """Fetch the partitions that the layout assigns to this node, until cancelled.
 
         Raises:
             DiskError: The process must end.
@@ -106,10 +105,10 @@ class PartitionMover:
                 await trio.sleep(AGAIN_S)
 
     async def take_over(self, awaited: Mapping[int, int]) -> bool:
-        """Fetch these partitions; returns whether all that still are to come here have come.
+        """Fetch these partitions, and return whether all that are still assigned here have arrived.
 
         Args:
-            awaited: Each with the version in which its move began.
+            awaited: Maps each partition to the layout version at which its move began.
         """
         table = self._ledger.state.layout.table
         assert table is not None, "it says what is to come"
@@ -131,7 +130,7 @@ class PartitionMover:
                     is_whole &= await self._tell(arrived)
                     told_at, arrived = trio.current_time(), {}
                 if still.keys() - awaited.keys():
-                    break  # what begins to move now may be in greater danger than the rest
+                    break  # a partition that begins to move now may be at greater risk than the rest
             is_whole &= await self._tell(arrived)
         self._going = None
         return is_whole
@@ -140,15 +139,15 @@ class PartitionMover:
         return sum(map(self._is_here, table.holders(partition)))
 
     async def _take(self, wanted: Mapping[int, int]) -> list[int]:
-        """Those of these partitions of which all has come."""
+        """Fetch these partitions, and return those that arrived completely."""
         names, told = await self._list(wanted)
         failed = await self._fetch_all(await trio.to_thread.run_sync(self._lacking, names))
         return [partition for partition in told if partition not in failed]
 
     async def _list(self, wanted: Mapping[int, int]) -> tuple[set[bytes], list[int]]:
-        """What the holders have of these partitions, and for which of them enough have said it.
+        """Return the chunks that the holders have in these partitions, and the partitions for which enough replied.
 
-        What was acknowledged is on more than half of the holders, so it is enough to hear the other half.
+        An acknowledged chunk is on a majority of the holders, so replies from half of them are enough.
         """
         table = self._ledger.state.layout.table
         assert table is not None, "it says what is to come"
@@ -164,7 +163,7 @@ class PartitionMover:
             try:
                 found = await self._copies.names_on(node_id, partitions, deadline=trio.current_time() + LIST_S)
             except FreecloudError:
-                return  # others may do
+                return  # other holders may be enough
             names.update(found)
             heard.add(node_id)
 
@@ -175,12 +174,12 @@ class PartitionMover:
         return names, [at for at, nodes in held_by.items() if 2 * len(heard.intersection(nodes)) >= len(nodes)]
 
     def _lacking(self, names: set[bytes]) -> list[bytes]:
-        """In a thread."""
+        """Return the chunks that are not durably stored here. This runs in a thread."""
         held = self._store.has(tuple(names)).keys() - self._store.unsynced()
         return sorted(name for name in names if name not in held)
 
     async def _fetch_all(self, names: Sequence[bytes]) -> set[int]:
-        """Have these chunks here; returns the partitions of which one did not come. Nobody waits long in vain."""
+        """Fetch these chunks, and return the partitions that failed. A partition is skipped after its first failure."""
         failed: set[int] = set()
         waiting = iter(names)
 
@@ -195,7 +194,7 @@ class PartitionMover:
         return failed
 
     async def _fetch(self, name: bytes) -> bool:
-        """Whether this chunk is here now."""
+        """Fetch and store a chunk, and return whether that succeeded."""
         try:
             sealed = await self._copies.fetch_for_repair(name, deadline=trio.current_time() + FETCH_S)
             await trio.to_thread.run_sync(self._store.put, name, sealed)
@@ -209,14 +208,14 @@ class PartitionMover:
         return True
 
     async def _tell(self, arrived: Mapping[int, int]) -> bool:
-        """Whether the mesh knows that these have arrived."""
+        """Record in the cluster state that these partitions have arrived, and return whether that succeeded."""
         if not arrived:
             return True
         entry = for_layout(Arrived(tuple(sorted(arrived.items()))))
         try:
             await self._ledger.propose(entry, deadline=trio.current_time() + PROPOSE_S)
         except FreecloudError:
-            return False  # it is looked at again, and costs next to nothing then
+            return False  # the retry is cheap, because the chunks are here
         if self._taken:
             self._note("files.moved", f"{self._taken} chunks were moved to this node")
         self._taken = 0

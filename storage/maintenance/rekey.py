@@ -27,20 +27,20 @@ from storage.objects.service import Files
 LOOK_EVERY_S = 3600.0
 
 AGAIN_S = 600.0
-"""What could not be done, because a piece is not to be had or there is no leader, is tried again after this time."""
+"""The retry interval after a failure, as when a chunk is unavailable or there is no leader."""
 
 KEYS_MAX = 100
-"""Of one bucket, before it is sealed anew unasked: all of them lie in one secret, which has room for some 1,800."""
+"""A bucket with more keys is re-encrypted automatically. They share one secret, which has room for about 1,800."""
 
 REST = 1.0
-"""As long as a piece took it rests: half of what disks and links can do is left to others."""
+"""The pause after each chunk, as a multiple of its duration. Half of the disks' and links' capacity is left free."""
 
 PAGE = 200
 ASK_S = 10.0
 BEGIN_S = 60.0
 CHANGE_S = 30.0
 FAILURES_MAX = 10
-"""In a row: then it is no single object that cannot be read."""
+"""This many consecutive failures mean that the cause is not a single unreadable object."""
 
 
 class PersistentNames(Protocol):
@@ -49,7 +49,7 @@ class PersistentNames(Protocol):
     def read(self) -> Sequence[str]: ...
 
     def write(self, names: Sequence[str]) -> None:
-        """Instead of those before; raises NoSpace or DiskError."""
+        """Replace the stored names. Raises NoSpace or DiskError."""
 
 
 class Rekey:
@@ -83,7 +83,7 @@ class Rekey:
         self._asked = trio.Event()
 
     def old(self, buckets: Iterable[BucketFacts]) -> int:
-        """How many objects of these buckets older keys open, as this node knows it."""
+        """Count the objects of these buckets that use an older key, according to this node."""
         objects = 0
         for bucket in buckets:
             with suppress(MissingError):  # a moment after it was made, or before this node was given its key
@@ -92,7 +92,7 @@ class Rekey:
         return objects
 
     async def ask(self, buckets: Iterable[BucketFacts]) -> None:
-        """Have these sealed anew, one after the other, in the background.
+        """Queue these buckets for re-encryption in the background.
 
         Raises:
             NoSpace: The disk is full, and nothing was noted.
@@ -106,7 +106,9 @@ class Rekey:
         await trio.to_thread.run_sync(self._kept.write, tuple(self._wanted))
 
     async def run(self) -> None:
-        """Do what was asked for, before this start too, and forget keys now and then, until cancelled."""
+        """Re-encrypt the queued buckets, including those from before a restart, and delete unused keys, until
+        cancelled.
+        """
         if before := await trio.to_thread.run_sync(self._kept.read):
             self._wanted.update(dict.fromkeys(before))
             self._asked.set()
@@ -118,17 +120,17 @@ class Rekey:
             for bucket_id in tuple(self._wanted):
                 if await self._has_done(bucket_id):
                     del self._wanted[bucket_id]
-                    with suppress(NoSpace):  # then it is looked at once more at the next start
+                    with suppress(NoSpace):  # the bucket is then checked again at the next start
                         await self._note_wanted()
             if is_mine:
                 await self.tidy()
 
     async def _has_done(self, bucket_id: str) -> bool:
-        """Seal a bucket anew; whether nothing is left to do."""
+        """Re-encrypt a bucket, and return whether nothing is left to do."""
         try:
             await self._ledger.read_barrier(deadline=trio.current_time() + BEGIN_S)
             found = _named(self._files.indexes.buckets_at_hand(), bucket_id)
-            if not found:  # or its group has not told this node of it yet
+            if not found:  # or this node's copy of its group is behind
                 await self._files.indexes.catch_up_groups(deadline=trio.current_time() + BEGIN_S)
                 found = _named(self._files.buckets(), bucket_id)
             if found:
@@ -139,7 +141,7 @@ class Rekey:
             return False
 
     async def reseal(self, name: str) -> int:
-        """Seal all objects of a bucket under its newest key that are not; returns how many were."""
+        """Re-encrypt all objects of a bucket that do not use its newest key, and return their number."""
         done, which = 0, "a bucket"
         try:
             bucket = self._files.bucket(name)
@@ -156,7 +158,7 @@ class Rekey:
         return done
 
     async def _reseal_all(self, name: str, job: Job) -> None:
-        """Raises what the last object has failed with, if any did; the others are sealed all the same."""
+        """Re-encrypt a bucket's old objects. A failure does not stop the others, and the last one is raised."""
         failures = 0
         failure: FreecloudError | None = None
         async with aclosing(self._old_in(name)) as steps:
@@ -197,7 +199,7 @@ class Rekey:
             after = page[-1].past.key, page[-1].number
 
     async def tidy(self) -> None:
-        """Have the mesh forget keys that open nothing; a bucket that needs many is sealed anew."""
+        """Delete unused keys, and queue the buckets that have too many keys for re-encryption."""
         with suppress(FreecloudError):  # in an hour again
             buckets = self._files.indexes.buckets_at_hand()
             await self.ask(bucket for bucket in buckets if len(bucket.sealed) > KEYS_MAX)
@@ -207,18 +209,19 @@ class Rekey:
                         await self._forget(bucket.name)
 
     async def _forget(self, name: str) -> None:
-        """Of what an older key opens there is only ever less, once the index takes nothing that was sealed under it.
-        What is restored lies as its version does, which is there, too: it is never the first that a key opens.
+        """Delete a bucket's unused keys.
 
-        So it is enough that this copy has all that there was by then.
+        Once the index refuses data under an old key, that key's objects can only become fewer. A restored version uses
+        the key of an existing version, so it is never a key's first user. It is therefore enough that this node's index
+        has caught up to that point.
         """
         taken_from = await self._files.indexes.retire_keys(name, deadline=trio.current_time() + ASK_S)
-        bucket = self._files.bucket(name)  # nothing is awaited from here on, until the keys have been looked at
+        bucket = self._files.bucket(name)  # nothing is awaited between this and the check of the keys
         if needless := frozenset(each for each in self._needless(bucket) if each < taken_from):
             await self._keys.forget(bucket.bucket_id, needless, deadline=trio.current_time() + ASK_S)
 
     def _needless(self, bucket: BucketFacts) -> frozenset[int]:
-        """Generations of keys that open nothing any more, and never will."""
+        """Return the generations of the keys that no object uses or will use."""
         kept = self._keys.generations(bucket.bucket_id)
         needed = {kept[-1] if generation == FIRST_KEY else generation for generation, _ in bucket.sealed}
         return frozenset(kept[1:]) - needed

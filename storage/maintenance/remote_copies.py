@@ -19,7 +19,7 @@ from storage.maintenance.remote_plan import Action, Names, RemotePlan, Step
 
 AT_ONCE = 4
 POLL_S = 2.0
-"""Between two looks at the version of the index. A look sends nothing."""
+"""The interval between checks of the index's version. A check sends nothing."""
 
 READ_TRIES = 3
 NO_CHUNK = bytes(32)

@@ -35,30 +35,34 @@ from storage.replication.replicator import ChunkReplicator
 from storage.replication.throttle import Throttle
 
 LOOK_EVERY_S = 600.0
-"""Without a change of the layout: copies that were not made at once, and chunks that somebody else has lost. After a
-change that is so more often, so the first looks come sooner, each after twice as long as the one before."""
+"""The interval between scans for missing copies while the layout is unchanged. Copies are missing more often after a
+change, so the interval then starts short and doubles.
+"""
 
 AGAIN_S = 15.0
-"""While copies are missing that could not be made, and after a change of the layout."""
+"""The interval while copies could not be made, and the first one after a change of the layout."""
 
 RETURN_S, RETURN_REST = 1.0, 5
-"""So soon after a node has returned it is looked what it lacks; one that comes and goes takes a fifth of the time."""
+"""The delay of the scan after a node returns. Scans for a flapping node take at most a fifth of the time."""
 
 SWEEP_EVERY_S = 1800.0
 KEPT_S = 2700.0
-"""How long a chunk stays that nothing refers to, and longer while it may be of an object that is still on its way. By
-this start's own clock: one that was set forward must not cost a file. With that, what is deleted is gone everywhere in
-less than two hours."""
+"""The grace period of an unreferenced chunk. It is longer while the chunk may belong to an upload in progress.
+
+It is measured on the monotonic clock, so that a clock jump cannot delete a file. A deleted file is gone from all nodes
+in less than two hours.
+"""
 
 KNOWN_S = 3 * SWEEP_EVERY_S
-"""So long what a sweep has found needless is taken for that. An object that was on its way then may need it by now, and
-copies of it have to be made, also if no later sweep could look through the index."""
+"""How long a sweep's list of unreferenced chunks is trusted. An upload that was in progress may need them by now, and
+they must then be repaired even if no later sweep could read the index.
+"""
 
 SWEEP_REST = 20
-"""So many times as long as a sweep took nobody has another one made for the sake of a few pieces."""
+"""The least pause before `repair` triggers another sweep, as a multiple of the last sweep's duration."""
 
 PUT_OFF_MAX = 16 * 1024
-"""Chunks that lack a copy and have another one wait until all those were found that have none; so many at most."""
+"""The most chunks that wait, because they still have two copies, until those with one copy are repaired."""
 
 BATCH = 512
 ASK_S = 10.0
@@ -111,13 +115,13 @@ class RepairWorker:
         self._throttle = throttle
         self._jobs = jobs
         self._note = note
-        self._needless: dict[bytes, tuple[int, float]] = {}  # chunks, their generation, and since when
+        self._needless: dict[bytes, tuple[int, float]] = {}  # generation, and since when it is unreferenced
         self._sweeping = trio.Lock()
-        self._swept_at = -inf  # when that was last found
-        self._sure_until = -inf  # what has been needless for longer was on no object's way then
+        self._swept_at = -inf  # the time of the last sweep
+        self._sure_until = -inf  # no upload can claim a chunk that was unreferenced before this time
         self._again_at = -inf  # from when on `repair` may sweep
-        self._refusing: set[NodeId] = set()  # who took no copy in this round: each try costs a whole chunk
-        self._put_off: dict[bytes, Sequence[NodeId]] = {}  # who lacks each
+        self._refusing: set[NodeId] = set()  # nodes that refused a copy in this round; each try costs a whole chunk
+        self._put_off: dict[bytes, Sequence[NodeId]] = {}  # the nodes that lack each chunk
         self._not_taken: Counter[NodeId] = Counter()  # copies, in this round
         self._stuck: Counter[NodeId] = Counter()  # the same in the last one
         self._has_seen_all = True  # in this round
@@ -125,20 +129,20 @@ class RepairWorker:
         self._given, self._giving_s = 0, 0.0  # in this round, and how long that took
 
     def owed(self) -> Counter[NodeId]:
-        """Copies that this node has found missing on others and not given yet."""
+        """Count, by node, the missing copies that this node has found and not yet sent."""
         waiting = Counter(node_id for lacking in self._put_off.values() for node_id in lacking)
         return (waiting + self._not_taken) | self._stuck
 
     def left_s(self) -> float | None:
-        """Until they are given, at the pace so far; None: there is none yet, or somebody does not take them."""
+        """Estimate the remaining time from the rate so far. Return None if there is no rate yet, or a node refuses."""
         if self._stuck or self._not_taken or (self._put_off and not self._given):
             return None
         if self._given and not self._has_seen_all:
-            return None  # nobody knows how many more will be found
+            return None  # more missing copies may be found
         return len(self._put_off) * self._giving_s / max(1, self._given)
 
     async def run(self) -> None:
-        """Look after what is here, until cancelled. A full disk passes: the node goes on with it.
+        """Repair and collect the local chunks until cancelled. A full disk is not fatal.
 
         Raises:
             DiskError: The process must end.
@@ -167,7 +171,7 @@ class RepairWorker:
     # --- copies -----------------------------------------------------------------------------------------------
 
     async def repair(self) -> int:
-        """Look through all chunks here once. Returns how many copies are still missing."""
+        """Check all local chunks once, and return how many copies are still missing."""
         self._refusing.clear()
         self._put_off.clear()
         self._has_seen_all, self._referenced = False, None
@@ -179,7 +183,7 @@ class RepairWorker:
                 job.done += len(batch)
             job.total, self._has_seen_all = job.done + len(self._put_off), True
             while batch := list(islice(self._put_off, BATCH)):
-                await self._repair(batch, may_put_off=False)  # all is asked anew: hours may have passed
+                await self._repair(batch, may_put_off=False)  # query the holders again, as hours may have passed
                 for name in batch:
                     self._put_off.pop(name, None)
                 job.done += len(batch)
@@ -189,13 +193,13 @@ class RepairWorker:
         return self._stuck.total()
 
     async def _repair(self, names: Sequence[bytes], *, may_put_off: bool) -> None:
-        """Give these to whom they are missing, and let go of those that belong elsewhere."""
+        """Send these chunks to the holders that lack them, and delete the local copies that are surplus."""
         places = self._places()
-        # Who was away for long is in no table, until the mesh has seen that it is back: what it has is not in the way.
+        # A node that was down for long is not in the table until the mesh sees it again, and keeps its chunks.
         is_part_time = self._me in places.part_time
         is_known = places.table is not None and self._me in places.table.nodes and not is_part_time
         wanted = {name: tuple(each for each in places.holders(name) if each not in places.part_time) for name in names}
-        # Who is given one of these meanwhile, or vouches for it, has one of a higher generation, which stays.
+        # A chunk that is stored or verified here meanwhile gets a higher generation, which protects it.
         here = await trio.to_thread.run_sync(self._store.has, names)
         held, agreed = await self._ask_around(wanted)
         for name, nodes in wanted.items():
@@ -203,9 +207,9 @@ class RepairWorker:
             having = [node_id for node_id in nodes if node_id == self._me or held.get((node_id, name))]
             is_giver = bool(lacking) and (not having or having[0] == self._me)
             if not is_giver and (self._me in nodes or places.is_moving(name) or not is_known):
-                continue  # it belongs here, or may come to do so, or may be needed where it goes
+                continue  # it belongs here, may be assigned here, or may be needed by a move
             if await (self._is_unreferenced(name) if is_part_time else self._is_garbage(name, here.get(name))):
-                continue  # with a new copy for each that is gone it would live for ever
+                continue  # repairing garbage would keep it alive forever
             if is_giver and may_put_off and len({self._me, *having}) > 1:
                 self._put_off[name] = lacking
             elif is_giver:
@@ -214,9 +218,9 @@ class RepairWorker:
             elif len(having) == COPIES and agreed.issuperset(nodes):
                 are_sure = await self._copies.vouched(name, nodes, deadline=trio.current_time() + ASK_S)
                 if are_sure and name in here and self._may_drop(name, places.version):
-                    with suppress(NoSpace):  # it goes another time; those that were put off must have their turn
+                    with suppress(NoSpace):  # a later round deletes it; the deferred chunks must not be held up
                         await trio.to_thread.run_sync(partial(self._store.delete, name, generation=here[name]))
-                        self._needless.pop(name, None)  # if it comes again, its generations begin anew
+                        self._needless.pop(name, None)  # its generations restart if it is stored again
 
     def _may_drop(self, name: bytes, version: int) -> bool:
         places = self._places()
@@ -232,7 +236,7 @@ class RepairWorker:
         return name not in self._referenced
 
     async def _is_garbage(self, name: bytes, generation: int | None) -> bool:
-        """`_is_needless`, after another sweep if an object may have been on its way in the last one."""
+        """Like `_is_needless`, but sweep again first if an upload may have been in progress during the last sweep."""
         is_needless = self._is_needless(name, generation)
         is_open = self._needless[name][1] >= self._sure_until if is_needless else self._again_at == -inf
         if is_open and trio.current_time() >= self._again_at:
@@ -242,13 +246,13 @@ class RepairWorker:
         return is_needless
 
     def _is_needless(self, name: bytes, generation: int | None) -> bool:
-        """Whether no object needed it at the last sweep, and nobody has put it here since."""
+        """Return whether a chunk was unreferenced at the last sweep, and has not been stored again since."""
         return self.was_needless(name) and self._needless[name][0] == generation
 
     async def _ask_around(
         self, wanted: dict[bytes, tuple[NodeId, ...]]
     ) -> tuple[dict[tuple[NodeId, bytes], bool], set[NodeId]]:
-        """Who of those that are to hold them does, as far as they answer; and who knows the same of their places."""
+        """Return which responsive holders have each chunk, and the nodes that agree on the placement."""
         by_node: dict[NodeId, list[bytes]] = defaultdict(list)
         for name, nodes in wanted.items():
             for node_id in nodes:
@@ -261,7 +265,7 @@ class RepairWorker:
             try:
                 told = await self._copies.ask(node_id, names, deadline=trio.current_time() + ASK_S)
             except FreecloudError:
-                return  # it may have them: whoever does not answer for long is no holder any more
+                return  # it may have them; a node that stays silent is removed from the layout
             held.update({(node_id, name): has for name, has in zip(names, told.held, strict=False)})
             if told.agrees:
                 agreed.add(node_id)
@@ -272,12 +276,12 @@ class RepairWorker:
         return held, agreed
 
     async def _give(self, name: bytes, nodes: Sequence[NodeId]) -> set[NodeId]:
-        """Have these nodes keep a chunk that is here; returns those who do not."""
+        """Send a local chunk to these nodes, and return those that did not store it."""
         began, lacking = trio.current_time(), set(nodes)
         try:
             sealed = await trio.to_thread.run_sync(self._store.get, name)
         except (MissingError, DamagedError):
-            return lacking  # another one who has it gives it
+            return lacking  # another holder sends it
         for node_id in nodes:
             if node_id in self._refusing:
                 continue
@@ -296,7 +300,7 @@ class RepairWorker:
     # --- garbage ----------------------------------------------------------------------------------------------
 
     async def needed(self) -> ReferencedChunks:
-        """The names of all chunks that an object refers to now.
+        """Return the names of all chunks that objects reference now.
 
         Raises:
             FreecloudError: This node's copy of the index may be behind, or a list of chunks cannot be read.
@@ -309,7 +313,7 @@ class RepairWorker:
             raise
 
     def was_needless(self, name: bytes) -> bool:
-        """Whether no object needed a chunk that is here at the last sweep."""
+        """Return whether a local chunk was unreferenced at the last sweep."""
         return name in self._needless and trio.current_time() < self._swept_at + KNOWN_S
 
     def is_clean_since(self, moment: float) -> bool:
@@ -319,9 +323,9 @@ class RepairWorker:
     async def sweep(self, kept_s: float | None = None) -> int:
         """Delete the chunks that have been unused for `kept_s`, by default `KEPT_S`, and return their number.
 
-        A copy of the index that is behind would miss what is new, and a list of chunks that cannot be read may name
-        any: then nothing is thrown away. Uploads are asked for first: what has ended since is in the index, and what
-        has begun since has put its chunks here anew.
+        Nothing is deleted if the index may be behind or a chunk list is unreadable, because either could hide
+        references. Uploads are queried first: one that has ended since is in the index, and one that has begun since
+        has stored its chunks again.
         """
         async with self._sweeping:
             return await self._sweep(KEPT_S if kept_s is None else kept_s)
@@ -331,7 +335,7 @@ class RepairWorker:
         names = await trio.to_thread.run_sync(self._store.names)
         batch = await _next(names)
         if not batch:
-            return 0  # whoever has never held a file does without the index as well
+            return 0  # a node without chunks need not open the index
         began = await self._uploads.all_began_after()
         asked_at = trio.current_time()
         until = min(began, asked_at - kept_s)
@@ -355,12 +359,12 @@ class RepairWorker:
         return removed
 
     def _drop(self, names: Sequence[bytes], before: dict[bytes, tuple[int, float]], until: float, now: float) -> int:
-        """In a thread: remove what has been needless since then or longer, and note what is so now."""
+        """Delete the chunks that have been unreferenced since `until`, and record the others. This runs in a thread."""
         removed = 0
         for name, generation in self._store.has(names).items():
             known, since = before.get(name, (generation, now))
             if known != generation:
-                since = now  # somebody has put it here again
+                since = now  # it was stored again
             if since <= until and self._store.delete(name, generation=generation):
                 removed += 1
             else:
@@ -369,5 +373,5 @@ class RepairWorker:
 
 
 async def _next(names: Iterator[bytes]) -> list[bytes]:
-    """Some more of them; each is a look into a folder. Few at once, for nobody can end a thread."""
+    """Return the next batch of names. It is small, because it reads folders in a thread that cannot be cancelled."""
     return await trio.to_thread.run_sync(lambda: list(islice(names, BATCH)))

@@ -18,11 +18,11 @@ from storage.chunks.lazy_store import LazyChunkStore
 from storage.replication.replicator import ChunkReplicator
 
 EVERY_S = 14 * 24 * 3600
-"""As long as Ceph and ZFS leave between two of theirs, as a rule."""
+"""About the usual interval between scrubs in Ceph and ZFS."""
 
 LOOK_EVERY_S = 3600.0
 REST = 9
-"""So many times as long as a chunk took it rests: a tenth of what the disk can do."""
+"""The pause after each chunk, as a multiple of its duration. Scrubbing thus uses a tenth of the disk's time."""
 
 BATCH = 512
 FETCH_S = 60.0
@@ -47,18 +47,18 @@ class Scrub:
         self._note = note
 
     async def run(self) -> None:
-        """Read what is due, until cancelled. A full disk passes: the node goes on with it.
+        """Verify the chunks that are due, until cancelled. A full disk is not fatal.
 
         Raises:
             DiskError: The process must end.
         """
         while True:
-            with suppress(NoSpace):  # to note what was read takes some, too
+            with suppress(NoSpace):  # recording a verification needs space too
                 await self.round()
             await trio.sleep(LOOK_EVERY_S)
 
     async def round(self) -> int:
-        """Read all that nobody has for two weeks. Returns how many chunks were damaged."""
+        """Verify all chunks that have not been verified for two weeks, and return how many were damaged."""
         damaged = 0
         names = await trio.to_thread.run_sync(self._store.names)
         while batch := await trio.to_thread.run_sync(lambda: list(islice(names, BATCH))):
@@ -74,11 +74,11 @@ class Scrub:
         return damaged
 
     async def _is_whole(self, name: bytes) -> bool:
-        """Whether it was; if not, it is now, or told to be lost here."""
+        """Verify a chunk and return whether it was intact. If not, repair it or report the failure."""
         try:
             await trio.to_thread.run_sync(self._store.check, name)
         except MissingError:
-            return True  # it went meanwhile
+            return True  # it was deleted meanwhile
         except DamagedError:
             try:
                 sealed = await self._copies.fetch_for_repair(name, deadline=trio.current_time() + FETCH_S)

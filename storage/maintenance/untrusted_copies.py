@@ -48,20 +48,21 @@ BATCH = 512
 ASK_S = 10.0
 GIVE_S = 60.0
 AGAIN_S = 2.0
-"""After a round in which a guest did not answer, and twice as long after each one more: it may just be joining."""
+"""The first retry delay after an untrusted node did not answer, because it may just be joining. It then doubles."""
 
 PROVE_S = 10.0
-"""Enough to read a chunk from a disk, and less than it takes a slow line to fetch one from somebody who has it."""
+"""Enough to read a chunk from disk, but too short to fetch it from another node over a slow link."""
 
 PROOFS = 64
-"""In one round, of what one guest holds for one node: who has thrown a tenth of it away is found in 999 of 1,000."""
+"""Spot checks per round and untrusted node. A node that discarded a tenth is caught in 999 of 1,000 rounds."""
 
 LIES_MAX = 3
-"""Wrong proofs in a row for one chunk: whoever reads it reads it whole, or knows that it cannot. And rounds in a row in
-which a guest has thrown away most of what it took: no disk is lost so often."""
+"""The limit on consecutive wrong proofs for one chunk, since an honest node reads it correctly or reports an error. It
+also limits consecutive rounds in which a node lost most of its new chunks, since no disk fails that often.
+"""
 
 CLEAN_S = 600.0
-"""For all that one guest holds; it may name chunks without end."""
+"""The time limit for cleaning one untrusted node, which could list chunks forever."""
 
 
 @dataclass(slots=True)
@@ -70,7 +71,7 @@ class _Part:
 
     held: list[bytes] = field(default_factory=list)  # what it says it has
     given: list[bytes] = field(default_factory=list)  # what it took now
-    forgotten: list[bytes] = field(default_factory=list)  # of what it took in the round before
+    forgotten: list[bytes] = field(default_factory=list)  # among those that it accepted in the previous round
     is_refused: bool = False
 
 
@@ -120,13 +121,13 @@ class UntrustedCopies:
         self._jobs = jobs
         self._note = note
         self._rng = rng
-        self._taken: dict[NodeId, dict[bytes, int]] = {}  # some of what each took last, with its generation here
+        self._taken: dict[NodeId, dict[bytes, int]] = {}  # a sample of each node's last accepted chunks
         self._lapses: Counter[NodeId] = Counter()  # rounds in a row after which most of that was gone
         self.held = 0
-        """Of the chunks that this node sees to, those that a guest had in the last round, as far as proofs tell."""
+        """How many of the chunks that this node is responsible for were on untrusted nodes in the last round."""
 
     async def run(self) -> None:
-        """Look after them, until cancelled.
+        """Maintain the extra copies until cancelled.
 
         Raises:
             DiskError: Of this node's store: the process must end.
@@ -147,10 +148,10 @@ class UntrustedCopies:
                 clean_at = trio.current_time() + SWEEP_EVERY_S
             await self._wait(min(due, clean_at) if guests else inf)
 
-    # --- giving, and asking for proofs ------------------------------------------------------------------------
+    # --- copies and proofs -------------------------------------------------------------------------------------
 
     async def round(self) -> bool:
-        """Give what is missing, and have some of the rest proved; returns whether every guest took its part."""
+        """Send the missing copies and spot-check the others. Return whether every untrusted node accepted its share."""
         parts: dict[NodeId, _Part] = defaultdict(_Part)
         names = await trio.to_thread.run_sync(self._store.names)
         total = self._store.statistics().chunks
@@ -164,7 +165,7 @@ class UntrustedCopies:
         return not any(part.is_refused for part in parts.values())
 
     def _shares(self, names: Sequence[bytes]) -> dict[NodeId, list[bytes]]:
-        """Those of these chunks that this node sees to, by the guest that is to have them."""
+        """Group the chunks that this node is responsible for by the untrusted node that should have them."""
         places = self._places()
         found: dict[NodeId, list[bytes]] = defaultdict(list)
         for name in names:
@@ -174,7 +175,7 @@ class UntrustedCopies:
         return found
 
     async def _provide(self, guest: NodeId, names: Sequence[bytes], part: _Part) -> None:
-        """Have a guest hold these."""
+        """Send an untrusted node those of these chunks that it lacks."""
         if part.is_refused:
             return
         try:
@@ -190,9 +191,9 @@ class UntrustedCopies:
             part.is_refused = True  # it is away, or full: another round will do
 
     async def _judge(self, guest: NodeId, part: _Part) -> int:
-        """How many chunks a guest has, as far as it can be believed.
+        """Return how many chunks an untrusted node credibly has, and drain it if it fails its checks.
 
-        One that throws away what it takes would be given everything anew in each round, for ever.
+        A node that discards what it accepts would otherwise be sent everything again in each round.
         """
         believed = await self._audit(guest, part)
         if believed is None:
@@ -210,46 +211,46 @@ class UntrustedCopies:
             await self._distrust(guest)
         except FreecloudError as error:
             self._note("guest.failed", f"cannot drain {guest} after its failed check, will retry: {error}")
-        else:  # whoever lets it in again gives it a new chance
+        else:  # if it is allowed again, it starts with a clean record
             self._lapses.pop(guest, None)
             self._taken.pop(guest, None)
 
     async def _count_lapse(self, guest: NodeId, part: _Part) -> None:
-        """Whether it has thrown away most of what it took last; and what to look for next time.
+        """Record whether a node has discarded most of the chunks that it last accepted, and sample the new ones.
 
-        What no object needed for a while, such as the pieces of a long upload, it was told to throw away (`clean`). So
-        a chunk counts only if it is needed, and nobody has put it here anew since; and after a lapse, only if it was
-        needed then as well.
+        `clean` makes it delete chunks that are unreferenced for a while, such as those of a long upload. So a chunk
+        counts only if it is referenced and has not been stored here again; and after a loss, only if it was referenced
+        then too.
         """
         taken, given = self._taken.get(guest, {}), part.given
         if 2 * len(part.forgotten) > len(taken):
             try:
                 needed = await self._upkeep.needed()
             except FreecloudError:
-                return  # without the index nobody is judged
+                return  # no node is judged without the index
             now = await trio.to_thread.run_sync(self._store.has, part.forgotten)
             count = sum(name in needed and now.get(name) == taken[name] for name in part.forgotten)
             self._lapses[guest] = self._lapses[guest] + 1 if 2 * count > len(taken) else 0
             given = [name for name in given if name in needed]
         elif taken and part.is_refused and 2 * len(taken.keys() & {*part.held}) < len(taken):
-            return  # it has not said what became of them
+            return  # it has not reported on them
         elif taken:
             self._lapses[guest] = 0
         some = self._rng.sample(given, min(PROOFS, len(given)))
         self._taken[guest] = await trio.to_thread.run_sync(self._store.has, some) if some else {}
 
     async def _give(self, guest: NodeId, name: bytes) -> None:
-        """Raises as `Peers.call`."""
+        """Send a chunk to an untrusted node. Raises as `Peers.call`."""
         try:
             sealed = await trio.to_thread.run_sync(self._store.get, name)
         except (MissingError, DamagedError):
-            return  # whoever mends it sees to this, too
+            return  # the copy is sent after the chunk is repaired
         await self._peers.call(guest, GUEST_KEEP, KeepForOthers(name, sealed), deadline=trio.current_time() + GIVE_S)
 
     async def _audit(self, guest: NodeId, part: _Part) -> int | None:
-        """Have some of what it says it holds proved, and what it took last; how many to believe in, None if it lies.
+        """Spot-check a node's chunks, and return how many it credibly has; None if it sent a wrong proof.
 
-        What is not proved is given anew.
+        The chunks that it last accepted are checked too. A chunk that it has lost is sent again.
         """
         taken, held = self._taken.get(guest, {}), part.held
         asked = {*self._rng.sample(held, min(PROOFS, len(held))), *(taken.keys() & {*held})}
@@ -272,10 +273,10 @@ class UntrustedCopies:
         return len(held) * (len(asked) - lost) // max(1, len(asked))
 
     async def _is_proved(self, guest: NodeId, name: bytes) -> bool | None:
-        """Whether a guest has this chunk; None: it lies.
+        """Return whether an untrusted node has this chunk, or None if its proofs are wrong.
 
         Raises:
-            FreecloudError: It does not say.
+            FreecloudError: The node did not answer.
         """
         try:
             sealed = await trio.to_thread.run_sync(self._store.get, name)
@@ -287,20 +288,20 @@ class UntrustedCopies:
             try:
                 answer = await self._peers.call(guest, GUEST_PROVE, asked, deadline=trio.current_time() + PROVE_S)
             except (MissingError, DamagedError):
-                return False  # it says so itself: disks lose things
+                return False  # an honest report of a lost chunk
             if hmac.compare_digest(answer.digest, proof_of(sealed, asked)):
                 return True
         return None
 
-    # --- what nobody needs ------------------------------------------------------------------------------------
+    # --- cleaning ----------------------------------------------------------------------------------------------
 
     async def clean(self) -> None:
-        """Have guests throw away what no file needs, and what another guest is to have; one node sees to each guest."""
+        """Make untrusted nodes delete unreferenced and misplaced chunks. One trusted node cleans each of them."""
         places = self._places()
         mine = [guest.node_id for guest in places.guests if self._is_in_charge(places, guest.node_id)]
         if not mine:
             return
-        with suppress(FreecloudError):  # an index that is behind, or a guest that is away: another hour
+        with suppress(FreecloudError):  # an index is behind or a node is down; the next round retries
             needed = await self._upkeep.needed()
             for guest in mine:
                 with trio.move_on_after(CLEAN_S), suppress(FreecloudError):
@@ -323,7 +324,7 @@ class UntrustedCopies:
             after = max(names, default=after)
 
     async def _is_vouched_for(self, name: bytes, places: ChunkPlacement) -> bool:
-        """Whether a trusted node has just read it: else the guest's copy may be the last one."""
+        """Return whether a trusted node has just verified the chunk. Otherwise the extra copy may be the last."""
         for node_id in filter(self._is_here, places.holders(name)):
             with suppress(FreecloudError):  # the next one
                 await self._peers.call(node_id, VOUCH, FetchChunk(name), deadline=trio.current_time() + ASK_S)

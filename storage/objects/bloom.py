@@ -29,11 +29,11 @@ PART = -2
 """The version number under which `pages_of` lists a part of an incomplete upload."""
 
 OBJECTS_AT_ONCE = 200
-"""Are looked at in one turn of the loop."""
+"""The objects that are read in one event-loop iteration."""
 
 _WORDS = struct.Struct("<8I")  # a name is a hash: its parts are as good as hashes of it
 _BITS_EACH = 16
-"""With eight of them set for each name, one in two thousand others is taken for a member."""
+"""With eight bits set per name, the false positive rate is one in two thousand."""
 
 _BITS_LOG2_MIN, _BITS_LOG2_MAX = 16, 32
 
@@ -72,12 +72,12 @@ async def needed_by(
     indexes: Iterable[Opened],
     listed: Callable[[BucketFacts, Content], AsyncIterator[bytes]],
 ) -> ReferencedChunks:
-    """The names of all chunks that any version of an object, or any part, needs; raises what `listed` raises.
+    """Return the names of all chunks that any version or part references. Raises as `listed`.
 
     Args:
-        buckets: All of them, to know about how many there are.
-        indexes: That they are in.
-        listed: The names of the chunks of an object that has too many to name them in the index.
+        buckets: All buckets, to estimate the number of chunks.
+        indexes: The indexes that hold them.
+        listed: Yields the chunks of an object whose chunk list is not in the index.
     """
     about = sum(each.objects + each.old_versions + each.size_bytes // CHUNK_BYTES for each in buckets)
     needed = ReferencedChunks(about, random.Random())
@@ -103,7 +103,7 @@ async def parts_of(opened: Opened, bucket: BucketFacts) -> AsyncIterator[list[tu
 
 
 async def pages_of(opened: Opened) -> AsyncIterator[list[tuple[BucketFacts, Version]]]:
-    """All parts of incomplete uploads in an index, then all versions of all objects, a few at a time.
+    """Yield pages of an index's parts of incomplete uploads, and then of all its versions.
 
     Parts come first because completing an upload moves their chunks to an object: a part that is gone by the time the
     scan reaches it has become an object before the scan of objects starts. Raises as `opened`.

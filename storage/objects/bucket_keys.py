@@ -25,7 +25,7 @@ class BucketKey:
     key: bytes = field(repr=False)  # 32, which no log and no traceback may hold
 
     def cipher(self) -> ChunkCipher:
-        """For the chunks that it seals."""
+        """Return the chunk cipher for this key."""
         return _cipher_of(self.key)
 
 
@@ -37,22 +37,22 @@ class BucketKeys(Protocol):
     """
 
     async def make(self, bucket_id: str, *, deadline: float) -> None:
-        """Have the mesh keep a fresh key under this id."""
+        """Create a key for this bucket id in the cluster state."""
 
     def newest(self, bucket_id: str) -> BucketKey | None:
-        """The one that seals; None while another one is due, for a node that was removed knows this one."""
+        """Return the key for encryption, or None while it awaits rotation because a removed node knows it."""
 
     def open(self, bucket_id: str, generation: int) -> bytes:
-        """The key that was the newest then; for `FIRST_KEY` the oldest."""
+        """Return the key of this generation; for `FIRST_KEY`, the oldest key."""
 
     def generations(self, bucket_id: str) -> tuple[int, ...]:
-        """Of all keys that are kept, the newest first."""
+        """Return the generations of all stored keys, newest first."""
 
     async def forget(self, bucket_id: str, generations: Container[int], *, deadline: float) -> None:
-        """Have the mesh forget these, but never the newest. Raises ConflictError if the keys were changed meanwhile."""
+        """Delete these generations, except the newest. Raises ConflictError if the keys were changed meanwhile."""
 
     async def drop(self, bucket_id: str, *, deadline: float) -> None:
-        """Have the mesh forget them all: what was sealed under them is gone."""
+        """Delete all keys of a bucket, which makes its data unreadable."""
 
 
 class Keyring:
@@ -63,13 +63,13 @@ class Keyring:
         self._keys = keys
 
     async def sealing(self, bucket: BucketFacts, *, wait_s: float, after: int = -1) -> BucketKey:
-        """The key that seals now. It is waited for while the leader replaces one that a removed node knows.
+        """Return the key for encryption, waiting while the leader replaces one that a removed node knows.
 
         Args:
             after: A generation that was refused; this node has not heard of the next one yet.
 
         Raises:
-            UnavailableError: Not in time, or this node has no key of the bucket.
+            UnavailableError: The wait timed out, or this node has no key of the bucket.
         """
         key = self._newest(bucket)
         if key is not None and key.generation > after:
@@ -82,7 +82,7 @@ class Keyring:
         raise _renewing(bucket)
 
     def has_all(self, bucket: BucketFacts) -> bool:
-        """Whether this node has its keys, as far as its objects need them: an index may be ahead of the ledger."""
+        """Return whether this node has all keys that a bucket's objects need. An index may be ahead of the ledger."""
         try:
             newest = self._keys.generations(bucket.bucket_id)[0]
         except MissingError:
@@ -90,17 +90,17 @@ class Keyring:
         return all(generation <= newest for generation, _ in bucket.sealed)
 
     def opening(self, bucket: BucketFacts, generation: int) -> BucketKey:
-        """The key of this generation. Raises UnavailableError if this node does not have it."""
+        """Return the key of this generation. Raises UnavailableError if this node does not have it."""
         try:
             return BucketKey(generation, self._keys.open(bucket.bucket_id, generation))
         except MissingError as error:
             raise _closed(bucket) from error
 
     def for_links(self, bucket: BucketFacts) -> bytes:
-        """The key that proves links: no older one, for a removed node could make itself links to whatever comes.
+        """Return the key that signs share links. Only the newest is valid, or a removed node could forge links.
 
         Raises:
-            UnavailableError: It is being replaced, or not here.
+            UnavailableError: The key is being rotated, or this node does not have it.
         """
         key = self._newest(bucket)
         if key is None:
@@ -115,7 +115,7 @@ class Keyring:
 
 
 _cipher_of = lru_cache(maxsize=64)(ChunkCipher)
-"""It derives three keys from one, for each request the same."""
+"""Cached, because each request would derive the same three keys."""
 
 
 def _closed(bucket: BucketFacts) -> UnavailableError:

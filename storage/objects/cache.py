@@ -17,14 +17,15 @@ import trio
 from storage.chunks.chunks import Plain
 
 KEPT_MAX = 48
-"""Of a MiB each, at most; large files are none of them."""
+"""The most cached chunks, of up to a MiB each. Chunks of large files are not among them."""
 
 TRAIL_MAX = 32
-"""Of large files that several read at the same time. Who is no further behind than this finds them open, so he is
-quicker than who goes first, and stays with him."""
+"""The chunks that are kept for concurrent readers of large files. A reader within this distance of the first finds them
+decrypted, and so keeps up with it.
+"""
 
 KEPT_S = 10.0
-"""After the last of them was read."""
+"""How long the cache is kept after its last read."""
 
 
 class DecryptedChunk:
@@ -37,7 +38,7 @@ class DecryptedChunk:
 
     def __init__(self) -> None:
         self.is_done = trio.Event()
-        self.plain: Plain | None = None  # and stays so if nobody could open it
+        self.plain: Plain | None = None  # stays None if decryption failed
         self.is_kept = False
 
 
@@ -58,20 +59,20 @@ class ChunkCache:
         self._trail: dict[DecryptedChunk, bytes] = {}  # the oldest first, each with its file
 
     def get(self, name: bytes) -> DecryptedChunk | None:
-        """One that somebody reads, or is about to open."""
+        """Return a chunk that is being read or decrypted, or None."""
         return self._open.get(name)
 
     def begin(self, name: bytes) -> DecryptedChunk:
-        """Whoever asks for it opens it, and says when that `is_done`."""
+        """Register a chunk that the caller will decrypt. The caller must then set `is_done`."""
         self._open[name] = chunk = DecryptedChunk()
         return chunk
 
     def forget(self, name: bytes) -> None:
-        """It could not be opened."""
+        """Drop a chunk that could not be decrypted."""
         del self._open[name]
 
     def keep(self, chunk: DecryptedChunk) -> None:
-        """Somebody reads this one, and others may soon."""
+        """Cache a chunk that was just read."""
         self._read_at = trio.current_time()
         if chunk.is_kept:
             return
@@ -86,10 +87,10 @@ class ChunkCache:
 
     @contextmanager
     def reading(self, file: bytes) -> Iterator[Callable[[DecryptedChunk], None]]:
-        """One more reader of a large file; he tells what he gets of each chunk that he comes to.
+        """Register a reader of a large file, and yield a function that it calls with each chunk that it reaches.
 
         Args:
-            file: Anything that is the same for all its readers.
+            file: Any value that identifies the file.
         """
 
         def come_to(chunk: DecryptedChunk) -> None:
@@ -108,7 +109,7 @@ class ChunkCache:
                 self._trail = {chunk: of for chunk, of in self._trail.items() if of != file}
 
     async def run(self) -> None:
-        """Let go of what nobody reads any more, until cancelled."""
+        """Empty the cache whenever it is idle, until cancelled."""
         while True:
             await self._has_some.wait()
             read_at = self._read_at

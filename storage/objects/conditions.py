@@ -25,7 +25,7 @@ OF_CHANGES = ("if-match", "if-none-match", "if-unmodified-since")
 """The fields that make a change conditional."""
 
 NO_TAG = '"'
-"""No object has this one."""
+"""An entity tag that matches no object."""
 
 
 class NoSuchPart(RefusedError):
@@ -39,13 +39,13 @@ class NoSuchPart(RefusedError):
 
 
 def tags_of(field: str | None, *, strong: bool = False) -> tuple[str, ...]:
-    """The entity tags of an If-Match or If-None-Match, without their quotes; ("*",) for any, () without the field.
+    """Parse If-Match or If-None-Match into unquoted entity tags: ("*",) for any, () if the header is absent.
 
     Args:
-        strong: As If-Match compares them: a weak one matches nothing.
+        strong: Use the strong comparison of If-Match, in which a weak tag matches nothing.
 
     Raises:
-        UsageError: It holds something else, or nothing: whoever sets a condition must not be taken for one without.
+        UsageError: The header is invalid or empty. Ignoring it would make a conditional request unconditional.
     """
     if field is None:
         return ()
@@ -67,12 +67,12 @@ def tags_of(field: str | None, *, strong: bool = False) -> tuple[str, ...]:
 
 
 def matches(tags: tuple[str, ...], etag: str) -> bool:
-    """Whether an object with this tag is among them."""
+    """Return whether an object with this ETag matches the tags."""
     return tags == ("*",) or etag in tags
 
 
 def seconds_of(field: str | None) -> int | None:
-    """Since the epoch, of a date; None if it is none."""
+    """Parse an HTTP date into Unix time. Return None if it is invalid."""
     if field is None:
         return None
     try:
@@ -96,7 +96,7 @@ def check_expected(headers: Mapping[str, str], stored: StoredObject) -> None:
 
 
 def reader_has(headers: Mapping[str, str], stored: StoredObject) -> bool:
-    """Whether who asks has it already: by If-None-Match, or, without that, by If-Modified-Since."""
+    """Return whether the client's copy is current, by If-None-Match or else by If-Modified-Since."""
     if "if-none-match" in headers:
         return matches(tags_of(headers["if-none-match"]), stored.etag)
     since_s = seconds_of(headers.get("if-modified-since"))
@@ -104,13 +104,13 @@ def reader_has(headers: Mapping[str, str], stored: StoredObject) -> bool:
 
 
 def pinned(headers: Mapping[str, str], stored: StoredObject | None) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Judge a change by the object as it is; returns the If-Match and If-None-Match that hold while it stays so.
+    """Check a write's conditions, and return the If-Match and If-None-Match that hold while the object is unchanged.
 
-    For conditions that the index does not know: it compares these where the change is applied.
+    The index evaluates only those two when it applies the change, so this converts the other conditions.
 
     Raises:
-        ConflictError: One is not met.
-        UsageError: One cannot be read. A reader's wrong date is passed over; here that would destroy something.
+        ConflictError: A condition is not met.
+        UsageError: A condition is invalid. A read ignores an invalid date, but a write could then destroy data.
     """
     since = headers.get("if-unmodified-since")
     if since is not None and seconds_of(since) is None:
@@ -126,20 +126,20 @@ def pinned(headers: Mapping[str, str], stored: StoredObject | None) -> tuple[tup
 
 
 def tags_in(headers: Mapping[str, str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Those of If-Match, and those of If-None-Match."""
+    """Return the tags of If-Match and of If-None-Match."""
     return tags_of(headers.get("if-match"), strong=True), tags_of(headers.get("if-none-match"))
 
 
 def refuse_conditions(headers: Mapping[str, str], what: str) -> None:
-    """Raises UsageError if there is any; `what` is such as "removing a version"."""
+    """Raise UsageError if the request has a conditional header. `what` is such as "removing a version"."""
     if named := [name for name in OF_CHANGES if name in headers]:
         raise UsageError(f"conditional headers are not supported when {what}", hint=f"omit {', '.join(named)}")
 
 
 def range_of(field: str | None, size_bytes: int) -> tuple[int, int] | None:
-    """The part of an object that a Range field asks for, from the first byte to before the last; None: all of it.
+    """Parse a Range header into the first byte and the exclusive end, or None for the whole object.
 
-    What is no single range of bytes is passed over, as it may be (§14.2). An empty one, first = end, cannot be met.
+    Anything but a single byte range is ignored, as §14.2 allows. An empty result, first = end, is unsatisfiable.
     """
     found = _RANGE.fullmatch(field.strip()) if field else None
     if found is None or not (found[1] or found[2]):

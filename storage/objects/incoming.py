@@ -19,7 +19,7 @@ class Upload:
     fields: Fields = ()
     if_match: tuple[str, ...] = ()
     if_none_match: tuple[str, ...] = ()
-    size_bytes: int = 0  # as its sender has announced it; 0: not told
+    size_bytes: int = 0  # as announced by the client; 0: unknown
     late_fields: Callable[[], Fields] | None = None  # called after the stream has ended, for a trailer's checksum
 
     def all_fields(self) -> Fields:
@@ -30,7 +30,7 @@ class Upload:
 
 
 async def beginning(pieces: AsyncIterable[bytes], size_bytes: int) -> tuple[bytes, AsyncIterable[bytes]]:
-    """The first bytes of a stream, so many or more, or all that there are; and the whole stream once more."""
+    """Return at least `size_bytes` from the start of a stream, or all of a shorter one, and the whole stream."""
     rest = aiter(pieces)
     first = bytearray()
     async for piece in rest:
@@ -48,14 +48,14 @@ async def _resumed(first: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[by
 
 
 async def streamed(whole: bytes) -> AsyncIterator[bytes]:
-    """A stream of one piece."""
+    """Return a stream of these bytes."""
     yield whole
 
 
 async def within_quota(
     pieces: AsyncIterable[bytes], bucket: BucketFacts, gone: StoredObject | None, announced_bytes: int
 ) -> AsyncIterator[bytes]:
-    """The same, until it is certain that the bucket will not take it: its sender need not go on."""
+    """Pass a stream through, and raise as soon as it is certain to exceed the bucket's quota."""
     size = 0
     if is_over_quota(bucket.quota_bytes, bucket.size_bytes, gone, announced_bytes):
         raise error_of(over_quota(bucket.name, bucket.quota_bytes))

@@ -40,20 +40,20 @@ SLOW_CHUNK_S = 3.0
 """A slower chunk resets the window and a faster one grows it, so that chunks do not time out queueing for a link."""
 
 RUN = 4
-"""Chunks that are read in one way to a thread."""
+"""The chunks that are read in one call to a thread."""
 
 READ_AHEAD = 3 * RUN
-"""With two runs one processor waits now and then, and a download takes a twentieth longer."""
+"""With only two runs, a processor is sometimes idle and a download takes 5% longer."""
 
 TOGETHER = 32
-"""The same of all objects, as far as each can do with fewer: a hundred clients must not take all memory."""
+"""The chunks in flight over all objects, so that a hundred clients cannot exhaust memory. Each gets at least one."""
 
 RESTED_S = 3600.0
-"""What has to be written within hours has no more time to lose then."""
+"""A re-encryption stops pausing after this long, because it must finish within the upload time limit."""
 
 
 Emit = Callable[[Plain], Awaitable[None]]
-"""Takes a piece of an object."""
+"""Receives the next bytes of an object."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,14 +89,14 @@ class Objects:
         self._opener = ChunkReader(copies, self._work)
 
     async def run(self) -> None:
-        """Let go of what was read lately, until cancelled."""
+        """Expire the chunk cache until cancelled."""
         await self._opener.run()
 
     async def write(self, pieces: AsyncIterable[bytes], cipher: ChunkCipher, *, size_bytes: int = 0) -> Written:
-        """Put a stream into chunks; all of it is kept when this returns.
+        """Store a stream as chunks. All of them are durable when this returns.
 
         Args:
-            size_bytes: Of all of it; 0: nobody knows.
+            size_bytes: The total size; 0 if it is unknown.
 
         Raises:
             UnavailableError: Too few nodes took a chunk.
@@ -110,7 +110,7 @@ class Objects:
             return await self._write_many(_resumed(begun, chunks), cipher)
 
     async def _write_one(self, chunk: bytes, cipher: ChunkCipher) -> Written:
-        """An object of one chunk, or of none: it needs no more tasks than for what is done at the same time."""
+        """Store an object of at most one chunk, with as few tasks as possible."""
         digest = md5()
         if not chunk:
             return Written(Content(0, 0, b""), digest.hexdigest())
@@ -121,11 +121,11 @@ class Objects:
 
         with self._transfer():
             try:
-                if self._transfers > 1:  # there is other work for whoever is free, and each way to a thread costs some
+                if self._transfers > 1:  # other transfers keep the processors busy, so save a thread call
                     await self._keep(sealed := await self._work.do(len(chunk), sum_up_and_seal))
                 else:
                     async with trio.open_nursery() as nursery:
-                        # While it is sealed nothing else can be done for it; afterwards its copies need all processors.
+                        # Hash during the encryption, because sending the copies afterwards needs all processors.
                         nursery.start_soon(self._work.do_beside, len(chunk), partial(digest.update, chunk))
                         await self._keep(sealed := await self._work.do(len(chunk), partial(cipher.seal, chunk)))
             except (FreecloudError, BaseExceptionGroup) as error:
@@ -142,12 +142,12 @@ class Objects:
             async with unread, aclosing(cut):
                 async for chunk in cut:
                     size += len(chunk)
-                    yield chunk  # first, so that it is sealed and sent meanwhile
+                    yield chunk  # first, so that it is encrypted and sent meanwhile
                     await unread.send(chunk)
                     del chunk
 
         async def sum_up() -> None:
-            """While the next chunk comes: it takes longer than all else that is done with one here."""
+            """Compute the MD5 while the next chunk arrives, because it is the slowest local step."""
             async for chunk in read:
                 await self._work.do(len(chunk), partial(digest.update, chunk))
 
@@ -160,10 +160,10 @@ class Objects:
         return Written(await self._listed(size, 0, refs, cipher), digest.hexdigest())
 
     async def rewrite(self, content: Content, old: ChunkCipher, new: ChunkCipher, *, rest: float = 0.0) -> Written:
-        """The same bytes once more, under another key; of a large object, a few chunks are here at a time.
+        """Re-encrypt an object's bytes with another key, a few chunks at a time.
 
         Args:
-            rest: For so many times as long as each chunk takes, wait before the next one; no longer than `RESTED_S`.
+            rest: The pause after each chunk, as a multiple of its duration. Pauses end after `RESTED_S`.
 
         Raises:
             FreecloudError: As `read` and `write`.
@@ -237,7 +237,7 @@ class Objects:
 
     @contextmanager
     def _transfer(self) -> Iterator[None]:
-        """One more object on its way."""
+        """Count one more transfer in progress."""
         self._transfers += 1
         try:
             yield
@@ -245,7 +245,7 @@ class Objects:
             self._transfers -= 1
 
     def _ahead(self, most: int) -> int:
-        """How many chunks of each of them may be on their way at once."""
+        """Return how many chunks each transfer may have in flight."""
         return max(1, min(most, TOGETHER // self._transfers))
 
     async def _keep_all(self, chunks: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> list[ChunkRef]:
@@ -267,14 +267,14 @@ class Objects:
                 refs[place] = sealed.ref
                 window = min(AHEAD, window + 1) if trio.current_time() < slow_at else AHEAD_MIN
             finally:
-                room.total_tokens = self._ahead(window)  # others have come meanwhile, or gone
+                room.total_tokens = self._ahead(window)  # the number of transfers may have changed
                 room.release_on_behalf_of(place)
 
         try:
             async with aclosing(chunks), trio.open_nursery() as nursery:
                 async for chunk in chunks:
                     try:
-                        room.acquire_on_behalf_of_nowait(len(refs))  # to wait has the loop turn in any case
+                        room.acquire_on_behalf_of_nowait(len(refs))  # `await` would always yield to the event loop
                     except trio.WouldBlock:
                         await room.acquire_on_behalf_of(len(refs))
                     refs.append(None)
@@ -296,11 +296,11 @@ class Objects:
         first: int = 0,
         end: int | None = None,
     ) -> None:
-        """Give the bytes from `first` to before `end`, in order, as fast as they are taken.
+        """Emit the bytes from `first` to before `end` in order, as fast as the consumer takes them.
 
         Raises:
             UnavailableError: No node gave a chunk in time.
-            DamagedError: A chunk is not what it was.
+            DamagedError: A chunk is corrupt.
         """
         if content.depth == WITHIN:
             if piece := _opened_within(content, cipher)[first:end]:
@@ -317,7 +317,7 @@ class Objects:
                 await emit(_plain(await self._opener.open_whole(refs[0], cipher))[first:last])
             return
         ahead = self._ahead(READ_AHEAD)
-        length = max(1, min(RUN, ahead // 2))  # one run is opened while the one before it is sent
+        length = max(1, min(RUN, ahead // 2))  # one run is decrypted while the previous one is sent
         send, receive = trio.open_memory_channel[list[_PendingRead]](ahead // length - 1)
 
         async def fetch(coming: _PendingRead) -> None:
@@ -352,7 +352,7 @@ class Objects:
             raise sole_error(error) from error
 
     async def refs_of(self, content: Content, cipher: ChunkCipher) -> AsyncIterator[ChunkRef]:
-        """Every chunk that an object needs, those that list others included; what lies in the index needs none."""
+        """Yield every chunk that an object needs, including its list chunks. An inline object needs none."""
         if content.depth == WITHIN:
             return
         async for ref in self._all_refs(unpack_refs(content.refs), content.depth, cipher):
@@ -371,7 +371,7 @@ class Objects:
     async def _leaves(
         self, refs: Sequence[ChunkRef], depth: int, cipher: ChunkCipher, first: int, end: int
     ) -> AsyncGenerator[tuple[ChunkRef, int, int], None]:
-        """The chunks of a range, each with the part of it that is wanted."""
+        """Yield the chunks of a range, each with the offsets that are needed from it."""
         for ref, start, stop in within(refs, depth, first, end):
             if not depth:
                 yield ref, start, stop
@@ -383,7 +383,7 @@ class Objects:
 
 
 def written_within(plaintext: bytes, cipher: ChunkCipher) -> Written:
-    """An object of at most `WITHIN_BYTES_MAX` that needs no chunk anywhere: it is safe once the index has it."""
+    """Encrypt an object of at most `WITHIN_BYTES_MAX` for inline storage. It is durable once it is in the index."""
     sealed = cipher.seal(plaintext, block_bytes=1)
     etag = hashlib.md5(plaintext, usedforsecurity=False).hexdigest()
     return Written(Content(len(plaintext), WITHIN, pack_chunk(sealed)), etag)
@@ -400,12 +400,12 @@ def _opened_within(content: Content, cipher: ChunkCipher) -> bytes:
 
 
 def md5() -> hashlib._Hash:
-    """Not for security: it is what a client compares with its own copy."""
+    """Return an MD5 hasher for ETags, which are not used for security."""
     return hashlib.md5(usedforsecurity=False)
 
 
 async def _resumed(begun: list[bytes], rest: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
-    """What was taken from a stream already, and is nobody else's from now on, and the rest of it."""
+    """Yield the chunks already taken from a stream, dropping the references to them, and then the rest."""
     while begun:
         yield begun.pop()
     async for chunk in rest:
@@ -413,7 +413,7 @@ async def _resumed(begun: list[bytes], rest: AsyncIterator[bytes]) -> AsyncGener
 
 
 async def _cut(pieces: AsyncIterable[bytes]) -> AsyncGenerator[bytes, None]:
-    """The same bytes in chunks, full but for the last."""
+    """Split a stream into chunks, of which only the last may be short."""
     cutter = ChunkCutter()
     async for piece in pieces:
         for chunk in cutter.add(piece):
@@ -425,7 +425,7 @@ async def _cut(pieces: AsyncIterable[bytes]) -> AsyncGenerator[bytes, None]:
 async def _runs(
     leaves: AsyncIterator[tuple[ChunkRef, int, int]], length: int
 ) -> AsyncGenerator[list[_PendingRead], None]:
-    """So many chunks at a time; the first one alone, for somebody waits for it."""
+    """Group chunks into runs of `length`. The first run has one chunk, because the client is waiting for it."""
     run: list[_PendingRead] = []
     wanted = 1
     async for leaf in leaves:

@@ -20,7 +20,7 @@ from storage.objects.cache import ChunkCache, DecryptedChunk
 from storage.replication.replicator import ChunkReplicator
 
 CHUNK_S = 30.0
-"""For one chunk to be kept or to come: at 50 KiB/s, with two nodes in vain before."""
+"""The timeout for storing or fetching one chunk: enough for 50 KiB/s, after two nodes have failed."""
 
 
 class ChunkReader:
@@ -35,32 +35,32 @@ class ChunkReader:
         self._open_chunks = ChunkCache(random.Random())
 
     async def run(self) -> None:
-        """Let go of what was read lately, until cancelled."""
+        """Expire the chunk cache until cancelled."""
         await self._open_chunks.run()
 
     def reading(self, refs: bytes) -> AbstractContextManager[Callable[[DecryptedChunk], None]]:
-        """For as long as somebody reads the object of these chunks; see `ChunkCache.reading`."""
+        """Register a reader of the object with these references; see `ChunkCache.reading`."""
         return self._open_chunks.reading(refs)
 
     async def open(self, ref: ChunkRef, cipher: ChunkCipher) -> DecryptedChunk:
-        """One chunk, wherever it is."""
+        """Return a decrypted chunk from any source."""
         return await self._open(ref, cipher, by_loop=False)
 
     async def open_whole(self, ref: ChunkRef, cipher: ChunkCipher) -> DecryptedChunk:
-        """The only chunk of an object, which stays open for a moment.
+        """Return the only chunk of an object, and cache it briefly.
 
-        The loop does it if that takes no more than half a millisecond. In a thread, which wants Python's lock back
-        again and again, it costs twice as much, and nothing else could be sent meanwhile.
+        The event loop decrypts it if that takes at most half a millisecond. A thread would take twice as long, because
+        it contends for the GIL, and nothing else could be sent meanwhile.
         """
-        is_quick = ref.stored_bytes > max(PACKED_BYTES_MAX, ref.size_bytes)  # nothing has to be expanded
+        is_quick = ref.stored_bytes > max(PACKED_BYTES_MAX, ref.size_bytes)  # it is not compressed
         opened = await self._open(ref, cipher, by_loop=is_quick)
         self._open_chunks.keep(opened)
         return opened
 
     async def open_here(self, refs: Sequence[ChunkRef], cipher: ChunkCipher) -> dict[bytes, DecryptedChunk]:
-        """By their names, those of these that are open already, or lie on this node and nobody else has begun with.
+        """Return, by name, those chunks that are already decrypted, or are stored here and not being decrypted.
 
-        They share one way to a thread and back, which costs about as much as to open a MiB.
+        They share one call to a thread, which costs about as much as decrypting a MiB.
         """
         found = {ref.name: opened for ref in refs if (opened := self._open_chunks.get(ref.name)) is not None}
         if wanted := {ref.name: partial(cipher.open, ref) for ref in refs if ref.name not in found}:
@@ -71,7 +71,7 @@ class ChunkReader:
         return {name: opened for name, opened in found.items() if opened.plain is not None}
 
     async def open_elsewhere(self, ref: ChunkRef, cipher: ChunkCipher) -> DecryptedChunk:
-        """One that `open_here` has left out."""
+        """Return a chunk that `open_here` omitted."""
         return await self._open(ref, cipher, by_loop=False, may_be_here=False)
 
     async def _open(
@@ -102,12 +102,12 @@ class ChunkReader:
 
     @contextmanager
     def _opening(self, names: Sequence[bytes]) -> Iterator[dict[bytes, DecryptedChunk]]:
-        """Others who want one of these wait for the end of this."""
+        """Mark these chunks as being decrypted, so that other readers wait for the end of the block."""
         begun = {name: self._open_chunks.begin(name) for name in names}
         try:
             yield begun
         finally:
             for name, opened in begun.items():
                 if opened.plain is None:
-                    self._open_chunks.forget(name)  # who waits tries it himself
+                    self._open_chunks.forget(name)  # a waiting reader then tries again itself
                 opened.is_done.set()

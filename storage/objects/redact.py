@@ -8,10 +8,10 @@ ID_CHARACTERS = 8
 
 
 def short_id(bucket_id: str) -> str:
-    """What stands for a bucket's name; who may list buckets is told both."""
+    """Return the id that stands for a bucket's name in events. Users who may list buckets see both."""
     return bucket_id[:ID_CHARACTERS]
 
 
 def without_names(error: FreecloudError) -> str:
-    """What went wrong. Trouble with nodes and disks names no bucket and no key; what an index answers does."""
+    """Describe an error without bucket names or keys. Node and disk errors have none; an index's errors do."""
     return str(error) if error.kind in (Kind.UNAVAILABLE, Kind.FAILED) else error.stable_code

@@ -73,22 +73,23 @@ from storage.objects.shares import is_proof, proof_of
 from storage.objects.uploads import UPLOAD_S_MAX, Uploads
 
 FEATURE_LEVEL = 3
-"""Of a mesh whose nodes all know what this is; an older one would stop at the first entry about files, or not
-understand who asks it to keep a copy."""
+"""The first feature level with files. An older node would stop at the first entry about them, and could not store
+chunks.
+"""
 
 VERSIONS_LEVEL = 4
-"""The same of old versions of objects."""
+"""The first feature level with object versions."""
 
 WITHIN_LEVEL = 6
-"""The same of small objects that lie in the index itself."""
+"""The first feature level with inline objects."""
 
 WITHIN_WEIGHT_MAX = WEIGHT_MAX // 4
-"""Of all that stands in the index; beyond it small objects lie in chunks like others, and leave room for names."""
+"""Beyond this size of the index, small objects are stored in chunks too, to leave room for keys."""
 
 CATCH_UP_S = 10.0
 
 OLD_KEY = "key.old"
-"""The ledger's word for what was sealed under a key that a removed node may know (`ForPart`)."""
+"""The error code for data encrypted with a key that a removed node may know (`ForPart`)."""
 
 Put = tuple[StoredObject, str]
 """An object that was stored, and its version id; the id is "" in a bucket that never kept versions."""
@@ -137,7 +138,7 @@ class Files:
             raise error_of(no_bucket(bucket_name))
 
     def index(self, bucket_name: str) -> AbstractContextManager[IndexTables]:
-        """This node's copy of the one that this bucket is in; see `Indexes.of`."""
+        """Open this node's copy of the index that holds a bucket; see `Indexes.of`."""
         self._check_open(bucket_name)
         return self.indexes.of(bucket_name)
 
@@ -161,15 +162,15 @@ class Files:
     # --- buckets ----------------------------------------------------------------------------------------------
 
     async def make_bucket(self, name: str, quota_bytes: int = 0, *, deadline: float) -> None:
-        """A new, empty bucket with a key of its own.
+        """Create an empty bucket with its own key.
 
         Args:
-            name: Its own.
-            quota_bytes: How much its objects' contents may be; 0: as much as there is room for.
+            name: The bucket's name.
+            quota_bytes: The limit on the total size of its objects; 0 for none.
 
         Raises:
-            UsageError: No bucket can have this name, or this quota.
-            ConflictError: There is one.
+            UsageError: The name or the quota is invalid.
+            ConflictError: The bucket exists.
         """
         self.check_level(FEATURE_LEVEL)
         await self._make(MakeBucket(name, secrets.token_hex(16), quota_bytes), deadline)
@@ -191,8 +192,8 @@ class Files:
         try:
             await self.indexes.change(change.name, change, deadline=deadline)
         except (ConflictError, UsageError, RefusedError):
-            # Only now is it certain that there will be no such bucket. After any other failure somebody may use it
-            # already, and a key too many costs nothing.
+            # Only these errors prove that the bucket was not created. After any other, a client may be using it
+            # already, and an unused key is harmless.
             with suppress(FreecloudError):
                 await self._keys.drop(bucket_id, deadline=deadline)
             raise
@@ -202,7 +203,7 @@ class Files:
         await self.change(name, SetQuota(name, quota_bytes), deadline)
 
     async def remove_bucket(self, name: str, *, deadline: float) -> None:
-        """Raises ConflictError unless it is empty."""
+        """Delete a bucket. Raises ConflictError unless it is empty."""
         removed = await self.change(name, RemoveBucket(name), deadline)
         with suppress(FreecloudError):  # it is gone all the same
             await self._keys.drop(removed.detail, deadline=deadline)
@@ -216,7 +217,7 @@ class Files:
         return sorted(found, key=lambda bucket: bucket.name)
 
     def bucket(self, name: str) -> BucketFacts:
-        """Raises MissingError if there is none."""
+        """Return the bucket of this name. Raises MissingError if there is none."""
         with self.index(name) as index:
             return index.known_bucket(name)
 
@@ -243,16 +244,16 @@ class Files:
     async def put_version(
         self, bucket_name: str, key: str, pieces: AsyncIterable[bytes], upload: Upload, *, change_s: float
     ) -> Put:
-        """Store a stream as this object; it is safe, and every node finds it, when this returns what was stored.
+        """Store a stream as an object. When this returns, the object is durable and visible on every node.
 
         Args:
-            change_s: For the index to take it, once all bytes are kept.
+            change_s: The timeout for the index entry, after all chunks are stored.
 
         Raises:
-            UsageError: No object can have this key.
+            UsageError: The key is invalid.
             ConflictError: A condition of `upload` is not met.
-            ExhaustedError: The bucket may not hold so much.
-            UnavailableError: Too few nodes keep files now; nothing changed.
+            ExhaustedError: The object would exceed the bucket's quota.
+            UnavailableError: Too few nodes can store chunks; nothing changed.
         """
         if why := wrong_key(key):
             raise UsageError("invalid object key", why=plain(why))
@@ -290,11 +291,13 @@ class Files:
         return await self._put_chunks(self.bucket(bucket_name), key, pieces, upload, change_s)
 
     def _certain_to_take(self, bucket_name: str, upload: Upload) -> BucketFacts | None:
-        """The bucket, if the leader need not be asked first: this copy has nothing to refuse it for,
-        and it is one chunk, which can be held for a second try."""
+        """Return the bucket if the upload can skip the read barrier, or else None.
+
+        It can if the local index has no reason to refuse it, and it is one chunk, which can be held for a retry.
+        """
         if not 0 < upload.size_bytes <= CHUNK_BYTES or upload.if_match or upload.if_none_match:
             return None
-        if self._ledger.age() > FRESH_S:  # it may not know who holds chunks now
+        if self._ledger.age() > FRESH_S:  # its chunk placement may be outdated
             return None
         bucket = self._if_known(bucket_name)
         return None if bucket is None or bucket.quota_bytes or not self.keyring.has_all(bucket) else bucket
@@ -302,10 +305,10 @@ class Files:
     async def _put_chunks(
         self, bucket: BucketFacts, key: str, pieces: AsyncIterable[bytes], upload: Upload, change_s: float
     ) -> Put:
-        """The bytes go to their holders, and then the index is told."""
+        """Store the chunks on their holders, and then commit the object to the index."""
         known = self.known(bucket, key)
         if unmet := unmet_condition(known, upload.if_match, upload.if_none_match):
-            # It may be met once all has come; whoever asks for this wants to know before he sends it.
+            # The condition might hold once the upload ends, but a client wants to know before it sends the data.
             raise error_of(unmet)
         with self._uploads.running() as running:
             with running.unproposed():
@@ -352,7 +355,7 @@ class Files:
         return written
 
     async def has_room_within(self, bucket_name: str) -> bool:
-        """Whether small objects may lie in this bucket's index itself."""
+        """Return whether small objects may be stored inline in this bucket's index."""
         mesh = self._ledger.state.mesh
         if mesh is None or mesh.feature_level < WITHIN_LEVEL:
             return False
@@ -362,7 +365,7 @@ class Files:
             return index.weight < WITHIN_WEIGHT_MAX
 
     async def _put_within(self, bucket_name: str, key: str, plaintext: bytes, upload: Upload, change_s: float) -> Put:
-        """One entry brings the bytes, too; conditions and quotas are looked at where it is applied."""
+        """Commit an inline object in one entry. Its conditions and the quota are checked when that is applied."""
         bucket = self.bucket(bucket_name)
         seal = await self.keyring.sealing(bucket, wait_s=change_s)
         written = written_within(plaintext, seal.cipher())
@@ -379,7 +382,7 @@ class Files:
         begun: float,
         change_s: float,
     ) -> Put:
-        """Have the index take an object whose bytes are safe, or come with it."""
+        """Commit an object whose data is durable or inline to the index."""
         fields = upload.all_fields()
 
         def wanted(content: Content) -> PutObject:
@@ -399,21 +402,21 @@ class Files:
 
     def as_indexed(self, bucket: BucketFacts, stored: StoredObject) -> StoredObject:
         """Return an object that was just committed, with its time if this node's index has it."""
-        # This copy may be a moment behind, and somebody may have changed the object again: neither is a failure.
+        # The local index may lag, or another client may have changed the object again. Neither is a failure.
         now = self.known(bucket, stored.key)
         return now if now is not None and (now.content, now.fields) == (stored.content, stored.fields) else stored
 
     async def reseal(
         self, bucket_name: str, stored: StoredObject, number: int = 0, *, change_s: float, rest: float = 0.0
     ) -> bool:
-        """Have an object's bytes lie under the newest key; False if they did, or if it is another one by now.
+        """Re-encrypt an object with the newest key. Return False if it has that key already, or was replaced meanwhile.
 
         Args:
-            number: Of its version.
-            rest: For so many times as long as each piece takes, wait before the next one.
+            number: The object's version number.
+            rest: The pause after each chunk, as a multiple of its duration.
 
         Raises:
-            UnavailableError: Not now; the object is as it was.
+            UnavailableError: A temporary failure; the object is unchanged.
         """
         bucket = self.bucket(bucket_name)
         begun = self._boottime()
@@ -445,9 +448,10 @@ class Files:
         begun: float,
         change_s: float,
     ) -> tuple[Content, Committed]:
-        """Have the index take what was written under this key; returns what it took.
+        """Commit content that was written with this key to the index, and return the committed content.
 
-        If a node was removed since, it knows the key: then the bytes are sealed anew before anything refers to them.
+        A node that was removed meanwhile knows the key. The bytes are then re-encrypted before anything references
+        them.
         """
         content = Content(content.size_bytes, content.depth, content.refs, seal.generation)
         while True:
@@ -491,16 +495,16 @@ class Files:
         return replace(written.content, generation=new.generation)
 
     async def _in_time(self, begun: float, write: Callable[[], Awaitable[Written]]) -> Written:
-        """What it writes, if it is there before others may take its first pieces for those of a failed upload."""
+        """Run `write`, failing it before garbage collection could mistake it for a failed upload."""
         with trio.move_on_after(max(0.0, UPLOAD_S_MAX - (self._boottime() - begun))):
             written = await write()
-            # A laptop may have slept over it, while the others threw away what nothing referred to.
+            # A laptop may have slept meanwhile, while other nodes collected the unreferenced chunks.
             if self._boottime() - begun <= UPLOAD_S_MAX:
                 return written
         raise DeadlineError("the upload timed out", why=f"the limit is {UPLOAD_S_MAX / 3600:g} h")
 
     def find(self, bucket_name: str, key: str) -> StoredObject:
-        """The object as this node's copy has it; raises MissingError if there is none."""
+        """Return an object from this node's index. Raises MissingError if there is none."""
         with self.index(bucket_name) as index:
             stored = index.find(index.known_bucket(bucket_name), key)
         if stored is None:
@@ -508,7 +512,7 @@ class Files:
         return stored
 
     def known(self, bucket: BucketFacts, key: str) -> StoredObject | None:
-        """The same, or None."""
+        """Return an object from this node's index, or None."""
         with self.index(bucket.name) as index:
             return index.find(bucket, key)
 
@@ -521,7 +525,7 @@ class Files:
         first: int = 0,
         end: int | None = None,
     ) -> None:
-        """Give the bytes of an object that `find` found. Raises as `Objects.read`."""
+        """Emit the bytes of an object that `find` returned. Raises as `Objects.read`."""
         cipher = self.keyring.opening(self.bucket(bucket_name), stored.content.generation).cipher()
 
         def count_and_emit(piece: Plain) -> Awaitable[None]:
@@ -531,7 +535,7 @@ class Files:
         await self.objects.read(stored.content, cipher, count_and_emit, first=first, end=end)
 
     def share(self, bucket_name: str, key: str, until_ms: int) -> str:
-        """The proof of a link to this object that is good until then, or until a node is removed that could read it.
+        """Return the signature of a link to an object. It is valid until `until_ms`, or until the key is rotated.
 
         Raises:
             MissingError: There is no such object.
@@ -540,7 +544,7 @@ class Files:
         return proof_of(self.keyring.for_links(self.bucket(bucket_name)), key, until_ms)
 
     def check_share(self, bucket_name: str, key: str, until_ms: int, proof: str) -> None:
-        """Raises RefusedError unless this node's mesh has made that link; what does not exist is refused alike."""
+        """Raise RefusedError unless this mesh signed the link. A missing bucket gets the same error."""
         bucket = None
         with suppress(MissingError):
             bucket = self.bucket(bucket_name)
@@ -558,7 +562,7 @@ class Files:
         )
 
     def page(self, bucket_name: str, *, prefix: str, delimiter: str, after: str, limit: int) -> Page:
-        """Some of a bucket's objects; see `IndexTables.list_page`."""
+        """List one page of a bucket's objects; see `IndexTables.list_page`."""
         if "\U0010ffff" in delimiter:
             raise UsageError("invalid delimiter", why="it cannot contain U+10FFFF")
         bucket, limit = self.bucket(bucket_name), min(limit, KEYS_MAX)
@@ -566,7 +570,7 @@ class Files:
             return index.list_page(bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit)
 
     async def needed_chunks(self, *, is_fresh: bool = True) -> ReferencedChunks:
-        """The names of all chunks that any version of an object, or any part, needs; behind a barrier of the ledger.
+        """Return the names of all chunks that any version or part references. Call it after a ledger read barrier.
 
         Args:
             is_fresh: False gives an estimate from this node's copies, which wakes no group. Delete nothing by it.
@@ -579,7 +583,7 @@ class Files:
         return await needed_by(self.buckets(), self.indexes.each(), self.chunks_of)
 
     async def chunks_of(self, bucket: BucketFacts, content: Content) -> AsyncIterator[bytes]:
-        """The names of all chunks of one object, those included that list others."""
+        """Yield the names of all chunks of one object, including its list chunks."""
         cipher = self.keyring.opening(bucket, content.generation).cipher()
         async for ref in self.objects.refs_of(content, cipher):
             yield ref.name
@@ -587,7 +591,7 @@ class Files:
     # --- agreement --------------------------------------------------------------------------------------------
 
     async def change(self, bucket_name: str, change: Change, deadline: float) -> Committed:
-        """Have the index of this bucket take this. Raises as `Ledger.propose`."""
+        """Commit a change to a bucket's index. Raises as `Ledger.propose`."""
         self._check_open(bucket_name)
         return await self.indexes.change(bucket_name, change, deadline=deadline)
 

@@ -18,7 +18,7 @@ def version_subject(key: str, version: str) -> str:
 
 
 def proof_of(bucket_key: bytes, key: str, until_ms: int) -> str:
-    """What the link to this object carries, in hex.
+    """Return the signature of a link to this object, in hex.
 
     Args:
         bucket_key: 32 bytes.
@@ -29,5 +29,5 @@ def proof_of(bucket_key: bytes, key: str, until_ms: int) -> str:
 
 
 def is_proof(proof: str, bucket_key: bytes, key: str, until_ms: int) -> bool:
-    """Whether it is that of this very object and end; takes as long for a wrong one."""
+    """Check a link's signature against this object and expiry, in constant time."""
     return hmac.compare_digest(proof.encode(errors="replace"), proof_of(bucket_key, key, until_ms).encode())

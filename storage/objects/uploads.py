@@ -21,18 +21,19 @@ from mesh.rpc.server import Caller, RpcServer
 from storage.replication.chunk_calls import UPLOADS, AskUploads, OldestUpload
 
 UPLOAD_S_MAX = 6 * 3600.0
-"""For one object."""
+"""The time limit for uploading one object."""
 
 LATE_S = 1800.0
-"""What a node had proposed when it failed, or when it was killed, may reach a leader so much later: the kernel tries to
-bring what was written to a connection for a quarter of an hour."""
+"""How long a proposal may take to reach a leader after its node failed or was killed. The kernel retransmits for a
+quarter of an hour.
+"""
 
 PART_TIME_S = 20.0
 """The age of the oldest upload that a silent part-time node is assumed to have."""
 
 ASK_S, ASK_PART_TIME_S = 10.0, 2.0
 TRIES, AGAIN_S = 3, 5.0
-"""A link that broke a moment ago is a poor reason to keep everything for hours."""
+"""A node is asked several times, because one broken link would otherwise delay garbage collection for hours."""
 
 
 class RunningUpload:
@@ -79,14 +80,14 @@ class Uploads:
         self._running: dict[int, float] = {}  # when each began
         self._count = 0
         self._late: dict[int, tuple[float, float]] = {}
-        """Failed ones, by the second, for there may be thousands: when the first began, and when the last failed."""
+        """Failed uploads, grouped by second as there may be thousands: the first start and the last failure."""
         if not is_first_start:
-            self._note_late(boottime() - UPLOAD_S_MAX)  # of the node's last start it is not known how they ended
+            self._note_late(boottime() - UPLOAD_S_MAX)  # the outcomes of the previous boot's uploads are unknown
         server.register(UPLOADS, self._serve)
 
     @contextmanager
     def running(self) -> Iterator[RunningUpload]:
-        """From the first piece that is kept until the index refers to all."""
+        """Track an upload from its first stored chunk until the index references all of them."""
         self._count += 1
         self._was_part_time |= self._is_part_time()
         number, began = self._count, self._boottime()
@@ -111,13 +112,13 @@ class Uploads:
         self._late[int(now)] = min(first, began), now
 
     def oldest_s(self) -> float:
-        """How long ago the first of those began that may still become an object; 0 if there are none."""
+        """Return the age of the oldest upload that may still become an object; 0 if there is none."""
         now = self._boottime()
         self._late = {second: late for second, late in self._late.items() if now < late[1] + LATE_S}
         return now - min([now, *self._running.values(), *(began for began, _ in self._late.values())])
 
     async def all_began_after(self) -> float:
-        """A moment, by trio's clock, before which no upload began, on any node, that may still become an object."""
+        """Return a trio time before which no upload that may still become an object began, on any node."""
         asked_at = trio.current_time()
         began = [asked_at]
 

@@ -20,7 +20,7 @@ from storage.objects.service import VERSIONS_LEVEL, Files
 from storage.objects.shares import proof_of, version_subject
 
 NUMBER_DIGITS = 19
-"""Too many: a column holds fewer."""
+"""A number with this many digits may not fit in a column."""
 SEE = "see `freecloud storage versions`"
 
 
@@ -31,14 +31,14 @@ class Versions:
         self._files = files
 
     async def keep(self, bucket_name: str, *, on: bool, deadline: float) -> None:
-        """Have a bucket keep what its objects were from now on, or no longer; old versions stay."""
+        """Turn versioning on or off for a bucket. Existing old versions stay."""
         await self._change(bucket_name, SetVersioning(bucket_name, Versioning.ON if on else Versioning.OFF), deadline)
 
     def page(self, bucket_name: str, *, prefix: str, after: str, limit: int) -> tuple[list[Version], str]:
-        """Some of a bucket's versions, as `IndexTables.versions` tells them, and `after` what to ask for more.
+        """Return one page of a bucket's versions (see `IndexTables.versions`), and the cursor of the next.
 
         Raises:
-            UsageError: `after` was never told.
+            UsageError: `after` is not a valid cursor.
         """
         number, slash, key = after.partition("/")
         if after and not (slash and number.isascii() and number.isdigit() and len(number) < NUMBER_DIGITS):
@@ -50,10 +50,10 @@ class Versions:
         return found, "" if last is None else f"{last.number}/{last.past.key}"
 
     def find(self, bucket_name: str, key: str, name: str) -> StoredObject:
-        """What an object was in the version of this name.
+        """Return the object's version with this id.
 
         Raises:
-            UsageError: It was removed then.
+            UsageError: The version is a delete marker.
         """
         past, _ = self._find(bucket_name, key, name)
         if not isinstance(past, StoredObject):
@@ -67,17 +67,17 @@ class Versions:
         return proof_of(link_key, version_subject(key, name), until_ms)
 
     async def restore(self, bucket_name: str, key: str, name: str, *, deadline: float) -> None:
-        """Have an object be what it was then. No byte moves; what it is now stays, if its bucket keeps versions.
+        """Make an old version current without copying data. The current one is kept if versioning is on.
 
         Raises:
-            UsageError: It was removed then.
-            ExhaustedError: The bucket may not hold so much.
+            UsageError: The version is a delete marker.
+            ExhaustedError: The object would exceed the bucket's quota.
         """
         _, number = self._find(bucket_name, key, name)
         await self._change(bucket_name, RestoreVersion(bucket_name, key, number), deadline)
 
     async def remove(self, bucket_name: str, key: str, name: str, *, deadline: float) -> None:
-        """For good. If it was the newest, the object is again what it was before that."""
+        """Delete a version permanently. If it was the newest, the previous one becomes current."""
         _, number = self._find(bucket_name, key, name)
         await self._change(bucket_name, DeleteVersion(bucket_name, key, number), deadline)
 

@@ -21,10 +21,10 @@ from storage.chunks.lazy_store import LazyChunkStore
 MIB = 1 << 20
 
 NEWS = 8
-"""An eighth more or less is worth telling."""
+"""A change of capacity is reported once it exceeds one part in this many."""
 
 STEADY_S = 600.0
-"""For so long, as a node that is down keeps its partitions."""
+"""How long a change must last. A node that is down keeps its partitions for the same time."""
 
 LOOK_EVERY_S = 60.0
 AGAIN_S = 5.0
@@ -59,7 +59,7 @@ class CapacityReporter:
         self._off_since: float | None = None
 
     async def run(self) -> None:
-        """Keep what the ledger knows true, until cancelled."""
+        """Keep the advertised capacity up to date, until cancelled."""
         look_at = 0.0
         while True:
             state = self._ledger.state
@@ -77,10 +77,10 @@ class CapacityReporter:
                 await self._wait(look_at)
 
     async def look(self) -> bool:
-        """Tell the ledger what is new, if anything is; returns whether it knows."""
+        """Report the capacity if that is due, and return whether the cluster state is up to date."""
         known = self._ledger.state.layout.capacities.get(self._me)
         try:
-            await trio.to_thread.run_sync(self._store.has, ())  # it may not have been opened yet, and know nothing
+            await trio.to_thread.run_sync(self._store.has, ())  # opens the store, whose statistics are zero until then
         except NoSpace:
             return False
         free_bytes = self._free_bytes()

@@ -16,10 +16,10 @@ from storage.chunks.chunks import CHUNK_BYTES
 CHUNKS = Codec(Limits(text_bytes_max=128, bytes_max=CHUNK_BYTES + 512, items_max=4096, lists_max=20_000))
 
 NAMES_MAX = 4096
-"""In one answer."""
+"""The most names in one response."""
 
 OUTDATED = "layout.outdated"
-"""The code of the refusal of a caller whose table is too old: it reads the ledger, and asks again once."""
+"""The error code for a caller with an outdated layout. It runs a read barrier and retries once."""
 
 
 @CHUNKS.message("chunk.keep", version=2, upgrades={1: lambda fields: [*fields, 0]})
@@ -112,7 +112,7 @@ class AskDebts:
 @CHUNKS.message("chunk.debt")
 @dataclass(frozen=True, slots=True)
 class Debt:
-    node_id: NodeId  # who lacks them
+    node_id: NodeId  # the node that lacks them
     copies: int
 
 
@@ -120,7 +120,7 @@ class Debt:
 @dataclass(frozen=True, slots=True)
 class NodeDebts:
     owed: tuple[Debt, ...]
-    left_s: float | None  # at its pace so far; None: it has none yet, or does not get on
+    left_s: float | None  # at its rate so far; None if it has no rate yet, or is stuck
 
 
 KEEP = Method("chunks.keep", KeepChunk, ChunkKept, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY)

@@ -17,13 +17,13 @@ from storage.replication.chunk_calls import FETCH, FetchChunk
 from storage.replication.untrusted_calls import GUEST_FETCH
 
 HEDGE_S = 1.0
-"""For one node to give a chunk before the next one is asked as well."""
+"""The time that one node gets to return a chunk before the next one is asked too."""
 
 
 async def first_given(
     peers: Peers, name: bytes, trusted: Sequence[NodeId], guests: Sequence[NodeId], *, deadline: float
 ) -> bytes | None:
-    """Ask one after the other, guests last, and the next one already when one takes long; None: nobody gave it."""
+    """Return a chunk from the first node that has it, or None. Untrusted nodes are asked last."""
     found: list[bytes] = []
 
     async def ask(node_id: NodeId, failed: trio.Event) -> None:
@@ -34,7 +34,7 @@ async def first_given(
             failed.set()
             return
         if name_of(content.sealed) != name:
-            failed.set()  # nobody's word is taken for it
+            failed.set()  # every copy is verified
             return
         found.append(content.sealed)
         nursery.cancel_scope.cancel()

@@ -7,17 +7,19 @@ from math import inf
 from mesh.names import NodeId
 
 SOONER_S = 0.05
-"""At least, for as many nodes as make a chunk safe to have taken it, before the rest is given it as well. They need
-half as long when it goes to them alone: a home's way out is narrow, and so is the disk of each."""
+"""The least time that the quorum gets to store a chunk before the other replicas are sent it too. Alone, the quorum
+needs half as long, because a home's uplink and each disk are slow.
+"""
 
 SOONER_S_MAX = 1.0
 
 WEIGHT = 0.2
-"""Of the last chunk in the time that is usual."""
+"""The weight of the last chunk in the moving average."""
 
 KNOWN_S = 30.0
-"""Then a node whose copies nobody has waited for is asked for a durable one again: it may have become quicker. And one
-that would take no other kind, as an older program does, is not sent each of them twice for so long."""
+"""How long a latency stays valid. After that a node is asked for a durable copy again, as it may have become faster. A
+node that refuses unsynced copies, as older versions do, is not offered one for as long.
+"""
 
 
 class WriteLatency:
@@ -30,28 +32,28 @@ class WriteLatency:
         self._usual_s = 0.0  # until a chunk is safe
 
     def expected_s(self, node_id: NodeId) -> float:
-        """For a durable copy; `inf` as long as it has not answered."""
+        """Return a node's latency for a durable copy; `inf` while it has not answered."""
         return self._took_s.get(node_id, 0.0)
 
     def begin(self, node_id: NodeId) -> None:
         self._took_s[node_id] = inf
 
     def end(self, node_id: NodeId, begun: float, now: float) -> None:
-        """It has made a copy durable."""
+        """Record that a node has made a copy durable."""
         self._took_s[node_id], self._known_at[node_id] = now - begun, now
 
     def may_leave(self, node_id: NodeId, now: float) -> bool:
-        """Whether to give it a copy that need not be durable at once."""
+        """Return whether to send a node a copy that it need not sync immediately."""
         is_known = now < self._known_at.get(node_id, -inf) + KNOWN_S
         return is_known and now >= self._refused_at.get(node_id, -inf) + KNOWN_S
 
     def refused(self, node_id: NodeId, now: float) -> None:
-        """It did not take such a one."""
+        """Record that a node refused an unsynced copy."""
         self._refused_at[node_id] = now
 
     def note_safe(self, took_s: float) -> None:
         self._usual_s += WEIGHT * (took_s - self._usual_s)
 
     def patience_s(self) -> float:
-        """With the first copies of a chunk, before one more is asked to count."""
+        """Return how long to wait for a chunk's first copies before asking another node for a durable one."""
         return max(SOONER_S, min(2 * self._usual_s, SOONER_S_MAX))

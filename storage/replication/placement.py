@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 ENOUGH = 2
-"""Copies that are durable before anybody is told that the bytes are safe; fewer where there are fewer nodes."""
+"""The durable copies that a write needs before it is acknowledged; fewer if there are fewer nodes."""
 
 JOIN_S = 10.0
 """The longest time that an upload waits for a node that has just joined."""
@@ -32,12 +32,12 @@ NAME_BITS = 256
 
 
 def partition_of_chunk(name: bytes) -> int:
-    """A chunk's name is a hash already: its first bits are the partition, so that each lies together on the disk."""
+    """Return a chunk's partition: the first bits of its name, so that each partition is contiguous on disk."""
     return int.from_bytes(name[:2], "big") >> (16 - PARTITION_BITS)
 
 
 def before(partition: int) -> bytes:
-    """The last name before those of this partition; b"" for the first one."""
+    """Return the last name before this partition's; b"" for the first partition."""
     first = partition << (NAME_BITS - PARTITION_BITS)
     return (first - 1).to_bytes(NAME_BITS // 8, "big") if first else b""
 
@@ -136,7 +136,7 @@ class ChunkPlacement:
 
     @property
     def version(self) -> int:
-        """By which one node tells another which table it goes by; 0: by none."""
+        """The layout version that nodes send with their requests; 0 without a layout."""
         return 0 if self.table is None else self.table.version
 
     @property
@@ -144,7 +144,7 @@ class ChunkPlacement:
         return self.table is not None and any(place.incoming for place in self.table.places)
 
     def holders(self, name: bytes) -> tuple[NodeId, ...]:
-        """Who is to hold this chunk now."""
+        """Return the nodes that should store this chunk now."""
         if self.table is None:
             return ranked(name, self.others)[:COPIES]
         return self.table.holders(partition_of_chunk(name))
@@ -153,25 +153,25 @@ class ChunkPlacement:
         return self.table is not None and bool(self.table.places[partition_of_chunk(name)].incoming)
 
     def seats(self, name: bytes) -> tuple[NodeId | None, ...]:
-        """For whom a new chunk's copies are, the heirs of its partition included.
+        """Return the intended node of each copy of a new chunk, including incoming replicas.
 
-        None: for nobody yet. The table may know fewer nodes than there are.
+        None stands for a copy without an assigned node, because the table may list fewer nodes than there are.
         """
         asked = self.holders(name) if self.table is None else self.table.all_holders(partition_of_chunk(name))
         free = len(self._everybody(asked)) - len(asked)
         return (*asked, *[None] * min(free, COPIES - len(asked)))
 
     def stand_ins(self, name: bytes) -> tuple[NodeId, ...]:
-        """Who else could take a copy, the best first."""
+        """Return the handoff nodes for a chunk, best first."""
         asked = self.seats(name)
         return tuple([node_id for node_id in self._candidates(name) if node_id not in asked])
 
     def is_safe(self, name: bytes, seated: Collection[NodeId | None], copies: int) -> bool:
-        """Whether a chunk may be called kept.
+        """Return whether the write of a chunk may be acknowledged.
 
         Args:
-            name: The chunk's.
-            seated: For whom of its `seats` there is a copy, their own or a stand-in's, or nobody left to take one.
+            name: The chunk's name.
+            seated: Those of its `seats` that have a copy, on that node or a handoff node, or have no node left to try.
             copies: How many distinct nodes have one.
         """
         if copies < self.enough(name):
@@ -182,16 +182,16 @@ class ChunkPlacement:
         return self.table.is_written(partition, [node_id for node_id in seated if node_id is not None])
 
     def enough(self, name: bytes) -> int:
-        """The least number of copies with which any chunk is safe."""
+        """Return the least number of copies with which a write may be acknowledged."""
         return max(1, min(ENOUGH, len(self._everybody(self.seats(name)) - self.gone)))
 
     def order(self, name: bytes) -> tuple[NodeId, ...]:
-        """Everybody who could have this chunk, those first who should."""
+        """Return all nodes that could have this chunk, its holders first."""
         asked = [node_id for node_id in self.seats(name) if node_id is not None]
         return tuple(dict.fromkeys([*asked, *self._candidates(name)]))
 
     def accepts(self, name: bytes, version: int) -> bool:
-        """Whether somebody who goes by the table of this version knows where this chunk belongs now."""
+        """Return whether a caller with this layout version knows the chunk's current placement."""
         return self.table is None or self.table.accepts(partition_of_chunk(name), version)
 
     def _everybody(self, asked: Collection[NodeId | None]) -> set[NodeId]:

@@ -27,7 +27,7 @@ class Holder:
 
 
 def ranked(name: bytes, holders: Sequence[Holder]) -> tuple[NodeId, ...]:
-    """All of them, those first that are to hold the chunk of this name."""
+    """Return all nodes in order of preference for the chunk of this name."""
     lots = sorted(holders, key=lambda holder: (_lot(name, holder), holder.node_id))
     first: list[Holder] = []
     zones: set[str] = set()
@@ -41,5 +41,5 @@ def ranked(name: bytes, holders: Sequence[Holder]) -> tuple[NodeId, ...]:
 
 
 def _lot(name: bytes, holder: Holder) -> bytes:
-    """The smaller, the better."""
+    """Return a node's score for a chunk. The lowest wins."""
     return blake3(name + holder.node_id.encode()).digest(8)

@@ -60,22 +60,22 @@ from storage.replication.write_quorum import StoreFullError, WriteQuorum
 ResultT = TypeVar("ResultT")
 
 KEEP_S = 10.0
-"""For one node to take a chunk before the next one is asked in its place."""
+"""The time that one node gets to store a chunk before a handoff node is asked instead."""
 
 SLOW_KEEP_S = 25.0
 """The same without a TCP link. The chunks of an upload then share one connection, often a home's uplink."""
 
 QUICK_S = 0.025
-"""Who takes a copy within so long is near, and the way to it is wide enough for one more."""
+"""A node that stores a copy within this time is near, and its link has room for one more copy."""
 
 LATE_BYTES_MAX = 16 * 1024 * 1024
-"""Of chunks that are safe and whose last copy is still on its way. One slow node must not fill this one's memory."""
+"""The limit on acknowledged chunks whose last copy is in flight, so that a slow peer cannot exhaust memory."""
 
 RESTORING_MAX = 8
 """Chunks from a remote that are being stored on the nodes in the background. A reader waits for any further one."""
 
 DISK_THREADS = 12
-"""Each waits for the disk nearly all of the time, and all that wait at once are served by one sync of the journal."""
+"""These threads mostly wait for the disk, and concurrent ones share one sync of the journal."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +124,7 @@ class ChunkReplicator:
         self._pace = WriteLatency()
         self._nursery: trio.Nursery | None = None
         self.late_bytes = 0
-        """Of chunks that are safe, and whose last copy is on its way."""
+        """The size of the acknowledged chunks whose last copy is in flight."""
         self.outside: Outside | None = None
         """Reads from the mesh's remotes, if it has any."""
         self.is_rationed: Callable[[NodeId], bool] = lambda node_id: False
@@ -143,10 +143,10 @@ class ChunkReplicator:
         server.register(LIST, self._serve_list)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Carry copies that nobody waits for any more, until cancelled. After that nobody is in the store.
+        """Send the copies that no caller waits for, until cancelled. No thread uses the store afterwards.
 
         Raises:
-            DiskError: Of this node's store: the process must end.
+            DiskError: This node's store failed, and the process must end.
         """
         try:
             async with trio.open_nursery() as self._nursery:
@@ -160,13 +160,13 @@ class ChunkReplicator:
             with trio.CancelScope(shield=True):
                 await self._disk.end()
 
-    # --- to the holders ---------------------------------------------------------------------------------------
+    # --- writing -----------------------------------------------------------------------------------------------
 
     async def keep(self, name: bytes, sealed: bytes, *, deadline: float) -> None:
-        """Have a chunk kept; enough copies are durable when this returns.
+        """Replicate a chunk. A quorum of copies is durable when this returns.
 
         Raises:
-            UnavailableError: Too few nodes took it in time; those that did may throw it away later.
+            UnavailableError: Too few nodes stored it in time. Those that did may collect it later.
         """
         until = min(deadline, trio.current_time() + JOIN_S)
         while True:
@@ -200,13 +200,13 @@ class ChunkReplicator:
             await self.keep(name, await self.fetch(name, deadline=deadline), deadline=deadline)
 
     async def _try_to_keep(self, name: bytes, sealed: bytes, deadline: float) -> WriteQuorum:
-        """By the layout as it is known now."""
+        """Make one attempt to replicate a chunk, with the current layout."""
         assert self._nursery is not None, "`run` carries the copies"
         places = self._places()
         seats = places.seats(name)
         tally = WriteQuorum(name, places, len(seats), places.enough(name))
         if seats:
-            await trio.lowlevel.checkpoint_if_cancelled()  # at the node's end nobody carries any more
+            await trio.lowlevel.checkpoint_if_cancelled()  # the nursery closes at shutdown
             self._nursery.start_soon(self._carry, KeepChunk(name, sealed, places.version), seats, tally, deadline)
             try:
                 with trio.move_on_at(deadline):
@@ -219,7 +219,7 @@ class ChunkReplicator:
     async def _carry(
         self, chunk: KeepChunk, seats: Sequence[NodeId | None], tally: WriteQuorum, deadline: float
     ) -> None:
-        """All copies of one chunk."""
+        """Send all copies of one chunk."""
         carried = _ChunkWrite(chunk, self._stand_ins(tally), tally, deadline)
         order, sooner = sorted(seats, key=self._expected_s), self._how_many_sooner(tally)
         first, expected_s = order[:sooner], self._expected_s(order[:sooner][-1])
@@ -246,25 +246,27 @@ class ChunkReplicator:
         tally.late_bytes = len(carried.chunk.sealed)
         self.late_bytes += tally.late_bytes
         if self.late_bytes > LATE_BYTES_MAX:
-            tally.scope.cancel()  # what is missing is a debt now
+            tally.scope.cancel()  # repair restores the missing copies
 
     def _how_many_sooner(self, tally: WriteQuorum) -> int:
-        """Of all copies of a chunk. Where the last ones cannot keep up, all go at once, so that whoever sends waits."""
+        """Return how many copies to send first. If the last copies lag, send all, which slows the uploader down."""
         is_late = self.late_bytes > LATE_BYTES_MAX // 4
         return tally.coming if is_late or tally.places.is_moving(tally.name) else tally.enough
 
     def _expected_s(self, seat: NodeId | None) -> float:
-        """How long a copy for it may take."""
+        """Return the expected latency of the copy for this node."""
         if seat is None or not self._is_here(seat) or seat in self._places().part_time:
             return inf
         return 0.0 if seat == self._me else self._pace.expected_s(seat)
 
     def _stand_ins(self, tally: WriteQuorum) -> Iterator[NodeId]:
-        """Each is asked for one seat alone. They are looked for when the first one is needed, which is rare."""
+        """Yield each handoff node once. They are computed lazily, because they are rarely needed."""
         yield from sorted(tally.places.stand_ins(tally.name), key=lambda node_id: not self._is_here(node_id))
 
     async def _fill(self, seat: NodeId | None, carried: _ChunkWrite, *, is_doubted: bool = False) -> None:
-        """One copy: by whom it is for, or by the first who takes it in his stead. Who is away is asked last."""
+        """Store one copy on its intended node, or else on the first handoff node that accepts. A down node is tried
+        last.
+        """
         tally, own = carried.tally, [] if seat is None else [seat]
         is_here = seat is not None and self._is_here(seat) and not is_doubted
         for node_id in chain(own if is_here else (), carried.stand_ins, () if is_here else own):
@@ -288,13 +290,13 @@ class ChunkReplicator:
         tally.end(seat, is_kept=False)
 
     async def _fill_last(self, seat: NodeId | None, carried: _ChunkWrite, expected_s: float) -> None:
-        """A copy that counts only if the others take longer than they should; they are expected to take so long."""
+        """Store a copy that counts only if the quorum's copies, which should take `expected_s`, are late."""
         tally, now, is_doubted = carried.tally, trio.current_time(), False
         due = now + self._pace.patience_s()
         is_large = not self._writer.takes(carried.chunk.sealed)
         may_leave = is_large and seat not in tally.places.part_time
         if seat is not None and may_leave and self._is_here(seat) and self._pace.may_leave(seat, now):
-            # Where they are quick they have left after a third of their time, and the rest is their disks'.
+            # Fast copies have left this node after a third of their time; the rest is spent on their disks.
             is_early = expected_s < QUICK_S
             await tally.wait_until(now + expected_s / 3 if is_early else due)
             if is_early or tally.is_safe:
@@ -307,7 +309,7 @@ class ChunkReplicator:
         await self._fill(seat, carried, is_doubted=is_doubted)
 
     async def _leave(self, seat: NodeId, carried: _ChunkWrite) -> FreecloudError | None:
-        """Why it did not take the chunk, if it did not."""
+        """Send a copy that the node need not sync immediately. Return the error if it refuses."""
         deadline = min(carried.deadline, trio.current_time() + KEEP_S)
         try:
             await self._peers.call(seat, LEAVE, carried.chunk, deadline=deadline)
@@ -317,21 +319,21 @@ class ChunkReplicator:
         return None
 
     async def give(self, node_id: NodeId, name: bytes, sealed: bytes, *, deadline: float) -> None:
-        """Have this very node keep a copy. Raises as `Peers.call`."""
+        """Store a copy on one specific node. Raises as `Peers.call`."""
         await self._peers.call(node_id, KEEP, KeepChunk(name, sealed, self._places().version), deadline=deadline)
 
     async def keep_here(self, name: bytes, sealed: bytes) -> None:
         """Store a chunk that `fetch` returned on this node. Raises NoSpace, or DiskError, which also ends `run`."""
         await self._put(name, sealed, is_compared=True)
 
-    # --- who holds what ---------------------------------------------------------------------------------------
+    # --- querying ----------------------------------------------------------------------------------------------
 
     async def ask(self, node_id: NodeId, names: Sequence[bytes], *, deadline: float) -> ChunksHeld:
-        """Which of these a node holds. Raises as `Peers.call`."""
+        """Ask a node which of these chunks it has. Raises as `Peers.call`."""
         return await self._peers.call(node_id, ASK, AskChunks(tuple(names), self._places().version), deadline=deadline)
 
     async def names_on(self, node_id: NodeId, partitions: Sequence[int], *, deadline: float) -> list[bytes]:
-        """All that a node holds of these partitions. Raises as `Peers.call`."""
+        """List a node's chunks in these partitions. Raises as `Peers.call`."""
         found: list[bytes] = []
         while True:
             after = found[-1] if found else b""
@@ -342,9 +344,9 @@ class ChunkReplicator:
                 return found
 
     async def vouched(self, name: bytes, nodes: Iterable[NodeId], *, deadline: float) -> bool:
-        """Whether each of these has read its copy just now, and keeps it as long as one that is new.
+        """Return whether each of these nodes has just verified its copy and restarted the copy's grace period.
 
-        What they say they hold may be rotten, or a leftover that they are about to throw away.
+        A copy that a node merely lists may be corrupt, or about to be collected.
         """
         try:
             for node_id in nodes:
@@ -353,17 +355,17 @@ class ChunkReplicator:
             return False
         return True
 
-    # --- and back ---------------------------------------------------------------------------------------------
+    # --- reading -----------------------------------------------------------------------------------------------
 
     def opened_at_once(self, name: bytes, opened: Opened) -> Plain | None:
-        """`opened_here` without a wait for anybody; None: that one has to be asked."""
+        """Like `opened_here` for one chunk, but return None instead of blocking."""
         try:
             return self._store.get_opened_at_once(name, opened)
         except FreecloudError:
             return None
 
     async def opened_here(self, wanted: Mapping[bytes, Opened]) -> dict[bytes, Plain]:
-        """What is made of those of these chunks that are here, by one way to a thread; `fetch` the others, and be told.
+        """Decrypt those of these chunks that are stored here, in one call to a thread. Use `fetch` for the others.
 
         Args:
             wanted: For each name, as for `ChunkStore.get_opened`.
@@ -371,21 +373,21 @@ class ChunkReplicator:
         try:
             return await self._on_disk(lambda: self._store.get_each_opened(wanted))
         except FreecloudError:
-            return {}  # whatever is wrong here, others have it
+            return {}  # other nodes have copies
 
     async def fetch(self, name: bytes, *, deadline: float) -> bytes:
-        """The sealed bytes of this name, from here or from the first who gives them whole.
+        """Return a chunk's ciphertext, from this node or from the first node that has an intact copy.
 
-        In that case this node keeps them, too, if it is one of those who are to. Remotes are asked last, and a chunk
-        that comes from one is stored on its nodes again.
+        If this node should have the chunk, it stores the fetched copy. Remotes are asked last, and a chunk that comes
+        from one is stored on its nodes again.
 
         Raises:
-            UnavailableError: Nobody did in time.
+            UnavailableError: No node returned it in time.
         """
         try:
             return await self._get(name)
         except FreecloudError:
-            pass  # whatever is wrong here, others have it
+            pass  # other nodes have copies
         if self.outside is None:
             found, is_from_outside = await self._from_nodes(name, deadline), False
         else:
@@ -442,22 +444,22 @@ class ChunkReplicator:
         return await first_given(self._peers, name, others, ranked(name, places.guests), deadline=deadline)
 
     async def _mend(self, name: bytes, sealed: bytes) -> None:
-        """Keep what was missing or damaged here, while others may still have it whole."""
+        """Store a chunk that was missing or damaged here, while other nodes may still have intact copies."""
         self.late_bytes += len(sealed)
         try:
             self._check_copy()
             await self._put(name, sealed, is_compared=True)
         except FreecloudError:
-            pass  # `RepairWorker` comes to it; a failed disk ends `run`
+            pass  # `RepairWorker` retries; a failed disk ends `run`
         finally:
             self.late_bytes -= len(sealed)
 
-    # --- what others ask --------------------------------------------------------------------------------------
+    # --- serving -----------------------------------------------------------------------------------------------
 
     async def _serve_keep(self, caller: Caller, chunk: KeepChunk) -> ChunkKept:
         await self._admit(caller, chunk)
         await self._put(chunk.name, chunk.sealed, is_compared=caller.node_id == self._me)
-        self._check_caller(chunk)  # an heir may have asked for all that is here in between
+        self._check_caller(chunk)  # an incoming replica may have listed this node's chunks meanwhile
         return ChunkKept()
 
     async def _serve_leave(self, caller: Caller, chunk: KeepChunk) -> ChunkTaken:
@@ -492,7 +494,7 @@ class ChunkReplicator:
         self._check_copy()
 
     async def _get_in_step(self, version: int, caller: Caller) -> None:
-        """Whoever knows a newer layout than this node knows something that was agreed on."""
+        """Catch up with the cluster state if the caller has a newer layout."""
         if version > self._places().version:
             await self._refresh(caller.deadline)
 
@@ -504,7 +506,7 @@ class ChunkReplicator:
             raise ConflictError("the chunk has been assigned to other nodes", why=why, code=OUTDATED)
 
     async def _put(self, name: bytes, sealed: bytes, *, is_compared: bool) -> None:
-        """Keep it here. What this node gives itself it has just sealed, or compared with its name."""
+        """Store a chunk locally. `is_compared` means that this node has just encrypted or verified it."""
         if self._writer.takes(sealed):
             await self._writer.put(name, sealed)
         else:
@@ -515,7 +517,7 @@ class ChunkReplicator:
         return found if found is not None else await self._on_disk(lambda: self._store.get(name))
 
     async def _on_disk(self, act: Callable[[], ResultT]) -> ResultT:
-        """In a thread; a failed disk is told to whoever asked, and ends `run`."""
+        """Run `act` in a thread. A DiskError is raised to the caller, and also ends `run`."""
         try:
             return await self._disk.run(act)
         except DiskError as error:

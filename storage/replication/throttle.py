@@ -7,7 +7,7 @@ from math import inf
 import trio
 
 SAVED_S = 1.0
-"""What was not used is saved up for so long: a few small pieces wait for nothing."""
+"""Unused bandwidth accrues for this long, so that a few small chunks need not wait."""
 
 
 class Throttle:
@@ -22,7 +22,7 @@ class Throttle:
         self._paid_until = -inf
 
     async def pay(self, size_bytes: int) -> None:
-        """Wait until so many more bytes have had their time."""
+        """Charge a transfer of this size, and wait until the rate allows it."""
         now = trio.current_time()
         self._paid_until = max(self._paid_until, now - SAVED_S) + size_bytes / self._bytes_a_second
         if self._paid_until > now:

@@ -46,7 +46,7 @@ class ProveChunk:
     """A proof-of-storage challenge: hash a byte range of a chunk with a nonce, which requires the chunk itself."""
 
     name: bytes
-    nonce: bytes  # drawn for this question
+    nonce: bytes  # random for each challenge
     start: int
     end: int
 
@@ -58,7 +58,7 @@ class ChunkProof:
 
 
 def proof_of(sealed: bytes, asked: ProveChunk) -> bytes:
-    """The right answer, for whoever has the chunk."""
+    """Return the correct answer to a challenge."""
     return blake3(sealed[asked.start : asked.end], key=asked.nonce).digest()
 
 
@@ -82,7 +82,7 @@ GUEST_ASK = Method(
 GUEST_LIST = Method(
     "guest.list", FetchChunk, ChunkNames, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
 )
-"""The names after this one, which need not be there; b"" for the first ones."""
+"""Lists the names after the given one, which need not exist; b"" starts at the beginning."""
 
 GUEST_DROP = Method(
     "guest.drop", Named, ChunkKept, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True

@@ -56,10 +56,10 @@ class UntrustedStore:
         server.register(GUEST_PROVE, self._prove)
 
     async def run(self) -> None:
-        """Until cancelled; after that nobody is in the store, and it is closed.
+        """Serve until cancelled, then wait for all threads and close the store.
 
         Raises:
-            DiskError: Of the store: the process must end.
+            DiskError: The store failed, and the process must end.
         """
         try:
             await self._failed.wait()
@@ -96,7 +96,7 @@ class UntrustedStore:
         return ChunkProof(proof_of(await self._on_disk(lambda: self._store.get(asked.name)), asked))
 
     async def _on_disk(self, act: Callable[[], ResultT]) -> ResultT:
-        """In a thread; a failed disk is told to whoever asked, and ends `run`."""
+        """Run `act` in a thread. A DiskError is raised to the caller, and also ends `run`."""
         try:
             return await trio.to_thread.run_sync(act, limiter=self._disk)
         except DiskError as error:

@@ -21,29 +21,29 @@ class WriteQuorum:
 
     name: bytes
     places: ChunkPlacement
-    coming: int  # seats for which a copy may still be made
-    enough: int  # copies, at the least
+    coming: int  # copies that may still be stored
+    enough: int  # the least number of copies
     kept: int = 0
     is_safe: bool = False
-    late_bytes: int = 0  # what it counts for, from when it is decided until the last copy has arrived
+    late_bytes: int = 0  # its share of `late_bytes`, from the decision until the last copy is stored
     seated: set[NodeId | None] = field(default_factory=set)
     reasons: list[str] = field(default_factory=list)
     is_any_disk_full: bool = False
-    is_outdated: bool = False  # somebody knows a newer layout
+    is_outdated: bool = False  # a node has a newer layout
     decided: trio.Event = field(default_factory=trio.Event)
-    scope: trio.CancelScope = field(default_factory=trio.CancelScope)  # of all that carry it
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)  # cancels all its transfers
 
     def end(self, seat: NodeId | None, *, is_kept: bool) -> None:
         self.coming -= 1
         self.kept += is_kept
-        self.seated.add(seat)  # without a copy, if nobody was left who could take one: the copies of others have to do
+        self.seated.add(seat)  # even without a copy, if no node was left to try; the other copies must suffice
         if not self.is_safe and self.kept >= self.enough:
             self.is_safe = self.places.is_safe(self.name, self.seated, self.kept)
         if self.is_safe or not self.coming:
             self.decided.set()
 
     async def wait_until(self, deadline: float) -> None:
-        """For it to be decided."""
+        """Wait until the outcome is decided, or until the deadline."""
         if not self.decided.is_set():
             with trio.move_on_at(deadline):
                 await self.decided.wait()

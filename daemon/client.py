@@ -181,10 +181,11 @@ class Client:
         query: Mapping[str, object] | None = None,
         body: Mapping[str, Any] | None = None,
         timeout: float | None = None,
+        headers: Mapping[str, str] | None = None,
     ) -> Generator[Any, None, None]:
         """Yield the JSON documents of a streamed response, one per line, until the daemon ends it."""
         payload = None if body is None else json.dumps(body).encode()
-        headers = {} if payload is None else {"Content-Type": "application/json"}
+        headers = {**(headers or {}), **({} if payload is None else {"Content-Type": "application/json"})}
         yield from _documents_of(*self._request(method, _with_query(path, query), payload, headers, timeout))
 
     def content(

@@ -15,6 +15,7 @@ class Job:
     text: str
     total: int  # units of work, as estimated at the start
     done: int = 0
+    id: str = ""  # of a job that a user can cancel
 
     @property
     def progress(self) -> str:
@@ -27,15 +28,21 @@ class Jobs:
     def __init__(self) -> None:
         self._running: list[Job] = []
 
+    def add(self, job: Job) -> None:
+        self._running.append(job)
+
+    def remove(self, job: Job) -> None:
+        self._running.remove(job)
+
     @contextmanager
     def running(self, name: str, text: str, total: int) -> Iterator[Job]:
         """Register a job for the duration of the block. The caller reports progress by increasing `Job.done`."""
         job = Job(name, text, total)
-        self._running.append(job)
+        self.add(job)
         try:
             yield job
         finally:
-            self._running.remove(job)
+            self.remove(job)
 
     def list(self) -> tuple[Job, ...]:
         """Return the running jobs, oldest first."""

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import argparse
+import os
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from cli import output
@@ -13,12 +15,13 @@ from cli.commands.app_urls import loopback_warning, usable_urls
 from cli.commands.app_uses import how_to_reach
 from daemon.base.escaping import one_line
 from daemon.client import Client
-from mesh.errors import FailedError
+from mesh.errors import FailedError, FreecloudError, MissingError
 
 if TYPE_CHECKING:
     from daemon.documents.apps import DeployLine
 
 OUTPUT_LINES_KEPT = 200
+CANCEL_S = 5.0
 
 
 def add_page_check_flag(parser: argparse.ArgumentParser) -> None:
@@ -31,6 +34,24 @@ def with_page_check(options: argparse.Namespace, request: dict[str, Any]) -> dic
     return request | {"no_page_check": True} if getattr(options, "no_page_check", False) else request
 
 
+@contextmanager
+def cancelled_by_interrupt(client: Client) -> Iterator[dict[str, str]]:
+    """Provide the header that names a deploy's job, and cancel that job at Ctrl-C.
+
+    A deploy continues if this process merely ends or loses its connection.
+    """
+    job_id = os.urandom(6).hex()
+    try:
+        yield {"Freecloud-Job": job_id}
+    except KeyboardInterrupt:
+        try:
+            with suppress(MissingError):  # it has ended, will not start, or ends with its connection on an older node
+                client.call("DELETE", f"/v1/jobs/{job_id}", timeout=CANCEL_S)
+        except FreecloudError as error:
+            output.warn(f"the deploy may continue, because it could not be cancelled: {error}")
+        raise
+
+
 def follow_rollout(options: argparse.Namespace, client: Client, path: str, request: dict[str, Any]) -> int:
     """Send a request that creates a release, follow its rollout, and return the exit code."""
     progress = output.Progress()
@@ -38,26 +59,27 @@ def follow_rollout(options: argparse.Namespace, client: Client, path: str, reque
     final: DeployLine | None = None
     shown = ""
     streamed: deque[str] = deque(maxlen=OUTPUT_LINES_KEPT)
-    try:
-        for event in client.lines("POST", path, body=with_page_check(options, request)):
-            final = event
-            if event["urls"]:
-                _adapt_urls(options, event)
-            if options.json:
-                output.result(event)
-                continue
-            is_news = event["outcome"] is None and event["text"] != shown
-            if is_news:
-                shown = event["text"]
-                progress.show(shown)
-            if lines := event.get("output"):
-                streamed.extend(lines)
-                progress.end()
-                output.block("\n".join(f"  {one_line(line)}" for line in lines))
-                if event["outcome"] is None:
+    with cancelled_by_interrupt(client) as headers:
+        try:
+            for event in client.lines("POST", path, body=with_page_check(options, request), headers=headers):
+                final = event
+                if event["urls"]:
+                    _adapt_urls(options, event)
+                if options.json:
+                    output.result(event)
+                    continue
+                is_news = event["outcome"] is None and event["text"] != shown
+                if is_news:
+                    shown = event["text"]
                     progress.show(shown)
-    finally:
-        progress.end()
+                if lines := event.get("output"):
+                    streamed.extend(lines)
+                    progress.end()
+                    output.block("\n".join(f"  {one_line(line)}" for line in lines))
+                    if event["outcome"] is None:
+                        progress.show(shown)
+        finally:
+            progress.end()
     if final is None:
         raise FailedError("the daemon did not report the result of the deploy", hint="see `freecloud apps list`")
     if not options.json:

@@ -11,7 +11,7 @@ from cli import output
 from cli.app_states import state_name
 from cli.commands.app_ports import print_published_by_app
 from cli.commands.app_urls import loopback_warning, usable_urls
-from cli.commands.deploy_progress import OUTPUT_LINES_KEPT, unseen_lines, with_page_check
+from cli.commands.deploy_progress import OUTPUT_LINES_KEPT, cancelled_by_interrupt, unseen_lines, with_page_check
 from daemon.base.escaping import one_line
 from daemon.client import Client
 from mesh.errors import FailedError
@@ -78,16 +78,17 @@ def follow_project(
     printer = _Printer()
     line: ProjectLine
     last: ProjectLine | None = None
-    try:
-        for line in client.lines("POST", path, body=with_page_check(options, request)):
-            last = line
-            _adapt_urls(options, line)
-            if options.json:
-                output.result(line)
-            elif line["outcome"] is None:
-                printer.show(line)
-    finally:
-        printer.progress.end()
+    with cancelled_by_interrupt(client) as headers:
+        try:
+            for line in client.lines("POST", path, body=with_page_check(options, request), headers=headers):
+                last = line
+                _adapt_urls(options, line)
+                if options.json:
+                    output.result(line)
+                elif line["outcome"] is None:
+                    printer.show(line)
+        finally:
+            printer.progress.end()
     if last is None or last["outcome"] is None:
         raise FailedError("the daemon did not report the result", hint="see `freecloud projects list`")
     if not options.json:

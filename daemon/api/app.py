@@ -229,10 +229,6 @@ class Api:
         with self._streams.place(principal):
             await client.serve(self._services, app, serve_exec if kind == "exec" else serve_proxy)
 
-    def internal_call(self, principal: Principal) -> Call:
-        """Return the context in which the node itself calls a handler's functions, without a client."""
-        return self._call(principal, Request({"type": "http", "path": "/", "query_string": b"", "headers": []}))
-
     def _call(self, principal: Principal, request: Request) -> Call:
         return Call(self._services, principal, request, self._bodies, self._auth)
 

@@ -14,6 +14,7 @@ from daemon.cluster.discovery.address_book import AddressBook
 from daemon.cluster.handover import VoterHandover
 from daemon.cluster.own_record import OwnRecord
 from daemon.deploys.components import AppComponents
+from daemon.deploys.service import DeployService
 from daemon.edge.untrusted.peers import UntrustedPeers
 from daemon.files.cdn.service import Cdn
 from daemon.files.remotes.service import RemoteService
@@ -74,6 +75,7 @@ class Services(AppComponents):
     remotes: RemoteService
     jobs: Jobs
     metrics: Recorder
+    deploys: DeployService
     read_sample: ReadSample
     alerts: AlertService
     exports: Exports

@@ -1,4 +1,4 @@
-"""Builds the API's descriptions of nodes from the cluster state and from gossip.
+"""Builds the API's descriptions of nodes, from the cluster state and from gossip, and of jobs.
 
 Responses give the age and source of observed data, and the Raft log index of committed data.
 """
@@ -13,8 +13,10 @@ from daemon.api.cluster.upgrade import reported_level
 from daemon.api.services import Services
 from daemon.cluster.member_status import observed, state_of
 from daemon.documents.nodes import Node
+from daemon.documents.system import Job
 from daemon.edge.quota.documents import traffic_document
 from daemon.edge.sleep.documents import sleep_document
+from mesh.job import Job as RunningJob
 from mesh.transports.address import is_url, public_url_of
 
 
@@ -80,4 +82,11 @@ def node_document(services: Services, member: Member) -> Node:
         from daemon.edge.standalone.state import bucket_document
 
         document["standalone"] = bucket_document(services, member.node_id)
+    return document
+
+
+def job_document(job: RunningJob) -> Job:
+    document: Job = {"name": job.name, "state": "running", "progress": job.progress, "text": job.text}
+    if job.id:
+        document["id"] = job.id
     return document

@@ -12,7 +12,7 @@ from starlette.requests import Request
 
 from daemon.api.access import tokens
 from daemon.api.apps import apps, domains, secrets
-from daemon.api.cluster import nodes, status
+from daemon.api.cluster import nodes, status, system
 from daemon.api.operations import Operation
 from daemon.api.providers import node_services, provider_tasks, vault
 from daemon.base.changes import ChangeSignal
@@ -77,6 +77,7 @@ STATE_TOPICS = {
     "nodes": StateTopic(_get(nodes.OPERATIONS, "/v1/nodes"), NODES_GAUGES),
     "apps": StateTopic(_get(apps.OPERATIONS, "/v1/apps")),
     "app": StateTopic(_get(apps.OPERATIONS, "/v1/apps/{name}"), ("placed.*.age_s",)),
+    "jobs": StateTopic(_get(system.OPERATIONS, "/v1/jobs")),
     "domains": StateTopic(_get(domains.OPERATIONS, "/v1/domains")),
     "secrets": StateTopic(_get(secrets.OPERATIONS, "/v1/secrets")),
     "tokens": StateTopic(_get(tokens.OPERATIONS, "/v1/tokens")),

@@ -32,10 +32,11 @@ class StopLine(TypedDict):
 class Job(TypedDict):
     """A background job on a node."""
 
-    name: str  # Job name
-    state: str  # Job state: running
+    name: str  # Job name; that of a deploy starts with deploy.
+    state: str  # Job state: running, or cancelling in the response to a cancellation
     progress: str  # Work done out of the total
     text: str  # Description of the current work
+    id: NotRequired[str]  # Id of a job that can be cancelled
 
 
 class Jobs(TypedDict):

@@ -35,6 +35,8 @@ from daemon.config.exposure import setting_notices
 from daemon.config.listeners import trio_listener
 from daemon.config.serving_limits import FOR_OWNER, for_api, for_archives, for_replicas, hit_in_ingress
 from daemon.config.tls import ApiTls
+from daemon.deploys.components import AppComponents
+from daemon.deploys.service import DeployService
 from daemon.edge.gateway.exposure import unchosen_exposure
 from daemon.edge.gateway.settings import gateway_notices
 from daemon.edge.gateway.trusted import make_ingress
@@ -526,29 +528,17 @@ class AppServices:
         )
         self._alerts = AlertService(core, self._exports, sources)
 
-    def _make_services(self, mesh: MeshComponents) -> Services:
-        return Services(
+    def _make_app_components(self) -> AppComponents:
+        return AppComponents(
             **{each.name: getattr(self._core, each.name) for each in fields(NodeCore)},
-            features=FEATURES,
-            api=lambda: self._api,
-            package_locks=self._locks,
-            gossip=mesh.gossip,
-            address_book=mesh.address_book,
-            own_record=self._own,
-            groups=mesh.groups,
-            group_recovery=mesh.group_recovery,
-            succession=VoterHandover(mesh.ledger, mesh.peers, mesh.server, mesh.change_signal),
-            keeper=self._keeper,
             bundles=self._bundles,
-            bundle_exchange=self._exchange,
             scheduler=self._scheduler,
+            package_locks=self._locks,
             runner=self._runner,
             logs=self._logs,
             app_databases=self._app_databases,
-            exec=self._exec,
             ingress=self._ingress,
             connector=self._connector,
-            autoscaling=self._autoscaling,
             ports=self._ports,
             volumes=self._volumes,
             images=self._images,
@@ -556,6 +546,27 @@ class AppServices:
             postgres=self._postgres,
             domains=self._domains,
             files=self._storage.files,
+            instances=self._instances,
+            sleep=self._sleep,
+        )
+
+    def _make_services(self, mesh: MeshComponents) -> Services:
+        apps = self._make_app_components()
+        return Services(
+            **{each.name: getattr(apps, each.name) for each in fields(AppComponents)},
+            deploys=DeployService(apps, self._jobs),
+            features=FEATURES,
+            api=lambda: self._api,
+            gossip=mesh.gossip,
+            address_book=mesh.address_book,
+            own_record=self._own,
+            groups=mesh.groups,
+            group_recovery=mesh.group_recovery,
+            succession=VoterHandover(mesh.ledger, mesh.peers, mesh.server, mesh.change_signal),
+            keeper=self._keeper,
+            bundle_exchange=self._exchange,
+            exec=self._exec,
+            autoscaling=self._autoscaling,
             mirror_files=self._storage.mirror,
             chunks=self._storage.chunks,
             debts=self._storage.debts,
@@ -563,12 +574,10 @@ class AppServices:
             versions=self._versions,
             database=self._database,
             shards=self._shards,
-            instances=self._instances,
             expirer=self._storage.expirer,
             rekey=self._storage.rekey,
             reclaim=self._storage.reclaim,
             sponsoring=self._untrusted_peers,
-            sleep=self._sleep,
             guest_copies=self._storage.guest_copies,
             jobs=self._jobs,
             metrics=self._metrics,

@@ -58,6 +58,7 @@ from daemon.backup.schedule.service import RECORD as SCHEDULE
 from daemon.backup.secret_kinds import Treatment
 from daemon.base.clock import wall_ms
 from daemon.dashboard import sign_in_api
+from daemon.deploys.job_records import PREFIX as DEPLOY_RECORD
 from daemon.edge.hosted.notices import hosted_warnings, removal_notices
 from daemon.edge.quota.counter import TrafficCounter
 from daemon.edge.quota.documents import quota_warnings
@@ -115,12 +116,17 @@ FEATURES = (
         },
         backup="daemon.backup.rules.apps",
     ),
+    Feature(
+        "deploys",
+        tasks={"interrupted deploys": lambda s: s.deploys.run},
+        secret_kinds={DEPLOY_RECORD: Treatment.LEFT_OUT},  # it names a node of this mesh
+    ),
     Feature("published ports", app_tasks={"published ports": lambda s: s.ports.run}),
     Feature("autoscaling", app_tasks={"autoscaling": lambda s: s.autoscaling.run}),
     Feature(
         "Git",
         git.OPERATIONS,
-        tasks={"Git": lambda s: partial(s.git.run, partial(git.make_deployer, s.api().internal_call))},
+        tasks={"Git": lambda s: partial(s.git.run, s.deploys.branch_deployer)},
         warnings={"followed branches": lambda s: s.git.warnings()},
         secret_kinds={
             GIT_CREDENTIAL: Treatment.BEFORE_APPS,

@@ -47,6 +47,7 @@ PROBLEM = "application/problem+json"
 OPEN_TO_APP_TOKENS = {
     *("GET /v1/apps", "GET /v1/session", "POST /v1/bundles", "POST /v1/apps/check"),
     *("POST /v1/apps", "POST /v1/apps/detect", "POST /v1/apps/plan", "POST /v1/git/deploys"),
+    "DELETE /v1/jobs/{id}",
 }
 """The routes without an app in their path that a token for one app may call."""
 
@@ -179,7 +180,7 @@ def test_a_token_for_one_app_reaches_only_that_app(node: Daemon, tmp_path: Path)
             path, body = harmless(operation)
             answer = ask(node, operation.method, path, body=b"" if path == "/v1/bundles" else body, token=token)
             if answer.status != 403 or answer.problem["code"] != "scope":
-                admitted.add(f"{operation.method} {path}")
+                admitted.add(f"{operation.method} {operation.path}")
         assert admitted == OPEN_TO_APP_TOKENS
         for name, status in (("mine", 200), ("nothing", 403), ("absent", 403)):
             body = json.dumps({"folder": name, "files": ["index.html"]}).encode()

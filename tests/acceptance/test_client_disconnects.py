@@ -1,4 +1,4 @@
-"""A client that disconnects in the middle of a request leaves no traceback in the log, and no work running."""
+"""A client that disconnects during a request leaves no traceback in the log, and no work running but deploys."""
 
 from __future__ import annotations
 

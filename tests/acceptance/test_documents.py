@@ -272,7 +272,7 @@ OF_GIT = {name for name, kind in vars(git).items() if is_typeddict(kind)}
 """test_git_deploys.py has a Git server, and checks these documents and commands."""
 
 ASKED_ELSEWHERE = ("/v1/images/archive", "/v1/projects", "/v1/volumes/", "/v1/db/postgres")
-ASKED_ELSEWHERE += ("/v1/git", "/v1/hooks/git", "/v1/apps/{name}/follow")
+ASKED_ELSEWHERE += ("/v1/git", "/v1/hooks/git", "/v1/apps/{name}/follow", "/v1/jobs/{id}")
 """The managed PostgreSQL needs its packages, so its own tests check its documents and commands."""
 
 MAYBE_MET = {"SandboxProblem", "SetupStep"}

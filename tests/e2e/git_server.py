@@ -55,6 +55,17 @@ class GitServer(ThreadingHTTPServer):
         self.url = f"http://{self.host}"
         self.moved_to = ""
         self.passwords: list[str] = []
+        self.is_answering = threading.Event()
+        self.is_answering.set()
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Leave requests waiting until the end of the block."""
+        self.is_answering.clear()
+        try:
+            yield
+        finally:
+            self.is_answering.set()
 
     def repository(self, path: str) -> Repository:
         return Repository(self.folder / path, f"{self.url}/{path}")
@@ -64,6 +75,7 @@ class _Handler(BaseHTTPRequestHandler):
     server: GitServer
 
     def do_GET(self) -> None:
+        self.server.is_answering.wait()
         body = self.rfile.read(int(self.headers.get("Content-Length", "0")))
         password = base64.b64decode(self.headers.get("Authorization", "").removeprefix("Basic ")).partition(b":")[2]
         self.server.passwords += [password.decode()] * bool(password)

@@ -5,9 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from daemon.deploys.caller import require_own_app
 from daemon.web.auth import Principal, granted
-from mesh.errors import RefusedError
-from scheduler.service import parse_manifest
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -26,13 +25,9 @@ ELIGIBILITY = "/v1/db/postgres/eligibility"
 CHECKED_BY_HANDLER = {
     "GET": ("/v1/apps", "/v1/session"),
     "POST": ("/v1/apps", "/v1/apps/check", "/v1/apps/detect", "/v1/apps/plan", "/v1/bundles", "/v1/git/deploys"),
+    "DELETE": ("/v1/jobs/{id}",),
 }
 """These either concern no app, or their handlers look at `Principal.app`."""
-
-
-def for_app(name: str, app: str) -> Principal:
-    """Return a caller who may deploy one app."""
-    return Principal(name, granted(("deploy",)), app=app)
 
 
 def admitted(principal: Principal, operation: Operation[Any], request: Request) -> Principal:
@@ -44,17 +39,3 @@ def admitted(principal: Principal, operation: Operation[Any], request: Request) 
     elif operation.path not in CHECKED_BY_HANDLER.get(operation.method, ()):
         return principal
     return replace(principal, scopes=granted(("deploy",)))
-
-
-def require_own_manifest(principal: Principal, text: str) -> None:
-    """Refuse another app's manifest before it is combined with that app's settings, which an error could name."""
-    if principal.app:
-        require_own_app(principal, parse_manifest(text).name)
-
-
-def require_own_app(principal: Principal, name: str) -> None:
-    """Raise RefusedError if the caller is limited to another app."""
-    if principal.app and name != principal.app:
-        why = f"it is for the app {principal.app}, not {name[:80]}"
-        hint = f"to deploy this folder as that app, add `--name {principal.app}`"
-        raise RefusedError(f"permission denied for {principal.name}", why=why, hint=hint, code="scope")

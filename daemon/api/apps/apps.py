@@ -3,24 +3,19 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from functools import partial
 
-import trio
-
-from daemon.api.access.app_tokens import require_own_manifest
 from daemon.api.apps.app_logs import last_words
-from daemon.api.apps.deploys import check_draft, volume_notices
 from daemon.api.apps.restarts import follow_restart
 from daemon.api.body import json_of
 from daemon.api.operations import ARCHIVE, Call, Operation
 from daemon.apps.git.service import FOLLOW
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.plans import plan_deploy
 from daemon.deploys.steps.domains import check_domains
-from daemon.deploys.steps.resources import reopen_database
 from daemon.deploys.steps.rollouts import survival_if_relevant
-from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.views.apps import app_document, app_summary
 from daemon.deploys.views.runs import run_documents
+from daemon.deploys.views.settings import release_documents, removed_settings, setting_documents
 from daemon.deploys.views.sites import site_documents
 from daemon.documents.apps import App as AppDocument
 from daemon.documents.apps import (
@@ -37,12 +32,10 @@ from daemon.documents.apps import (
     RolledBack,
     Runs,
     Scaled,
-    Step,
 )
 from daemon.web.answers import LINES, Lines
 from daemon.web.validation import schema
 from mesh.errors import FreecloudError
-from scheduler.manifest.manifest import decode_manifest
 from scheduler.service import parse_manifest
 
 MANIFEST = schema(("manifest",), manifest="string")
@@ -59,8 +52,6 @@ async def list_apps(call: Call) -> Apps:
 
 
 async def show_app(call: Call) -> AppDocument:
-    from daemon.deploys.views.settings import removed_settings, setting_documents
-
     app = app_document(call.services, call.path("name"))
     app["settings"] = setting_documents(call.services.ledger.state, app["name"], call.principal)
     app["removed_settings"] = removed_settings(call.services.ledger.state, app["name"])
@@ -84,8 +75,6 @@ async def show_app(call: Call) -> AppDocument:
 
 
 async def list_releases(call: Call) -> Releases:
-    from daemon.deploys.views.settings import release_documents
-
     name = app_summary(call.services, call.path("name"))["name"]
     return {"releases": release_documents(call.services.ledger.state, name, call.principal)}
 
@@ -127,40 +116,9 @@ async def check_manifest(call: Call) -> CheckedManifest:
 
 
 async def plan_app(call: Call) -> Plan:
-    from daemon.deploys.views.settings import change_documents
-
-    wanted, services = await json_of(call, PLAN), call.services
-    require_own_manifest(call.principal, wanted["manifest"])
-    deadline = change_deadline(services)
-    barrier = None if services.ledger.leader is None else deadline  # a plan needs no quorum
-    draft = await services.scheduler.draft(wanted["manifest"], wanted.get("unedited_manifest"), deadline=barrier)
-    await check_draft(call, draft)
-    changes = change_documents(services.ledger.state, draft.base, draft.manifest, call.principal)
-    steps: list[Step] = []
-    if draft.manifest.bucket:
-        from daemon.files.s3.apps import plan_bucket
-
-        steps = await plan_bucket(services, services.files, draft.manifest)
-    if draft.manifest.uses_postgres:
-        from daemon.deploys.steps.postgres import plan_postgres
-
-        steps += plan_postgres(services.ledger.state, draft.manifest)
-    plan = await services.scheduler.plan_manifest(draft.manifest)
-    planned: list[Step] = [{"sign": step.sign, "text": step.text} for step in plan.steps]
-    changed: list[Step] = [{"sign": "~", "text": change["text"]} for change in changes]
-    steps += [*planned[:1], *changed, *planned[1:]]
-    preview: Plan = {
-        "steps": steps,
-        "reasons": [*draft.notices, *volume_notices(services, draft), *plan.reasons],
-        "changes": changes,
-    }
-    if (container := draft.manifest.container) is not None:
-        from daemon.deploys.views.container_inputs import container_inputs
-        from daemon.deploys.views.container_limits import describe_limits
-
-        preview["limits"] = describe_limits(services, draft.manifest)
-        preview["container"] = await trio.to_thread.run_sync(container_inputs, container, wanted.get("dockerfile_text"))
-    return preview
+    wanted = await json_of(call, PLAN)
+    unedited, dockerfile_text = wanted.get("unedited_manifest"), wanted.get("dockerfile_text")
+    return await plan_deploy(call.services, call.principal, wanted["manifest"], unedited, dockerfile_text)
 
 
 async def take_bundle(call: Call) -> Bundle:
@@ -183,45 +141,10 @@ async def scale_app(call: Call) -> Scaled:
 
 
 async def rollback_app(call: Call) -> RolledBack:
-    from daemon.deploys.views.settings import rollback_changes
+    from daemon.deploys.rollbacks import roll_back_app
 
-    wanted, name, state = await json_of(call, ROLLBACK), call.path("name"), call.services.ledger.state
-    snapshot, warnings = 0, list[str]()
-    app, number = state.apps.get(name), wanted.get("to")
-    target = app and state.releases.get((name, app.previous_stable if number is None else number))
-    if target and call.principal.app:
-        from daemon.api.apps.app_limits import check_return_to
-
-        await check_return_to(call, target)
-    if target and decode_manifest(target.manifest).container is not None:
-        from daemon.deploys.steps.images import check_rollback
-
-        await check_rollback(call.services, target)
-    if state.volumes.apps:
-        from daemon.deploys.steps.snapshots import prepare_rollback
-
-        snapshot, warnings = await prepare_rollback(call.services, name, wanted.get("to"))
-    deadline = change_deadline(call.services)
-    await app_secrets_of(call.services).promote(name, deadline=deadline)
-    releases, before = dict(state.releases), app_summary(call.services, name)["release"]
-    await reopen_database(call.services, name, wanted.get("to"), deadline=deadline)
-    roll_back = partial(call.services.scheduler.rollback, name, wanted.get("to"), deadline=deadline)
-    if FOLLOW + name in state.secrets:
-        from daemon.api.git.follows import pause_for_rollback
-
-        release = await pause_for_rollback(call.services, name, roll_back)
-        warnings.append(f"{name} deploys no new commits until you run `freecloud git resume {name}`")
-    else:
-        release = await roll_back()
-    changes = rollback_changes(releases[name, before], releases[name, release], call.principal)
-    answer: RolledBack = {"name": name, "release": release, "changes": changes}
-    if state.runs.is_stopped(name):
-        answer["stopped"] = True
-    if snapshot:
-        answer["snapshot"] = snapshot
-    if warnings:
-        answer["warnings"] = warnings
-    return answer
+    wanted = await json_of(call, ROLLBACK)
+    return await roll_back_app(call.services, call.principal, call.path("name"), wanted.get("to"))
 
 
 async def stop_app(call: Call) -> AppStopped:

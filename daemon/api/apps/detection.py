@@ -7,22 +7,21 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from daemon.api.access.app_tokens import require_own_app
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.cluster.leader_wait import change_deadline
-from daemon.deploys.views.apps import app_document, detection_rules
+from daemon.deploys.caller import require_own_app
+from daemon.deploys.views.apps import app_document
 from daemon.documents.detection import Detection, PostgresEligibility
 from daemon.web.validation import schema, strings_of
-from mesh.errors import ConflictError, ExhaustedError, UsageError
+from mesh.errors import ExhaustedError, UsageError
 from scheduler.bundles.archive import ENTRIES_MAX
-from scheduler.manifest.manifest import DATABASE, DETECTED, decode_manifest
+from scheduler.manifest.manifest import DATABASE
 
 if TYPE_CHECKING:
     from daemon.apps.detection.container_app import Source
     from daemon.documents.apps import App
-    from scheduler.manifest.drafts import Draft
 
 DETECT = schema(
     ("folder", "files"),
@@ -90,20 +89,6 @@ def _source(kind: str | None, dockerfile: str, app: App | None) -> Source:
     if kind == "dockerfile" or dockerfile:
         return Source("dockerfile", dockerfile)
     return PROCESS_APP if kind else source_of(app if app and app["detection"] else None)
-
-
-def check_rules_know_containers(draft: Draft) -> None:
-    """Refuse the process app that an older command detects in a folder whose Dockerfile was deployed."""
-    if draft.base is None or draft.manifest.container is not None or not DETECTED.search(draft.written):
-        return
-    if decode_manifest(draft.base.manifest).container is None or not DETECTED.search(draft.base.manifest_text):
-        return
-    if 1 < (detection_rules(draft.written) or 1) < (detection_rules(draft.base.manifest_text) or 1):
-        raise ConflictError(
-            f"{draft.manifest.name} runs as a container, and this deploy would make it a process app",
-            why="the command that detected it is older than containers",
-            hint="upgrade freecloud on this machine",
-        )
 
 
 async def check_postgres(call: Call) -> PostgresEligibility:

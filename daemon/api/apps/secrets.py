@@ -7,11 +7,11 @@ from collections.abc import Iterable
 
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
 from consensus.ledger.records import SecretRecord
-from daemon.api.access.app_tokens import require_own_manifest
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.caller import require_own_manifest
 from daemon.deploys.steps.secrets import (
     app_secrets_of,
     check_supported,

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from consensus.ledger.records import ReleaseState
-from daemon.api.apps.deploys import follow_release
 from daemon.api.apps.restarts import follow_restart
 from daemon.api.operations import Call
-from daemon.deploys.steps.rollouts import deploy_line
+from daemon.deploys.steps.rollouts import deploy_line, follow_release
 from daemon.deploys.views.apps import app_summary
 from daemon.deploys.views.published import port_documents
 from daemon.documents.apps import DeployLine, RestartLine
@@ -19,7 +18,7 @@ async def follow_start(call: Call, name: str, is_changed: bool, emit: Emit[Deplo
     release = app["release"]
     await emit(deploy_line(name, release, "starting" if is_changed else "the app was not stopped"))
     if app["state"] == ReleaseState.ROLLING.value:
-        await follow_release(call, name, release, emit)
+        await follow_release(call.services, name, release, emit, host=call.request.url.hostname or "")
         return
 
     async def relay(line: RestartLine) -> None:

@@ -12,11 +12,12 @@ from daemon.api.cluster.stopping import keeps_votes, stop_warnings, until_votes_
 from daemon.api.feature import node_hooks
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
+from daemon.api.views import job_document
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import CHANGE_S, change_deadline
 from daemon.cluster.member_status import observed
 from daemon.cluster.rejoin import forget_drained, note_drained
-from daemon.documents.system import Job, Jobs, StopLine
+from daemon.documents.system import Jobs, StopLine
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
 from mesh.errors import DeadlineError, FreecloudError
@@ -163,11 +164,7 @@ async def _until_drained(services: Services, emit: Emit[StopLine]) -> None:
 
 async def list_jobs(call: Call) -> Jobs:
     """Background work of this node, one row each."""
-    told: list[Job] = [
-        {"name": job.name, "state": "running", "progress": job.progress, "text": job.text}
-        for job in call.services.jobs.list()
-    ]
-    return {"jobs": told}
+    return {"jobs": [job_document(job) for job in call.services.jobs.list()]}
 
 
 OPERATIONS = (

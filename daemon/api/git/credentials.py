@@ -5,11 +5,12 @@ from __future__ import annotations
 import re
 
 from daemon.api.body import json_of
-from daemon.api.git.follows import credential_document, require_git
+from daemon.api.git.follows import credential_document
 from daemon.api.git.routes import CREDENTIAL
 from daemon.api.operations import Call
 from daemon.apps.git.credentials import ensure_key, remove_credential, scope_of, store_token
 from daemon.apps.git.source import Remote, parse_remote
+from daemon.deploys.git import require_git
 from daemon.documents.git import GitCredential, GitCredentialRemoved
 from mesh.errors import UsageError
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -17,29 +15,18 @@ from daemon.apps.git.follow_store import (
     current_problem,
     mesh_id_of,
     not_following,
-    put_follow,
     read_follow,
     remove_follow,
 )
 from daemon.apps.git.following import POLL_S_MAX, POLL_S_MIN, Attempt, Follow
 from daemon.apps.git.service import followed_apps
 from daemon.base.clock import when
-from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.level_check import require_level
 from daemon.documents.git import CommitAttempt, FollowedBranch, GitCredential, GitOverview, Unfollowed
-from mesh.errors import FreecloudError, OutcomeUnknown, UsageError
-from scheduler.manifest.manifest import GIT_LEVEL
+from mesh.errors import UsageError
 
 if TYPE_CHECKING:
     from daemon.api.operations import Call
     from daemon.api.services import Services
-
-ROLLED_BACK = "the app was rolled back"
-
-
-async def require_git(services: Services) -> None:
-    await services.ledger.read_barrier(deadline=change_deadline(services))
-    require_level(services.ledger.state, GIT_LEVEL, "deploys from Git need a newer version on every trusted node")
 
 
 def check_poll(poll_s: int | None) -> None:
@@ -80,25 +67,6 @@ async def unfollow(call: Call) -> Unfollowed:
     if not await remove_follow(call.services, call.path("name")):
         raise not_following(call.path("name"))
     return {"app": call.path("name")}
-
-
-async def pause_for_rollback(services: Services, app: str, roll_back: Callable[[], Awaitable[int]]) -> int:
-    """Pause following before a rollback, so that no commit in progress overtakes it. Undo that if it is refused."""
-    was_active = False
-
-    def pause(follow: Follow | None) -> Follow | None:
-        nonlocal was_active
-        was_active = follow is not None and not follow.paused
-        return following.paused(follow, ROLLED_BACK) if follow and was_active else None
-
-    await put_follow(services, app, pause)
-    try:
-        return await roll_back()
-    except FreecloudError as error:
-        if was_active and not isinstance(error, OutcomeUnknown):
-            with suppress(FreecloudError):  # the rollback's error matters more, and `git list` shows the pause
-                await change_follow(services, app, lambda follow: replace(follow, paused=""))
-        raise
 
 
 def follow_document(services: Services, app: str, *, webhook_origin: str = "") -> FollowedBranch:

@@ -17,11 +17,11 @@ from daemon.documents.git import (
     WebhookReceived,
 )
 from daemon.web.answers import LINES
-from daemon.web.auth import ANONYMOUS, Principal
+from daemon.web.auth import ANONYMOUS
 from daemon.web.validation import schema
 
 if TYPE_CHECKING:
-    from daemon.apps.git.follower import Deployer
+    pass
 
 HOOKS = "/v1/hooks/"
 """A request below this path proves itself by a signature, so it needs no token and may use any host name."""
@@ -45,12 +45,6 @@ DEPLOY = schema(
 )
 CHANGE = schema((), paused="boolean", poll_s="integer", new_webhook_secret="boolean")
 CREDENTIAL = schema(("url",), url="string", username="string", token="string")
-
-
-def make_deployer(internal_call: Callable[[Principal], Call]) -> Deployer:
-    from daemon.api.git.deploys import BranchDeployer
-
-    return BranchDeployer(internal_call)
 
 
 def _handler(module: str, name: str) -> Callable[[Call], Awaitable[Any]]:

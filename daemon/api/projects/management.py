@@ -10,15 +10,15 @@ from daemon.api.apps.app_logs import line_count, stream_logs
 from daemon.api.apps.volumes_views import volume_documents
 from daemon.api.operations import Call
 from daemon.api.services import Services
-from daemon.apps.projects.lock import ProjectLock
 from daemon.apps.projects.members import all_projects, members_of, removal_order
 from daemon.apps.volumes.warnings import current_view
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.projects.checkpoints import lock_of
 from daemon.deploys.removal import describe_removal, remove_app
 from daemon.deploys.views.apps import app_summary
-from daemon.deploys.views.published import port_documents
+from daemon.deploys.views.published import published_ports
 from daemon.deploys.views.replica_remarks import has_completed
-from daemon.documents.apps import AppSummary, LogLine, PublishedPort
+from daemon.documents.apps import AppSummary, LogLine
 from daemon.documents.projects import (
     Project,
     ProjectLogLine,
@@ -27,7 +27,6 @@ from daemon.documents.projects import (
     ProjectService,
     ProjectSummary,
 )
-from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.web.answers import Emit, Lines
 from mesh.errors import ConflictError, MissingError
 from scheduler.manifest.manifest import Manifest
@@ -84,11 +83,6 @@ def _service(services: Services, manifest: Manifest) -> ProjectService:
     }
 
 
-def published_ports(services: Services, app: str) -> list[PublishedPort]:
-    has_ports = app in services.ledger.state.ports.owners().values()
-    return port_documents(services, services.ports, app) if has_ports else []
-
-
 async def project_logs(call: Call) -> Lines[ProjectLogLine]:
     services, lines, follow = call.services, line_count(call.query("lines", "100")), call.is_set("follow")
     apps, writing = list(members_of(services.ledger.state, call.path("name"))), trio.Lock()
@@ -136,7 +130,3 @@ async def remove_project(call: Call) -> ProjectRemoved:
 
     await preview_removal(call)
     return await lock_of(services, name).run(remove, on_wait)
-
-
-def lock_of(services: Services, project: str) -> ProjectLock:
-    return ProjectLock(services.ledger, SealedSecrets(services.ledger, services.keys), project)

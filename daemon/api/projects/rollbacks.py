@@ -1,222 +1,31 @@
-"""Returns a project's releases, variables and volumes to a checkpoint.
-
-The whole project is stopped meanwhile, so that no release ever runs on the data of another. Every step can be repeated,
-so the same command finishes a rollback that was interrupted.
-"""
+"""The handlers that preview and start the rollback of a project."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping
-from contextlib import suppress
-from dataclasses import replace
-
-import trio
-
-from consensus.ledger.volume_records import for_volumes
+from daemon.api.apps.deploy_jobs import JobProgress, caller_of
 from daemon.api.body import json_of
 from daemon.api.operations import Call
-from daemon.api.projects.checkpoints import describe_project, rollback_command, snapshot_project, store_checkpoint
-from daemon.api.projects.management import lock_of
-from daemon.api.projects.reports import ProjectReport
-from daemon.api.projects.rollback_plans import plan_rollback
 from daemon.api.projects.routes import ROLLBACK
-from daemon.api.services import Services
-from daemon.apps.projects.checkpoints import Checkpoint, SavedApp
-from daemon.apps.volumes.requests import plan_restore
-from daemon.apps.volumes.warnings import current_view
-from daemon.cluster.leader_wait import change_deadline
-from daemon.deploys.removal import remove_app
-from daemon.deploys.steps.resources import reopen_database
-from daemon.deploys.steps.secrets import app_secrets_of
-from daemon.deploys.steps.serving import why_unhealthy
-from daemon.deploys.steps.volume_progress import Progress
-from daemon.deploys.stopping import stop
-from daemon.deploys.views.replica_remarks import has_completed
-from daemon.documents.projects import ProjectLine, ProjectRollback, RestoredVolumes
-from daemon.documents.volumes import VolumeProgress
-from daemon.web.answers import Emit, Lines
-from mesh.errors import FailedError, FreecloudError, rebuild
-from mesh.rpc.failures import sole_error
+from daemon.deploys.projects.rollback_plans import plan_rollback
+from daemon.documents.projects import (
+    ProjectLine,
+    ProjectRollback,
+)
+from daemon.web.answers import Lines
+from mesh.errors import UsageError
 
-LINES_HELD = 256
-"""Progress beyond this is dropped while the client does not read."""
 
-SECOND_WAIT_S = 20.0
-"""For a service that has failed while the others were starting."""
+async def preview_rollback(call: Call) -> ProjectRollback:
+    number = call.request.query_params.get("to")
+    if number is not None and not (number.isascii() and number.isdigit() and len(number) < 16):
+        raise UsageError("parameter 'to' must be a checkpoint's number")
+    to, keep_data = None if number is None else int(number), call.is_set("keep_data")
+    return (await plan_rollback(call.services, call.path("name"), to, keep_data=keep_data))[1]
 
 
 async def roll_back_project(call: Call) -> Lines[ProjectLine]:
-    wanted, services, project = await json_of(call, ROLLBACK), call.services, call.path("name")
-    keep_data = bool(wanted.get("keep_data"))
-    target, _ = await plan_rollback(services, project, wanted.get("to"), keep_data=keep_data)
-    return Lines(lambda emit: _follow(services, project, target.number, keep_data, emit))
-
-
-async def _follow(services: Services, project: str, number: int, keep_data: bool, emit: Emit[ProjectLine]) -> None:
-    """Run the rollback in the background, because a client that leaves must not leave the project stopped."""
-    send, receive = trio.open_memory_channel[ProjectLine](LINES_HELD)
-    ends: list[ProjectLine | FreecloudError] = []
-
-    async def offer(line: ProjectLine) -> None:
-        with suppress(trio.WouldBlock, trio.BrokenResourceError):
-            send.send_nowait(line)
-
-    async def work() -> None:
-        report = ProjectReport(services, project, offer)
-        rollback = _Rollback(services, project, number, keep_data, report)
-        with send:
-            try:
-                ends.append(await lock_of(services, project).run(rollback.run, report.on_wait))
-            except (FreecloudError, BaseExceptionGroup) as failure:
-                ends.append(error := sole_error(failure))
-                services.events.add("project.failed", f"the rollback of the project {project} failed: {error}")
-
-    services.tasks.start("project rollback", work, restarts=False)
-    with receive:
-        async for line in receive:
-            await emit(line)
-    end = ends[0] if ends else FailedError(f"the rollback of {project} was interrupted", hint="run it again")
-    if isinstance(end, FreecloudError):
-        raise end
-    await emit(end)
-
-
-class _Rollback:
-    """One rollback of a project, under its lock."""
-
-    def __init__(self, services: Services, project: str, number: int, keep_data: bool, report: ProjectReport) -> None:
-        self._services = services
-        self._project = project
-        self._number = number
-        self._keep_data = keep_data
-        self._report = report
-
-    async def run(self) -> ProjectLine:
-        services, project, report = self._services, self._project, self._report
-        target, plan = await plan_rollback(services, project, self._number, keep_data=self._keep_data)
-        report.warn(project, *plan["warnings"])
-        apps = [each["app"] for each in plan["services"]]
-        running = [app for app in apps if not services.ledger.state.runs.is_stopped(app)]
-        present = await describe_project(services, project, {app: each.after for app, each in target.apps.items()})
-        try:
-            await report.say("stopping the services")
-            later = {app: [name for name, each in target.apps.items() if app in each.after] for app in running}
-            await _each_after(later, self._stop)
-            present = await self._save(present, [*apps, *(each["app"] for each in plan["volumes"])])
-        except (FreecloudError, BaseExceptionGroup):  # nothing has changed yet
-            for app in running:
-                await services.scheduler.switch(app, stop=False, deadline=change_deadline(services))
-            raise
-        try:
-            await self._change(target, plan)
-            await self._start({app: each for app, each in target.apps.items() if app in apps})
-        except (FreecloudError, BaseExceptionGroup) as failure:
-            error, again = (
-                sole_error(failure),
-                rollback_command(project, target.number) + " --keep-data" * self._keep_data,
-            )
-            undo = rollback_command(project, present.number)
-            hint = f"the project is stopped; finish with `{again}`, or undo with `{undo}`"
-            raise rebuild(error.stable_code, error.kind, error.what, error.why, hint) from error
-        failed = [report.service_of(app) for app, (state, _) in report.states.items() if state == "failed"]
-        text = f"returned to checkpoint {target.number}" + f", but {', '.join(failed)} did not start" * bool(failed)
-        results = [report.result(report.service_of(app), app) for app in apps]
-        line = report.last_line(text, results, is_healthy=not failed)
-        line["rollback"] = rollback_command(project, present.number)
-        return line
-
-    async def _stop(self, app: str) -> None:
-        await stop(self._services, app)
-        self._report.states[app] = "stopped", ""
-
-    async def _save(self, present: Checkpoint, apps: Iterable[str]) -> Checkpoint:
-        """Take the checkpoint that undoes this rollback. If a snapshot fails, the restore sets the folder aside."""
-        volumes, warnings = await snapshot_project(self._services, set(apps), self._report.say)
-        for app, warning in warnings.items():
-            self._report.warn(self._report.service_of(app), warning)
-        saved = await store_checkpoint(
-            self._services, self._project, replace(present, before="rollback", volumes=volumes), keep=self._number
-        )
-        await self._report.say(f"saved the present state as checkpoint {saved.number}")
-        return saved
-
-    async def _change(self, target: Checkpoint, plan: ProjectRollback) -> None:
-        for volumes in plan["volumes"]:
-            await self._restore(volumes)
-        for step in sorted(plan["services"], key=lambda each: each["to"] is not None):  # newer ones may hold ports
-            app = step["app"]
-            if step["action"] == "remove":
-                await self._report.say(f"removing {app}")
-                await remove_app(self._services, app)
-                self._report.states[app] = "removed", ""
-            elif step["action"] == "stop":
-                self._report.states[app] = "stopped", ""
-            else:
-                await self._return(app, target.apps[app])
-
-    async def _restore(self, volumes: RestoredVolumes) -> None:
-        services, app, service = self._services, volumes["app"], self._report.service_of(volumes["app"])
-        begin = plan_restore(current_view(services), app, None, volumes["snapshot"])
-        await self._report.say(f"restoring snapshot {volumes['snapshot']}", service)
-        await services.ledger.propose(for_volumes(begin), deadline=change_deadline(services))
-
-        async def relay(line: VolumeProgress) -> None:
-            await self._report.say(line["text"], service)
-            self._report.warn(service, *line["warnings"])
-
-        await (
-            Progress(services, app, "restore", begin.operation.names, begin.operation.target)
-            .follow(begin)
-            .produce(relay)
-        )
-
-    async def _return(self, name: str, saved: SavedApp) -> None:
-        """Give a stopped app its saved release, variables and number of replicas."""
-        services, store = self._services, app_secrets_of(self._services)
-        await store.promote(name, deadline=change_deadline(services))
-        if services.ledger.state.apps[name].current != saved.release:
-            await self._report.say(f"returning to release {saved.release}", self._report.service_of(name))
-            await reopen_database(services, name, saved.release, deadline=change_deadline(services))
-            await services.scheduler.rollback(name, saved.release, is_final=True, deadline=change_deadline(services))
-        if saved.variables is not None:
-            await store.restore_compose(name, saved.variables, deadline=change_deadline(services))
-        await services.ledger.read_barrier(deadline=change_deadline(services))
-        is_scaled = services.ledger.state.apps[name].replicas != saved.replicas
-        if is_scaled and services.scheduler.manifest_of(name).autoscale is None:
-            await services.scheduler.scale(name, saved.replicas, deadline=change_deadline(services))
-        self._report.states[name] = "stopped", ""
-
-    async def _start(self, apps: Mapping[str, SavedApp]) -> None:
-        """Start the apps that were running, each once those that it depends on are healthy or have failed."""
-        services, states = self._services, self._report.states
-
-        async def start(app: str) -> None:
-            await self._report.say("starting", self._report.service_of(app))
-            await services.scheduler.switch(app, stop=False, deadline=change_deadline(services))
-            await judge(app, None)
-
-        async def judge(app: str, limit_s: float | None) -> None:
-            manifest = services.scheduler.manifest_of(app)
-            if problem := await why_unhealthy(services, app, limit_s=limit_s):
-                states[app] = "failed", f"{problem}; see `freecloud apps logs {app}`"
-            else:
-                states[app] = "completed" if has_completed(services, manifest) else "healthy", ""
-
-        await _each_after({app: each.after for app, each in apps.items() if each.is_running}, start)
-        failed = {app: () for app in apps if states[app][0] == "failed"}
-        await _each_after(failed, lambda app: judge(app, SECOND_WAIT_S))
-
-
-async def _each_after(after: Mapping[str, Iterable[str]], work: Callable[[str], Awaitable[None]]) -> None:
-    """Do the work for all of these apps at once, except that each waits for those that it names."""
-    done = {app: trio.Event() for app in after}
-
-    async def run(app: str) -> None:
-        for other in done.keys() & after[app]:
-            await done[other].wait()
-        await work(app)
-        done[app].set()
-
-    async with trio.open_nursery() as nursery:
-        for app in after:
-            nursery.start_soon(run, app)
+    wanted, deploys = await json_of(call, ROLLBACK), call.services.deploys
+    to, keep_data = wanted.get("to"), bool(wanted.get("keep_data"))
+    return JobProgress(
+        call, await deploys.roll_back_project(caller_of(call), call.path("name"), to, keep_data=keep_data)
+    )

@@ -25,7 +25,12 @@ from daemon.documents.apps import (
 from daemon.edge.gateway.exposure import add_access
 from daemon.monitoring.replicas import replica_document, report_of
 from daemon.web.answers import Emit
-from mesh.errors import ConflictError, FreecloudError, MissingError, UnavailableError
+from mesh.errors import (
+    ConflictError,
+    FreecloudError,
+    MissingError,
+    UnavailableError,
+)
 from mesh.http.remote_urls import urls_from_elsewhere
 from mesh.names import NodeId
 from scheduler.agent.diagnosis import OUT_OF_MEMORY, advise_on_database
@@ -34,6 +39,7 @@ from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.planning import in_place
 from scheduler.planning.model import is_preparing
 from scheduler.planning.rollout import cannot_start
+from scheduler.planning.scaling import stopped_notice
 from scheduler.runtimes.logs import first_note
 from scheduler.runtimes.messages import STEP_BEGIN, LogLine
 
@@ -69,12 +75,8 @@ def deploy_line(
     }
 
 
-async def follow(services: AppComponents, name: str, release: int, emit: Emit[DeployLine], *, host: str = "") -> None:
-    """Stream a rollout until it is healthy, rolled back, replaced or given up.
-
-    Args:
-        host: The name or address at which the client reached this node. It decides which URL is tried.
-    """
+async def _follow(services: AppComponents, name: str, release: int, emit: Emit[DeployLine], host: str) -> None:
+    """Stream a rollout until it is healthy, rolled back, replaced or given up."""
     # One task writes all lines, so that stopping a relay never interrupts a write.
     send, receive = trio.open_memory_channel[DeployLine](0)
     errors: list[FreecloudError] = []
@@ -344,3 +346,43 @@ def _obstacle(services: AppComponents, app: App) -> str:
         return ""
     steps = (line.removeprefix("next: ") for line in services.scheduler.why(app.name).lines)
     return next((step for step in steps if step.startswith(("cannot place ", "keeping "))), "")
+
+
+async def follow_release(
+    services: AppComponents, name: str, release: int, emit: Emit[DeployLine], *, host: str = ""
+) -> None:
+    """Follow a rollout. If a release that contains this one's changes replaces it, follow that release instead.
+
+    Args:
+        host: The name or address at which the client reached this node. It decides which URL is tried.
+    """
+    while True:
+        try:
+            await _follow(services, name, release, emit, host)
+            return
+        except ConflictError as error:
+            if error.stable_code == "app.stopped":
+                await emit(deploy_line(name, release, stopped_notice(name), "stopped"))
+                return
+            if (successor := _successor(services, name, release)) is None:
+                raise
+        await emit(deploy_line(name, release, f"release {successor} replaces release {release}, and has its changes"))
+        release = successor
+
+
+def _successor(services: AppComponents, name: str, number: int) -> int | None:
+    """Return the app's current release, if it is a later one that has everything that release `number` changed."""
+    from scheduler.manifest.settings import changes_between, settings_of
+
+    releases, app = services.ledger.state.releases, services.ledger.state.apps.get(name)
+    if app is None or app.current <= number or (own := releases.get((name, number))) is None:
+        return None
+    manifest, current = decode_manifest(own.manifest), releases[name, app.current]
+    if not manifest.origin.is_change:
+        is_same = (current.bundle, current.manifest_text) == (own.bundle, own.manifest_text)
+        return app.current if is_same and decode_manifest(current.manifest).origin.is_change else None
+    if (base := releases.get((name, manifest.origin.replaces))) is None:
+        return None
+    now = settings_of(decode_manifest(current.manifest)) | {"replicas": str(app.replicas)}
+    changes = changes_between(decode_manifest(base.manifest), manifest, manifest.origin.replicas_before)
+    return app.current if all(now.get(change.key) == change.new for change in changes) else None

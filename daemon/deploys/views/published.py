@@ -7,6 +7,7 @@ from daemon.apps.ports.service import PublishedPorts
 from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
 from daemon.config.exposure import exposure_of
+from daemon.deploys.components import AppComponents
 from daemon.documents.apps import PublishedPort
 from daemon.edge.gateway.urls import gateway_url
 
@@ -51,3 +52,8 @@ def port_warnings(core: NodeCore, ports: PublishedPorts, app: str) -> list[str]:
         if each["state"] == "failed":
             nodes.setdefault((each["port"], each["detail"]), []).append(each["node"])
     return [f"cannot open port {port} on {', '.join(names)}: {reason}" for (port, reason), names in nodes.items()]
+
+
+def published_ports(services: AppComponents, app: str) -> list[PublishedPort]:
+    has_ports = app in services.ledger.state.ports.owners().values()
+    return port_documents(services, services.ports, app) if has_ports else []

@@ -103,6 +103,9 @@ export async function deployImage(
   return release(mesh, { name, manifest, fields, warnings }, options);
 }
 
+/** Without this header, the node finishes a deploy whose request was aborted. */
+const CANCEL_ON_ABORT = { "freecloud-on-disconnect": "cancel" };
+
 /** Upload the source, store the secrets and create the release, all at one node, because it keeps the bundle. */
 export async function release(mesh: Mesh, prepared: Prepared, options: DeployOptions): Promise<DeployLine> {
   const { name, manifest, archive } = prepared;
@@ -125,7 +128,7 @@ export async function release(mesh: Mesh, prepared: Prepared, options: DeployOpt
     const bundle = (await upload?.json<Bundle>())?.bundle;
     mayMove = hadNoEffect;
     await storeSecrets(send, false);
-    progress = await send({ ...call, body: { manifest, bundle, ...prepared.fields } });
+    progress = await send({ ...call, headers: CANCEL_ON_ABORT, body: { manifest, bundle, ...prepared.fields } });
     return outcomeOf(progress, options);
   };
   try {
@@ -139,7 +142,8 @@ export async function release(mesh: Mesh, prepared: Prepared, options: DeployOpt
 /** Send a request that starts a rollout, and wait for its outcome. */
 export function rollout(mesh: Mesh, path: string, body: unknown, options: RolloutOptions): Promise<DeployLine> {
   const { signal, timeoutMs = WORK_TIMEOUT_MS } = options;
-  return mesh.call({ method: "POST", path, body, signal, timeoutMs }, (reply) => outcomeOf(reply, options));
+  const call: Call = { method: "POST", path, body, headers: CANCEL_ON_ABORT, signal, timeoutMs };
+  return mesh.call(call, (reply) => outcomeOf(reply, options));
 }
 
 async function outcomeOf(reply: Reply, { onProgress }: RolloutOptions): Promise<DeployLine> {

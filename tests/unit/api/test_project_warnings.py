@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from daemon.api.projects.rollback_plans import reopened
+from daemon.deploys.projects.rollback_plans import reopened
 from daemon.deploys.views.uses import uses_warnings
 from mesh.errors import UnavailableError
 from scheduler.manifest.manifest import encode_manifest

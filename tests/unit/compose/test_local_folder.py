@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 
 from cli.compose.deploy import _pack
-from daemon.api.projects.plans import left_out
-from daemon.api.projects.requests import ProjectRequest
 from daemon.apps.compose.plan import Facts
 from daemon.apps.compose.translation import translate
 from daemon.apps.projects.origin import check_same_folder, with_origin
 from daemon.apps.source.compose_folder import LocalProject, load_folder
+from daemon.deploys.projects.plans import left_out
+from daemon.deploys.projects.requests import ProjectRequest
 from mesh.errors import ConflictError
 from tests.unit.apps.source.test_pack_context import COPY_ALL, write
 

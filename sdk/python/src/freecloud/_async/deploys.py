@@ -48,7 +48,8 @@ async def roll_out(
         if on_progress is not None:
             on_progress(line)
 
-    request = Request("POST", path, body=body, timeout=OPERATION_S, only=only)
+    headers = {"Freecloud-On-Disconnect": "cancel"}  # so that cancelling the call also cancels the deploy
+    request = Request("POST", path, body=body, headers=headers, timeout=OPERATION_S, only=only)
     last: DeployLine = await run_operation(session, request, on_line, lambda line: line["outcome"])
     if last["outcome"] in ("healthy", "stopped"):
         for warning in last.get("warnings", ()):

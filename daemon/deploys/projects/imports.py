@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING
 
 from consensus.ledger.volume_records import for_volumes
-from daemon.api.operations import Call
-from daemon.api.services import Services
 from daemon.apps.projects.archives import is_within, part_of
 from daemon.apps.volumes.requests import plan_import
 from daemon.apps.volumes.warnings import current_view
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.components import AppComponents
 from daemon.deploys.steps.volume_progress import Progress
-from daemon.documents.projects import FolderUpload
 from daemon.documents.volumes import VolumeProgress
-from daemon.files.capacity import check_room
-from mesh.errors import RefusedError, UsageError
+from mesh.errors import RefusedError
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, Spread
 from scheduler.planning.filters import PlacementRequest
@@ -29,24 +26,7 @@ if TYPE_CHECKING:
     from daemon.apps.compose.plan import Import
 
 
-async def take_upload(call: Call) -> FolderUpload:
-    services, size_bytes = call.services, 0
-
-    async def body() -> AsyncIterator[bytes]:
-        nonlocal size_bytes
-        async for piece in call.request.stream():
-            size_bytes += len(piece)
-            yield piece
-        await call.auth.check_still(call.principal)
-        if not size_bytes:
-            raise UsageError("the archive is empty")
-
-    await check_room(services, services.chunks, services.files, int(call.request.headers.get("content-length", "0")))
-    upload = await services.volumes.put_upload(body(), for_containers=True)
-    return {"upload": upload, "size_bytes": size_bytes}
-
-
-async def upload_from_bundle(services: Services, bundle: str, folder: str) -> str:
+async def upload_from_bundle(services: AppComponents, bundle: str, folder: str) -> str:
     """Store one folder of a bundle as an archive for an import, and return its id."""
 
     def new_name(path: str) -> str | None:
@@ -57,7 +37,7 @@ async def upload_from_bundle(services: Services, bundle: str, folder: str) -> st
 
 
 async def import_folder(
-    services: Services, wanted: Import, upload: str, manifest: Manifest, show: Callable[[str], Awaitable[None]]
+    services: AppComponents, wanted: Import, upload: str, manifest: Manifest, show: Callable[[str], Awaitable[None]]
 ) -> list[str]:
     """Create a volume from an upload, on a node that can run the manifest. Return warnings."""
     await services.ledger.read_barrier(deadline=change_deadline(services))

@@ -14,12 +14,14 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from daemon.api.access.app_tokens import require_own_app
 from daemon.apps.git.source import parse_remote
 from daemon.apps.images.building_context import read_script
 from daemon.apps.images.building_stages import plan_build
 from daemon.base.clock import deadline_in
+from daemon.deploys.caller import require_own_app
+from daemon.deploys.components import AppComponents
 from daemon.secrets.registry_logins import RegistryLogins
+from daemon.web.auth import Principal
 from mesh.errors import RefusedError, UsageError
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.images.reference import DOCKER_HUB, parse_reference
@@ -29,50 +31,50 @@ from scheduler.manifest.manifest import Manifest, decode_manifest
 
 if TYPE_CHECKING:
     from consensus.ledger.records import Release
-    from daemon.api.operations import Call
-    from daemon.api.services import Services
+    from daemon.deploys.components import AppComponents
 
 FETCH_S = 600.0
 NAMED_MAX = 5
 
 
-def check_access(call: Call, manifest: Manifest) -> None:
+def check_access(services: AppComponents, principal: Principal, manifest: Manifest) -> None:
     """Refuse a release of another app, or one with access or exposure that the app has not been given."""
-    require_own_app(call.principal, manifest.name)
-    state, name = call.services.ledger.state, manifest.name
-    given = set.intersection(*(access_of(decode_manifest(each.manifest)) for each in _granting(call.services, name)))
+    require_own_app(principal, manifest.name)
+    state, name = services.ledger.state, manifest.name
+    given = set.intersection(*(access_of(decode_manifest(each.manifest)) for each in _granting(services, name)))
     given |= {
         domain_access(each.name) for each in state.domains.records.values() if each.app == name and each.by_command
     }
     if state.postgres.database_of(name) is not None:  # `db move` gives it one without a release
         given.add(POSTGRES_DATABASE)
-    _refuse(call, access_of(manifest) - given)
+    _refuse(services, principal, access_of(manifest) - given)
 
 
-async def check_images(call: Call, manifest: Manifest, bundle: str | None, stored: Sequence[str]) -> None:
+async def check_images(
+    services: AppComponents, principal: Principal, manifest: Manifest, bundle: str | None, stored: Sequence[str]
+) -> None:
     """Refuse stored images, and a registry login for an image that the app has not been given."""
-    services = call.services
     if stored:
-        _refuse(call, {"an image from the mesh's store"})
+        _refuse(services, principal, {"an image from the mesh's store"})
     hosts = set(RegistryLogins(services.ledger, services.keys).hosts())
     if services.config.network.registries.hub_mirror.partition("/")[0] in hosts:
         hosts.add(DOCKER_HUB)  # its images are pulled with the mirror's login
     if hosts and (wanted := await _private_images(services, manifest, bundle, hosts)):
         for release in _granting(services, manifest.name):
             given = await _private_images(services, decode_manifest(release.manifest), release.bundle, hosts)
-            _refuse(call, {f"the registry login for {name}" for name in wanted - given})
+            _refuse(services, principal, {f"the registry login for {name}" for name in wanted - given})
 
 
-async def check_return_to(call: Call, target: Release) -> None:
+async def check_return_to(services: AppComponents, principal: Principal, target: Release) -> None:
     """Refuse a rollback to a release that has something which the owner has taken away since."""
     manifest = decode_manifest(target.manifest)
-    check_access(call, manifest)
-    await check_images(call, manifest, target.bundle, ())
-    if has_left_repository(call.services, target):
-        _refuse(call, {f"the repository {manifest.commit.repository}"})
+    check_access(services, principal, manifest)
+    await check_images(services, principal, manifest, target.bundle, ())
+    if has_left_repository(services, target):
+        _refuse(services, principal, {f"the repository {manifest.commit.repository}"})
 
 
-def has_left_repository(services: Services, release: Release) -> bool:
+def has_left_repository(services: AppComponents, release: Release) -> bool:
     """Return whether a release came from a repository, and a later one from another."""
     later = [
         each
@@ -83,7 +85,7 @@ def has_left_repository(services: Services, release: Release) -> bool:
     return bool(own) and any(parse_remote(url).identity != parse_remote(own).identity for url in others if url)
 
 
-def _granting(services: Services, name: str) -> list[Release]:
+def _granting(services: AppComponents, name: str) -> list[Release]:
     """Return the app's current release, and its newest if that is another."""
     services.scheduler.manifest_of(name)  # raises if the app was removed meanwhile
     state = services.ledger.state
@@ -92,7 +94,7 @@ def _granting(services: Services, name: str) -> list[Release]:
 
 
 async def _private_images(
-    services: Services, manifest: Manifest, bundle: str | None, hosts: Collection[str]
+    services: AppComponents, manifest: Manifest, bundle: str | None, hosts: Collection[str]
 ) -> set[str]:
     """Name the images, without their tags, that a release pulls from registries with a login."""
     if (container := manifest.container) is None:
@@ -130,9 +132,9 @@ def _base_images(source: Path, file: Dockerfile) -> set[str]:
     return references
 
 
-def _refuse(call: Call, added: Collection[str]) -> None:
+def _refuse(services: AppComponents, principal: Principal, added: Collection[str]) -> None:
     if added:
         more = f" and {len(added) - NAMED_MAX} more" if len(added) > NAMED_MAX else ""
-        why = f"the release would give {call.principal.app} {', '.join(sorted(added)[:NAMED_MAX])}{more}"
+        why = f"the release would give {principal.app} {', '.join(sorted(added)[:NAMED_MAX])}{more}"
         hint = "deploy this version once as the owner, or with a token that has the scope deploy"
-        raise RefusedError(f"permission denied for {call.principal.name}", why=why, hint=hint, code="scope.app")
+        raise RefusedError(f"permission denied for {principal.name}", why=why, hint=hint, code="scope.app")

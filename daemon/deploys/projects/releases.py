@@ -6,11 +6,6 @@ from collections.abc import Callable, Hashable
 from contextlib import ExitStack
 from dataclasses import field, replace
 
-from daemon.api.apps.deploys import Deployment, deploy, draft_deployment
-from daemon.api.operations import Call
-from daemon.api.projects.plans import CheckedProject, about, check_project, left_out
-from daemon.api.projects.requests import ProjectRequest
-from daemon.api.services import Services
 from daemon.apps.compose.plan import PlannedApp
 from daemon.apps.images.building_context import ATTRIBUTES
 from daemon.apps.projects.archives import is_within, part_of, paths_in
@@ -18,10 +13,16 @@ from daemon.apps.projects.decisions import image_key, is_same_release
 from daemon.apps.projects.members import current_text
 from daemon.apps.projects.origin import with_origin
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.apps import Deployment, deploy, draft_deployment
+from daemon.deploys.caller import Caller
+from daemon.deploys.components import AppComponents
+from daemon.deploys.projects.plans import CheckedProject, about, check_project, left_out
+from daemon.deploys.projects.requests import ProjectRequest
 from daemon.deploys.steps.images import image_configs, prepare_images
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
+from daemon.web.auth import Principal
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, UsageError
 from mesh.rpc.failures import sole_error
@@ -53,10 +54,15 @@ class Preparation:
     """
 
     def __init__(
-        self, call: Call, request: ProjectRequest, held: ExitStack, emit_for: Callable[[str], Emit[DeployLine]]
+        self,
+        services: AppComponents,
+        principal: Principal,
+        request: ProjectRequest,
+        held: ExitStack,
+        emit_for: Callable[[str], Emit[DeployLine]],
     ) -> None:
-        self._call = call
-        self._services = call.services
+        self._principal = principal
+        self._services = services
         self._request = request
         self._held = held
         self._emit_for = emit_for
@@ -67,7 +73,7 @@ class Preparation:
     async def run(self) -> tuple[CheckedProject, dict[str, Prepared]]:
         """Return the project as translated with its images, and each of its services."""
         services, request = self._services, self._request
-        first = await check_project(self._call, request)
+        first = await check_project(services, self._principal, request)
         self._hidden = frozenset(left_out(request, first.translation))
         if request.bundle is not None:
             self._paths = await services.bundles.with_archive(request.bundle, paths_in)
@@ -77,7 +83,7 @@ class Preparation:
         configs: dict[str, ImageConfig] = {}
         for service, found in images.items():
             configs[service] = (await image_configs(services, found))[0]
-        checked, prepared = await check_project(self._call, request, configs), {}
+        checked, prepared = await check_project(services, self._principal, request, configs), {}
         for service, planned in checked.apps.items():
             try:
                 manifest, _ = with_images(checked.manifests[service], images[service], configs[service])
@@ -141,7 +147,7 @@ class Preparation:
         return self._parts[key]
 
 
-def _is_changed(services: Services, planned: PlannedApp, manifest: Manifest, bundle: str) -> bool:
+def _is_changed(services: AppComponents, planned: PlannedApp, manifest: Manifest, bundle: str) -> bool:
     state = services.ledger.state
     if (app := state.apps.get(planned.app)) is None:
         return True
@@ -159,20 +165,20 @@ def _is_changed(services: Services, planned: PlannedApp, manifest: Manifest, bun
     )
 
 
-async def keep_service(services: Services, prepared: Prepared) -> None:
+async def keep_service(services: AppComponents, prepared: Prepared) -> None:
     """Drop the values that a failed deploy left pending, which the next release would otherwise get."""
     store = app_secrets_of(services)
     if store.pending(prepared.planned.app):
         await store.discard(prepared.planned.app, None, deadline=change_deadline(services))
 
 
-async def release_service(call: Call, prepared: Prepared, emit: Emit[DeployLine]) -> None:
+async def release_service(services: AppComponents, caller: Caller, prepared: Prepared, emit: Emit[DeployLine]) -> None:
     """Store a service's values for its next release, make that release, and follow it."""
     planned, container = prepared.planned, prepared.manifest.container
     assert container is not None
     deployment = Deployment(prepared.text, prepared.bundle, [image.digest for image in container.images])
     deployment = replace(deployment, front_page=prepared.front_page, has_snapshot=prepared.has_snapshot)
-    draft = await draft_deployment(call, deployment)
-    deadline = change_deadline(call.services)
-    await app_secrets_of(call.services).stage_compose(planned.app, planned.secrets, deadline=deadline)
-    await deploy(call, deployment, draft, emit)
+    draft = await draft_deployment(services, caller, deployment)
+    deadline = change_deadline(services)
+    await app_secrets_of(services).stage_compose(planned.app, planned.secrets, deadline=deadline)
+    await deploy(services, caller, deployment, draft, emit)

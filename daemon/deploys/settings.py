@@ -4,28 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import field, replace
 from typing import TYPE_CHECKING, Literal
 
-from daemon.api.apps.deploys import (
-    CHANGE,
-    DEPLOY_ENTRY_TIMEOUT_S,
-    check_draft,
-    create_release,
-    front_page_in,
-    require_mounts,
-    volume_notices,
-)
-from daemon.api.apps.secrets import check_names
-from daemon.api.body import json_of
-from daemon.api.operations import Call
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.caller import Caller
+from daemon.deploys.components import AppComponents
+from daemon.deploys.jobs import Work
+from daemon.deploys.steps.checks import check_draft, require_mounts, volume_notices
+from daemon.deploys.steps.releases import DEPLOY_ENTRY_TIMEOUT_S, create_release
 from daemon.deploys.steps.rollouts import pending_warnings
 from daemon.deploys.steps.secrets import app_secrets_of, check_supported, secret_conflicts, why_unusable
 from daemon.deploys.views.settings import change_documents
 from daemon.documents.apps import DeployLine, SettingChange, SettingsPlan
-from daemon.web.answers import Emit, Lines
-from daemon.web.validation import strings_of
+from daemon.web.answers import Emit
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, MissingError, OutcomeUnknown, UpgradeNeeded, UsageError
 from scheduler.manifest.container_spec import CONTAINERS_LEVEL
@@ -37,32 +29,40 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class _Request:
-    values: Mapping[str, str]
-    unset: Sequence[str]
-    remove: Sequence[str]
-    secrets: Mapping[str, str]
-    remove_secrets: Sequence[str]
-    base: int | None  # the release that the caller has seen
-    front_page: str | None
+class SettingsChange:
+    """A request to change an app's settings and its own secrets."""
+
+    app: str
+    values: Mapping[str, str] = field(default_factory=dict)
+    unset: Sequence[str] = ()
+    remove: Sequence[str] = ()
+    secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
+    remove_secrets: Sequence[str] = ()
+    base: int | None = None  # the release that the caller has seen
+    front_page: str | None = None  # see `create_release`
 
 
-async def change_settings(call: Call) -> Lines[DeployLine]:
-    request = await _read(call)
-    first = await _first_draft(call, request)  # a mistake is a plain 400, not a line in a stream
-
-    if request.secrets or request.remove_secrets:
-        return Lines(lambda emit: _release_with_secrets(call, request, first, emit))
-    return Lines(lambda emit: _release(call, request, first, emit))
-
-
-async def _release(call: Call, request: _Request, first: Draft, emit: Emit[DeployLine]) -> None:
-    await create_release(call, first, lambda: _draft(call, request), emit, front_page=request.front_page)
+async def accept_change(services: AppComponents, caller: Caller, request: SettingsChange) -> Work[DeployLine]:
+    """Check a change, and return the work that carries it out."""
+    first = await _first_draft(services, caller, request)
+    release = _release_with_secrets if request.secrets or request.remove_secrets else _release
+    subject = f"the change of the settings of {request.app}"
+    return Work("deploy.settings", subject, lambda emit: release(services, caller, request, first, emit))
 
 
-async def _release_with_secrets(call: Call, request: _Request, first: Draft, emit: Emit[DeployLine]) -> None:
+async def _release(
+    services: AppComponents, caller: Caller, request: SettingsChange, first: Draft, emit: Emit[DeployLine]
+) -> None:
+    await create_release(
+        services, caller, first, lambda: _draft(services, caller, request), emit, front_page=request.front_page
+    )
+
+
+async def _release_with_secrets(
+    services: AppComponents, caller: Caller, request: SettingsChange, first: Draft, emit: Emit[DeployLine]
+) -> None:
     """Create the release with its secrets. If it fails, drop them, so that no later deploy applies half the change."""
-    services, name, values = call.services, first.manifest.name, _usable_secrets(request, first)
+    name, values = first.manifest.name, _usable_secrets(request, first)
     store, is_created = app_secrets_of(services), False
 
     async def discard() -> None:
@@ -82,7 +82,7 @@ async def _release_with_secrets(call: Call, request: _Request, first: Draft, emi
 
     await store.stage(name, values, removed=request.remove_secrets, deadline=change_deadline(services))
     try:
-        await _release(call, request, first, relay)
+        await _release(services, caller, request, first, relay)
     except FreecloudError as error:
         if not is_created and not isinstance(error, OutcomeUnknown):
             with suppress(FreecloudError):  # the first error matters more, and `secrets list` shows them as pending
@@ -90,9 +90,9 @@ async def _release_with_secrets(call: Call, request: _Request, first: Draft, emi
         raise
 
 
-async def plan_settings(call: Call) -> SettingsPlan:
-    request = await _read(call)
-    draft, services = await _first_draft(call, request), call.services
+async def plan_change(services: AppComponents, caller: Caller, request: SettingsChange) -> SettingsPlan:
+    """Describe the release that a change would create."""
+    draft = await _first_draft(services, caller, request)
     assert draft.base is not None
     services.scheduler.check(draft.manifest)
     name, store = draft.manifest.name, app_secrets_of(services)
@@ -106,7 +106,7 @@ async def plan_settings(call: Call) -> SettingsPlan:
     return {
         "app": name,
         "base": draft.base.number,
-        "changes": change_documents(services.ledger.state, draft.base, draft.manifest, call.principal),
+        "changes": change_documents(services.ledger.state, draft.base, draft.manifest, caller.principal),
         "secrets": secrets,
         "notices": notices,
     }
@@ -116,26 +116,12 @@ def _secret_change(name: str, action: Literal["added", "changed", "removed"]) ->
     return {"key": name, "action": action, "old": None, "new": None, "text": f"secret {name}: {action}"}
 
 
-async def _read(call: Call) -> _Request:
-    body = await json_of(call, CHANGE)
-    unset, remove, remove_secrets = (
-        list(dict.fromkeys(body.get(field) or ())) for field in ("unset", "remove", "remove_secrets")
-    )
-    values, secrets = strings_of(body, "set"), strings_of(body, "secrets")
-    if not (values or unset or remove or secrets or remove_secrets):
-        raise UsageError("no setting to change", hint="give the field 'set' or 'unset'")
-    check_names([*secrets, *remove_secrets])
-    if both := [name for name in remove_secrets if name in secrets]:
-        raise UsageError(f"the secret {both[0]} cannot be both set and removed")
-    return _Request(values, unset, remove, secrets, remove_secrets, body.get("base"), front_page_in(body))
-
-
-async def _first_draft(call: Call, request: _Request) -> Draft:
-    draft, services = await _draft(call, request), call.services
+async def _first_draft(services: AppComponents, caller: Caller, request: SettingsChange) -> Draft:
+    draft = await _draft(services, caller, request)
     require_mounts(services, draft)
     name, mesh = draft.manifest.name, services.ledger.state.mesh
     if request.secrets:
-        check_supported(call.services, name, draft.manifest, pending=True)
+        check_supported(services, name, draft.manifest, pending=True)
     if request.remove_secrets and mesh is not None and mesh.feature_level < CONTAINERS_LEVEL:
         why = f"the mesh is at feature level {mesh.feature_level}, and this needs {CONTAINERS_LEVEL}"
         hint = f"upgrade the remaining nodes, or run `freecloud secrets rm NAME --app {name}`"
@@ -149,8 +135,8 @@ async def _first_draft(call: Call, request: _Request) -> Draft:
     return draft
 
 
-async def _draft(call: Call, request: _Request) -> Draft:
-    services, name = call.services, call.path("name")
+async def _draft(services: AppComponents, caller: Caller, request: SettingsChange) -> Draft:
+    name = request.app
     deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
     draft = await services.scheduler.draft_change(
         name, request.values, request.unset, request.remove, deadline=deadline
@@ -159,23 +145,23 @@ async def _draft(call: Call, request: _Request) -> Draft:
     if request.base not in (None, draft.base.number):
         why = f"its current release is {draft.base.number}, not {request.base}"
         raise ConflictError(f"{name} was changed meanwhile", why=why, hint="review the changes again")
-    await check_draft(call, draft)
-    if call.principal.app:
-        from daemon.api.apps.app_limits import check_images
+    await check_draft(services, caller.principal, draft)
+    if caller.principal.app:
+        from daemon.deploys.steps.app_limits import check_images
 
-        await check_images(call, draft.manifest, draft.base.bundle, ())
-    return _checked_against_secrets(call, request, draft)
+        await check_images(services, caller.principal, draft.manifest, draft.base.bundle, ())
+    return _checked_against_secrets(services, request, draft)
 
 
-def _usable_secrets(request: _Request, draft: Draft) -> dict[str, str]:
+def _usable_secrets(request: SettingsChange, draft: Draft) -> dict[str, str]:
     return {name: value for name, value in request.secrets.items() if not why_unusable(name, value, draft.manifest)}
 
 
-def _checked_against_secrets(call: Call, request: _Request, draft: Draft) -> Draft:
+def _checked_against_secrets(services: AppComponents, request: SettingsChange, draft: Draft) -> Draft:
     """Refuse to replace an app's own DATABASE_URL, and add a notice for each secret that is skipped or set twice."""
     assert draft.base is not None
     manifest, before = draft.manifest, decode_manifest(draft.base.manifest)
-    own = app_secrets_of(call.services).preview(manifest.name, _usable_secrets(request, draft))
+    own = app_secrets_of(services).preview(manifest.name, _usable_secrets(request, draft))
     own = {name: each for name, each in own.items() if name not in request.remove_secrets}
     if "DATABASE_URL" in own and manifest.database_app and not before.database_app:
         raise ConflictError(

@@ -8,9 +8,6 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from daemon.api.apps.deploys import check_draft, volume_notices
-from daemon.api.operations import Call
-from daemon.api.projects.requests import ProjectRequest, read_request
 from daemon.apps.compose.plan import Facts, FolderUse, PlannedApp, Translation
 from daemon.apps.compose.translation import translate
 from daemon.apps.projects.archives import is_within
@@ -20,9 +17,13 @@ from daemon.apps.projects.origin import check_same_folder
 from daemon.apps.projects.placement import try_placement
 from daemon.apps.projects.schedule import in_order
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.components import AppComponents
+from daemon.deploys.projects.requests import ProjectDeployment, ProjectRequest, load_request
+from daemon.deploys.steps.checks import check_draft, volume_notices
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.views.container_limits import describe_limits
 from daemon.documents.projects import PlannedService, ProjectFolder, ProjectPlan
+from daemon.web.auth import Principal
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, RefusedError, UsageError, rebuild
 from scheduler.manifest.manifest import DATABASE, Manifest, fit_to_level
@@ -47,10 +48,12 @@ class CheckedProject:
 
 
 async def check_project(
-    call: Call, request: ProjectRequest, images: Mapping[str, ImageConfig] | None = None
+    services: AppComponents,
+    principal: Principal,
+    request: ProjectRequest,
+    images: Mapping[str, ImageConfig] | None = None,
 ) -> CheckedProject:
     """Translate a project, and refuse whatever the deploy of one of its services would refuse."""
-    services = call.services
     if services.ledger.leader is not None:  # a plan needs no quorum
         await services.ledger.read_barrier(deadline=change_deadline(services))
     state = services.ledger.state
@@ -72,7 +75,7 @@ async def check_project(
     notes = [*filter(None, [translation.ignored_note]), *translation.notices, *_file_notes(request, translation)]
     for service, draft in drafts.items():
         try:
-            await check_draft(call, draft)
+            await check_draft(services, principal, draft)
             services.scheduler.check(_without_promised(draft.manifest, moving, apps))
             app_secrets_of(services).would_change(draft.manifest.name, apps[service].secrets, 0)
         except FreecloudError as error:
@@ -152,23 +155,24 @@ def _file_notes(request: ProjectRequest, translation: Translation) -> list[str]:
     ]
 
 
-async def plan_project(call: Call) -> ProjectPlan:
-    request = await read_request(call)
-    checked, deployed = await check_project(call, request), call.services.ledger.state.apps
-    mesh = call.services.ledger.state.mesh
+async def plan_deploy(services: AppComponents, principal: Principal, deployment: ProjectDeployment) -> ProjectPlan:
+    """Describe what the deploy of a project would do."""
+    request = await load_request(services, deployment)
+    checked, deployed = await check_project(services, principal, request), services.ledger.state.apps
+    mesh = services.ledger.state.mesh
     manifests = {
         name: fit_to_level(checked.manifests[name], mesh.feature_level if mesh else 0) for name in checked.apps
     }
-    view = look(trio.current_time(), call.services.ledger.state, call.services.views.view())
+    view = look(trio.current_time(), services.ledger.state, services.views.view())
     placements = await trio.to_thread.run_sync(try_placement, view, manifests)
-    services = [_service(checked, name, each.app in deployed) for name, each in checked.apps.items()]
-    for each, (name, manifest) in zip(services, manifests.items(), strict=True):
-        each["limits"] = describe_limits(call.services, manifest)
+    planned = [_service(checked, name, each.app in deployed) for name, each in checked.apps.items()]
+    for each, (name, manifest) in zip(planned, manifests.items(), strict=True):
+        each["limits"] = describe_limits(services, manifest)
         each["nodes"], each["obstacle"] = list(placements[name].nodes), placements[name].obstacle
     return {
         "project": checked.translation.project,
         "files": list(request.project.files),
-        "services": services,
+        "services": planned,
         "folders": _folders(request, checked),
         "left_out": left_out(request, checked.translation),
         "orphans": checked.orphans,

@@ -6,21 +6,20 @@ from dataclasses import replace
 
 from consensus.ledger.volume_records import AppVolumes
 from consensus.ledger.volume_retention import outlasts
-from daemon.api.operations import Call
-from daemon.api.projects.checkpoints import read_checkpoints
-from daemon.api.services import Services
 from daemon.apps.projects.checkpoints import Checkpoint, SavedApp, choose
 from daemon.apps.projects.members import members_of
 from daemon.apps.volumes.requests import plan_restore
 from daemon.apps.volumes.warnings import current_view, show_age
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.components import AppComponents
+from daemon.deploys.projects.checkpoints import read_checkpoints
 from daemon.deploys.removal import describe_removal
 from daemon.deploys.steps.images import check_rollback
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.documents.projects import ProjectCheckpoint, ProjectRollback, RestoredVolumes, RolledBackService
 from daemon.secrets.app_secrets import BY_USER
-from mesh.errors import MissingError, UsageError
+from mesh.errors import MissingError
 from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.manifest.settings import changes_between
 
@@ -28,16 +27,8 @@ SNAPSHOTS_MEANWHILE, MEANWHILE_MS = 2, 3600 * 1000
 """Stopping an app and saving the present each take a snapshot before the restore begins."""
 
 
-async def preview_rollback(call: Call) -> ProjectRollback:
-    number = call.request.query_params.get("to")
-    if number is not None and not (number.isascii() and number.isdigit() and len(number) < 16):
-        raise UsageError("parameter 'to' must be a checkpoint's number")
-    to, keep_data = None if number is None else int(number), call.is_set("keep_data")
-    return (await plan_rollback(call.services, call.path("name"), to, keep_data=keep_data))[1]
-
-
 async def plan_rollback(
-    services: Services, project: str, number: int | None, *, keep_data: bool
+    services: AppComponents, project: str, number: int | None, *, keep_data: bool
 ) -> tuple[Checkpoint, ProjectRollback]:
     """Return a checkpoint and the plan to return to it. Refuse whatever one of its steps would refuse."""
     await services.ledger.read_barrier(deadline=change_deadline(services))
@@ -73,7 +64,7 @@ def _document(checkpoint: Checkpoint) -> ProjectCheckpoint:
     return {"number": checkpoint.number, "created_at": when(checkpoint.created_ms), "before": checkpoint.before}
 
 
-async def _add_return(services: Services, plan: ProjectRollback, app: str, saved: SavedApp) -> None:
+async def _add_return(services: AppComponents, plan: ProjectRollback, app: str, saved: SavedApp) -> None:
     state = services.ledger.state
     release, current = state.releases.get((app, saved.release)), state.apps[app].current
     if release is None or release.created_ms != saved.created_ms:
@@ -115,7 +106,7 @@ def _open_ports(manifest: Manifest) -> set[int]:
     return {port for port, _ in manifest.network.publish if port not in local}
 
 
-def _add_removal(services: Services, plan: ProjectRollback, app: str) -> None:
+def _add_removal(services: AppComponents, plan: ProjectRollback, app: str) -> None:
     """Plan to remove an app that the checkpoint lacks, or only to stop it if a deploy could not bring it all back."""
     state = services.ledger.state
     effects = describe_removal(services, app, along_with=state.apps)["effects"]
@@ -132,7 +123,7 @@ def _add_removal(services: Services, plan: ProjectRollback, app: str) -> None:
     plan["services"].append(step)
 
 
-def _add_restore(services: Services, plan: ProjectRollback, record: AppVolumes, target: Checkpoint) -> None:
+def _add_restore(services: AppComponents, plan: ProjectRollback, record: AppVolumes, target: Checkpoint) -> None:
     app, saved, names = record.app, target.volumes.get(record.app), list[str]()
     if saved is not None and saved.snapshot:
         if saved.repository != record.repository or (snapshot := record.snapshot(saved.snapshot)) is None:

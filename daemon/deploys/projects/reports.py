@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import trio
 
-from daemon.api.projects.management import published_ports
-from daemon.api.services import Services
+from daemon.deploys.components import AppComponents
 from daemon.deploys.views.apps import app_summary
+from daemon.deploys.views.published import published_ports
 from daemon.documents.apps import DeployLine
 from daemon.documents.projects import ProjectLine, ServiceResult, ServiceState
 from daemon.edge.gateway.exposure import access_note, unchosen_exposure
@@ -19,7 +19,7 @@ PEER_WARNING = "it uses "
 class ProjectReport:
     """The stream of one change of a project."""
 
-    def __init__(self, services: Services, project: str, emit: Emit[ProjectLine]) -> None:
+    def __init__(self, services: AppComponents, project: str, emit: Emit[ProjectLine]) -> None:
         self._services = services
         self._project = project
         self._emit = emit

@@ -1,4 +1,4 @@
-"""Takes and stores the checkpoint of a project, with a snapshot of all its volumes."""
+"""Takes and stores the checkpoint of a project, with a snapshot of all its volumes, and provides its lock."""
 
 from __future__ import annotations
 
@@ -8,17 +8,19 @@ from dataclasses import replace
 import trio
 
 from consensus.ledger.records import ReleaseState
-from daemon.api.services import Services
 from daemon.apps.projects import CHECKPOINTS_PREFIX
 from daemon.apps.projects.checkpoints import LEVEL, Checkpoint, SavedApp, SavedVolumes, appended, decode, encode
+from daemon.apps.projects.lock import ProjectLock
 from daemon.apps.projects.members import all_projects
 from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.level_check import require_level
+from daemon.deploys.components import AppComponents
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.steps.serving import why_unhealthy
 from daemon.deploys.steps.snapshots import needs_snapshot, snapshot_before_release
 from daemon.secrets.records import change_secret, read_secret
+from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import DamagedError
 from scheduler.planning.model import serving_release
 
@@ -26,11 +28,11 @@ SNAPSHOTS_AT_ONCE = 3
 """Together they are closer to one moment, but each takes a restic process."""
 
 
-def read_checkpoints(services: Services, project: str) -> list[Checkpoint]:
+def read_checkpoints(services: AppComponents, project: str) -> list[Checkpoint]:
     return decode(read_secret(services.ledger, services.keys, CHECKPOINTS_PREFIX + project))
 
 
-async def describe_project(services: Services, project: str, after: Mapping[str, Collection[str]]) -> Checkpoint:
+async def describe_project(services: AppComponents, project: str, after: Mapping[str, Collection[str]]) -> Checkpoint:
     """Return a checkpoint of the apps that have ever run, still without snapshots.
 
     Args:
@@ -53,7 +55,7 @@ async def describe_project(services: Services, project: str, after: Mapping[str,
 
 
 async def snapshot_project(
-    services: Services, apps: Collection[str], say: Callable[[str], Awaitable[None]]
+    services: AppComponents, apps: Collection[str], say: Callable[[str], Awaitable[None]]
 ) -> tuple[dict[str, SavedVolumes], dict[str, str]]:
     """Take a snapshot of these apps' volumes. Return the snapshots and the warnings of those that failed, by app."""
     records = services.ledger.state.volumes.apps
@@ -75,13 +77,13 @@ async def snapshot_project(
     return saved, warnings
 
 
-async def store_checkpoint(services: Services, project: str, checkpoint: Checkpoint, keep: int = 0) -> Checkpoint:
+async def store_checkpoint(services: AppComponents, project: str, checkpoint: Checkpoint, keep: int = 0) -> Checkpoint:
     """Add a checkpoint without dropping number `keep`, and return it with its number."""
     require_level(services.ledger.state, LEVEL, "this mesh cannot keep checkpoints yet")
     return (await _change(services, project, lambda history: appended(history, checkpoint, keep)))[-1]
 
 
-async def mark_success(services: Services, project: str, number: int) -> None:
+async def mark_success(services: AppComponents, project: str, number: int) -> None:
     """Record that the deploy which followed a checkpoint has succeeded."""
 
     def marked(history: list[Checkpoint]) -> list[Checkpoint]:
@@ -91,7 +93,7 @@ async def mark_success(services: Services, project: str, number: int) -> None:
 
 
 async def _change(
-    services: Services, project: str, change: Callable[[list[Checkpoint]], list[Checkpoint]]
+    services: AppComponents, project: str, change: Callable[[list[Checkpoint]], list[Checkpoint]]
 ) -> list[Checkpoint]:
     name, deadline = CHECKPOINTS_PREFIX + project, change_deadline(services)
     record = await change_secret(
@@ -102,3 +104,7 @@ async def _change(
 
 def rollback_command(project: str, number: int) -> str:
     return f"freecloud projects rollback {project} --to {number}"
+
+
+def lock_of(services: AppComponents, project: str) -> ProjectLock:
+    return ProjectLock(services.ledger, SealedSecrets(services.ledger, services.keys), project)

@@ -1,0 +1,116 @@
+"""Deploys one app from an uploaded source or an image."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import field, replace
+from typing import TYPE_CHECKING
+
+from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.caller import Caller, require_own_manifest
+from daemon.deploys.components import AppComponents
+from daemon.deploys.jobs import Work
+from daemon.deploys.steps.checks import check_draft, check_rules_know_containers, require_mounts
+from daemon.deploys.steps.releases import (
+    DEPLOY_ENTRY_TIMEOUT_S,
+    create_release,
+)
+from daemon.documents.apps import DeployLine
+from daemon.web.answers import Emit
+from mesh.dataclass import dataclass
+from mesh.errors import UsageError
+from scheduler.manifest.manifest import Commit, Origin
+
+if TYPE_CHECKING:
+    from scheduler.manifest.drafts import Draft
+
+COMMIT_CHARACTERS_MAX = 200
+
+
+@dataclass(frozen=True, slots=True)
+class Deployment:
+    """A request to deploy one app."""
+
+    manifest: str  # the text of its app.yaml
+    bundle: str | None = None  # its source, on this node; a container may need none
+    images: Sequence[str] = ()  # digests of stored images, which replace a pull or a build
+    unedited: str | None = None  # see `draft_deploy`
+    origin: Origin = field(default_factory=Origin)
+    refresh: bool = False  # choose its packages again
+    commit: Commit = field(default_factory=Commit)
+    guard: Callable[[], None] | None = None  # called for each draft; it may refuse the deploy
+    front_page: str | None = None  # see `create_release`
+    has_snapshot: bool = False  # the caller has just saved its volumes
+
+
+def described_commit(author: str, subject: str, repository: str = "") -> Commit:
+    """Shorten a commit's texts to one printable line each."""
+    lines = (text.partition("\n")[0][:COMMIT_CHARACTERS_MAX] for text in (author, subject))
+    author, subject = ("".join(char if char.isprintable() else " " for char in line).strip() for line in lines)
+    return Commit(author, subject, repository)
+
+
+async def accept_deployment(services: AppComponents, caller: Caller, deployment: Deployment) -> Work[DeployLine]:
+    """Check a deployment, and return the work that carries it out."""
+    first = await first_draft(services, caller, deployment)
+    subject = f"the deploy of {first.manifest.name}"
+    return Work("deploy.app", subject, lambda emit: deploy(services, caller, deployment, first, emit))
+
+
+async def first_draft(services: AppComponents, caller: Caller, deployment: Deployment) -> Draft:
+    """Check the deployment of a single app, and return the draft of its release. Nothing changes."""
+    first = await draft_deployment(services, caller, deployment)
+    require_mounts(services, first)
+    container, images = first.manifest.container, deployment.images
+    if deployment.bundle is None and container and (container.files or (container.dockerfile and not images)):
+        why = f"`{'files' if container.files else 'dockerfile'}` needs the app's source"
+        raise UsageError("required field 'bundle' is missing", why=why)
+    return first
+
+
+async def draft_deployment(services: AppComponents, caller: Caller, deployment: Deployment) -> Draft:
+    """Check a deployment, and return the draft of its release. Nothing changes."""
+    require_own_manifest(caller.principal, deployment.manifest)
+    deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
+    draft = await services.scheduler.draft(deployment.manifest, deployment.unedited, deadline=deadline)
+    if draft.manifest.container is None and deployment.bundle is None:
+        raise UsageError("required field 'bundle' is missing")
+    if draft.manifest.container is None and deployment.images:
+        raise UsageError("field 'images' needs `image` or `dockerfile` in the manifest")
+    if deployment.guard is not None:
+        deployment.guard()
+    check_rules_know_containers(draft)
+    if deployment.images:
+        from scheduler.images.manifest import check_digest
+
+        for digest in deployment.images:
+            check_digest(digest)
+    await check_draft(services, caller.principal, draft)
+    if caller.principal.app:
+        from daemon.deploys.steps.app_limits import check_images
+
+        await check_images(services, caller.principal, draft.manifest, deployment.bundle, deployment.images)
+    return replace(draft, manifest=replace(draft.manifest, origin=deployment.origin, commit=deployment.commit))
+
+
+async def deploy(
+    services: AppComponents, caller: Caller, deployment: Deployment, draft: Draft, emit: Emit[DeployLine]
+) -> None:
+    """Create the release that `draft_deployment` has drafted, and follow it. The last line has the outcome."""
+    if (bundle := deployment.bundle) is None:
+        from daemon.deploys.steps.images import empty_bundle
+
+        bundle = await empty_bundle(services)
+    with services.bundles.holding(bundle):
+        await create_release(
+            services,
+            caller,
+            draft,
+            lambda: draft_deployment(services, caller, deployment),
+            emit,
+            bundle=bundle,
+            stored=deployment.images,
+            refresh=deployment.refresh,
+            front_page=deployment.front_page,
+            has_snapshot=deployment.has_snapshot,
+        )

@@ -1,0 +1,1 @@
+"""Plans, deploys and rollbacks of compose projects."""

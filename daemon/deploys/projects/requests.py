@@ -1,0 +1,102 @@
+"""The request to plan or deploy a project, and the loading of the compose files that it contains or refers to."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import field
+from typing import IO, TYPE_CHECKING
+
+import trio
+
+from daemon.apps.compose.loading import load
+from daemon.apps.compose.plan import FolderUse
+from daemon.apps.compose.sources import PathKind, RecordedSource, Recorder
+from daemon.apps.projects.archives import ArchiveSource
+from daemon.cluster.level_check import require_level
+from daemon.deploys.components import AppComponents
+from mesh.dataclass import dataclass
+from scheduler.manifest.container_spec import CONTAINERS_LEVEL
+
+if TYPE_CHECKING:
+    from daemon.apps.compose.project import Project
+
+
+@dataclass(frozen=True, slots=True)
+class ProjectDeployment:
+    """A request to deploy a compose project. docs/guides/compose.md describes these as the fields of the API's body.
+
+    The compose files are read from `contents` if there are `paths`, or else from the bundle.
+    """
+
+    folder: str = ""  # the name of the project's folder
+    name: str = ""
+    bundle: str | None = None
+    paths: Mapping[str, PathKind] = field(default_factory=dict)
+    contents: Mapping[str, bytes] = field(default_factory=dict, repr=False)
+    files: Sequence[str] = ()
+    env_files: Sequence[str] = ()
+    profiles: Sequence[str] = ()
+    variables: Mapping[str, str] = field(default_factory=dict, repr=False)
+    folders: Mapping[str, FolderUse] = field(default_factory=dict)
+    uploads: Mapping[str, str] = field(default_factory=dict)
+    images: Mapping[str, list[str]] = field(default_factory=dict)
+    prune: bool = False
+    folder_ids: tuple[str, ...] = ()
+    checks_pages: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class ProjectRequest:
+    """A `ProjectDeployment` whose compose files have been loaded."""
+
+    project: Project = field(repr=False)
+    bundle: str | None
+    is_bundle_whole: bool  # it is the project's folder, and not only what builds and `files` need
+    private: frozenset[str]  # compose files, and the files of variables and secrets
+    folders: Mapping[str, FolderUse]
+    uploads: Mapping[str, str]  # ids by folder
+    images: Mapping[str, list[str]]  # digests by service, for images that the client has built
+    prune: bool
+    folder_ids: tuple[str, ...]  # those that the project's folder may have; a new release records the first
+    checks_pages: bool = True
+
+
+async def load_request(services: AppComponents, wanted: ProjectDeployment) -> ProjectRequest:
+    """Load the compose files. Raises ComposeError with the file and line of each mistake."""
+    require_level(services.ledger.state, CONTAINERS_LEVEL, "this mesh cannot run compose projects yet")
+    name, bundle, contents = wanted.folder, wanted.bundle, wanted.contents
+
+    def read(archive: IO[bytes] | None = None) -> tuple[Project, frozenset[str]]:
+        source = (
+            RecordedSource(name, wanted.paths, contents) if archive is None else ArchiveSource(name, archive, contents)
+        )
+        recorder = Recorder(source, wanted.variables)
+        project = load(
+            recorder,
+            files=wanted.files,
+            variables=wanted.variables,
+            profiles=wanted.profiles,
+            name=wanted.name,
+            env_files=wanted.env_files,
+        )
+        return project, frozenset(recorder.files) | project.secret_files
+
+    is_whole = bundle is not None and not wanted.paths
+    if bundle is not None:
+        await services.bundles.inspect(bundle)
+    if bundle is None or not is_whole:
+        project, private = await trio.to_thread.run_sync(read)
+    else:
+        project, private = await services.bundles.with_archive(bundle, read)
+    return ProjectRequest(
+        project,
+        bundle,
+        is_whole,
+        private,
+        wanted.folders,
+        wanted.uploads,
+        wanted.images,
+        wanted.prune,
+        wanted.folder_ids,
+        wanted.checks_pages,
+    )

@@ -1,0 +1,202 @@
+"""Returns a project's releases, variables and volumes to a checkpoint.
+
+The whole project is stopped meanwhile, so that no release ever runs on the data of another. Every step can be repeated,
+so the same command finishes a rollback that was interrupted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import replace
+
+import trio
+
+from consensus.ledger.volume_records import for_volumes
+from daemon.apps.projects.checkpoints import Checkpoint, SavedApp
+from daemon.apps.volumes.requests import plan_restore
+from daemon.apps.volumes.warnings import current_view
+from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.components import AppComponents
+from daemon.deploys.jobs import Work
+from daemon.deploys.projects.checkpoints import (
+    describe_project,
+    lock_of,
+    rollback_command,
+    snapshot_project,
+    store_checkpoint,
+)
+from daemon.deploys.projects.reports import ProjectReport
+from daemon.deploys.projects.rollback_plans import plan_rollback
+from daemon.deploys.removal import remove_app
+from daemon.deploys.steps.resources import reopen_database
+from daemon.deploys.steps.secrets import app_secrets_of
+from daemon.deploys.steps.serving import why_unhealthy
+from daemon.deploys.steps.volume_progress import Progress
+from daemon.deploys.stopping import stop
+from daemon.deploys.views.replica_remarks import has_completed
+from daemon.documents.projects import ProjectLine, ProjectRollback, RestoredVolumes
+from daemon.documents.volumes import VolumeProgress
+from daemon.web.answers import Emit
+from mesh.errors import FreecloudError, rebuild
+from mesh.rpc.failures import sole_error
+
+SECOND_WAIT_S = 20.0
+"""For a service that has failed while the others were starting."""
+
+
+async def accept_rollback(
+    services: AppComponents, project: str, to: int | None, *, keep_data: bool
+) -> Work[ProjectLine]:
+    """Check a rollback, and return its work. That cannot be cancelled, because the project would stay stopped."""
+    target, _ = await plan_rollback(services, project, to, keep_data=keep_data)
+
+    async def run(emit: Emit[ProjectLine]) -> None:
+        report = ProjectReport(services, project, emit)
+        rollback = _Rollback(services, project, target.number, keep_data, report)
+        await emit(await lock_of(services, project).run(rollback.run, report.on_wait))
+
+    subject = f"the rollback of the project {project}"
+    return Work("deploy.rollback", subject, run, can_cancel=False, failure_event="project.failed")
+
+
+class _Rollback:
+    """One rollback of a project, under its lock."""
+
+    def __init__(
+        self, services: AppComponents, project: str, number: int, keep_data: bool, report: ProjectReport
+    ) -> None:
+        self._services = services
+        self._project = project
+        self._number = number
+        self._keep_data = keep_data
+        self._report = report
+
+    async def run(self) -> ProjectLine:
+        services, project, report = self._services, self._project, self._report
+        target, plan = await plan_rollback(services, project, self._number, keep_data=self._keep_data)
+        report.warn(project, *plan["warnings"])
+        apps = [each["app"] for each in plan["services"]]
+        running = [app for app in apps if not services.ledger.state.runs.is_stopped(app)]
+        present = await describe_project(services, project, {app: each.after for app, each in target.apps.items()})
+        try:
+            await report.say("stopping the services")
+            later = {app: [name for name, each in target.apps.items() if app in each.after] for app in running}
+            await _each_after(later, self._stop)
+            present = await self._save(present, [*apps, *(each["app"] for each in plan["volumes"])])
+        except (FreecloudError, BaseExceptionGroup):  # nothing has changed yet
+            for app in running:
+                await services.scheduler.switch(app, stop=False, deadline=change_deadline(services))
+            raise
+        try:
+            await self._change(target, plan)
+            await self._start({app: each for app, each in target.apps.items() if app in apps})
+        except (FreecloudError, BaseExceptionGroup) as failure:
+            error, again = (
+                sole_error(failure),
+                rollback_command(project, target.number) + " --keep-data" * self._keep_data,
+            )
+            undo = rollback_command(project, present.number)
+            hint = f"the project is stopped; finish with `{again}`, or undo with `{undo}`"
+            raise rebuild(error.stable_code, error.kind, error.what, error.why, hint) from error
+        failed = [report.service_of(app) for app, (state, _) in report.states.items() if state == "failed"]
+        text = f"returned to checkpoint {target.number}" + f", but {', '.join(failed)} did not start" * bool(failed)
+        results = [report.result(report.service_of(app), app) for app in apps]
+        line = report.last_line(text, results, is_healthy=not failed)
+        line["rollback"] = rollback_command(project, present.number)
+        return line
+
+    async def _stop(self, app: str) -> None:
+        await stop(self._services, app)
+        self._report.states[app] = "stopped", ""
+
+    async def _save(self, present: Checkpoint, apps: Iterable[str]) -> Checkpoint:
+        """Take the checkpoint that undoes this rollback. If a snapshot fails, the restore sets the folder aside."""
+        volumes, warnings = await snapshot_project(self._services, set(apps), self._report.say)
+        for app, warning in warnings.items():
+            self._report.warn(self._report.service_of(app), warning)
+        saved = await store_checkpoint(
+            self._services, self._project, replace(present, before="rollback", volumes=volumes), keep=self._number
+        )
+        await self._report.say(f"saved the present state as checkpoint {saved.number}")
+        return saved
+
+    async def _change(self, target: Checkpoint, plan: ProjectRollback) -> None:
+        for volumes in plan["volumes"]:
+            await self._restore(volumes)
+        for step in sorted(plan["services"], key=lambda each: each["to"] is not None):  # newer ones may hold ports
+            app = step["app"]
+            if step["action"] == "remove":
+                await self._report.say(f"removing {app}")
+                await remove_app(self._services, app)
+                self._report.states[app] = "removed", ""
+            elif step["action"] == "stop":
+                self._report.states[app] = "stopped", ""
+            else:
+                await self._return(app, target.apps[app])
+
+    async def _restore(self, volumes: RestoredVolumes) -> None:
+        services, app, service = self._services, volumes["app"], self._report.service_of(volumes["app"])
+        begin = plan_restore(current_view(services), app, None, volumes["snapshot"])
+        await self._report.say(f"restoring snapshot {volumes['snapshot']}", service)
+        await services.ledger.propose(for_volumes(begin), deadline=change_deadline(services))
+
+        async def relay(line: VolumeProgress) -> None:
+            await self._report.say(line["text"], service)
+            self._report.warn(service, *line["warnings"])
+
+        await (
+            Progress(services, app, "restore", begin.operation.names, begin.operation.target)
+            .follow(begin)
+            .produce(relay)
+        )
+
+    async def _return(self, name: str, saved: SavedApp) -> None:
+        """Give a stopped app its saved release, variables and number of replicas."""
+        services, store = self._services, app_secrets_of(self._services)
+        await store.promote(name, deadline=change_deadline(services))
+        if services.ledger.state.apps[name].current != saved.release:
+            await self._report.say(f"returning to release {saved.release}", self._report.service_of(name))
+            await reopen_database(services, name, saved.release, deadline=change_deadline(services))
+            await services.scheduler.rollback(name, saved.release, is_final=True, deadline=change_deadline(services))
+        if saved.variables is not None:
+            await store.restore_compose(name, saved.variables, deadline=change_deadline(services))
+        await services.ledger.read_barrier(deadline=change_deadline(services))
+        is_scaled = services.ledger.state.apps[name].replicas != saved.replicas
+        if is_scaled and services.scheduler.manifest_of(name).autoscale is None:
+            await services.scheduler.scale(name, saved.replicas, deadline=change_deadline(services))
+        self._report.states[name] = "stopped", ""
+
+    async def _start(self, apps: Mapping[str, SavedApp]) -> None:
+        """Start the apps that were running, each once those that it depends on are healthy or have failed."""
+        services, states = self._services, self._report.states
+
+        async def start(app: str) -> None:
+            await self._report.say("starting", self._report.service_of(app))
+            await services.scheduler.switch(app, stop=False, deadline=change_deadline(services))
+            await judge(app, None)
+
+        async def judge(app: str, limit_s: float | None) -> None:
+            manifest = services.scheduler.manifest_of(app)
+            if problem := await why_unhealthy(services, app, limit_s=limit_s):
+                states[app] = "failed", f"{problem}; see `freecloud apps logs {app}`"
+            else:
+                states[app] = "completed" if has_completed(services, manifest) else "healthy", ""
+
+        await _each_after({app: each.after for app, each in apps.items() if each.is_running}, start)
+        failed = {app: () for app in apps if states[app][0] == "failed"}
+        await _each_after(failed, lambda app: judge(app, SECOND_WAIT_S))
+
+
+async def _each_after(after: Mapping[str, Iterable[str]], work: Callable[[str], Awaitable[None]]) -> None:
+    """Do the work for all of these apps at once, except that each waits for those that it names."""
+    done = {app: trio.Event() for app in after}
+
+    async def run(app: str) -> None:
+        for other in done.keys() & after[app]:
+            await done[other].wait()
+        await work(app)
+        done[app].set()
+
+    async with trio.open_nursery() as nursery:
+        for app in after:
+            nursery.start_soon(run, app)

@@ -1,0 +1,79 @@
+"""The entry point for deploys on a trusted node. The code for Git and for projects is imported at first use."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from daemon.deploys.apps import Deployment, accept_deployment
+from daemon.deploys.job_records import JobRecords
+from daemon.deploys.jobs import DeployJob, DeployJobs
+from daemon.deploys.settings import SettingsChange, accept_change
+
+if TYPE_CHECKING:
+    from daemon.apps.git.follower import Deployer
+    from daemon.deploys.caller import Caller
+    from daemon.deploys.components import AppComponents
+    from daemon.deploys.git import GitDeployment
+    from daemon.deploys.projects.requests import ProjectDeployment
+    from daemon.documents.apps import DeployLine
+    from daemon.documents.projects import ProjectLine
+    from daemon.web.auth import Principal
+    from mesh.job import Job, Jobs
+
+
+class DeployService:
+    """Starts deploys as jobs of this node.
+
+    Each method checks its request, and raises a mistake before anything has changed. It then returns a running job:
+
+        job = await deploys.deploy_app(Caller(OWNER), Deployment("name: cache\\nimage: valkey/valkey\\n"))
+        last_line = await job.result()
+    """
+
+    def __init__(self, services: AppComponents, listed: Jobs) -> None:
+        self._services = services
+        self._listed = listed
+        self._records = JobRecords(services)
+        self._jobs = DeployJobs(services, listed, self._records)
+
+    async def run(self) -> None:
+        """Report the deploys that ended with their node, until cancelled."""
+        await self._records.watch()
+
+    async def deploy_app(self, caller: Caller, deployment: Deployment) -> DeployJob[DeployLine]:
+        """Deploy an app from a bundle on this node, or from an image."""
+        return self._jobs.start(caller, await accept_deployment(self._services, caller, deployment))
+
+    async def change_settings(self, caller: Caller, change: SettingsChange) -> DeployJob[DeployLine]:
+        """Create a release with the current source and other settings or secrets."""
+        return self._jobs.start(caller, await accept_change(self._services, caller, change))
+
+    async def deploy_repository(self, caller: Caller, deployment: GitDeployment) -> DeployJob[DeployLine]:
+        """Fetch a Git repository, and deploy the app in it."""
+        from daemon.deploys.git import accept_repository
+
+        return self._jobs.start(caller, await accept_repository(self._services, caller, deployment))
+
+    async def deploy_project(self, caller: Caller, deployment: ProjectDeployment) -> DeployJob[ProjectLine]:
+        """Deploy the services of a compose project."""
+        from daemon.deploys.projects.deploys import accept_project
+
+        return self._jobs.start(caller, await accept_project(self._services, caller, deployment))
+
+    async def roll_back_project(
+        self, caller: Caller, project: str, to: int | None = None, *, keep_data: bool = False
+    ) -> DeployJob[ProjectLine]:
+        """Return a project to the checkpoint `to`, or to the default one."""
+        from daemon.deploys.projects.rollbacks import accept_rollback
+
+        return self._jobs.start(caller, await accept_rollback(self._services, project, to, keep_data=keep_data))
+
+    def cancel(self, principal: Principal, job_id: str) -> Job:
+        """Cancel a job. Raises MissingError if the principal has none with this id to cancel."""
+        return self._jobs.cancel(principal, job_id)
+
+    def branch_deployer(self) -> Deployer:
+        """Return the deployer for the loop that follows branches."""
+        from daemon.deploys.git import BranchDeployer
+
+        return BranchDeployer(self._services, self._listed)

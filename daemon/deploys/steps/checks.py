@@ -1,0 +1,78 @@
+"""Checks the draft of a release against the mesh, without changing anything."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from daemon.deploys.components import AppComponents
+from daemon.deploys.steps.domains import check_domains
+from daemon.deploys.views.apps import detection_rules
+from daemon.web.auth import Principal
+from mesh.errors import ConflictError, ManifestError, UsageError
+from scheduler.manifest.manifest import DETECTED, decode_manifest
+
+if TYPE_CHECKING:
+    from scheduler.manifest.drafts import Draft
+
+
+async def check_draft(services: AppComponents, principal: Principal, draft: Draft) -> None:
+    """Refuse a release with a domain of another app, or with a database or a bucket that it cannot have."""
+    if principal.app:
+        from daemon.deploys.steps.app_limits import check_access
+
+        check_access(services, principal, draft.manifest)
+    try:
+        await check_domains(services, draft.manifest, draft.text)
+    except ManifestError as error:
+        if draft.text == draft.written:
+            raise
+        raise UsageError(error.what, hint=error.hint, code=error.stable_code) from error  # the user has no such file
+    if draft.manifest.container is not None or services.ledger.state.volumes.apps:
+        from daemon.apps.volumes.mounts import check_sharing
+        from daemon.apps.volumes.warnings import current_view
+
+        check_sharing(current_view(services), draft.manifest)
+    if draft.manifest.is_direct:
+        from daemon.sql.direct_access import check_deploy
+
+        await check_deploy(services, services.instances, draft.manifest)
+    if draft.manifest.uses_postgres:
+        from daemon.deploys.steps.postgres import check_postgres
+
+        await check_postgres(services, draft.manifest)
+    if draft.manifest.bucket:
+        from daemon.files.s3.apps import check_bucket
+
+        await check_bucket(services, services.scheduler, principal, draft.manifest)
+
+
+def require_mounts(services: AppComponents, draft: Draft) -> None:
+    """Refuse `mounts` of an unknown volume. A project's deploy leaves this out, because the owner may come later."""
+    if draft.manifest.volume_app:
+        from daemon.apps.volumes import mounts
+        from daemon.apps.volumes.warnings import current_view
+
+        mounts.require_mounts(current_view(services), draft.manifest)
+
+
+def volume_notices(services: AppComponents, draft: Draft) -> list[str]:
+    """Say what a release would do to the app's existing volumes."""
+    if not {draft.manifest.name, draft.manifest.volume_app} & services.ledger.state.volumes.apps.keys():
+        return []
+    from daemon.apps.volumes.warnings import current_view, release_notices
+
+    return release_notices(current_view(services), draft.manifest)
+
+
+def check_rules_know_containers(draft: Draft) -> None:
+    """Refuse the process app that an older command detects in a folder whose Dockerfile was deployed."""
+    if draft.base is None or draft.manifest.container is not None or not DETECTED.search(draft.written):
+        return
+    if decode_manifest(draft.base.manifest).container is None or not DETECTED.search(draft.base.manifest_text):
+        return
+    if 1 < (detection_rules(draft.written) or 1) < (detection_rules(draft.base.manifest_text) or 1):
+        raise ConflictError(
+            f"{draft.manifest.name} runs as a container, and this deploy would make it a process app",
+            why="the command that detected it is older than containers",
+            hint="upgrade freecloud on this machine",
+        )

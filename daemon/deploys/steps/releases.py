@@ -1,0 +1,142 @@
+"""Creates the resources and the release for a draft, and follows its rollout. Every kind of deploy ends here."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from daemon.apps.domains.claims import claim_domains
+from daemon.base.clock import deadline_in
+from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.caller import Caller
+from daemon.deploys.components import AppComponents
+from daemon.deploys.steps.checks import volume_notices
+from daemon.deploys.steps.resources import lock_packages, open_resources, revoke_unused_databases
+from daemon.deploys.steps.rollouts import deploy_line, follow_release
+from daemon.deploys.views.settings import change_documents
+from daemon.documents.apps import DeployLine
+from daemon.web.answers import Emit
+from mesh.errors import ConflictError, RefusedError
+from scheduler.manifest.manifest import APPS_LEVEL
+from scheduler.service import OUTDATED_DRAFT
+
+if TYPE_CHECKING:
+    from scheduler.manifest.drafts import Draft
+
+DEPLOY_ENTRY_TIMEOUT_S = 30.0
+FETCH_S = 600.0
+ATTEMPTS = 20
+"""Of several simultaneous changes to one app, one succeeds in each round, and the others are drafted again."""
+
+
+async def create_release(
+    services: AppComponents,
+    caller: Caller,
+    draft: Draft,
+    make_draft: Callable[[], Awaitable[Draft]],
+    emit: Emit[DeployLine],
+    *,
+    bundle: str | None = None,
+    stored: Sequence[str] = (),
+    refresh: bool = False,
+    front_page: str | None = None,
+    has_snapshot: bool = False,
+) -> None:
+    """Create a release and follow it. Without `bundle`, it gets the source of the release that it replaces.
+
+    Args:
+        front_page: The URL that must work for the rollout to succeed, or "". By default, the running release is asked.
+    """
+    name = draft.manifest.name
+    notices, images = volume_notices(services, draft), None
+    for attempt in range(ATTEMPTS):
+        draft = await make_draft() if attempt else draft
+        if draft.manifest.container is not None:
+            from daemon.deploys.steps.images import ReleaseImages
+
+            images = images or ReleaseImages(services, bundle, stored, emit)
+            draft = await images.complete(draft)
+        changes = change_documents(services.ledger.state, draft.base, draft.manifest, caller.principal)
+        lock_id = await lock_packages(services, draft.manifest, emit, refresh=refresh)
+        source = await _source(services, draft, bundle, emit)
+        draft = await _with_front_page(services, draft, front_page)
+        if not attempt and not has_snapshot:
+            await _save_volumes(services, name, draft.manifest.volume_app or name, emit)
+        if draft.manifest.uses_postgres:
+            from daemon.deploys.steps.postgres import open_postgres
+
+            await open_postgres(services, draft.manifest, emit)
+        await _claim_domains(services, draft)
+        deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
+        notices += await open_resources(services, draft.manifest, draft.text, deadline=deadline)
+        try:
+            deployed = await services.scheduler.deploy(draft, source, lock_id=lock_id, deadline=deadline)
+            break
+        except ConflictError as error:
+            if error.stable_code != OUTDATED_DRAFT or attempt == ATTEMPTS - 1:
+                raise
+    output = [*(change["text"] for change in changes), *draft.notices, *deployed.notices, *dict.fromkeys(notices)]
+    line = deploy_line(
+        name, deployed.release, f"created release {deployed.release}", debts=deployed.debts, output=output
+    )
+    line["changes"] = changes
+    await emit(line)
+    # A claim can expire in a stalled deploy, and a leader of an older version drops it at once.
+    await _claim_domains(services, draft, f"release {deployed.release} was created, and runs without that domain")
+    await follow_release(services, name, deployed.release, emit, host=caller.host)
+    await revoke_unused_databases(services, name)
+
+
+async def _with_front_page(services: AppComponents, draft: Draft, url: str | None) -> Draft:
+    if url is None and draft.base is not None:
+        from daemon.deploys.steps.front_page import page_to_keep
+
+        url = await page_to_keep(services, draft.manifest)
+    origin = replace(draft.manifest.origin, front_page=url or "")
+    return replace(draft, manifest=replace(draft.manifest, origin=origin))
+
+
+async def _claim_domains(services: AppComponents, draft: Draft, effect: str = "") -> None:
+    """Take the draft's domains, or refuse the deploy if another app has taken one since the draft was checked."""
+    ledger, manifest = services.ledger, draft.manifest
+    if ledger.state.mesh is None or ledger.state.mesh.feature_level < APPS_LEVEL:
+        return  # the scheduler refuses `domains` at this level
+    try:
+        await claim_domains(ledger, manifest.name, manifest.domains)
+    except RefusedError as error:
+        why = effect or error.why
+        raise RefusedError(error.what, why=why, hint=error.hint, code=error.stable_code) from error
+
+
+async def _save_volumes(services: AppComponents, name: str, owner: str, emit: Emit[DeployLine]) -> None:
+    if owner not in services.ledger.state.volumes.apps:
+        return
+    from daemon.deploys.steps.snapshots import needs_snapshot, snapshot_before_release
+
+    if not needs_snapshot(services, owner):
+        return
+    text = "taking a snapshot of the volumes"
+    await emit(deploy_line(name, None, text))
+    number, warning = await snapshot_before_release(services, owner)
+    if warning:
+        await emit(deploy_line(name, None, text, debts=[warning], output=[f"warning: {warning}"]))
+    elif number:
+        await emit(deploy_line(name, None, text, output=[f"snapshot {number} holds the volumes as they are now"]))
+
+
+async def _source(services: AppComponents, draft: Draft, bundle: str | None, emit: Emit[DeployLine]) -> str:
+    """Return the bundle of the new release. A stored one is fetched if this node lacks it."""
+    name = draft.manifest.name
+    if bundle is not None:
+        if services.scheduler.is_part_time() and services.bundles.has(bundle):
+            await emit(deploy_line(name, None, "copying the source to an always-on node"))
+            await services.scheduler.copy_source(bundle, deadline=deadline_in(FETCH_S))  # a home uplink may be slow
+            return bundle
+        is_alone = sum(member.is_always_on for member in services.ledger.state.active_members().values()) == 1
+        await emit(deploy_line(name, None, "storing the source" if is_alone else "copying the source to a second node"))
+        return bundle
+    assert draft.base is not None
+    await emit(deploy_line(name, None, f"using the source of release {draft.base.number}"))
+    await services.scheduler.fetch_source(draft.base.bundle, deadline=deadline_in(FETCH_S))
+    return draft.base.bundle

@@ -300,5 +300,5 @@ def _why_not_ready(services: Services) -> str:
     """Return the reason that a trusted node is not ready, or an empty string."""
     if services.is_ending():
         return health.STOPPING
-    is_registered = not services.not_named() and services.identity.node_id in services.ledger.state.members
+    is_registered = not services.registration_notice() and services.identity.node_id in services.ledger.state.members
     return "" if is_registered else health.REGISTERING

@@ -55,7 +55,7 @@ class Services(AppComponents):
     own_record: OwnRecord
     groups: Groups
     group_recovery: GroupRecovery
-    succession: VoterHandover
+    voter_handover: VoterHandover
     keeper: Keeper
     bundle_exchange: BundleExchange
     exec: AppExec
@@ -66,12 +66,12 @@ class Services(AppComponents):
     shards: Shards
     expirer: Expirer
     chunks: LazyChunkStore
-    debts: RepairBacklog
-    census: ReplicaAudit
+    repair_backlog: RepairBacklog
+    replica_audit: ReplicaAudit
     rekey: Rekey
     reclaim: Reclaim
-    sponsoring: UntrustedPeers
-    guest_copies: UntrustedCopies
+    untrusted_peers: UntrustedPeers
+    untrusted_copies: UntrustedCopies
     remotes: RemoteService
     jobs: Jobs
     metrics: Recorder
@@ -83,5 +83,5 @@ class Services(AppComponents):
     backups: BackupScheduler
     sandbox: str
     sandbox_report: SandboxReport
-    not_named: Callable[[], str]  # what is said of this start as long as the ledger does not name it
+    registration_notice: Callable[[], str]  # why this boot is not registered yet, or "" once it is
     stop: Callable[[], None]

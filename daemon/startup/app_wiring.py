@@ -267,7 +267,7 @@ class AppServices:
         self._locks = Locks(mesh.ledger, channel, lambda node_id: permitted_replicas(mesh.ledger.state, node_id))
         mesh.server.register(FETCH_LOCK, self._locks.serve)
         self._runner = self._make_runner(channel)
-        self._logs = AppLogs(mesh.home.logs, mesh.peers, self._living, lambda: mesh.ledger.state)
+        self._logs = AppLogs(mesh.home.logs, mesh.peers, self._live_replicas, lambda: mesh.ledger.state)
         self._logs.register(mesh.server)
         self._exec = AppExec(self._runner.replica, mesh.peers)
         self._exec.register(mesh.server)
@@ -345,8 +345,8 @@ class AppServices:
 
     def _make_ingress(self) -> None:
         mesh = self._mesh
-        detour = way_round(mesh.gossip.view, mesh.peers, mesh.rng)
-        upstreams = MeshUpstreams(self._me, mesh.peers, self._local, detour)
+        forwarding = way_round(mesh.gossip.view, mesh.peers, mesh.rng)
+        upstreams = MeshUpstreams(self._me, mesh.peers, self._local, forwarding)
         self._ingress = make_ingress(
             mesh.config,
             mesh.listeners.addresses,
@@ -360,7 +360,7 @@ class AppServices:
         )
         register_landing(mesh.server, self._local)
         register_detour(mesh.server, mesh.peers, self._local)
-        tunnels = ServiceTunnels(self._me, mesh.peers, self._runner.local_port, detour, self._has_services)
+        tunnels = ServiceTunnels(self._me, mesh.peers, self._runner.local_port, forwarding, self._has_services)
         tunnels.register(mesh.server)
         self._connector = ServiceConnector(self._ingress, tunnels, mesh.rng)
         self._shim_server = ShimServer(mesh.home.services_socket, self._connector, mesh.events.add)
@@ -399,7 +399,7 @@ class AppServices:
     def _holders(self, bundle: str) -> list[NodeId]:
         return self._scheduler.holders(bundle)
 
-    def _living(self) -> frozenset[str]:
+    def _live_replicas(self) -> frozenset[str]:
         return frozenset(report.replica_id for report in self._runner.reports())
 
     def _apps_changed(self) -> None:
@@ -432,7 +432,7 @@ class AppServices:
             self._ingress,
             self._database,
             self._storage.files,
-            self._storage.debts,
+            self._storage.repair_backlog,
             self._storage.chunks,
         )
         return Recorder(collector, mesh.home.metrics, mesh.server, mesh.events.add)
@@ -495,7 +495,7 @@ class AppServices:
         self._read_sample = partial(
             read_sample,
             core,
-            storage.census,
+            storage.replica_audit,
             self._database,
             self._ingress,
             self._metrics,
@@ -513,8 +513,8 @@ class AppServices:
         self._backups = BackupScheduler(core, self._jobs, server)
         self._git = GitService(core, self._runner)
         sources = AlertSources(
-            census=storage.census,
-            debts=storage.debts,
+            replica_audit=storage.replica_audit,
+            repair_backlog=storage.repair_backlog,
             domains=self._domains,
             files=storage.files,
             ingress=self._ingress,
@@ -562,23 +562,23 @@ class AppServices:
             own_record=self._own,
             groups=mesh.groups,
             group_recovery=mesh.group_recovery,
-            succession=VoterHandover(mesh.ledger, mesh.peers, mesh.server, mesh.change_signal),
+            voter_handover=VoterHandover(mesh.ledger, mesh.peers, mesh.server, mesh.change_signal),
             keeper=self._keeper,
             bundle_exchange=self._exchange,
             exec=self._exec,
             autoscaling=self._autoscaling,
             mirror_files=self._storage.mirror,
             chunks=self._storage.chunks,
-            debts=self._storage.debts,
-            census=self._storage.census,
+            repair_backlog=self._storage.repair_backlog,
+            replica_audit=self._storage.replica_audit,
             versions=self._versions,
             database=self._database,
             shards=self._shards,
             expirer=self._storage.expirer,
             rekey=self._storage.rekey,
             reclaim=self._storage.reclaim,
-            sponsoring=self._untrusted_peers,
-            guest_copies=self._storage.guest_copies,
+            untrusted_peers=self._untrusted_peers,
+            untrusted_copies=self._storage.untrusted_copies,
             jobs=self._jobs,
             metrics=self._metrics,
             read_sample=self._read_sample,
@@ -589,6 +589,6 @@ class AppServices:
             backups=self._backups,
             sandbox=self._confinement.probed.rung,
             sandbox_report=self._confinement.report,
-            not_named=mesh.not_named,
+            registration_notice=mesh.registration_notice,
             stop=mesh.stop,
         )

@@ -90,7 +90,7 @@ FEATURES = (
     Feature(
         "untrusted and hosted nodes",
         hosted.OPERATIONS,
-        tasks={"untrusted nodes": lambda s: s.sponsoring.run},
+        tasks={"untrusted nodes": lambda s: s.untrusted_peers.run},
         warnings={"hosted nodes": lambda s: hosted_warnings(s.ledger.state, s.ledger.quorum().voters)},
         node_hooks=lambda _: NodeHooks(removal_notices=lambda s, member: removal_notices(s.ledger.state, member)),
     ),

@@ -56,6 +56,6 @@ class MeshComponents:
     change_signal: ChangeSignal
     tasks: BackgroundTasks
     rng: random.Random
-    not_named: Callable[[], str]
+    registration_notice: Callable[[], str]
     stop: Callable[[], None]
     is_ending: Callable[[], bool]

@@ -81,10 +81,10 @@ class Node:
     """One run of a trusted node, from start to shutdown, with all of its components.
 
     Args:
-        story: A notice for the user that explains why the node restarted itself, or "".
+        notice: Explains to the user why the node restarted itself, or "".
     """
 
-    def __init__(self, config: Config, home: Home, listeners: Listeners, ready: Ready, story: str = "") -> None:
+    def __init__(self, config: Config, home: Home, listeners: Listeners, ready: Ready, notice: str = "") -> None:
         self._config = config
         self._timing = TIMINGS[config.network.timing]
         self._home = home
@@ -93,12 +93,12 @@ class Node:
         self._rng = random.Random()
         self._events = EventLog(wall_ms, config.limits.event_queue)
         self._refusals = Refusals(self._events.add)
-        self._story = [story] if story else []
+        self._restart_notices = [notice] if notice else []
         self._join_notices: list[str] = []
         self._change_signal = ChangeSignal()
         self._tasks = BackgroundTasks(self._events.add)
         self._stop = trio.Event()
-        self._leaving = ShutdownReason.PERMANENT
+        self._shutdown_reason = ShutdownReason.PERMANENT
         self._failure: FreecloudError | None = None
         self.identity = identity_of(home, config.passphrase)
 
@@ -120,22 +120,22 @@ class Node:
             nursery.start_soon(Journal(self._events, self._home.daemon_log).run)
             await nursery.start(self._peers.run, [trio_listener(self._listeners.mesh)])
             await self._start_ledger(nursery)
-            self._reach_out()
+            self._dial_voters()
             self._follow_addresses()
             if not self._registration.may_have_clone:
                 await nursery.start(self._gossip.run, self._listeners.gossip)
             serving = await self._prepare_serving()
             if self._registration.may_have_clone:
-                nursery.start_soon(self._take_part_once_named, serving, nursery)
+                nursery.start_soon(self._start_once_registered, serving, nursery)
             else:
                 await serving.start_apps(nursery)
             await serving.start_api(nursery)
             await self._registration.wait(self._ledger, self._ready.waits)
             self._ledger_events.begin()
             if not self._stop.is_set():
-                self._tell_ready(serving)
+                self._report_ready(serving)
             await self._stop.wait()
-            await serving.shutdown.run(self._leaving)
+            await serving.shutdown.run(self._shutdown_reason)
             nursery.cancel_scope.cancel()
         if self._failure is not None:
             raise self._failure
@@ -158,26 +158,27 @@ class Node:
         self._registration = await trio.to_thread.run_sync(
             Registration, home, self.identity.node_id, self._log, settings
         )
-        self._boot, remembers = self._registration.boot, not self._log.is_empty
-        self._belongs: MeshFile | None = await load_or_join(
-            self._config, home, self.identity, self._boot, self._listeners, self._ready, has_log=remembers
+        self._boot, has_log = self._registration.boot, not self._log.is_empty
+        self._mesh_file: MeshFile | None = await load_or_join(
+            self._config, home, self.identity, self._boot, self._listeners, self._ready, has_log=has_log
         )
-        if self._belongs is not None and self._belongs.is_untrusted:
+        if self._mesh_file is not None and self._mesh_file.is_untrusted:
             self._log.close()
             self._index.close_file()
             self._store.close_file()
             raise JoinedAsUntrusted
         await trio.to_thread.run_sync(keep_addresses, self._config, home, self._listeners.addresses)
-        if self._registration.check_mesh_file(self._belongs.members if self._belongs else ()) and not self._story:
-            self._story.append(LOG_MISSING_NOTICE)
-        for text in self._story:
+        members = self._mesh_file.members if self._mesh_file else ()
+        if self._registration.check_mesh_file(members) and not self._restart_notices:
+            self._restart_notices.append(LOG_MISSING_NOTICE)
+        for text in self._restart_notices:
             self._events.add("node.memory", text)
-        if self._belongs is not None:
+        if self._mesh_file is not None:
             is_new = self._registration.boot_applied.is_set()  # the node has just joined
-            self._join_notices = join_notices(self._config, self._belongs, self.identity.node_id, is_new=is_new)
+            self._join_notices = join_notices(self._config, self._mesh_file, self.identity.node_id, is_new=is_new)
         # The mesh file is also missing after an interrupted first boot, so `_found` checks the log for a mesh.
-        self._founding = self._belongs is None
-        self._mesh_id = self._belongs.mesh_id if self._belongs else new_mesh_id()
+        self._founding = self._mesh_file is None
+        self._mesh_id = self._mesh_file.mesh_id if self._mesh_file else new_mesh_id()
 
     def _part_key(self, part: str) -> bytes:
         """Derive a state file's encryption key. It is tied to the Raft log, so another log's file does not decrypt."""
@@ -186,24 +187,24 @@ class Node:
     # --- mesh and gossip ------------------------------------------------------------------------------------
 
     def _make_mesh(self) -> None:
-        belongs = self._belongs
+        mesh_file = self._mesh_file
         self._trust = TrustStore()
-        if belongs is not None:
-            self._trust.update(trusted_peers({member.node_id: member for member in belongs.members}, frozenset()))
-        self._server = RpcServer(complete=False, keep_up=self._keep_up)
+        if mesh_file is not None:
+            self._trust.update(trusted_peers({member.node_id: member for member in mesh_file.members}, frozenset()))
+        self._server = RpcServer(complete=False, keep_up=self._catch_up_with)
         self._peers = Peers(
             self.identity,
             self._trust,
             self._server,
             self._hello,
             rng=self._rng,
-            on_stranger=self._on_stranger,
-            on_last_word=lambda node_id, word: self._eviction_reports.handle_close(node_id, word),
+            on_stranger=self._on_unknown_peer,
+            on_last_word=lambda node_id, reason: self._eviction_reports.handle_close(node_id, reason),
             config=for_links(self._config.limits),
             handshakes=for_handshakes(self._config.limits),
         )
         self._keys = KeyHolder(self.identity)
-        known = {(key.purpose, key.generation): key for key in belongs.keys} if belongs else {}
+        known = {(key.purpose, key.generation): key for key in mesh_file.keys} if mesh_file else {}
         ring = self._keys.ring(known, GOSSIP)
         self._gossip = Gossip(
             GossipConfig(
@@ -224,9 +225,9 @@ class Node:
         self._refusals.ask_gossip(self._gossip)
         self._refusals.ask_links(self._peers, self._server)
         self._refusals.ask_limits(lambda: {"limit.event-queue": self._events.lagged})
-        if belongs is not None:
-            self._gossip.set_members({one.node_id: one.public_key for one in belongs.members if one.trusted})
-            for member in belongs.members:
+        if mesh_file is not None:
+            self._gossip.set_members({one.node_id: one.public_key for one in mesh_file.members if one.trusted})
+            for member in mesh_file.members:
                 if member.node_id != self.identity.node_id:
                     self._peers.set_addresses(member.node_id, member.addresses)
                     self._gossip.set_addresses(member.node_id, member.addresses)
@@ -246,19 +247,20 @@ class Node:
             addresses=own_addresses(self._config, self._listeners.addresses["mesh"]),
         )
 
-    async def _keep_up(self, caller: Caller) -> None:
+    async def _catch_up_with(self, caller: Caller) -> None:
         hello = self._peers.hello_of(caller.node_id)
         # A node that lacks a state file cannot apply entries, but must still serve chunks.
         if hello is not None and self._ledger.state.is_complete:
             await self._ledger.wait_position(hello.epoch, hello.ledger_index, deadline=caller.deadline)
 
-    def _on_stranger(self) -> None:
+    def _on_unknown_peer(self) -> None:
         self._ledger.catch_up()
 
     # --- consensus ----------------------------------------------------------------------------------------------
 
     def _make_ledger(self, learned: dict[NodeId, str]) -> None:
         self._ledger_events = LedgerEvents(self._events.add, wall_ms())
+        members = self._mesh_file.members if self._mesh_file else ()
         self._ledger = Ledger(
             self.identity.node_id,
             self._mesh_id,
@@ -272,7 +274,7 @@ class Node:
             server=self._server,
             rng=self._rng,
             wall_ms=wall_ms,
-            contacts=[member.node_id for member in self._belongs.members if member.trusted] if self._belongs else (),
+            contacts=[member.node_id for member in members if member.trusted],
             config=self._timing.apply(for_ledger(self._config.limits)),
             clone_guard=self._registration.clone_guard,
             state=self._ledger_events.new_state([self._index, self._store]),
@@ -359,18 +361,18 @@ class Node:
         self._mesh_id = mesh.mesh_id
 
     def _follow_addresses(self) -> None:
-        listen, known = self._listeners.addresses["mesh"], self._belongs.members if self._belongs else ()
+        listen, known = self._listeners.addresses["mesh"], self._mesh_file.members if self._mesh_file else ()
         self._tasks.start(
             "LAN discovery", partial(self._ledger_sync.search_lan, self._config, self._mesh_id, listen, known)
         )
         self._tasks.start("address watch", partial(watch_addresses, self._config, self._home, self._stop_with))
 
-    def _reach_out(self) -> None:
+    def _dial_voters(self) -> None:
         """Dial the voters, which register this boot or report that the node was removed.
 
         A node that may be a clone dials every member, because any of them may be connected to the original.
         """
-        self._ledger_sync.addresses.resume(self._belongs.members if self._belongs else ())
+        self._ledger_sync.addresses.resume(self._mesh_file.members if self._mesh_file else ())
         voters = () if self._registration.may_have_clone else self._ledger.quorum().voters
         for node_id in voters or self._trust.members():
             self._peers.reach(node_id)
@@ -391,7 +393,7 @@ class Node:
             home=self._home,
             identity=self.identity,
             boot_counter=self._boot.counter,
-            name=self._belongs.name if self._belongs else self._config.name,
+            name=self._mesh_file.name if self._mesh_file else self._config.name,
             listeners=self._listeners,
             peers=self._peers,
             server=self._server,
@@ -411,8 +413,8 @@ class Node:
             change_signal=self._change_signal,
             tasks=self._tasks,
             rng=self._rng,
-            not_named=self._registration.notice,
-            stop=self._end,
+            registration_notice=self._registration.notice,
+            stop=self._request_stop,
             is_ending=self._stop.is_set,
         )
         serving = AppServices(mesh, self._confinement)
@@ -426,7 +428,7 @@ class Node:
         for line in self._confinement.report.log_lines():
             self._events.add("node.sandbox", line)
 
-    async def _take_part_once_named(self, serving: AppServices, nursery: trio.Nursery) -> None:
+    async def _start_once_registered(self, serving: AppServices, nursery: trio.Nursery) -> None:
         """Start gossip and apps once this boot is registered, which rules out a conflict with a clone of the node."""
         await self._registration.boot_applied.wait()
         await nursery.start(self._gossip.run, self._listeners.gossip)
@@ -434,8 +436,8 @@ class Node:
 
     # --- readiness and shutdown ---------------------------------------------------------------------------------
 
-    def _tell_ready(self, serving: AppServices) -> None:
-        notices = [*self._listeners.notices, *self._story, *self._join_notices]
+    def _report_ready(self, serving: AppServices) -> None:
+        notices = [*self._listeners.notices, *self._restart_notices, *self._join_notices]
         notices += [*self._confinement.report.warnings(), *serving.api_tls.warnings(), *serving.ingress_notices()]
         if notice := self._registration.notice():
             notices.append(notice)
@@ -448,10 +450,12 @@ class Node:
     def _stop_with(self, error: FreecloudError) -> None:
         """Stop the node and make `run` raise `error`. Only the first error is kept."""
         self._failure = self._failure or error
-        self._leaving = ShutdownReason.FENCED if isinstance(self._failure, FencedError) else ShutdownReason.TEMPORARY
-        self._end()
+        self._shutdown_reason = (
+            ShutdownReason.FENCED if isinstance(self._failure, FencedError) else ShutdownReason.TEMPORARY
+        )
+        self._request_stop()
 
-    def _end(self) -> None:
+    def _request_stop(self) -> None:
         self._stop.set()
         self._registration.end()
 
@@ -459,8 +463,8 @@ class Node:
         with trio.open_signal_receiver(*stop_signals()) as signals:
             async for _ in signals:
                 if self._failure is None or isinstance(self._failure, AddressChanged):
-                    self._failure, self._leaving = None, ShutdownReason.TEMPORARY
+                    self._failure, self._shutdown_reason = None, ShutdownReason.TEMPORARY
                 if not self._stop.is_set():
                     assignments = self._ledger.state.assignments.values()
                     say(signal_notice(sum(one.node == self.identity.node_id for one in assignments)))
-                self._end()
+                self._request_stop()

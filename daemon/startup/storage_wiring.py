@@ -55,7 +55,7 @@ from storage.replication.throttle import Throttle
 
 PROPOSE_S = 10.0
 
-HERE = (MemberState.ALIVE, MemberState.SUSPECT)
+LIVE_STATES = (MemberState.ALIVE, MemberState.SUSPECT)
 
 
 class StorageServices:
@@ -90,7 +90,7 @@ class StorageServices:
         self._free_bytes = free_bytes
         self._known = (-1, -1, frozenset[NodeId]())  # cache key of `_places`: the state's version and the lost nodes
         self._places = ChunkPlacement(None, ())
-        self._redundancy = Redundancy(me, ledger, peers, is_here=self._is_here)
+        self._redundancy = Redundancy(me, ledger, peers, is_here=self._is_live)
         self.chunks = LazyChunkStore(home.chunks)
         self.copies = self._make_copies(peers, server)
         self.copies.is_rationed = partial(is_rationed, ledger, peers)
@@ -103,18 +103,20 @@ class StorageServices:
         self.expirer = Expirer(self.files, ledger, clock.now_ms, jobs, note, boottime=boottime)
         self.rekey = Rekey(self.files, ledger, keys, jobs, note, NameListFile(home.rekey))
         throttle = self._throttle = Throttle(limits.files_repair_mib_per_second * MIB)
-        self.upkeep = self._make_upkeep(uploads, throttle, change_signal, jobs)
-        self.census = self._make_census(peers, jobs)
-        self.guest_copies = self._make_guest_copies(peers, limits.untrusted_audit_interval_s, change_signal, jobs)
+        self.repair = self._make_repair(uploads, throttle, change_signal, jobs)
+        self.replica_audit = self._make_replica_audit(peers, jobs)
+        self.untrusted_copies = self._make_untrusted_copies(
+            peers, limits.untrusted_audit_interval_s, change_signal, jobs
+        )
         self._moves = self._make_moves(throttle, change_signal, jobs)
-        self.debts = RepairBacklog(peers, server, self.upkeep, self._moves)
-        self._offering = CapacityReporter(
+        self.repair_backlog = RepairBacklog(peers, server, self.repair, self._moves)
+        self._capacity = CapacityReporter(
             me, ledger, self.chunks, free_bytes=self._room_bytes, wait=change_signal.reader()
         )
         self._scrub = Scrub(self.chunks, self.copies, jobs, note)
         self._checks = ConsistencyChecker(me, ledger, peers, server, diverged=self._part_diverged, groups=groups)
         self._compaction = Compaction(self.chunks, jobs)
-        self.reclaim = Reclaim(self.chunks, self.files, self.upkeep, self._compaction, self._room_bytes)
+        self.reclaim = Reclaim(self.chunks, self.files, self.repair, self._compaction, self._room_bytes)
 
     def _make_copies(self, peers: Peers, server: RpcServer) -> ChunkReplicator:
         return ChunkReplicator(
@@ -124,7 +126,7 @@ class StorageServices:
             server,
             places=self.places,
             refresh=self._refresh,
-            is_here=self._is_here,
+            is_here=self._is_live,
             check_copy=self._check_copy,
         )
 
@@ -133,14 +135,14 @@ class StorageServices:
             peers,
             server,
             members=self._always_on,
-            part_time=lambda: {each: self._is_here(each) for each in self.places().part_time},
+            part_time=lambda: {each: self._is_live(each) for each in self.places().part_time},
             is_part_time=self._is_part_time,
             boottime=boottime,
             is_first_start=is_first_start,
         )
 
-    def _make_census(self, peers: Peers, jobs: Jobs) -> ReplicaAudit:
-        def starts(*, trusted: bool) -> dict[NodeId, bytes]:
+    def _make_replica_audit(self, peers: Peers, jobs: Jobs) -> ReplicaAudit:
+        def boots(*, trusted: bool) -> dict[NodeId, bytes]:
             state = self._ledger.state
             members = [each for each in state.active_members().values() if not is_diskless(state, each.node_id)]
             return {
@@ -152,15 +154,15 @@ class StorageServices:
             self.copies,
             peers,
             places=self.places,
-            members=lambda: starts(trusted=True),
-            here=self._here,
-            part_time=lambda: list(filter(self._is_here, self.places().part_time)),
-            guests=lambda: starts(trusted=False),
+            members=lambda: boots(trusted=True),
+            here=self._live_nodes,
+            part_time=lambda: list(filter(self._is_live, self.places().part_time)),
+            guests=lambda: boots(trusted=False),
             jobs=jobs,
             note=self._note,
         )
 
-    def _make_upkeep(
+    def _make_repair(
         self, uploads: Uploads, throttle: Throttle, change_signal: ChangeSignal, jobs: Jobs
     ) -> RepairWorker:
         return RepairWorker(
@@ -175,13 +177,15 @@ class StorageServices:
             throttle=throttle,
             jobs=jobs,
             note=self._note,
-            present=self._present,
+            present=self._reachable_boots,
         )
 
-    def _present(self) -> frozenset[tuple[NodeId, bytes]]:
+    def _reachable_boots(self) -> frozenset[tuple[NodeId, bytes]]:
         """Return the nodes that repair can reach, so that it starts when one returns or is no longer rationed."""
         members = self._ledger.state.members
-        return frozenset((each, members[each].boot.nonce) for each in self._here() if not self.copies.is_rationed(each))
+        return frozenset(
+            (each, members[each].boot.nonce) for each in self._live_nodes() if not self.copies.is_rationed(each)
+        )
 
     def _make_moves(self, throttle: Throttle, change_signal: ChangeSignal, jobs: Jobs) -> PartitionMover:
         return PartitionMover(
@@ -189,24 +193,24 @@ class StorageServices:
             self.chunks,
             self.copies,
             self._ledger,
-            is_here=self._is_here,
+            is_here=self._is_live,
             wait=change_signal.reader(),
             throttle=throttle,
             jobs=jobs,
             note=self._note,
         )
 
-    def _make_guest_copies(
+    def _make_untrusted_copies(
         self, peers: Peers, every_s: float, change_signal: ChangeSignal, jobs: Jobs
     ) -> UntrustedCopies:
         return UntrustedCopies(
             self._me,
             self.chunks,
             peers,
-            self.upkeep,
+            self.repair,
             places=self.places,
-            is_here=self._is_here,
-            distrust=self._distrust,
+            is_here=self._is_live,
+            distrust=self._drain_after_failed_audit,
             every_s=every_s,
             wait=change_signal.reader(),
             jobs=jobs,
@@ -220,12 +224,12 @@ class StorageServices:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self.copies.run)
                 nursery.start_soon(self._objects.run)
-                nursery.start_soon(self.upkeep.run)
-                nursery.start_soon(self.guest_copies.run)
+                nursery.start_soon(self.repair.run)
+                nursery.start_soon(self.untrusted_copies.run)
                 nursery.start_soon(self._moves.run)
-                nursery.start_soon(self._offering.run)
+                nursery.start_soon(self._capacity.run)
                 nursery.start_soon(self._scrub.run)
-                nursery.start_soon(self.census.run, self._is_part_time)
+                nursery.start_soon(self.replica_audit.run, self._is_part_time)
                 nursery.start_soon(self.expirer.run)
                 nursery.start_soon(self.rekey.run)
                 nursery.start_soon(self._checks.run)
@@ -266,10 +270,10 @@ class StorageServices:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(mirror.run)
             nursery.start_soon(follow_groups)
-            here = self._present()
+            reachable = self._reachable_boots()
             while self._is_part_time():
-                before, here = here, self._present()
-                if here - before:
+                before, reachable = reachable, self._reachable_boots()
+                if reachable - before:
                     mirror.retry()
                 await self._change_signal.wait_after(self._change_signal.count)
             nursery.cancel_scope.cancel()
@@ -281,13 +285,13 @@ class StorageServices:
             DamagedError(f"this node's copy of the {part.name} data has diverged", why=why, code="damaged.state")
         )
 
-    async def _distrust(self, guest: NodeId) -> None:
+    async def _drain_after_failed_audit(self, node_id: NodeId) -> None:
         """Drain and label an untrusted node that returned wrong storage proofs.
 
         No chunks are sent to it or read from it until the operator runs `freecloud nodes drain --off`.
         """
-        told = ((LIED, when(wall_ms())[:10]),)
-        entry = ChangeMember(guest, None, None, True, None, None, None, None, None, told)
+        labels = ((LIED, when(wall_ms())[:10]),)
+        entry = ChangeMember(node_id, None, None, True, None, None, None, None, None, labels)
         await self._ledger.propose(entry, deadline=trio.current_time() + PROPOSE_S)
 
     async def _refresh(self, deadline: float) -> None:
@@ -308,8 +312,8 @@ class StorageServices:
     def _is_part_time(self) -> bool:
         return self._me in self.places().part_time
 
-    def _here(self) -> list[NodeId]:
-        return [node_id for node_id in self._always_on() if self._is_here(node_id)]
+    def _live_nodes(self) -> list[NodeId]:
+        return [node_id for node_id in self._always_on() if self._is_live(node_id)]
 
     def _room_bytes(self) -> int:
         """Return the disk space available for more chunks, or 0 if this node is rejecting copies."""
@@ -328,6 +332,6 @@ class StorageServices:
             return False  # the links may still be opening
         return view.state not in (MemberState.SUSPECT, MemberState.UNKNOWN) or self._ledger.leader is None
 
-    def _is_here(self, node_id: NodeId) -> bool:
+    def _is_live(self, node_id: NodeId) -> bool:
         view = self._gossip.view().get(node_id)
-        return node_id == self._me or (view is not None and view.state in HERE)
+        return node_id == self._me or (view is not None and view.state in LIVE_STATES)

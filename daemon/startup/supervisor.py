@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 PART_DAMAGED = "damaged.state"
 """The error code for a damaged SQLite state file. The next boot sets the file aside and fetches a copy from a peer."""
 
-LIVES_MAX = 5
+BOOTS_MAX = 5
 """The limit on boots in quick succession. A node may need several, because it can resync from a stale peer."""
 
 FILES_MAX = len(SLOTS) + 2
@@ -48,7 +48,7 @@ FILES_MAX = len(SLOTS) + 2
 A boot stops at the first damaged file, so each damaged file allows one extra restart.
 """
 
-LONG_LIFE_S = 600.0
+STABLE_BOOT_S = 600.0
 """A boot that runs for longer than this resets the restart count."""
 
 
@@ -81,7 +81,10 @@ async def run_node(config: Config, hosted: HostedStart | None = None) -> None:
         if hosted is not None:
             hosted.fill_home(home, config.passphrase)
         await run_at_present_address(
-            config, home, ready.add_notice, lambda present: _live_and_learn(as_advertised(present, home), home, ready)
+            config,
+            home,
+            ready.add_notice,
+            lambda present: _run_with_restarts(as_advertised(present, home), home, ready),
         )
         if home.origin_link.is_symlink():
             from daemon.cluster.origin import renew_origin
@@ -98,39 +101,41 @@ async def run_node(config: Config, hosted: HostedStart | None = None) -> None:
         lock.release()
 
 
-async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
+async def _run_with_restarts(config: Config, home: Home, ready: Ready) -> None:
     """Run the node, and restart it a limited number of times when its Raft state is rejected or damaged.
 
     If the mesh also rejects the fresh state after a resync, a clone must be running, so the node stops. The exception
     is state from an epoch that a recovery abandoned: the node may have copied it from a peer that did not know of the
     recovery yet, so it resyncs again.
     """
-    story = mended = ""
+    resync_notice = repair_notice = ""
     number = 0
     learned: dict[NodeId, str] = {}
     damaged: set[str] = set()  # one message per damaged state file; each allows one extra restart
-    while number < LIVES_MAX + len(damaged):
-        began = time.monotonic()
+    while number < BOOTS_MAX + len(damaged):
+        started_at = time.monotonic()
         try:
-            return await _live(config, home, ready, learned, story or mended)
+            return await _run_boot(config, home, ready, learned, resync_notice or repair_notice)
         except ResyncRequired as error:
-            if story and not error.is_abandoned:
+            if resync_notice and not error.is_abandoned:
                 break
             moved = move_aside(home, f"{wall_ms()}.{number}")
-            told = f"{error}: this node's Raft state was moved to {moved}, and the node resyncs from the mesh"
-            say(told)
-            story = story or told  # keep the first notice: later states held only data copied from peers
+            notice = f"{error}: this node's Raft state was moved to {moved}, and the node resyncs from the mesh"
+            say(notice)
+            resync_notice = (
+                resync_notice or notice
+            )  # keep the first notice: later states held only data copied from peers
         except JoinedAsUntrusted:
             pass  # restart as an untrusted node
         except DamagedError as error:
             if error.stable_code == PART_DAMAGED and len(damaged) < FILES_MAX:
                 damaged.add(error.what)
-            if number == LIVES_MAX + len(damaged) - 1 and time.monotonic() - began <= LONG_LIFE_S:
+            if number == BOOTS_MAX + len(damaged) - 1 and time.monotonic() - started_at <= STABLE_BOOT_S:
                 raise  # report the failing disk, instead of the clone error below
-            mended = _mend(config, home, error, f"{wall_ms()}.{number}")
-            say(mended)
+            repair_notice = _prepare_repair(config, home, error, f"{wall_ms()}.{number}")
+            say(repair_notice)
         number += 1
-        if time.monotonic() - began > LONG_LIFE_S:
+        if time.monotonic() - started_at > STABLE_BOOT_S:
             number, damaged = 0, set()
     raise FencedError(
         "this node's Raft state was rejected repeatedly",
@@ -140,7 +145,7 @@ async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
     )
 
 
-def _mend(config: Config, home: Home, error: DamagedError, stamp: str) -> str:
+def _prepare_repair(config: Config, home: Home, error: DamagedError, stamp: str) -> str:
     """Prepare a restart after damage and return a notice for the user. Raise if peers cannot replace the lost data."""
     if error.stable_code in RAFT_STATE_DAMAGED:
         return quarantine(home, config.passphrase, error, stamp)
@@ -149,21 +154,21 @@ def _mend(config: Config, home: Home, error: DamagedError, stamp: str) -> str:
     return f"{error}: fetching a new copy from the other nodes"
 
 
-async def _live(config: Config, home: Home, ready: Ready, learned: dict[NodeId, str], story: str = "") -> None:
+async def _run_boot(config: Config, home: Home, ready: Ready, learned: dict[NodeId, str], notice: str = "") -> None:
     """Run one boot of the node, trusted or untrusted. Unwrap an exception group to the error that stopped it."""
-    known = untrusted_mesh_file(home)
-    listeners = open_listeners(config, home) if known is None else open_guest_listeners(config, home)
+    mesh_file = untrusted_mesh_file(home)
+    listeners = open_listeners(config, home) if mesh_file is None else open_guest_listeners(config, home)
     try:
         if isinstance(listeners, UntrustedListeners):
             from daemon.edge.untrusted.node import UntrustedNode
 
-            assert known is not None, "they are a guest's"
+            assert mesh_file is not None, "only an untrusted node has these listeners"
             delete_empty_raft_state(home)
-            await UntrustedNode(config, home, listeners, ready, known).run()
+            await UntrustedNode(config, home, listeners, ready, mesh_file).run()
         else:
             from daemon.startup.node import Node
 
-            await Node(config, home, listeners, ready, story).run(learned)
+            await Node(config, home, listeners, ready, notice).run(learned)
     except BaseExceptionGroup as group:
         if not home.lock.exists():
             what, why = (

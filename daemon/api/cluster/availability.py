@@ -24,18 +24,18 @@ POSITION_S = 120.0
 
 
 def add_availability(services: Services, status: Status) -> None:
-    members, living = services.ledger.state.active_members(), live_members(services)
+    members, live = services.ledger.state.active_members(), live_members(services)
     if services.ledger.leader is not None:
-        status["tolerance"] = _tolerance(services, members, living)
+        status["tolerance"] = _tolerance(services, members, live)
     part_time = sorted((member for member in members.values() if member.is_part_time), key=lambda each: each.name)
     if part_time:
-        status["part_time"] = [_copy(services, member, member.node_id in living) for member in part_time]
+        status["part_time"] = [_copy(services, member, member.node_id in live) for member in part_time]
     if suggestions := _suggestions(services, members):
         status["suggestions"] = suggestions
 
 
 def needed_nodes(
-    groups: Sequence[Configuration], living: Collection[NodeId], relayed: Mapping[NodeId, Collection[NodeId]]
+    groups: Sequence[Configuration], live: Collection[NodeId], relayed: Mapping[NodeId, Collection[NodeId]]
 ) -> set[NodeId]:
     """Return the nodes whose failure would end the quorum of a Raft group that has one.
 
@@ -44,30 +44,30 @@ def needed_nodes(
     """
     needed = set()
     for group in groups:
-        if is_quorum(group, [*living]):
-            for node in {*group.all_voters(), *relayed}.intersection(living):
-                if not is_quorum(group, [*set(living).difference([node], relayed.get(node, ()))]):
+        if is_quorum(group, [*live]):
+            for node in {*group.all_voters(), *relayed}.intersection(live):
+                if not is_quorum(group, [*set(live).difference([node], relayed.get(node, ()))]):
                     needed.add(node)
     return needed
 
 
-def _tolerance(services: Services, members: Mapping[NodeId, Member], living: set[NodeId]) -> Tolerance:
+def _tolerance(services: Services, members: Mapping[NodeId, Member], live: set[NodeId]) -> Tolerance:
     groups = [services.ledger.configuration, *(each.group.configuration for each in services.groups.hosted.values())]
     relayed: dict[NodeId, list[NodeId]] = {}
-    if sum(any(map(is_url, members[node].addresses)) for node in living) < 2:  # another gateway would take over
+    if sum(any(map(is_url, members[node].addresses)) for node in live) < 2:  # another gateway would take over
         for node in services.peers.linked():
             if (via := services.peers.path_status(node).relay) is not None:
                 relayed.setdefault(via, []).append(node)
-    needed = needed_nodes(groups, living, relayed)
-    spare = [len(living & group.voters) - (len(group.voters) // 2 + 1) for group in groups]
+    needed = needed_nodes(groups, live, relayed)
+    spare = [len(live & group.voters) - (len(group.voters) // 2 + 1) for group in groups]
     return {
-        "can_lose": sorted(members[node].name for node in living - needed if members[node].trusted),
+        "can_lose": sorted(members[node].name for node in live - needed if members[node].trusted),
         "needs": sorted(members[node].name for node in needed),
         "failures": max(0, min(spare)),
     }
 
 
-def _copy(services: Services, member: Member, is_living: bool) -> PartTimeCopy:
+def _copy(services: Services, member: Member, is_live: bool) -> PartTimeCopy:
     from daemon.files.part_time import file_lag
 
     ledger, files = services.ledger, file_lag(services, member.node_id)
@@ -75,8 +75,8 @@ def _copy(services: Services, member: Member, is_living: bool) -> PartTimeCopy:
         is_connected = ledger.leader is not None
         away_s, entries = ledger.age(), 0 if is_connected else None
     else:
-        is_connected = is_living
-        away_s, entries = _away_s(services, member), _entries_behind(services, member, is_living)
+        is_connected = is_live
+        away_s, entries = _away_s(services, member), _entries_behind(services, member, is_live)
     return {
         "name": member.name,
         "is_connected": is_connected,
@@ -95,16 +95,16 @@ def _away_s(services: Services, member: Member) -> float:
     return max((each for each in (heard_s, out_s) if each is not None), default=inf)
 
 
-def _entries_behind(services: Services, member: Member, is_living: bool) -> int | None:
+def _entries_behind(services: Services, member: Member, is_live: bool) -> int | None:
     """Count exactly if the node pulls the log from this one. Otherwise use the rounded index that it gossips."""
     applied, record = services.ledger.state.applied, observed(services, member.node_id).record
     gossiped = -1 if record is None else record.ledger_index
     index, asked_at = services.ledger.host.observer_positions.get(member.node_id, (-1, -inf))
-    if index >= max(0, gossiped) and (not is_living or trio.current_time() - asked_at < POSITION_S):
+    if index >= max(0, gossiped) and (not is_live or trio.current_time() - asked_at < POSITION_S):
         return max(0, applied - index)
     if record is None:
         return None
-    return 0 if is_living and applied - gossiped < 2 * INDEX_STEP else max(0, applied - gossiped)
+    return 0 if is_live and applied - gossiped < 2 * INDEX_STEP else max(0, applied - gossiped)
 
 
 def _suggestions(services: Services, members: Mapping[NodeId, Member]) -> list[str]:

@@ -20,20 +20,20 @@ async def list_groups(call: Call) -> Groups:
 
 
 def group_states(services: Services) -> list[GroupState]:
-    """As this node's copies have them, by slot."""
+    """Describe the index groups as this node's replicas see them, ordered by slot."""
     state, found = services.ledger.state, list[GroupState]()
     names = {node_id: member.name for node_id, member in state.members.items()}
     for slot, hosted in sorted(services.groups.hosted.items()):
         group = hosted.group
         voters = group.configuration.all_voters()
-        wish = desired_voters(slot, state, voters)
-        has_forgotten = any(hosted.state.stores.get(each) != state.members[each].boot.store_id for each in wish)
+        desired = desired_voters(slot, state, voters)
+        has_lost_state = any(hosted.state.stores.get(each) != state.members[each].boot.store_id for each in desired)
         found.append(
             {
                 "group": slot,
                 "leader": None if group.leader is None else names.get(group.leader, group.leader),
                 "voters": sorted(names.get(voter, voter) for voter in voters),
-                "moving": group.configuration.is_joint or has_forgotten or (bool(wish) and wish != set(voters)),
+                "moving": group.configuration.is_joint or has_lost_state or (bool(desired) and desired != set(voters)),
                 "asleep": group.is_asleep,
                 "index": hosted.state.applied,
             }
@@ -44,8 +44,8 @@ def group_states(services: Services) -> list[GroupState]:
 def status_warnings(services: Services) -> Iterator[str]:
     """Warn of index groups that lack a quorum although the cluster state has one, or are still being fetched."""
     hosted = sorted(services.groups.hosted.items())
-    living = list(live_members(services)) if hosted else []
-    lost = [str(slot) for slot, each in hosted if not is_quorum(each.group.configuration, living)]
+    live = list(live_members(services)) if hosted else []
+    lost = [str(slot) for slot, each in hosted if not is_quorum(each.group.configuration, live)]
     if lost and services.ledger.leader is not None:
         yield (
             f"no quorum in index group {', '.join(lost)}: its buckets are read-only and may be out of date; see "

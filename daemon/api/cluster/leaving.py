@@ -37,19 +37,19 @@ from storage.replication.placement import ENOUGH, others_in
 DRAIN = schema(("on",), on="boolean")
 REMOVE = schema((), force="string")
 
-HERE = ("alive", "suspect")
+LIVE_STATES = ("alive", "suspect")
 
 GROUPS_S = 3.0
-"""For a group to answer, an election included; one that does not has no quorum to lose."""
+"""The timeout for an index group to answer, including an election. A silent group has no quorum to lose."""
 
 POLL_S = 0.5
 """The interval between checks of what features have left on a draining node. Their moves may send no signal."""
 
-COUNT_S = 15.0
-"""For the copies of all files to be counted while somebody waits for one answer."""
+AUDIT_S = 15.0
+"""The timeout for a replica audit while a client waits for the response."""
 
-COUNT_REST = 4
-"""So many times as long as a count took pass before the next one."""
+AUDIT_PAUSE_FACTOR = 4
+"""The pause between two audits, as a multiple of the last one's duration."""
 
 
 async def drain_node(call: Call) -> NodeDraining:
@@ -66,30 +66,30 @@ async def drain_node(call: Call) -> NodeDraining:
 
 async def leaving_node(call: Call) -> Lines[NodeLeaving]:
     member = find_member(call.services, call.path("name"))
-    return Lines(lambda emit: _follow(call.services, member, emit))
+    return Lines(lambda emit: _stream_progress(call.services, member, emit))
 
 
-async def _follow(services: Services, member: Member, emit: Emit[NodeLeaving]) -> None:
-    """Tell what is left on a member, each time that it is another number, until nothing is."""
-    told: NodeLeaving | None = None
-    while told is None or not told["empty"]:
+async def _stream_progress(services: Services, member: Member, emit: Emit[NodeLeaving]) -> None:
+    """Send what is left on a member whenever that changes, until nothing is left."""
+    sent: NodeLeaving | None = None
+    while sent is None or not sent["empty"]:
         seen = services.change_signal.count
-        (left, must_poll), began = await _left_on(services, member), trio.current_time()
+        (left, must_poll), started_at = await _remaining_on(services, member), trio.current_time()
         is_draining = services.ledger.state.members.get(member.node_id, member).status is MemberStatus.DRAINING
         if left["empty"] and member.trusted and is_draining:
-            left["pieces"] = left["chunks"] = (await services.census.spare(member.node_id)).left
-            left["empty"] = not left["pieces"]
+            left["pieces"] = left["chunks"] = (await services.replica_audit.spare(member.node_id)).left
+            left["empty"] = not left["chunks"]
         elif left["empty"] and is_draining:
-            await services.census.take()  # what a guest alone has is brought back
-        if left["pieces"]:
-            await emit(told := left)
+            await services.replica_audit.take()  # copies back the chunks that only this untrusted node has
+        if left["chunks"]:
+            await emit(sent := left)
             # Nothing signals that another node has room again.
-            await trio.sleep(max(GROUPS_S, COUNT_REST * (trio.current_time() - began)))
-        elif left != told:
-            await emit(told := left)
+            await trio.sleep(max(GROUPS_S, AUDIT_PAUSE_FACTOR * (trio.current_time() - started_at)))
+        elif left != sent:
+            await emit(sent := left)
         elif left["groups"]:
-            for hosted in _moving_from(services, member):
-                hosted.wake_up()  # an observer would hear of it seconds later
+            for hosted in _groups_replacing(services, member):
+                hosted.wake_up()  # an idle observer would learn of the change only seconds later
             with suppress(DeadlineError):
                 await services.groups.wait_change(deadline_in(WAKE_EVERY_S))
         else:
@@ -97,12 +97,12 @@ async def _follow(services: Services, member: Member, emit: Emit[NodeLeaving]) -
                 await services.change_signal.wait_after(seen)
 
 
-def _moving_from(services: Services, member: Member) -> Iterator[HostedGroup]:
-    """The groups in which it votes, and is not to. Where nobody else could, it stays."""
+def _groups_replacing(services: Services, member: Member) -> Iterator[HostedGroup]:
+    """Yield the index groups in which a member has yet to be replaced as a voter. It stays if no other can vote."""
     for slot, hosted in services.groups.hosted.items():
         if member.node_id in (voters := hosted.group.configuration.all_voters()):
-            wish = desired_voters(slot, services.ledger.state, voters)
-            if wish and member.node_id not in wish:
+            desired = desired_voters(slot, services.ledger.state, voters)
+            if desired and member.node_id not in desired:
                 yield hosted
 
 
@@ -115,7 +115,7 @@ def _replicas_on(services: Services, member: Member) -> int:
     )
 
 
-async def _left_on(services: Services, member: Member) -> tuple[NodeLeaving, bool]:
+async def _remaining_on(services: Services, member: Member) -> tuple[NodeLeaving, bool]:
     """Return what is left on a member, and whether a feature has any of it."""
     left: NodeLeaving = {
         "name": member.name,
@@ -136,7 +136,7 @@ async def _left_on(services: Services, member: Member) -> tuple[NodeLeaving, boo
             of_features |= await hooks.drain_progress(services, member, left)
     left["replicas"] = _replicas_on(services, member)
     left["partitions"] = _partitions_on(services, member)
-    left["groups"] = len(list(_moving_from(services, member)))
+    left["groups"] = len(list(_groups_replacing(services, member)))
     left["empty"] = not (left["replicas"] or left["partitions"] or left["groups"] or of_features)
     return left, of_features
 
@@ -147,15 +147,15 @@ def _partitions_on(services: Services, member: Member) -> int:
     table = state.layout.table
     others = {other.node_id for other in others_in(state)} - {member.node_id}
     held = [] if table is None else [table.holders(at) for at in range(len(table.places))]
-    # Where there are fewer nodes than copies it stays a holder to the end, and all others have everything as well.
-    # A node that is full is not waited for, as long as a removal would do without it.
-    takers = others - {node_id for node_id, offer in state.layout.capacities.items() if not offer.has_room}
-    beside = [others.intersection(holders) for holders in held if member.node_id in holders]
-    return sum(len(some) < max(min(ENOUGH, len(others)), min(COPIES, len(takers | some))) for some in beside)
+    # With fewer nodes than copies, the member stays a holder until its removal, and all others hold everything too.
+    # The drain does not wait for a full node, unless the removal would need its copy.
+    with_room = others - {node_id for node_id, capacity in state.layout.capacities.items() if not capacity.has_room}
+    other_holders = [others.intersection(holders) for holders in held if member.node_id in holders]
+    return sum(len(some) < max(min(ENOUGH, len(others)), min(COPIES, len(with_room | some))) for some in other_holders)
 
 
 async def remove_node(call: Call) -> NodeRemoved:
-    """Remove another member; refused if that leaves no live quorum or too few copies, unless its id is typed."""
+    """Remove another member. Refuse if that leaves no live quorum or too few copies, unless `force` is its id."""
     services = call.services
     member = find_member(services, call.path("name"))
     if member.node_id == services.identity.node_id and len(services.ledger.state.active_members()) > 1:
@@ -169,17 +169,17 @@ async def remove_node(call: Call) -> NodeRemoved:
         check_not_last(services, member)
     relies_on: frozenset[NodeId] = frozenset()
     if call.query("force") != member.node_id:
-        await _leave_a_relay(services, member)
+        await _check_relay(services, member)
         await _check_features(services, member)  # before the next step, which may take the member's vote
-        relies_on = frozenset(await _leave_a_quorum(services, member))
-        # A copy that sleeps may know the voters of before, and none of the files.
-        unknown = await services.groups.read_barriers(deadline=deadline_in(GROUPS_S))
-        relies_on |= _leave_the_files(services, member, knows_all=not unknown)
-        relies_on |= await _leave_the_pieces(services, member)
+        relies_on = frozenset(await _ensure_quorum(services, member))
+        # An idle replica of an index group may have outdated voters, and know none of the files.
+        silent_groups = await services.groups.read_barriers(deadline=deadline_in(GROUPS_S))
+        relies_on |= _check_partitions(services, member, is_index_current=not silent_groups)
+        relies_on |= await _check_chunks(services, member)
         for hooks in node_hooks(services):
             if hooks.check_copies is not None:
                 relies_on |= await hooks.check_copies(services, member)
-        relies_on |= await _leave_the_groups(services, member)
+        relies_on |= await _ensure_group_quorums(services, member)
         await _check_features(services, member)  # again, because the state is now known to be current
     entry = RemoveMember(member.node_id, f"by {call.principal.name}", tuple(sorted(relies_on)))
     notices = []
@@ -197,7 +197,7 @@ async def _check_features(services: Services, member: Member) -> None:
             await hooks.check_removal(services, member)
 
 
-async def _leave_a_relay(services: Services, member: Member) -> None:
+async def _check_relay(services: Services, member: Member) -> None:
     """Raise RefusedError if the other voters reach each other only through this member."""
     peers, members = services.peers, services.ledger.state.active_members()
     voters = [
@@ -217,17 +217,17 @@ async def _leave_a_relay(services: Services, member: Member) -> None:
         )
 
 
-async def _leave_a_quorum(services: Services, member: Member) -> tuple[NodeId, ...]:
-    """Return when the others can decide without this member: the voters on whom that rests."""
+async def _ensure_quorum(services: Services, member: Member) -> tuple[NodeId, ...]:
+    """Ensure that the other voters form a quorum without this member, and return those that it relies on."""
     deadline = change_deadline(services)
-    await services.ledger.read_barrier(deadline=deadline)  # who started a moment ago knows the voters of before
-    with trio.move_on_after(GROUPS_S):  # who was removed a moment ago still votes, and would count as dead
+    await services.ledger.read_barrier(deadline=deadline)  # a node that has just started may have outdated voters
+    with trio.move_on_after(GROUPS_S):  # a member that was just removed is still a voter, and would count as dead
         while not services.ledger.state.active_members().keys() >= set(services.ledger.quorum().voters):
             await services.change_signal.wait_after(services.change_signal.count)
     voters = services.ledger.quorum().voters
     if member.node_id not in voters:
         return ()
-    others = [voter for voter in voters if voter != member.node_id] or _could_vote(services, member)
+    others = [voter for voter in voters if voter != member.node_id] or _voter_candidates(services, member)
     if not others:
         return ()  # the ledger refuses to lose its last trusted member
     alive = [voter for voter in others if observed(services, voter).state in ("alive", "suspect")]
@@ -246,18 +246,18 @@ async def _leave_a_quorum(services: Services, member: Member) -> tuple[NodeId, .
             code="member.quorum",
         )
     if len(voters) == 1 or len(alive) < len(voters) // 2 + 1:
-        await services.succession.demote(member, deadline=deadline)
+        await services.voter_handover.demote(member, deadline=deadline)
     return tuple(alive)
 
 
-async def _leave_the_groups(services: Services, member: Member) -> frozenset[NodeId]:
-    """The same for the groups beside the ledger, which have voters of their own.
+async def _ensure_group_quorums(services: Services, member: Member) -> frozenset[NodeId]:
+    """Ensure that each index group has a quorum without this member, and return the voters that it relies on.
 
     Raises:
-        UnavailableError: Some still need it; it goes on draining.
+        UnavailableError: A group still needs the member, which keeps draining.
     """
     deadline, groups = change_deadline(services), services.groups
-    if not _could_vote(services, member):
+    if not _voter_candidates(services, member):
         return frozenset()  # the ledger refuses to lose its last trusted member
     if groups.groups_needing(member.node_id, live_members(services)):
         await services.ledger.propose(change_of(member.node_id, draining=True), deadline=deadline)
@@ -271,41 +271,43 @@ async def _leave_the_groups(services: Services, member: Member) -> frozenset[Nod
     return frozenset(voters & live_members(services) - {member.node_id}) if member.node_id in voters else frozenset()
 
 
-def _could_vote(services: Services, but: Member) -> list[NodeId]:
-    """Who would take the place of the only voter."""
+def _voter_candidates(services: Services, excluded: Member) -> list[NodeId]:
+    """List the nodes that could replace the only voter."""
     others = services.ledger.state.active_members().values()
-    return [other.node_id for other in others if other.is_always_on and other.node_id != but.node_id]
+    return [other.node_id for other in others if other.is_always_on and other.node_id != excluded.node_id]
 
 
-def _leave_the_files(services: Services, member: Member, *, knows_all: bool = True) -> frozenset[NodeId]:
-    """Return who has copies of all pieces of files that this member has; none of them may be removed before it.
+def _check_partitions(services: Services, member: Member, *, is_index_current: bool = True) -> frozenset[NodeId]:
+    """Return the other holders of this member's partitions. None of them may be removed before it.
 
-    Who removes one node after the other is quicker than the copies that are made anew each time.
+    A user can remove nodes one after another faster than repair makes new copies.
 
     Args:
-        knows_all: Every group has answered: if this node finds no files, there are none.
+        is_index_current: Every index group has answered, so if this node finds no files, there are none.
 
     Raises:
-        RefusedError: Files would be left in too few places.
+        RefusedError: Some files would have too few copies.
     """
     table = services.ledger.state.layout.table
-    is_empty = knows_all and not any(bucket.objects or bucket.old_versions for bucket in services.files.buckets())
+    is_empty = is_index_current and not any(
+        bucket.objects or bucket.old_versions for bucket in services.files.buckets()
+    )
     if table is None or is_empty:
         return frozenset()
     state = services.ledger.state
     others = [other for other in state.active_members().values() if other.is_always_on]
-    here = {other.node_id for other in others if observed(services, other.node_id).state in HERE}
-    is_here = observed(services, member.node_id).state in HERE
-    if not is_here and not state.layout.mirrored.keys().isdisjoint(here):
+    live = {other.node_id for other in others if observed(services, other.node_id).state in LIVE_STATES}
+    is_live = observed(services, member.node_id).state in LIVE_STATES
+    if not is_live and not state.layout.mirrored.keys().isdisjoint(live):
         return frozenset()  # a former part-time node has copies that the table does not show; the audit counts them
-    # Who is gone takes no copy with it that anybody could still read; it must not have had the last one, though.
-    enough = min(ENOUGH if is_here else 1, len(here - {member.node_id}))
+    # Removing a node that is down loses no readable copy, but another holder must be alive.
+    enough = min(ENOUGH if is_live else 1, len(live - {member.node_id}))
     relies_on: set[NodeId] = set()
     endangered = 0
     for partition in range(len(table.places)):
         holders = table.holders(partition)
         if member.node_id in holders:
-            left = here.intersection(holders) - {member.node_id}
+            left = live.intersection(holders) - {member.node_id}
             endangered += len(left) < enough
             relies_on |= left
     if endangered:
@@ -313,38 +315,38 @@ def _leave_the_files(services: Services, member: Member, *, knows_all: bool = Tr
     return frozenset(relies_on)
 
 
-async def _leave_the_pieces(services: Services, member: Member) -> frozenset[NodeId]:
-    """The same by what nodes really have: a holder that was away lacks what came meanwhile, and is given it now.
+async def _check_chunks(services: Services, member: Member) -> frozenset[NodeId]:
+    """Check the chunks that nodes actually store, and copy those that a holder missed while it was down.
 
     Raises:
-        RefusedError: Some have too few other copies still, or there are too many to see to them at once.
+        RefusedError: Some chunks still have too few other copies, or the audit timed out.
     """
     if member.is_part_time:
-        return await _leave_extra_copies(services, member)
-    if not member.trusted:  # what it alone has is brought back, but it has no way to make itself needed
-        with trio.move_on_after(COUNT_S), suppress(UnavailableError):
-            await services.census.take()
+        return await _check_extra_copies(services, member)
+    if not member.trusted:  # copy back the chunks that only it has, but never let it block its removal
+        with trio.move_on_after(AUDIT_S), suppress(UnavailableError):
+            await services.replica_audit.take()
         return frozenset()
-    why = f"checking and copying them took longer than {COUNT_S:g} s"
-    with trio.move_on_after(COUNT_S):
+    why = f"checking and copying them took longer than {AUDIT_S:g} s"
+    with trio.move_on_after(AUDIT_S):
         try:
-            spared = await services.census.spare(member.node_id)
+            checked = await services.replica_audit.spare(member.node_id)
         except UnavailableError as error:
             raise _still_needed(member, "may have", str(error)) from error
-        if not spared.left:
-            return frozenset(spared.relies_on)
-        why = f"chunks affected: {spared.left}; see `freecloud storage check`"
+        if not checked.left:
+            return frozenset(checked.relies_on)
+        why = f"chunks affected: {checked.left}; see `freecloud storage check`"
     raise _still_needed(member, "may have", why)
 
 
-async def _leave_extra_copies(services: Services, member: Member) -> frozenset[NodeId]:
+async def _check_extra_copies(services: Services, member: Member) -> frozenset[NodeId]:
     """Copy back what only a part-time node has. It needs no drain, so an audit that cannot finish does not refuse.
 
     Raises:
         RefusedError: No always-on node has some chunks that it has, or may have because it is asleep.
     """
-    with trio.move_on_after(COUNT_S), suppress(UnavailableError):
-        if left := (await services.census.spare(member.node_id)).left:
+    with trio.move_on_after(AUDIT_S), suppress(UnavailableError):
+        if left := (await services.replica_audit.spare(member.node_id)).left:
             raise _still_needed(member, "may have", f"chunks affected: {left}; see `freecloud storage check`")
     return frozenset()
 

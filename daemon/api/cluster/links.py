@@ -39,14 +39,14 @@ async def collect_links(services: Services, only: Member | None = None) -> Links
     members = services.ledger.state.active_members()
     # An untrusted node is never asked. Its links are known from their other ends.
     wanted = [only] if only and only.trusted else [member for member in members.values() if member.trusted]
-    living = live_members(services)
-    reachable = [member for member in wanted if member.node_id in living]
+    live = live_members(services)
+    reachable = [member for member in wanted if member.node_id in live]
     outdated = {member.name for member in reachable if _level_of(services, member.node_id) < LINKS_LEVEL}
-    able = _most_useful_first(services, [member for member in reachable if member.name not in outdated])
-    reports = await _collect(services, able[:ASKED_MAX])
+    capable = _most_useful_first(services, [member for member in reachable if member.name not in outdated])
+    reports = await _collect(services, capable[:ASKED_MAX])
     links = merge_reports(reports, members)
-    reported = {member.name for member in able if member.node_id in reports}
-    not_asked = {member.name for member in able[ASKED_MAX:]}
+    reported = {member.name for member in capable if member.node_id in reports}
+    not_asked = {member.name for member in capable[ASKED_MAX:]}
     return {
         "links": [link for link in links if only is None or only.name in (link["node"], link["peer"])],
         "reported": sorted(reported),
@@ -74,7 +74,7 @@ async def _collect(services: Services, members: Sequence[Member]) -> dict[NodeId
     reports: dict[NodeId, PathReport] = {}
     deadline = deadline_in(ANSWER_S)
 
-    async def ask(node_id: NodeId) -> None:
+    async def request_report(node_id: NodeId) -> None:
         with suppress(FreecloudError):  # the response names the node as silent
             if _level_of(services, node_id) >= PATHS_LEVEL:
                 reports[node_id] = await services.peers.call(node_id, LIST_PATHS, ListPaths(), deadline=deadline)
@@ -84,7 +84,7 @@ async def _collect(services: Services, members: Sequence[Member]) -> dict[NodeId
 
     async with trio.open_nursery() as nursery:
         for member in members:
-            nursery.start_soon(ask, member.node_id)
+            nursery.start_soon(request_report, member.node_id)
     return reports
 
 

@@ -41,7 +41,7 @@ from mesh.transports.address import is_url, public_url_of
 INVITE = schema(("uses", "life_ms"), uses="integer", life_ms="integer", labels="string[]", untrusted="boolean")
 REACH = schema(("address",), address="string")
 REACH_S = 10.0
-LINK_ANSWERS_S = 2.0
+PROBE_S = 2.0
 LABELS = schema(("labels",), labels="string[]")
 
 
@@ -70,13 +70,13 @@ async def list_replicas(call: Call) -> NodeReplicas:
 
 
 async def why_node(call: Call) -> NodeStory:
-    """The story of a node's state: who accused it, by which probes, who confirmed, when."""
+    """Explain a node's state with its history: which nodes suspected it and confirmed that, when, and why."""
     services = call.services
     member = find_member(services, call.path("name"))
     link, unused = await links.explain_link(services, member)
     state = state_of(services, member)
     names = {other.node_id: other.name for other in services.ledger.state.members.values()}
-    story: list[Observation] = [
+    history: list[Observation] = [
         {
             "at": when(note.at_wall_ms),
             "kind": note.kind,
@@ -106,15 +106,15 @@ async def why_node(call: Call) -> NodeStory:
         "summary": summary,
         "link": link,
         "unused": unused,
-        "story": story,
-        "history": story,
+        "story": history,
+        "history": history,
     }
 
 
 async def create_invite(call: Call) -> Invite:
     wanted = await json_of(call, INVITE)
     services = call.services
-    # Not refused for a full disk: it is one small entry, and a machine with room is what such a mesh lacks.
+    # A full disk does not refuse an invite: the entry is small, and such a mesh needs another machine.
     services.headroom.check_ledger()
     check_invite(uses=wanted["uses"], life_ms=wanted["life_ms"])
     token, invite = make_invite(
@@ -158,14 +158,14 @@ async def label_node(call: Call) -> NodeLabels:
     member = find_member(call.services, call.path("name"))
     wanted = labels_of((await json_of(call, LABELS))["labels"])
     check_labels((key, value) for key, value in {**dict(member.labels), **wanted}.items() if value)
-    # Not all that it would have then: somebody else may set another one at this moment.
+    # Propose only the changed labels, because another client may be setting others at the same time.
     committed = await ledger.propose(change_of(member.node_id, labels=tuple(wanted.items())), deadline=deadline)
     await ledger.wait_index(committed.index, deadline=deadline)
     return {"name": member.name, "labels": dict(ledger.state.members[member.node_id].labels)}
 
 
 async def reach_node(call: Call) -> NodeReached:
-    """Tell this node where another one is now; it needs no quorum. When all have moved at once, nobody else could."""
+    """Give this node another node's new address. It needs no quorum, because all nodes may have moved at once."""
     services = call.services
     member = find_member(services, call.path("name"))
     address = address_as_typed((await json_of(call, REACH))["address"])
@@ -175,25 +175,25 @@ async def reach_node(call: Call) -> NodeReached:
         )
     if services.sleep.is_paused(member.node_id):
         raise UsageError(f"{member.name} is asleep", hint=f"run `freecloud nodes wake {member.name}`")
-    is_new = not await _answers(services, member)
+    is_new = not await _is_reachable(services, member)
     if is_new:
-        await _find_at(services, member, address)
+        await _probe_address(services, member, address)
     return {"name": member.name, "address": address if is_new else None, "changed": is_new}
 
 
-async def _answers(services: Services, member: Member) -> bool:
-    """Whether this node reaches it as it is: a link may be there that has lost its way a moment ago."""
+async def _is_reachable(services: Services, member: Member) -> bool:
+    """Probe a member over its current link, which may have broken a moment ago."""
     if member.node_id not in services.peers.linked():
         return False
     try:
-        await services.peers.call(member.node_id, STREAM_PROBE, StreamProbe(0), deadline=deadline_in(LINK_ANSWERS_S))
+        await services.peers.call(member.node_id, STREAM_PROBE, StreamProbe(0), deadline=deadline_in(PROBE_S))
     except FreecloudError:
         return False
     return True
 
 
-async def _find_at(services: Services, member: Member, address: str) -> None:
-    """Call it there; where nobody answers, what was known before holds again, for the address may be misspelt."""
+async def _probe_address(services: Services, member: Member, address: str) -> None:
+    """Probe a member at an address. If that fails, keep its old addresses, because the new one may be misspelt."""
     try:
         services.peers.set_addresses(member.node_id, (address,))
         await services.peers.call(member.node_id, STREAM_PROBE, StreamProbe(0), deadline=deadline_in(REACH_S))
@@ -205,7 +205,7 @@ async def _find_at(services: Services, member: Member, address: str) -> None:
 
 
 def change_of(node_id: NodeId, *, labels: Labels = (), draining: bool | None = None) -> ChangeMember:
-    """The entry that changes this and nothing else. A drain by hand releases the vote that `down` would keep."""
+    """Make the entry that changes only these fields. A user's drain releases the vote that `down` would keep."""
     away_until_ms = None if draining is None else 0
     return ChangeMember(node_id, None, None, draining, None, None, away_until_ms, None, None, labels)
 

@@ -28,19 +28,19 @@ from mesh.names import NodeId
 
 RECOVER = schema(("mesh_id", "epoch"), mesh_id="string", epoch="integer", groups="integer[]")
 
-LOOK_S = 5.0
+SURVEY_S = 5.0
 """Each survivor has three seconds to answer."""
 
 RECOVER_S = 30.0
-"""To open the epoch on the best survivor and to have this node hear of it."""
+"""The timeout for the best survivor to open the new epoch, and for this node to learn of it."""
 
 SHARDS_S = 15.0
 """After that, for the survivors' extra copies of SQL shards to replace the lost holders."""
 
 
-async def look(call: Call) -> RecoveryPlan:
+async def preview_recovery(call: Call) -> RecoveryPlan:
     services = call.services
-    survivors, lost = await _look_around(services)
+    survivors, lost = await _find_survivors(services)
     plan = plan_document(services, survivors)
     plan["groups"] = sorted(map(_slot_of, lost))
     if lost and not plan["leaderless"]:
@@ -51,7 +51,7 @@ async def look(call: Call) -> RecoveryPlan:
         )
         plan["leaderless"], plan["text"] = (
             True,
-            f"{_absent(services, survivors)}. The mesh has a leader, but {what}: {then}",
+            f"{_describe_absent(services, survivors)}. The mesh has a leader, but {what}: {then}",
         )
     elif lost:
         plan["text"] += f". Index {_groups(lost)} would also be recovered, each from its best reachable copy"
@@ -60,18 +60,22 @@ async def look(call: Call) -> RecoveryPlan:
         for hooks in node_hooks(services):
             if hooks.recovery_preview is not None and (preview := hooks.recovery_preview(services, nodes)):
                 plan["text"] += f". {preview}"
-    lacking = _lacking(services, survivors, lost)
+    missing_data = _describe_missing_data(services, survivors, lost)
     if all(survivor.leader is None for survivor in survivors):
-        lacking = _joined(lacking, await services.shards.preview_recovery([each.node_id for each in survivors]))
-    if lacking:
+        missing_data = _joined(
+            missing_data, await services.shards.preview_recovery([each.node_id for each in survivors])
+        )
+    if missing_data:
         plan["text"] += (
-            f". COMMITTED DATA WOULD BE LOST: {lacking}. If you can start an unreachable node, do that instead"
+            f". COMMITTED DATA WOULD BE LOST: {missing_data}. If you can start an unreachable node, do that instead"
         )
     return plan
 
 
-def _lacking(services: Services, survivors: tuple[Survivor, ...], lost: dict[int, list[GroupPosition]]) -> str:
-    """Which files even the best survivors have yet to fetch, and what it means to go on without; "" for none."""
+def _describe_missing_data(
+    services: Services, survivors: tuple[Survivor, ...], lost: dict[int, list[GroupPosition]]
+) -> str:
+    """Describe the state files that even the best survivors lack, and the data that is lost. Return "" if none."""
     found = []
     if not survivors[0].is_complete and all(survivor.leader is None for survivor in survivors):
         found.append(
@@ -79,7 +83,7 @@ def _lacking(services: Services, survivors: tuple[Survivor, ...], lost: dict[int
             "continues with an old or empty one, so later transactions or some objects are missing. A node that "
             "returns does not restore them (the lost rows stay in its lost+found), so restore a backup"
         )
-    if groups := [number for number, remains in lost.items() if not remains[0].is_complete]:
+    if groups := [number for number, positions in lost.items() if not positions[0].is_complete]:
         found.append(f"the best copy of {_groups(groups)} has no object index, so its objects are missing")
     return "; ".join(found)
 
@@ -88,16 +92,16 @@ def _joined(*texts: str) -> str:
     return "; ".join(filter(None, texts))
 
 
-async def _look_around(services: Services) -> tuple[tuple[Survivor, ...], dict[int, list[GroupPosition]]]:
-    """The survivors of the ledger, and those of the other groups that are lost; each takes seconds."""
+async def _find_survivors(services: Services) -> tuple[tuple[Survivor, ...], dict[int, list[GroupPosition]]]:
+    """Find the survivors of the cluster state and of the lost index groups, at once, because each takes seconds."""
     survivors: list[Survivor] = []
 
-    async def ask() -> None:
-        survivors.extend(await services.ledger.survivors(deadline=deadline_in(LOOK_S)))
+    async def collect() -> None:
+        survivors.extend(await services.ledger.survivors(deadline=deadline_in(SURVEY_S)))
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(ask)
-        lost = await services.group_recovery.lost(deadline=deadline_in(LOOK_S))
+        nursery.start_soon(collect)
+        lost = await services.group_recovery.lost(deadline=deadline_in(SURVEY_S))
     if _are_part_time(services, tuple(survivors)) and any(each.leader is not None for each in survivors):
         raise UnavailableError(  # a node without a vote takes longer to give up on its leader
             "cannot tell yet whether the mesh has lost its quorum",
@@ -117,27 +121,28 @@ def _groups(numbers: Collection[int]) -> str:
 
 
 def plan_document(services: Services, survivors: tuple[Survivor, ...]) -> RecoveryPlan:
-    """What recovering would do; `survivors` is never empty, this node is one."""
+    """Describe what a recovery would do. `survivors` always includes this node."""
     mesh = services.ledger.state.mesh
     best, *_ = survivors
-    hearing = next((survivor for survivor in survivors if survivor.leader is not None), None)
+    in_contact = next((survivor for survivor in survivors if survivor.leader is not None), None)
     next_epoch = epoch_number(best.epoch) + 1
-    if hearing is not None:
+    if in_contact is not None:
         text = (
-            f"{_name(services, hearing.node_id)} is in contact with the leader {_name(services, hearing.leader)}: "
-            "there is nothing to recover"
+            f"{_name(services, in_contact.node_id)} is in contact with the leader "
+            f"{_name(services, in_contact.leader)}: there is nothing to recover"
         )
     else:
         text = (
-            f"{_absent(services, survivors)}. {_forgetful(services, survivors)}{_name(services, best.node_id)} has "
-            f"the most recent Raft log and would start epoch {next_epoch} from it. A node that returns later resyncs "
-            "from the mesh, and changes that only it holds are moved to its lost+found"
+            f"{_describe_absent(services, survivors)}. {_describe_lost_logs(services, survivors)}"
+            f"{_name(services, best.node_id)} has the most recent Raft log and would start epoch {next_epoch} from it. "
+            "A node that returns later resyncs from the mesh, and changes that only it holds are moved to its "
+            "lost+found"
         ) + _part_time_text(services, survivors)
     return {
         "mesh_id": mesh.mesh_id if mesh else None,
         "epoch": epoch_number(best.epoch),
         "next_epoch": next_epoch,
-        "leaderless": hearing is None,
+        "leaderless": in_contact is None,
         "groups": [],
         "survivors": [_row(services, survivor, best) for survivor in survivors],
         "text": text,
@@ -189,8 +194,8 @@ def _row(services: Services, survivor: Survivor, best: Survivor) -> SurvivorDocu
     }
 
 
-def _absent(services: Services, survivors: tuple[Survivor, ...]) -> str:
-    """Who does not answer; what only they hold is lost, and that is what the question is about."""
+def _describe_absent(services: Services, survivors: tuple[Survivor, ...]) -> str:
+    """Name the trusted nodes that do not respond. The changes that only they hold would be lost."""
     answering = {survivor.node_id for survivor in survivors}
     members = services.ledger.state.active_members().values()
     absent = sorted(member.name for member in members if member.trusted and member.node_id not in answering)
@@ -199,8 +204,8 @@ def _absent(services: Services, survivors: tuple[Survivor, ...]) -> str:
     )
 
 
-def _forgetful(services: Services, survivors: tuple[Survivor, ...]) -> str:
-    """Who answers with another log than the mesh knows: what it had acknowledged is as lost as that of the absent."""
+def _describe_lost_logs(services: Services, survivors: tuple[Survivor, ...]) -> str:
+    """Name the survivors whose Raft log is not the registered one. The changes that they acknowledged are lost."""
     names = []
     for survivor in survivors:
         member = services.ledger.state.members.get(survivor.node_id)
@@ -225,17 +230,17 @@ async def recover(call: Call) -> Recovered:
             "the given id is not this mesh's id", hint="see `freecloud status --json`", code="recover.mesh"
         )
     deadline = deadline_in(RECOVER_S)
-    survivors, lost = await _look_around(services)
-    named = SLOTS if wanted.get("groups") is None else wanted["groups"]  # a client from before groups means them all
+    survivors, lost = await _find_survivors(services)
+    named = SLOTS if wanted.get("groups") is None else wanted["groups"]  # an older client names none, and means all
     shown = named if wanted["epoch"] == epoch_number(survivors[0].epoch) + 1 else ()
-    lost = {number: remains for number, remains in lost.items() if _slot_of(number) in shown}
+    lost = {number: positions for number, positions in lost.items() if _slot_of(number) in shown}
     leader = next((survivor.leader for survivor in survivors if survivor.leader is not None), None)
-    lacking = _lacking(services, survivors, lost)
-    loss = f". COMMITTED DATA WAS LOST: {lacking}" if lacking else ""
+    missing_data = _describe_missing_data(services, survivors, lost)
+    loss = f". COMMITTED DATA WAS LOST: {missing_data}" if missing_data else ""
     needs_promotion = _are_part_time(services, survivors)
-    stays = survivors[0].node_id if leader is None else None
-    for remains in lost.values():  # first: a copied home takes part in them again as soon as the ledger has named it
-        await services.group_recovery.recover(remains, ledger_source=stays, deadline=deadline)
+    ledger_source = survivors[0].node_id if leader is None else None
+    for positions in lost.values():  # first, because a copied node rejoins the groups as soon as its boot is registered
+        await services.group_recovery.recover(positions, ledger_source=ledger_source, deadline=deadline)
     if lost and leader is not None:
         await services.group_recovery.finish(lost, deadline=deadline)
         text = f"recovered index {_groups(lost)}; the cluster state is unchanged{loss}"
@@ -244,7 +249,7 @@ async def recover(call: Call) -> Recovered:
     await services.group_recovery.finish(lost, deadline=deadline)
     nodes = {survivor.node_id for survivor in survivors}
     if shards := await services.shards.finish_recovery(nodes, deadline=deadline_in(SHARDS_S)):
-        loss = f". COMMITTED DATA WAS LOST: {_joined(lacking, shards)}"
+        loss = f". COMMITTED DATA WAS LOST: {_joined(missing_data, shards)}"
     opened = services.ledger.state.mesh
     epoch = epoch_number(opened.epoch) if opened is not None else wanted["epoch"]
     role = await _wait_for_promotion(services, best, deadline) if needs_promotion else ""
@@ -262,6 +267,6 @@ def _name(services: Services, node_id: NodeId | None) -> str:
 
 
 OPERATIONS = (
-    Operation("GET", "/v1/recover", "admin", "Preview a recovery from a lost quorum", look, RecoveryPlan),
+    Operation("GET", "/v1/recover", "admin", "Preview a recovery from a lost quorum", preview_recovery, RecoveryPlan),
     Operation("POST", "/v1/recover", "admin", "Recover from a lost quorum", recover, Recovered, RECOVER),
 )

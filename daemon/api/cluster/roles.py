@@ -79,9 +79,9 @@ def check_not_last(services: Services, member: Member) -> None:
 def _check_successors(services: Services, member: Member) -> None:
     """Raise RefusedError unless the other always-on nodes can form a quorum now."""
     others = [each for each in services.ledger.state.active_members().values() if each.is_always_on and each != member]
-    able, living = [each for each in others if is_eligible(each)], live_members(services)
-    if sum(each.node_id in living for each in able) <= voter_count(len(able)) // 2:
-        names = ", ".join(sorted(each.name for each in others if each not in able or each.node_id not in living))
+    eligible, live = [each for each in others if is_eligible(each)], live_members(services)
+    if sum(each.node_id in live for each in eligible) <= voter_count(len(eligible)) // 2:
+        names = ", ".join(sorted(each.name for each in others if each not in eligible or each.node_id not in live))
         raise RefusedError(
             f"making {member.name} part-time would leave the mesh without a quorum",
             why=f"these always-on nodes are down, draining or still joining: {names}",
@@ -117,7 +117,7 @@ async def _role_document(services: Services, member: Member) -> NodeRole:
             pending.append(f"{moving} app replicas")
         warnings += [text for is_moving, text in replicas if not is_moving]
         if not pending:
-            warnings += await _take_back_chunks(services, member)
+            warnings += await _copy_back_chunks(services, member)
     return {"name": member.name, "part_time": member.is_part_time, "pending": pending, "warnings": warnings}
 
 
@@ -127,11 +127,11 @@ def _replicas_on(services: Services, member: Member) -> list[tuple[bool, str]]:
     return [each for _, app in sorted(view.apps.items()) for each in explain(view, app, member.node_id)]
 
 
-async def _take_back_chunks(services: Services, member: Member) -> list[str]:
+async def _copy_back_chunks(services: Services, member: Member) -> list[str]:
     """Copy the chunks that only this member has to always-on nodes before repair would; warn if some may remain."""
     later = f"keep {member.name} running, and run `freecloud storage check`"
     with trio.move_on_after(AUDIT_S), suppress(UnavailableError):
-        left = (await services.census.spare(member.node_id)).left
+        left = (await services.replica_audit.spare(member.node_id)).left
         return [f"{member.name} may have the only copy of {left} chunks; {later}"] * bool(left)
     return [f"could not check in time that the always-on nodes have every file; {later}"]
 

@@ -39,7 +39,7 @@ async def get_status(call: Call) -> Status:
 
 
 def status_document(services: Services) -> Status:
-    """Answered from memory alone, with or without a quorum."""
+    """Build the status from memory alone, with or without a quorum."""
     state = services.ledger.state
     members = state.active_members()
     me = members.get(services.identity.node_id)
@@ -68,7 +68,7 @@ def status_document(services: Services) -> Status:
         },
         "quorum": quorum_document(services),
         "nodes": _node_counts(Counter(state_of(services, member) for member in members.values())),
-        "sees": _sees(services, members.values()),
+        "sees": _seen_nodes(services, members.values()),
         "upgrade": upgrade_document(state),
         "apps": _app_counts(apps),
         "database": _database(services),
@@ -124,8 +124,8 @@ def _database(services: Services) -> DatabaseUse:
     return {"running": seen.pid != 0, "connections": seen.connections, "failures": seen.failures}
 
 
-def _sees(services: Services, members: Iterable[Member]) -> list[SeenNode]:
-    """The other members: how each is thought to be, and how long ago anything of its own arrived here."""
+def _seen_nodes(services: Services, members: Iterable[Member]) -> list[SeenNode]:
+    """List the other members, each with its observed state and the time since this node last heard from it."""
     rows: list[SeenNode] = []
     for member in sorted(members, key=lambda member: member.name):
         if member.node_id != services.identity.node_id:
@@ -182,8 +182,8 @@ def _app_counts(apps: list[AppSummary]) -> AppCounts:
     return counts
 
 
-def _trouble(app: AppSummary) -> Iterator[str]:
-    """What is wrong with an app that nobody is just changing."""
+def _app_problems(app: AppSummary) -> Iterator[str]:
+    """Yield the problems of an app that has no rollout in progress."""
     see = f"see `freecloud apps why {app['name']}`"
     if app["state"] == ReleaseState.FAILED.value and not app.get("stopped"):
         yield f"release {app['release']} failed; {see}"
@@ -238,7 +238,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found = []
     if state.mesh is None:
         found.append("this node has no data yet: it is fetching the cluster state from the other nodes")
-    if notice := services.not_named():
+    if notice := services.registration_notice():
         found.append(notice)
     if warning := size_warning(state.active_members().values()):
         found.append(warning)
@@ -255,7 +255,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found.extend(_node_warnings(services))
     found.extend(feature_warnings(services))
     for app in apps:
-        found.extend(f"{app['name']}: {text}" for text in (*_trouble(app), *app["debts"]))
+        found.extend(f"{app['name']}: {text}" for text in (*_app_problems(app), *app["debts"]))
     found.extend(services.headroom.warnings())
     if why := services.ledger.missing_files():
         what = "the SQL database" if state.stored_parts[SQL_PART].required_entry else "the object index"

@@ -26,16 +26,16 @@ def keeps_votes(services: Services) -> bool:
     return mesh is not None and mesh.feature_level >= STOPS_LEVEL
 
 
-async def until_votes_moved(services: Services, deadline: float) -> None:
+async def wait_for_voter_handover(services: Services, deadline: float) -> None:
     """Wait until the other nodes lead, and hold those of this node's votes that they can take over."""
     ledger, groups = services.ledger, services.groups
-    mine = ledger.state.members.get(services.identity.node_id)
-    if mine is None or mine.status is not MemberStatus.DRAINING:
+    member = ledger.state.members.get(services.identity.node_id)
+    if member is None or member.status is not MemberStatus.DRAINING:
         return
     with trio.move_on_at(deadline):
         while ledger.leader is not None and _gives_up_vote(services):
             await services.change_signal.wait_after(services.change_signal.count)
-    if ledger.leader is None or live_members(services) <= {mine.node_id}:
+    if ledger.leader is None or live_members(services) <= {member.node_id}:
         return
     await groups.wait_for_handovers(deadline=deadline)
     while trio.current_time() < deadline and (moving := _moving_groups(services)):
@@ -48,27 +48,27 @@ async def until_votes_moved(services: Services, deadline: float) -> None:
 def _gives_up_vote(services: Services) -> bool:
     """Check whether the leader is about to remove this node from the voters of the cluster state."""
     me, members = services.identity.node_id, services.ledger.state.active_members()
-    voters, living = services.ledger.quorum().voters, live_members(services)
+    voters, live = services.ledger.quorum().voters, live_members(services)
     if me not in voters or me not in members:
         return False
-    able = [node for node, member in members.items() if is_eligible(member) and (node in voters or node in living)]
+    eligible = [node for node, member in members.items() if is_eligible(member) and (node in voters or node in live)]
     if may_keep_vote(members[me]):
-        return len(able) >= VOTERS_KEPT
-    return _ends_quorum(services) and not living.isdisjoint(able)
+        return len(eligible) >= VOTERS_KEPT
+    return _ends_quorum(services) and not live.isdisjoint(eligible)
 
 
 def _moving_groups(services: Services) -> list[HostedGroup]:
     """List the index groups that still need this node for a quorum, but are about to go on without it."""
     me, state = services.identity.node_id, services.ledger.state
-    leaning = [services.groups.hosted[slot] for slot in services.groups.groups_needing(me, live_members(services))]
-    wishes = [desired_voters(hosted.slot, state, hosted.group.configuration.all_voters()) for hosted in leaning]
-    return [hosted for hosted, wish in zip(leaning, wishes, strict=True) if wish and me not in wish]
+    dependent = [services.groups.hosted[slot] for slot in services.groups.groups_needing(me, live_members(services))]
+    desired_sets = [desired_voters(hosted.slot, state, hosted.group.configuration.all_voters()) for hosted in dependent]
+    return [hosted for hosted, desired in zip(dependent, desired_sets, strict=True) if desired and me not in desired]
 
 
 def _ends_quorum(services: Services) -> bool:
-    configuration, living = services.ledger.configuration, live_members(services)
+    configuration, live = services.ledger.configuration, live_members(services)
     me = services.identity.node_id
-    return is_quorum(configuration, living | {me}) and not is_quorum(configuration, living - {me})
+    return is_quorum(configuration, live | {me}) and not is_quorum(configuration, live - {me})
 
 
 def stop_warnings(services: Services) -> list[str]:
@@ -83,8 +83,8 @@ def stop_warnings(services: Services) -> list[str]:
 
 def _quorum_warnings(services: Services) -> list[str]:
     me, members = services.identity.node_id, services.ledger.state.active_members()
-    living, quorum = live_members(services), services.ledger.quorum()
-    running = [node for node in living - {me} if members[node].trusted]
+    live, quorum = live_members(services), services.ledger.quorum()
+    running = [node for node in live - {me} if members[node].trusted]
     if not running or me not in members:
         return []
 
@@ -93,11 +93,11 @@ def _quorum_warnings(services: Services) -> list[str]:
 
     if _ends_quorum(services):
         stopped = [node for node in quorum.voters if node in members and is_stopping(members[node])]
-        cure = ""
+        advice = ""
         if all(members[node].is_part_time for node in running):
-            cure = f". {names(running)} cannot take over, as part-time nodes do not vote"
+            advice = f". {names(running)} cannot take over, as part-time nodes do not vote"
         elif me in stopped:
-            cure = (
+            advice = (
                 f". To keep {names(running)} writable instead, start this node, run `freecloud nodes drain NAME` for "
                 f"{names(stopped)}, and stop it again"
             )
@@ -105,9 +105,9 @@ def _quorum_warnings(services: Services) -> list[str]:
         needed = f"{voters} is" if len(quorum.voters) == 1 else f"{quorum.needed} of the voters {voters} are"
         return [
             f"the mesh has no quorum without this node: running apps keep serving, but writes fail until "
-            f"{needed} running{cure}"
+            f"{needed} running{advice}"
         ]
-    if slots := services.groups.groups_needing(me, living):
+    if slots := services.groups.groups_needing(me, live):
         return [f"the buckets in index group {', '.join(map(str, slots))} have no quorum until this node returns"]
     staying = [node for node, member in members.items() if node != me and is_eligible(member)]
     if not keeps_votes(services) and 0 < len(staying) < VOTERS_KEPT:

@@ -8,7 +8,7 @@ from consensus.ledger.ledger_entries import ChangeMember
 from consensus.ledger.records import UNTIL_RESTARTED, MemberStatus
 from consensus.ledger.voters import is_stopping
 from daemon.api.body import json_of
-from daemon.api.cluster.stopping import keeps_votes, stop_warnings, until_votes_moved
+from daemon.api.cluster.stopping import keeps_votes, stop_warnings, wait_for_voter_handover
 from daemon.api.feature import node_hooks
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
@@ -25,14 +25,14 @@ from mesh.errors import DeadlineError, FreecloudError
 STOP = schema((), drain="boolean")
 
 DRAIN_TIMEOUT_S = 90.0
-AT_ONCE_S = 2.0
-KNOWS_AGAIN_S = 5.0
-"""A node that the voters have let go a moment ago does not hear of what is agreed until it looks around (three s)."""
+SHORT_WAIT_S = 2.0
+CATCH_UP_S = 5.0
+"""A node that has just lost its vote receives no entries until it polls the voters, which takes three seconds."""
 
 VOTERS_S = 5.0
-TAKE_BACK_S = 5.0
-LEDGER_GONE_S = 1.0
-"""The ledger keeps its deadlines for as long as it runs; a node that ends under a `down` must not wait for it."""
+UNDO_DRAIN_S = 5.0
+PROPOSAL_MARGIN_S = 1.0
+"""The margin after a proposal's deadline, which the ledger no longer enforces once the node is stopping."""
 
 
 async def stop(call: Call) -> Lines[StopLine]:
@@ -41,9 +41,9 @@ async def stop(call: Call) -> Lines[StopLine]:
 
 
 async def _stop(services: Services, drain: bool, emit: Emit[StopLine]) -> None:
-    """Hand over what is here, then stop once the answer is out.
+    """Hand over this node's work, and stop once the response has been sent.
 
-    Who asked for it may leave before that (Ctrl-C, a closed terminal): then this node goes on as it was.
+    If the client disconnects before that (Ctrl-C, a closed terminal), the node returns to its previous state.
     """
     try:
         warnings = await _hand_over(services, drain, emit)
@@ -52,8 +52,8 @@ async def _stop(services: Services, drain: bool, emit: Emit[StopLine]) -> None:
             last["warnings"] = warnings
         await emit(last)
     except BaseException:
-        if not services.is_ending():  # by another's word: then its next start takes it back
-            await _take_back(services)
+        if not services.is_ending():  # if something else is stopping the node, its next boot undoes the drain
+            await _undo_drain(services)
         raise
     services.stop()
 
@@ -68,21 +68,21 @@ async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> l
     members = {node: one for node, one in services.ledger.state.active_members().items() if one.trusted}
     others = [node for node in members if node != me and observed(services, node).state in ("alive", "suspect")]
     drain = drain and any(members[node].status is MemberStatus.ACTIVE for node in others)
-    if others and me in members:  # its copy may end before the entry that admitted it
+    if others and me in members:  # its log may not have reached the entry that admitted it
         if drain:
             await emit(_line("moving apps to other nodes"))
         try:
-            await services.ledger.read_barrier(deadline=deadline_in(KNOWS_AGAIN_S))
-            # Whom somebody drained by hand stays drained at the next start.
+            await services.ledger.read_barrier(deadline=deadline_in(CATCH_UP_S))
+            # A node that the user drained stays drained at the next boot.
             if services.ledger.state.members[me].status is MemberStatus.ACTIVE:
                 await trio.to_thread.run_sync(note_drained, services.home)
             if services.home.drained.exists():
-                await _set_draining(services, True, change_deadline(services, CHANGE_S if drain else AT_ONCE_S))
+                await _set_draining(services, True, change_deadline(services, CHANGE_S if drain else SHORT_WAIT_S))
         except FreecloudError as error:
             await emit(_line(f"cannot drain: {error}"))
         else:
             if drain:
-                await _until_empty(services, deadline_in(DRAIN_TIMEOUT_S), emit)
+                await _wait_for_replicas(services, deadline_in(DRAIN_TIMEOUT_S), emit)
                 for hooks in node_hooks(services):
                     if hooks.hand_over is not None:
                         await hooks.hand_over(services, lambda text: emit(_line(text)))
@@ -97,26 +97,26 @@ async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> l
         except FreecloudError as error:
             await emit(_line(f"cannot transfer leadership: {error}"))
     deadline = deadline_in(VOTERS_S)
-    await until_votes_moved(services, deadline)
+    await wait_for_voter_handover(services, deadline)
     return warnings
 
 
 async def _set_draining(services: Services, on: bool, deadline: float) -> None:
-    """Wait for the end of it whoever leaves meanwhile: what takes an entry back must not overtake it."""
+    """Propose the change, shielded from cancellation, so that the entry that undoes it cannot overtake it."""
     away_until_ms = UNTIL_RESTARTED if on and keeps_votes(services) else 0
     entry = ChangeMember(services.identity.node_id, None, None, on, None, None, away_until_ms, None, None)
-    with trio.CancelScope(deadline=deadline + LEDGER_GONE_S, shield=True) as scope:
+    with trio.CancelScope(deadline=deadline + PROPOSAL_MARGIN_S, shield=True) as scope:
         await services.ledger.propose(entry, deadline=deadline)
     if scope.cancelled_caught:
         raise DeadlineError("the node stopped before the change was confirmed")
 
 
-async def _take_back(services: Services) -> None:
-    """Into service again, unless somebody else than `down` had drained it."""
+async def _undo_drain(services: Services) -> None:
+    """Return this node to service, unless the user had drained it before `down`."""
     if not services.home.drained.exists():
         return
     try:
-        await _set_draining(services, False, change_deadline(services, TAKE_BACK_S))
+        await _set_draining(services, False, change_deadline(services, UNDO_DRAIN_S))
     except FreecloudError as error:
         services.events.add(
             "node.drained",
@@ -126,8 +126,8 @@ async def _take_back(services: Services) -> None:
         forget_drained(services.home)
 
 
-async def _until_empty(services: Services, deadline: float, emit: Emit[StopLine]) -> None:
-    """Wait until no replica is assigned here, or time is up; tell how many are left."""
+async def _wait_for_replicas(services: Services, deadline: float, emit: Emit[StopLine]) -> None:
+    """Wait until no replica is assigned here or the deadline passes, and report how many are left."""
     me = services.identity.node_id
     last = -1
     while trio.current_time() < deadline:
@@ -137,7 +137,7 @@ async def _until_empty(services: Services, deadline: float, emit: Emit[StopLine]
         staying = () if is_stopping(state.members[me]) else _pinned_apps(services)
         left = sum(each.node == me and each.app not in staying for each in state.assignments.values())
         if left == 0:
-            await _until_drained(services, emit)
+            await _wait_for_requests(services, emit)
             return
         if left != last:
             last = left
@@ -150,9 +150,9 @@ def _pinned_apps(services: Services) -> set[str]:
     return {app for hooks in node_hooks(services) if hooks.pinned_apps for app in hooks.pinned_apps(services)}
 
 
-async def _until_drained(services: Services, emit: Emit[StopLine]) -> None:
+async def _wait_for_requests(services: Services, emit: Emit[StopLine]) -> None:
     """Wait for the open requests of the replicas that have moved. The lines also keep the client from timing out."""
-    quiet_s = AT_ONCE_S
+    quiet_s = SHORT_WAIT_S
     with trio.move_on_after(services.config.limits.http_answer_s):
         while True:
             with trio.move_on_after(quiet_s):
@@ -163,7 +163,7 @@ async def _until_drained(services: Services, emit: Emit[StopLine]) -> None:
 
 
 async def list_jobs(call: Call) -> Jobs:
-    """Background work of this node, one row each."""
+    """List this node's background jobs."""
     return {"jobs": [job_document(job) for job in call.services.jobs.list()]}
 
 

@@ -51,7 +51,7 @@ async def _follow(services: Services, emit: Emit[FilesChecked], *, reads: bool) 
             await emit(_document(services, count, done=False))
             tell_at = trio.current_time() + TELL_EVERY_S
 
-    count = await services.census.take(counted, lambda having, _: having if reads else set())
+    count = await services.replica_audit.take(counted, lambda having, _: having if reads else set())
     await emit(_document(services, count, done=True))
 
 
@@ -83,7 +83,7 @@ def _document(services: Services, count: Count, *, done: bool) -> FilesChecked:
 
 def status_warnings(services: Services) -> Iterator[str]:
     yield from services.files.warnings()
-    if lost := services.census.lost:
+    if lost := services.replica_audit.lost:
         yield f"objects unreadable at the last check: {lost}; see `freecloud storage check`"
 
 

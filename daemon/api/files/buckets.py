@@ -200,7 +200,9 @@ async def files_status(call: Call) -> FilesStatus:
     buckets, unavailable = services.files.indexes.buckets_at_hand(), services.files.indexes.unavailable()
     partition_bytes = sum(bucket.size_bytes for bucket in buckets) / PARTITIONS
     part_time = part_time_in(services.ledger.state)
-    debts = await services.debts.of([] if table is None else [each for each in table.nodes if each not in part_time])
+    debts = await services.repair_backlog.of(
+        [] if table is None else [each for each in table.nodes if each not in part_time]
+    )
     holders = [] if table is None else _holders(table, services.ledger.state, partition_bytes, debts)
     left_s = [each.left_s for each in debts.values() if each.left_s is not None]
     is_known = len(left_s) == len(debts) and all(holder["answers"] for holder in holders)
@@ -216,10 +218,10 @@ async def files_status(call: Call) -> FilesStatus:
         "pending_bytes": await services.reclaim.pending_bytes(),
         "is_short_of_space": services.reclaim.is_short(),
         "missing": sum(holder["missing"] for holder in holders),
-        "lost": services.census.lost,
+        "lost": services.replica_audit.lost,
         "done_in_s": ceil(max(left_s, default=0.0)) if is_known else None,
-        "on_guests": services.guest_copies.held,
-        "on_untrusted_nodes": services.guest_copies.held,
+        "on_guests": services.untrusted_copies.held,
+        "on_untrusted_nodes": services.untrusted_copies.held,
         "damaged": here.damaged,
         "under_old_keys": services.rekey.old(buckets),
         "unavailable_groups": unavailable,

@@ -104,8 +104,8 @@ class Observer:
         core = self._core
         holds = {
             DISK_FULL: core.headroom.is_disk_full() or core.ledger.statistics().read_only,
-            rules.LOST_FILES: self._sources.census.lost > 0,
-            MISSING_COPIES: self._sources.debts.missing_copies() > 0,
+            rules.LOST_FILES: self._sources.replica_audit.lost > 0,
+            MISSING_COPIES: self._sources.repair_backlog.missing_copies() > 0,
         }
         traffic = self._sources.ingress.accounts.traffic.counts()
         counts = {key: (sum(each.classes), each.classes[-1]) for key, each in traffic.items()}

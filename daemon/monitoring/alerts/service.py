@@ -46,6 +46,12 @@ def _is_needed(core: NodeCore, sources: AlertSources) -> bool:
         return False
     if state.volumes.apps or state.domains.orders or state.postgres.server is not None:
         return True
-    if len(state.members) > 1 or state.apps or state.alerts.records or sources.census.lost or sources.backup_problem():
+    if (
+        len(state.members) > 1
+        or state.apps
+        or state.alerts.records
+        or sources.replica_audit.lost
+        or sources.backup_problem()
+    ):
         return True
     return core.headroom.is_disk_full() or core.ledger.statistics().read_only

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class AlertSources:
-    census: ReplicaAudit
-    debts: RepairBacklog
+    replica_audit: ReplicaAudit
+    repair_backlog: RepairBacklog
     domains: Domains
     files: Files
     ingress: Ingress

@@ -10,7 +10,7 @@ from typing import Any, cast
 import pytest
 
 from consensus.ledger.records import Member
-from daemon.api.cluster.nodes import _answers, _find_at
+from daemon.api.cluster.nodes import _is_reachable, _probe_address
 from daemon.api.services import Services
 from daemon.cluster.discovery.address_book import AddressBook
 from gossip.messages import StreamAnswer, StreamProbe
@@ -52,13 +52,13 @@ async def test_who_answers_already_is_left_where_it_is_and_a_wrong_address_is_fo
     async with running([here, there]):
         other = as_member(there)
         services = services_of(here, other, gossiped)
-        assert not await _answers(services, other)
+        assert not await _is_reachable(services, other)
         with pytest.raises(UnreachableError, match=f"{other.name} cannot be reached") as told:
-            await _find_at(services, other, NOBODY)
+            await _probe_address(services, other, NOBODY)
         assert there.id not in str(told.value), "a person knows it by its name"
         assert gossiped == {there.id: (there.address,)}
         await here.peers.call(there.id, STREAM_PROBE, PROBE, deadline=soon())
-        assert await _answers(services, other)
+        assert await _is_reachable(services, other)
 
 
 async def test_a_node_that_has_moved_is_found_where_a_person_says(tmp_path: Path) -> None:
@@ -69,6 +69,6 @@ async def test_a_node_that_has_moved_is_found_where_a_person_says(tmp_path: Path
         other = replace(as_member(there), addresses=(NOBODY,))
         published: dict[NodeId, tuple[str, ...]] = {}
         services = services_of(here, other, published)
-        await _find_at(services, other, there.address)
+        await _probe_address(services, other, there.address)
         assert published == {there.id: (NOBODY, there.address)}
-        assert await _answers(services, other)
+        assert await _is_reachable(services, other)

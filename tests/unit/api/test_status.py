@@ -10,7 +10,7 @@ import pytest
 from cli.commands.status import _quorum
 from consensus.proposals.outcomes import Quorum
 from consensus.proposals.proposals import ProposalStatistics
-from daemon.api.cluster.status import _trouble, no_quorum_warning, quorum_document
+from daemon.api.cluster.status import _app_problems, no_quorum_warning, quorum_document
 from daemon.api.services import Services
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger_state import member
@@ -29,11 +29,11 @@ def test_an_app_that_does_not_run_as_wanted_is_warned_of_unless_it_is_just_being
     state: str, healthy: int, says: list[str]
 ) -> None:
     app = {"name": "web", "state": state, "release": 4, "healthy": healthy, "asleep": 0, "replicas": 3}
-    assert list(_trouble(app)) == says
+    assert list(_app_problems(app)) == says
 
 
 def test_a_replica_that_is_asleep_is_no_trouble() -> None:
-    assert not list(_trouble({"name": "web", "state": "stable", "healthy": 2, "asleep": 1, "replicas": 3}))
+    assert not list(_app_problems({"name": "web", "state": "stable", "healthy": 2, "asleep": 1, "replicas": 3}))
 
 
 def test_a_leader_whom_the_ledger_of_this_node_does_not_name_yet_is_told_by_its_id() -> None:

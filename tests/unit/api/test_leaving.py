@@ -136,7 +136,7 @@ async def test_a_node_is_not_empty_while_a_group_moves_away_from_it() -> None:
     drained = replace(MEMBERS[4], status=MemberStatus.DRAINING)
     services: Any = services_of(settled(MEMBERS[:4]), [*MEMBERS[:4], drained])
     voters, emit = [MEMBERS[0].node_id, drained.node_id], AsyncMock()
-    services.groups.hosted[1] = asleep = Mock(rouse=voters.pop)
+    services.groups.hosted[1] = asleep = Mock(wake_up=voters.pop)
     asleep.group.configuration.all_voters.return_value = voters
     with trio.fail_after(10):
         await _stream_progress(services, drained, emit)

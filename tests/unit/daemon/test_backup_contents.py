@@ -46,7 +46,7 @@ DERIVED = "the new mesh makes its own"
 FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
     Facts: (
         "apps releases tokens secrets",
-        {"members invites assignments outs sessions memories": NODES, "limits mesh keys": DERIVED},
+        {"members invites assignments outs sessions log_resets": NODES, "limits mesh keys": DERIVED},
     ),
     App: ("name current previous_stable replicas state reason", {"changed_ms next_replica": DERIVED}),
     Release: ("app number bundle bundle_bytes manifest manifest_text created_ms", {"holders": NODES}),

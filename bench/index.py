@@ -26,7 +26,7 @@ from storage.chunks.chunks import ChunkCipher, ChunkRef
 from storage.index.content import pack_refs
 from storage.index.index_entries import FILES, INDEX, Content, MakeBucket, PutObject, StoredObject
 from storage.index.index_tables import open_index
-from storage.objects.objects import written_within
+from storage.objects.objects import encrypt_inline
 
 SEED = 5
 BATCH = 64
@@ -164,7 +164,7 @@ def measure(run: Run) -> None:
             copy_s, size_mib = monotonic() - started, copy.size_bytes / 2**20
         small = Index(folder / "small")
         within = keys[:WITHIN_MAX]
-        small.put_all(within, written_within(os.urandom(4096), ChunkCipher(bytes(32))).content)
+        small.put_all(within, encrypt_inline(os.urandom(4096), ChunkCipher(bytes(32))).content)
         small_listed = rate(len(within), small.list_all)
         run.note("the peer's turn")
         plain = Plain(folder)

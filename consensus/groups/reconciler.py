@@ -17,7 +17,7 @@ from math import inf
 
 from consensus.groups.placement import desired_voters
 from consensus.groups.sleeping import SleepingGroup
-from consensus.groups.state import Enrol, Seals, for_group
+from consensus.groups.state import Enrol, KeyFloor, for_group
 from consensus.ledger.ledger_entries import LEDGER, Proposal
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.voters import is_stopping
@@ -52,14 +52,14 @@ class Wait:
     """The reconciliation step that waits for learners to catch up or for an earlier change to finish."""
 
 
-Step = Enrol | Seals | Change | HandOver | Wait
+Step = Enrol | KeyFloor | Change | HandOver | Wait
 
 
-def key_floor_of(ledger: LedgerState) -> Seals:
+def key_floor_of(ledger: LedgerState) -> KeyFloor:
     """Return the Raft entry that makes a group refuse new data encrypted ("sealed") with an outdated or retired key."""
     newest = ledger.newest_key("data")
     generation = 0 if newest is None else newest.generation + newest.retire
-    return Seals(1 if ledger.mesh is None else ledger.mesh.epoch, generation)
+    return KeyFloor(1 if ledger.mesh is None else ledger.mesh.epoch, generation)
 
 
 def next_step(
@@ -150,9 +150,9 @@ class MembershipReconciler:
             return Wait()
         if state.stores.get(me.node_id) != me.store_id:  # it has opened an epoch, and is the only voter
             return Enrol(me.node_id, me.store_id)
-        if ((seals := key_floor_of(ledger)).epoch, seals.generation) > state.key_floor:
-            return seals
-        if seals.epoch == 1 and not ledger.members.keys() >= set(configuration.everyone()):
+        if ((key_floor := key_floor_of(ledger)).epoch, key_floor.generation) > state.key_floor:
+            return key_floor
+        if key_floor.epoch == 1 and not ledger.members.keys() >= set(configuration.everyone()):
             return None  # the local cluster state is behind; only a recovery can make it forget a member
         return next_step(
             me.node_id,
@@ -167,7 +167,7 @@ class MembershipReconciler:
     def _execute(self, now: float, step: Step, raft: RaftStatus, wall_ms: int) -> bool:
         group = self._group
         match step:
-            case Enrol() | Seals():
+            case Enrol() | KeyFloor():
                 proposal = Proposal(group.mark.node_id, NO_SESSION, 0, wall_ms, for_group(step))
                 if group.propose(now, {TOKEN: LEDGER.encode(proposal)}):
                     return False

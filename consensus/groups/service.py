@@ -177,10 +177,10 @@ class Groups:
 
         Its leader also does this by itself, but with an unknown delay. Raises as `Ledger.propose`.
         """
-        done = await hosted.propose(for_group(seals := key_floor_of(self._ledger.state)), deadline=deadline)
+        done = await hosted.propose(for_group(key_floor := key_floor_of(self._ledger.state)), deadline=deadline)
         if hosted.state.applied < done.index or hosted.is_outdated:
             await hosted.read_barrier(deadline=deadline)
-        return seals.generation
+        return key_floor.generation
 
     async def retire_keys_of_all(self, *, deadline: float) -> None:
         """Make every Raft group of the object index refuse data encrypted under retired keys.

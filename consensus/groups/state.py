@@ -48,7 +48,7 @@ class Enrol:
 
 @GROUP.message("group.seals")
 @dataclass(frozen=True, slots=True)
-class Seals:
+class KeyFloor:
     """The Raft entry that makes a group refuse new data encrypted ("sealed") with a key older than `generation`."""
 
     epoch: int  # the cluster state's epoch, because a recovery may lose key generations
@@ -65,7 +65,7 @@ class GroupSnapshot:
     mark: bytes  # the state file's snapshot marker
 
 
-def for_group(change: Enrol | Seals) -> ForPart:
+def for_group(change: Enrol | KeyFloor) -> ForPart:
     """Wrap a Raft group's own bookkeeping (registering a node's log id, or retiring encryption keys) in a log entry."""
     return ForPart(OWN, GROUP.encode(change))
 
@@ -102,7 +102,7 @@ class GroupState:
         self.applied = self.members_at = 0
         self.stores: dict[NodeId, bytes] = {}
         self.key_floor = (0, 0)
-        """The cluster-state epoch and the oldest accepted data key generation; see `Seals`."""
+        """The cluster-state epoch and the oldest accepted data key generation; see `KeyFloor`."""
         self.is_in_sync = False
         """Whether the state file matches the applied index; it may instead be ahead or missing."""
         self.checks = 0
@@ -179,7 +179,7 @@ class GroupState:
         match change:
             case Enrol(node_id=node_id, store_id=store_id):
                 self.stores[node_id], self.members_at = store_id, context.index
-            case Seals(epoch=epoch, generation=generation):
+            case KeyFloor(epoch=epoch, generation=generation):
                 self.key_floor = max(self.key_floor, (epoch, generation))
             case _:
                 return refused("unreadable", f"a {type(change).__name__} changes nothing")

@@ -41,7 +41,7 @@ from daemon.web.problems import MEDIA_TYPE, problem
 from mesh.errors import FreecloudError, MissingError, RefusedError, UsageError
 from mesh.http.asgi import Receive, Scope, Send
 from mesh.http.messages import first_value
-from storage.objects.conditions import NoSuchPart
+from storage.objects.conditions import RangeNotSatisfiable
 
 if TYPE_CHECKING:
     from daemon.api.tracing import ApiTracer
@@ -289,7 +289,7 @@ def _refusal(error: FreecloudError) -> Response:
     response.headers["Content-Type"] = MEDIA_TYPE
     if error.stable_code == "token":
         response.headers["WWW-Authenticate"] = "Bearer"
-    if isinstance(error, NoSuchPart):
+    if isinstance(error, RangeNotSatisfiable):
         response.headers["Content-Range"] = f"bytes */{error.size_bytes}"
     if isinstance(error, WrongMethod):
         response.headers["Allow"] = ", ".join(error.allowed)

@@ -43,5 +43,5 @@ def _has_tables(store: SqlitePart[StoreTables]) -> bool:
 
 
 def has_objects(files: Files) -> bool:
-    buckets = files.indexes.buckets_at_hand()
+    buckets = files.indexes.available_buckets()
     return any(each.objects or each.old_versions for each in buckets if not is_system_bucket(each.name))

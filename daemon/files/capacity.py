@@ -27,7 +27,7 @@ async def check_room(core: NodeCore, chunks: LazyChunkStore, files: Files, annou
     await files.indexes.refresh_ledger()  # the copies of groups are seconds old at most, and this is a guess
     all_bytes = sum(offer.weight for offer in offers.values()) * MIB // min(COPIES, len(offers))
     # What compresses, and what is there twice, takes less than its size; and all nodes are about as full as this one.
-    held_bytes = sum(bucket.size_bytes for bucket in files.indexes.buckets_at_hand())
+    held_bytes = sum(bucket.size_bytes for bucket in files.indexes.available_buckets())
     if (mine := offers.get(core.identity.node_id)) is not None:
         held_bytes = min(held_bytes, all_bytes * chunks.statistics().stored_bytes // (mine.weight * MIB))
     room_bytes = max(0, all_bytes - held_bytes)

@@ -90,7 +90,7 @@ class StorageServices:
         self._free_bytes = free_bytes
         self._known = (-1, -1, frozenset[NodeId]())  # cache key of `_places`: the state's version and the lost nodes
         self._places = ChunkPlacement(None, ())
-        self._redundancy = Redundancy(me, ledger, peers, is_here=self._is_live)
+        self._redundancy = Redundancy(me, ledger, peers, is_alive=self._is_live)
         self.chunks = LazyChunkStore(home.chunks)
         self.copies = self._make_copies(peers, server)
         self.copies.is_rationed = partial(is_rationed, ledger, peers)
@@ -124,9 +124,9 @@ class StorageServices:
             self.chunks,
             peers,
             server,
-            places=self.places,
+            placement=self.places,
             refresh=self._refresh,
-            is_here=self._is_live,
+            is_alive=self._is_live,
             check_copy=self._check_copy,
         )
 
@@ -153,11 +153,11 @@ class StorageServices:
             self.files,
             self.copies,
             peers,
-            places=self.places,
+            placement=self.places,
             members=lambda: boots(trusted=True),
-            here=self._live_nodes,
+            alive=self._live_nodes,
             part_time=lambda: list(filter(self._is_live, self.places().part_time)),
-            guests=lambda: boots(trusted=False),
+            untrusted=lambda: boots(trusted=False),
             jobs=jobs,
             note=self._note,
         )
@@ -172,7 +172,7 @@ class StorageServices:
             self.files,
             uploads,
             self._ledger,
-            places=self.places,
+            placement=self.places,
             wait=change_signal.reader(),
             throttle=throttle,
             jobs=jobs,
@@ -193,7 +193,7 @@ class StorageServices:
             self.chunks,
             self.copies,
             self._ledger,
-            is_here=self._is_live,
+            is_alive=self._is_live,
             wait=change_signal.reader(),
             throttle=throttle,
             jobs=jobs,
@@ -208,8 +208,8 @@ class StorageServices:
             self.chunks,
             peers,
             self.repair,
-            places=self.places,
-            is_here=self._is_live,
+            placement=self.places,
+            is_alive=self._is_live,
             distrust=self._drain_after_failed_audit,
             every_s=every_s,
             wait=change_signal.reader(),

@@ -130,19 +130,19 @@ class FirebaseBackend(Backend):
     def _error(self, what: str, reply: Reply) -> BackendError:
         try:
             error = reply.json()["error"]
-            said, reason = str(error["message"]), str((error.get("errors") or [{}])[0].get("reason"))
+            explanation, reason = str(error["message"]), str((error.get("errors") or [{}])[0].get("reason"))
         except (LookupError, TypeError, AttributeError):
-            said, reason = reply.text(), ""  # a download reports errors as plain text
-        if reply.status == 404 and "bucket does not exist" in said:
+            explanation, reason = reply.text(), ""  # a download reports errors as plain text
+        if reply.status == 404 and "bucket does not exist" in explanation:
             hint = (
                 "Firebase Storage needs the pay-as-you-go (Blaze) plan, and a bucket that you create in its console; "
                 "that bucket is named PROJECT.firebasestorage.app or PROJECT.appspot.com"
             )
-            return self._http.error(what, reply, said, BucketMissing, hint=hint)
-        if reply.status == 402 or (reply.status == 403 and "billing account" in said):
+            return self._http.error(what, reply, explanation, BucketMissing, hint=hint)
+        if reply.status == 402 or (reply.status == 403 and "billing account" in explanation):
             hint = "check the project's billing account; Firebase Storage needs the pay-as-you-go (Blaze) plan"
-            return self._http.error(what, reply, said, RemotePaused, hint=hint)
-        return self._http.error(what, reply, said, _REASONS.get(reason))
+            return self._http.error(what, reply, explanation, RemotePaused, hint=hint)
+        return self._http.error(what, reply, explanation, _REASONS.get(reason))
 
 
 class _ServiceAccount:
@@ -179,11 +179,13 @@ class _ServiceAccount:
         reply = self._http.send(what, "POST", "", headers, body.encode())
         found = reply.json()
         if reply.status != 200:
-            said = str(found.get("error_description") or found.get("error") or "") if isinstance(found, dict) else ""
+            explanation = (
+                str(found.get("error_description") or found.get("error") or "") if isinstance(found, dict) else ""
+            )
             if reply.status in (400, 401, 403):
                 hint = "check that the service account and its key still exist, and that this node's clock is right"
-                raise self._http.error(what, reply, said, CredentialRefused, hint=hint)
-            raise self._http.error(what, reply, said)
+                raise self._http.error(what, reply, explanation, CredentialRefused, hint=hint)
+            raise self._http.error(what, reply, explanation)
         with self._http.parsing(what):
             token, lifetime_s = found["access_token"], min(int(found.get("expires_in", TOKEN_S)), TOKEN_S)
             if not re.fullmatch(r"[!-~]{1,8192}", token):

@@ -230,14 +230,14 @@ class S3Backend(Backend):
     def error(self, what: str, reply: Reply) -> BackendError:
         fields = error_fields(reply)
         code, message = fields.get("Code", ""), fields.get("Message", "")
-        said = f"{code}: {message}" if code and message else code or reply.text()
+        explanation = f"{code}: {message}" if code and message else code or reply.text()
         kind = RemoteFull if _FULL.search(message) else _CODES.get(code)
         region, hint = reply.headers.get("x-amz-bucket-region", ""), ""
         if 300 <= reply.status < 400 and _REGION.fullmatch(region):
             hint = f"the bucket is in the region {self.http.quote(region)}; pass it as --region, with its endpoint"
         elif not code and reply.status in (400, 404, 405):
             hint = "check that the endpoint is the service's S3 API"
-        return self.http.error(what, reply, said, kind, hint=hint)
+        return self.http.error(what, reply, explanation, kind, hint=hint)
 
 
 def _hides(version: Element) -> bool:

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 from storage.backends.base import LISTING, BackendError
 from storage.backends.s3 import S3Backend
 
-ASK_S = 20.0
+REQUEST_S = 20.0
 
 _SERVICE_HOST = re.compile(
     r"s3([.-][a-z0-9.-]+)?\.(amazonaws\.com|backblazeb2\.com|wasabisys\.com|scw\.cloud)|storage\.googleapis\.com"
@@ -32,7 +32,7 @@ def service_endpoint(
     """
 
     def can_list(endpoint: str) -> bool:
-        with S3Backend({**settings, "endpoint": endpoint}, credential, ASK_S, tls) as backend:
+        with S3Backend({**settings, "endpoint": endpoint}, credential, REQUEST_S, tls) as backend:
             try:
                 backend.page(LISTING, prefix, "")
             except BackendError:  # if both endpoints fail, the caller's first request reports the cause

@@ -38,7 +38,7 @@ PART_SIZES = ((7000, 16 * MIB), (8000, 64 * MIB), (10_000, 256 * MIB))
 """The last part number of each size, for 721 GB in all. The first 117 GB have equal parts, which some services need."""
 
 RANGE_BYTES = 4 * MIB
-PARTS_AT_ONCE, RANGES_AT_ONCE = 2, 4
+CONCURRENT_PARTS, CONCURRENT_RANGES = 2, 4
 PART_TIMEOUT_S = 900.0
 KEY_BYTES_MAX = 1024
 
@@ -101,7 +101,7 @@ class S3Streams:
         ahead: deque[Future[bytes]] = deque()
         for start in range(0, version.size, RANGE_BYTES):
             ahead.append(_in_thread(partial(self.read_range, key, version, start, RANGE_BYTES)))
-            if len(ahead) == RANGES_AT_ONCE:
+            if len(ahead) == CONCURRENT_RANGES:
                 yield ahead.popleft().result()
         while ahead:
             yield ahead.popleft().result()
@@ -205,7 +205,7 @@ class S3Streams:
 class Upload:
     """Writes a byte stream to an outside S3 service as a multipart upload.
 
-    It buffers one part that is being filled, and up to `PARTS_AT_ONCE` that are being sent.
+    It buffers one part that is being filled, and up to `CONCURRENT_PARTS` that are being sent.
     """
 
     def __init__(self, bucket: S3Streams, key: str, upload_id: str) -> None:
@@ -259,7 +259,7 @@ class Upload:
         raise ExhaustedError(self._what, why=f"it is larger than the limit of {self._size} bytes")
 
     def _send_part(self) -> None:
-        if len(self._sending) == PARTS_AT_ONCE:
+        if len(self._sending) == CONCURRENT_PARTS:
             self._etags.append(self._sending.popleft().result())
         content, self._filling = bytes(self._filling), bytearray()
         self._parts += 1

@@ -102,16 +102,18 @@ class SupabaseBackend(Backend):
 
     def _error(self, what: str, reply: Reply) -> BackendError:
         fields = _fields(reply)
-        said = fields.get("message") or fields.get("error") or reply.text()
+        explanation = fields.get("message") or fields.get("error") or reply.text()
         if reply.status == RESTRICTED and "storage_size" in reply.text():
-            return self._http.error(what, reply, said, RemoteFull)
+            return self._http.error(what, reply, explanation, RemoteFull)
         if reply.status in (RESTRICTED, PAUSED):
-            return self._http.error(what, reply, said, RemotePaused, hint="see the project in the Supabase dashboard")
+            return self._http.error(
+                what, reply, explanation, RemotePaused, hint="see the project in the Supabase dashboard"
+            )
         kind = _CODES.get(fields.get("code", "")) or _CODES.get(fields.get("error", ""))
         inner = fields.get("statusCode", "")  # most errors have the HTTP status 400, and their own status here
         status = int(inner) if len(inner) == 3 and inner.isdecimal() else reply.status
         hint = "raise the bucket's file size limit" if status == 413 else ""
-        return self._http.error(what, reply, said, kind or error_class(status), hint=hint)
+        return self._http.error(what, reply, explanation, kind or error_class(status), hint=hint)
 
 
 def _fields(reply: Reply) -> dict[str, str]:

@@ -105,20 +105,20 @@ class Transport:
         return self._exchange(connection, what, method, target, headers, body)
 
     def error(
-        self, what: str, reply: Reply, said: str, kind: type[BackendError] | None = None, *, hint: str = ""
+        self, what: str, reply: Reply, explanation: str, kind: type[BackendError] | None = None, *, hint: str = ""
     ) -> BackendError:
         """Build the error for a response. Without `kind`, its status decides.
 
         Args:
-            said: The service's explanation, which may be any text.
+            explanation: The service's explanation, which may be any text.
         """
         kind = kind or error_class(reply.status)
         if 300 <= reply.status < 400:
-            said, hint = "redirects are not followed", hint or "use the final URL as the endpoint"
+            explanation, hint = "redirects are not followed", hint or "use the final URL as the endpoint"
         elif kind is CredentialRefused:
             hint = hint or "check that the credential is valid and may read, write, list and delete in the bucket"
-        explanation = self.quote(said)
-        why = f"{self.host} returned {reply.status}" + (f": {explanation}" if explanation else "")
+        quoted = self.quote(explanation)
+        why = f"{self.host} returned {reply.status}" + (f": {quoted}" if quoted else "")
         error = kind(what, why=why, hint=hint)
         if isinstance(error, Throttled):
             error.retry_after_s = _retry_after_s(reply.headers)

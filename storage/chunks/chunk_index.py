@@ -20,15 +20,15 @@ class NewChunk:
     name: bytes  # BLAKE3 of the ciphertext
     ciphertext: bytes
     generation: int = 0
-    is_compared: bool = False  # the name was just computed from these bytes, here or by the sender
-    may_wait: bool = False  # no quorum counts this copy, so a large one need not be durable until it is synced
+    is_verified: bool = False  # the name was just computed from these bytes, here or by the sender
+    defer_sync: bool = False  # no quorum counts this copy, so a large one need not be durable until it is synced
 
-    def has_its_name(self) -> bool:
-        return self.is_compared or name_of(self.ciphertext) == self.name
+    def matches_name(self) -> bool:
+        return self.is_verified or name_of(self.ciphertext) == self.name
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class Location:
     """The location of a small chunk: its segment (a file shared by many small chunks), and its offset there."""
 
     segment: int
@@ -42,7 +42,7 @@ class ChunkEntry:
     stored_bytes: int
     generation: int
     checked_s: int  # wall time of the last verification; 0: none since the index was built
-    place: Place | None = None  # None: it has a file of its own
+    location: Location | None = None  # None: it has a file of its own
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,16 +58,16 @@ class ChunkIndex(Protocol):
     def is_current(self) -> bool:
         """Whether the index lists all chunks. If not, it was not closed cleanly and must be rebuilt."""
 
-    def earlier(self, prefix: bytes) -> dict[bytes, ChunkEntry]:
+    def previous(self, prefix: bytes) -> dict[bytes, ChunkEntry]:
         """Return the entries from before a crash. They may be outdated, but a chunk's size never changes."""
 
-    def forget_earlier(self) -> None:
+    def finish_rebuild(self) -> None:
         """Mark the rebuild as finished, and delete the index from before the crash."""
 
     def get(self, name: bytes) -> ChunkEntry | None:
         """Return a chunk's entry, or None."""
 
-    def get_at_once(self, name: bytes) -> ChunkEntry | None:
+    def get_nowait(self, name: bytes) -> ChunkEntry | None:
         """Like `get`, but return None if another thread is using the index."""
 
     def get_many(self, names: Sequence[bytes]) -> dict[bytes, ChunkEntry]:
@@ -87,5 +87,5 @@ class ChunkIndex(Protocol):
     def totals(self, segment: int | None = None) -> ChunkTotals:
         """Return the totals of all chunks, or of those in one segment."""
 
-    def close(self, *, is_in_order: bool = True) -> None:
-        """Close the index. The next start relies on it only if it is current and `is_in_order` is set."""
+    def close(self, *, is_clean: bool = True) -> None:
+        """Close the index. The next start relies on it only if it is current and `is_clean` is set."""

@@ -1,7 +1,7 @@
 """A node's chunk store: one file per large chunk, segment files for small chunks, and a rebuildable index.
 
-A chunk survives a power failure once `put` returns, unless the caller passed `may_wait`. A large chunk is written to a
-temporary file, synced with its folder and renamed to its hash (`storage.chunks.plain_chunks`). For small chunks see
+A chunk survives a power failure once `put` returns, unless the caller passed `defer_sync`. A large chunk is written to
+a temporary file, synced with its folder and renamed to its hash (`storage.chunks.plain_chunks`). For small chunks see
 `storage.chunks.packed_segments`. Every read verifies the bytes. A corrupt chunk is quarantined and reported as damaged,
 so that a good copy is fetched from another node. The store needs no key, so untrusted nodes use it too.
 
@@ -28,7 +28,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, DiskError, FreecloudError, MissingError
 from storage.chunks.chunk_folders import FOLDERS, ChunkFolders, RealFolders
 from storage.chunks.chunk_index import ChunkEntry, ChunkIndex, NewChunk
-from storage.chunks.chunks import SEALED_BYTES_MAX, Plain, misnamed
+from storage.chunks.chunks import CIPHERTEXT_BYTES_MAX, Plain, misnamed
 from storage.chunks.packed_chunks import PackedChunks
 from storage.chunks.packed_segments import PackedSegments
 from storage.chunks.plain_chunks import PlainChunks
@@ -42,7 +42,7 @@ PACKED = "packed"
 CLOSE_S = 3.0
 """The time that `close` spends syncing chunks that are not durable yet, so that the daemon stops promptly."""
 
-Opened = Callable[[bytes | bytearray], Plain]
+Decrypt = Callable[[bytes | bytearray], Plain]
 """Decrypts a chunk."""
 
 
@@ -87,8 +87,8 @@ class ChunkStore:
         self._packed = PackedChunks(segments or PackedSegments(folders.folder(PACKED)), index, self._now_s)
         if not index.is_current:
             self._packed.fill_index()
-            self._plain.compare_all()
-            index.forget_earlier()
+            self._plain.reconcile_all()
+            index.finish_rebuild()
 
     @classmethod
     def open(cls, folder: Path, *, reserve_bytes: int) -> ChunkStore:
@@ -112,7 +112,13 @@ class ChunkStore:
             raise
 
     def put(
-        self, name: bytes, ciphertext: bytes, *, generation: int = 0, is_compared: bool = False, may_wait: bool = False
+        self,
+        name: bytes,
+        ciphertext: bytes,
+        *,
+        generation: int = 0,
+        is_verified: bool = False,
+        defer_sync: bool = False,
     ) -> None:
         """Store a chunk durably. An intact existing copy is not rewritten.
 
@@ -120,14 +126,14 @@ class ChunkStore:
             name: BLAKE3 of the ciphertext.
             ciphertext: The output of a `ChunkCipher`.
             generation: An existing copy with a lower generation is raised to this one.
-            is_compared, may_wait: See `NewChunk`.
+            is_verified, defer_sync: See `NewChunk`.
 
         Raises:
             DamagedError: The ciphertext does not have that name.
             NoSpace: Nothing was stored.
             DiskError: The process must end.
         """
-        (refused,) = self.put_many((NewChunk(name, ciphertext, generation, is_compared, may_wait),))
+        (refused,) = self.put_many((NewChunk(name, ciphertext, generation, is_verified, defer_sync),))
         if refused is not None:
             raise refused
 
@@ -143,18 +149,18 @@ class ChunkStore:
         outcomes: dict[int, DamagedError | NoSpace | None] = {
             number: misnamed(chunk.name)
             for number, chunk in enumerate(chunks)
-            if len(chunk.ciphertext) > SEALED_BYTES_MAX or not (self._is_large(chunk) or chunk.has_its_name())
+            if len(chunk.ciphertext) > CIPHERTEXT_BYTES_MAX or not (self._is_large(chunk) or chunk.matches_name())
         }
         new: dict[bytes, NewChunk] = {}
         names = [chunk.name for chunk in chunks]
-        with self._changing(names):
+        with self._locked(names):
             small = [chunk.name for chunk in chunks if not self._is_large(chunk)]
             known = self._index.get_many(small) if small else {}
             for number, chunk in enumerate(chunks):
                 if number in outcomes:
                     continue
                 if chunk.name in known or self._is_large(chunk):
-                    outcomes[number] = _refusal(partial(self._put_alone, chunk))
+                    outcomes[number] = _refusal(partial(self._put_one, chunk))
                 elif chunk.name not in new or chunk.generation > new[chunk.name].generation:
                     new[chunk.name] = chunk
             refused = _refusal(partial(self._put_new, tuple(new.values()))) if new else None
@@ -164,10 +170,10 @@ class ChunkStore:
         """List the chunks that a power cut could lose. This never blocks."""
         return self._plain.unsynced()
 
-    def settle(self, name: bytes) -> None:
+    def sync(self, name: bytes) -> None:
         """Make an unsynced chunk durable, if it still exists. Raises DiskError if the process must end."""
-        with self._changing((name,)), suppress(NoSpace):  # from the index; the next lookup corrects it
-            self._plain.settle(name)
+        with self._locked((name,)), suppress(NoSpace):  # from the index; the next lookup corrects it
+            self._plain.sync(name)
 
     def get(self, name: bytes) -> bytes:
         """Return a chunk's verified ciphertext.
@@ -181,37 +187,37 @@ class ChunkStore:
         if known is not None:
             # If the chunk was moved, removed or corrupted meanwhile, the locked read below finds out which.
             with suppress(MissingError, DamagedError):
-                return self._part_with(known).get(name, known)
-        return self._get_for_sure(name)
+                return self._store_of(known).get(name, known)
+        return self._get_locked(name)
 
-    def get_opened(self, name: bytes, opened: Opened) -> Plain:
-        """Read a chunk and return the result of `opened`. Raises as `get`.
+    def get_decrypted(self, name: bytes, decrypt: Decrypt) -> Plain:
+        """Read a chunk and return the result of `decrypt`. Raises as `get`.
 
         Args:
-            opened: Must raise DamagedError for altered bytes. The chunk's hash is then checked only after such an
+            decrypt: Must raise DamagedError for altered bytes. The chunk's hash is then checked only after such an
                 the error, which halves the time.
         """
         known = self._index.get(name)
         if known is not None:
             with suppress(MissingError, DamagedError):
-                return opened(self._part_with(known).get(name, known, is_compared=False))
-        return opened(self._get_for_sure(name))
+                return decrypt(self._store_of(known).get(name, known, is_verified=False))
+        return decrypt(self._get_locked(name))
 
-    def get_opened_at_once(self, name: bytes, opened: Opened) -> Plain | None:
-        """Like `get_opened`, but return None instead of waiting for the disk or another thread."""
-        known = self._index.get_at_once(name)
-        sealed = None if known is None else self._part_with(known).get_at_once(name, known)
+    def get_decrypted_nowait(self, name: bytes, decrypt: Decrypt) -> Plain | None:
+        """Like `get_decrypted`, but return None instead of waiting for the disk or another thread."""
+        known = self._index.get_nowait(name)
+        ciphertext = None if known is None else self._store_of(known).get_nowait(name, known)
         with suppress(DamagedError):
-            return None if sealed is None else opened(sealed)
+            return None if ciphertext is None else decrypt(ciphertext)
         return None
 
-    def get_at_once(self, name: bytes) -> bytes | None:
+    def get_nowait(self, name: bytes) -> bytes | None:
         """Like `get`, but never wait for the disk or another thread.
 
         None means only that the caller must use `get`, as it always must for a large chunk.
         """
-        known = self._index.get_at_once(name)
-        return None if known is None or known.place is None else self._packed.get_at_once(name, known)
+        known = self._index.get_nowait(name)
+        return None if known is None or known.location is None else self._packed.get_nowait(name, known)
 
     def has(self, names: Sequence[bytes]) -> dict[bytes, int]:
         """Return the generation of each of these chunks that is stored here."""
@@ -221,7 +227,7 @@ class ChunkStore:
         """Add up the stored bytes of those of these chunks that are here."""
         return sum(entry.stored_bytes for entry in self._index.get_many(names).values())
 
-    def unread_for(self, names: Sequence[bytes], seconds: float) -> list[bytes]:
+    def unverified_for(self, names: Sequence[bytes], seconds: float) -> list[bytes]:
         """List the chunks that have not been verified for `seconds`, or that the index has lost."""
         known = self._index.get_many(names)
         since = self._now_s() - seconds
@@ -230,14 +236,14 @@ class ChunkStore:
     def check(self, name: bytes) -> None:
         """Verify a chunk, and record the time. Raises as `get`."""
         if self._index.get(name) is None:
-            with self._changing((name,)):
-                self._plain.compare(name)  # the name came from the folder, so the index has lost it
+            with self._locked((name,)):
+                self._plain.reconcile(name)  # the name came from the folder, so the index has lost it
         self.get(name)
-        with self._changing((name,)):
+        with self._locked((name,)):
             known = self._index.get(name)
             if known is not None:
-                if known.place is not None:
-                    self._packed.mend(name, known)
+                if known.location is not None:
+                    self._packed.repair_header(name, known)
                 self._index.change({name: replace(known, checked_s=self._now_s())})
 
     def delete(self, name: bytes, *, generation: int | None = None) -> bool:
@@ -251,14 +257,14 @@ class ChunkStore:
             NoSpace: The chunk was not deleted, because the index has no room to record that.
             DiskError: The process must end.
         """
-        with self._changing((name,)):
-            known = self._look(name)
+        with self._locked((name,)):
+            known = self._lookup(name)
             if known is None:
-                self._plain.forget_damaged(name)
+                self._plain.delete_damaged(name)
                 return False
             if generation is not None and known.generation > generation:
                 return False
-            self._part_with(known).drop(name, known)
+            self._store_of(known).drop(name, known)
             return True
 
     def names(self, *, after: bytes = b"", last: bytes = b"") -> Iterator[bytes]:
@@ -272,7 +278,7 @@ class ChunkStore:
             prefix = bytes((first,))
             known = self._index.starting_with(prefix)
             found = self._plain.names(prefix.hex())
-            found.update(name for name, entry in known.items() if entry.place is not None)
+            found.update(name for name, entry in known.items() if entry.location is not None)
             yield from sorted(name for name in found if name > after and (not last or name <= last))
 
     def sparse_segments(self) -> list[int]:
@@ -288,8 +294,8 @@ class ChunkStore:
             NoSpace: The disk is full. The chunks that have already moved stay moved.
             DiskError: The process must end.
         """
-        for records in self._packed.parts(segment):
-            with self._changing([record.name for record in records]):
+        for records in self._packed.batches(segment):
+            with self._locked([record.name for record in records]):
                 moved_bytes = self._packed.move(segment, records)
             yield moved_bytes
         self._packed.remove(segment)
@@ -307,14 +313,14 @@ class ChunkStore:
         until = time.monotonic() + CLOSE_S
         with suppress(DiskError):  # the next start finds the remaining chunks in the folders
             for name in takewhile(lambda _: time.monotonic() < until, self.unsynced()):
-                self.settle(name)
+                self.sync(name)
         self._packed.close()
-        self._index.close(is_in_order=not self.unsynced())
+        self._index.close(is_clean=not self.unsynced())
 
     # --- one chunk ---------------------------------------------------------------------------------------------
 
     @contextmanager
-    def _changing(self, names: Sequence[bytes]) -> Iterator[None]:
+    def _locked(self, names: Sequence[bytes]) -> Iterator[None]:
         """Lock these chunks against other writers. A DiskError in the block disables the store."""
         with ExitStack() as stack:
             for first in sorted({name[0] for name in names}):  # in order, to avoid deadlocks
@@ -333,40 +339,40 @@ class ChunkStore:
         """Return whether a chunk gets its own file, in which case it is verified while it is written."""
         return len(chunk.ciphertext) > self._packed_bytes_max
 
-    def _part_with(self, known: ChunkEntry) -> PlainChunks | PackedChunks:
+    def _store_of(self, known: ChunkEntry) -> PlainChunks | PackedChunks:
         """Return the part of the store that holds this chunk."""
-        return self._plain if known.place is None else self._packed
+        return self._plain if known.location is None else self._packed
 
-    def _get_for_sure(self, name: bytes) -> bytes:
-        with self._changing((name,)):
-            known = self._look(name)
+    def _get_locked(self, name: bytes) -> bytes:
+        with self._locked((name,)):
+            known = self._lookup(name)
             if known is None:
                 raise MissingError(f"chunk {name.hex()} is not stored on this node")
             try:
-                return self._part_with(known).get(name, known)
+                return self._store_of(known).get(name, known)
             except DamagedError:
-                self._set_aside(name, known)
+                self._quarantine(name, known)
                 raise
 
-    def _look(self, name: bytes, generation: int = 0) -> ChunkEntry | None:
+    def _lookup(self, name: bytes, generation: int = 0) -> ChunkEntry | None:
         """Return a chunk's index entry, first correcting the index if it disagrees with the folder."""
         known = self._index.get(name)
-        if known is not None and known.place is not None:
+        if known is not None and known.location is not None:
             return known
         if self._plain.has_file(name, known.generation if known else generation) == (known is not None):
             return known
-        self._plain.compare(name)
+        self._plain.reconcile(name)
         return self._index.get(name)
 
-    def _put_alone(self, chunk: NewChunk) -> None:
+    def _put_one(self, chunk: NewChunk) -> None:
         """Store a chunk that is large or already exists."""
-        self._plain.settle(chunk.name)
-        known = self._look(chunk.name, chunk.generation)
+        self._plain.sync(chunk.name)
+        known = self._lookup(chunk.name, chunk.generation)
         if known is not None and self._is_intact(chunk.name, known):
-            if not chunk.has_its_name():
+            if not chunk.matches_name():
                 raise misnamed(chunk.name)
             if chunk.generation > known.generation:
-                self._part_with(known).renew(chunk.name, known, chunk.generation)
+                self._store_of(known).renew(chunk.name, known, chunk.generation)
             return
         self._put_new((chunk,))
 
@@ -381,14 +387,14 @@ class ChunkStore:
     def _is_intact(self, name: bytes, known: ChunkEntry) -> bool:
         """Return whether the stored copy is intact, and quarantine it if it is not."""
         try:
-            self._part_with(known).get(name, known)
+            self._store_of(known).get(name, known)
         except DamagedError:
-            self._set_aside(name, known)
+            self._quarantine(name, known)
             return False
         return True
 
-    def _set_aside(self, name: bytes, known: ChunkEntry) -> None:
-        self._part_with(known).set_aside(name, known)
+    def _quarantine(self, name: bytes, known: ChunkEntry) -> None:
+        self._store_of(known).quarantine(name, known)
         self._damaged[name[0]] += 1
 
     def _refuse_below_reserve(self, size_bytes: int) -> None:

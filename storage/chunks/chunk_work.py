@@ -26,10 +26,10 @@ class ChunkWork:
         self._threads = Threads(max(1, min(WORK_THREADS_MAX, (os.cpu_count() or 1) - 1)))
         self._spare = Threads(1)
 
-    async def do(self, size_bytes: int, act: Callable[[], ResultT]) -> ResultT:
+    async def run(self, size_bytes: int, act: Callable[[], ResultT]) -> ResultT:
         """Return the result of `act`, which runs in a thread if `size_bytes` is large."""
         return act() if size_bytes <= SHORT_BYTES else await self._threads.run(act)
 
-    async def do_beside(self, size_bytes: int, act: Callable[[], ResultT]) -> ResultT:
-        """Like `do`, but use the event loop's processor. Call it only while the loop is idle."""
+    async def run_on_spare_cpu(self, size_bytes: int, act: Callable[[], ResultT]) -> ResultT:
+        """Like `run`, but use the event loop's processor. Call it only while the loop is idle."""
         return act() if size_bytes <= SHORT_BYTES else await self._spare.run(act)

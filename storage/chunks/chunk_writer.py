@@ -15,14 +15,14 @@ from mesh.loop.future import OneShotFuture
 from storage.chunks.chunk_store import PACKED_BYTES_MAX
 from storage.chunks.lazy_store import LazyChunkStore
 
-TOGETHER = 64
+BATCH_MAX = 64
 """The most chunks in one batch (8 MiB), which bounds how long a writer waits for other writers' chunks."""
 
 
 @dataclass(frozen=True, slots=True)
 class _PendingWrite:
     name: bytes
-    sealed: bytes
+    ciphertext: bytes
     outcome: OneShotFuture[FreecloudError | None] = field(default_factory=OneShotFuture)
 
 
@@ -34,7 +34,7 @@ class ChunkWriter:
 
     def __init__(self, store: LazyChunkStore) -> None:
         self._store = store
-        self._coming: deque[_PendingWrite] = deque()
+        self._queue: deque[_PendingWrite] = deque()
         self._batch: list[_PendingWrite] = []  # being written
         self._wanted = trio.Event()
         self._thread = DedicatedThread("chunks")
@@ -42,21 +42,21 @@ class ChunkWriter:
         self._has_ended = False
 
     @staticmethod
-    def takes(sealed: bytes) -> bool:
+    def accepts(ciphertext: bytes) -> bool:
         """Return whether a chunk is small. A large one needs its own file and syncs, and would delay the batch."""
-        return len(sealed) <= PACKED_BYTES_MAX
+        return len(ciphertext) <= PACKED_BYTES_MAX
 
-    async def put(self, name: bytes, sealed: bytes) -> None:
+    async def put(self, name: bytes, ciphertext: bytes) -> None:
         """Store a chunk durably. Raises as `LazyChunkStore.put`, and UnavailableError at shutdown."""
         if self._has_ended:
-            raise _ending()
-        coming = _PendingWrite(name, sealed)
-        self._coming.append(coming)
+            raise _shutdown_error()
+        pending = _PendingWrite(name, ciphertext)
+        self._queue.append(pending)
         if self._is_idle:
             self._begin()
         else:
             self._wanted.set()
-        if refused := await coming.outcome.wait():
+        if refused := await pending.outcome.wait():
             raise refused
 
     async def run(self) -> None:
@@ -65,38 +65,38 @@ class ChunkWriter:
         Raises:
             DiskError: The process must end.
         """
-        ended: FreecloudError = _ending()
+        ended: FreecloudError = _shutdown_error()
         try:
             await self._wanted.wait()
             async with self._thread:
                 while True:
                     await trio.lowlevel.checkpoint_if_cancelled()  # batches may follow each other indefinitely
-                    if self._coming:
+                    if self._queue:
                         self._begin()
                     else:
                         self._is_idle = True
                     outcomes = await self._thread.finished()
-                    for coming, refused in zip(self._batch, outcomes, strict=True):
-                        coming.outcome.give(refused)
+                    for pending, refused in zip(self._batch, outcomes, strict=True):
+                        pending.outcome.give(refused)
         except DiskError as error:
             ended = error
             raise
         finally:
             self._has_ended, self._is_idle = True, False
-            for coming in (*self._batch, *self._coming):
-                coming.outcome.give(ended)
+            for pending in (*self._batch, *self._queue):
+                pending.outcome.give(ended)
 
     def _begin(self) -> None:
         self._is_idle = False
-        self._batch = [self._coming.popleft() for _ in range(min(TOGETHER, len(self._coming)))]
+        self._batch = [self._queue.popleft() for _ in range(min(BATCH_MAX, len(self._queue)))]
         self._thread.start(partial(self._put, self._batch))
 
     def _put(self, batch: list[_PendingWrite]) -> list[FreecloudError | None]:
         """Write a batch. This runs in the writer's thread."""
         if len(batch) > 1:
-            return self._store.put_many([(coming.name, coming.sealed) for coming in batch])
+            return self._store.put_many([(pending.name, pending.ciphertext) for pending in batch])
         try:
-            self._store.put(batch[0].name, batch[0].sealed)
+            self._store.put(batch[0].name, batch[0].ciphertext)
         except DiskError:
             raise
         except FreecloudError as error:
@@ -104,5 +104,5 @@ class ChunkWriter:
         return [None]
 
 
-def _ending() -> UnavailableError:
+def _shutdown_error() -> UnavailableError:
     return UnavailableError("this node is not accepting chunks", why="it is shutting down")

@@ -43,17 +43,17 @@ _NONCE_BYTES = 12
 _HEADER = struct.Struct("<BI")
 _GCM_TAG_BYTES = 16
 OVERHEAD_BYTES = _NONCE_BYTES + _HEADER.size + _GCM_TAG_BYTES
-SEALED_BYTES_MAX = CHUNK_BYTES + OVERHEAD_BYTES
+CIPHERTEXT_BYTES_MAX = CHUNK_BYTES + OVERHEAD_BYTES
 """The largest ciphertext. It fits in a bulk message between members."""
 
-_packing_room, _sealing_room = ChunkBuffer(), ChunkBuffer()
+_packing_buffer, _ciphertext_buffer = ChunkBuffer(), ChunkBuffer()
 _small = SmallCompressor()
 
 _LEVEL = 1
 """The zstd level. Level 3 takes five times as long and saves only about 5% more."""
 
 _SAMPLE_BYTES = 4096
-_WORTH_IT = 15 / 16
+_RATIO_MAX = 15 / 16
 """The ratio that compression must reach. A smaller saving is not worth each reader's time to decompress."""
 
 
@@ -99,14 +99,14 @@ class ChunkCipher:
         # Three keys, each for one purpose: with one key for all, a chunk whose plaintext is the tag of another one
         # would have that one's key as its tag.
         self._tag_key = _derived(key, "freecloud storage v1: tag of a chunk")
-        self._sealing_key = _derived(key, "freecloud storage v1: key of a chunk")
+        self._encryption_key = _derived(key, "freecloud storage v1: key of a chunk")
         self._nonce_key = _derived(key, "freecloud storage v1: nonce of a chunk")
 
     def tag_of(self, plaintext: bytes | memoryview) -> bytes:
         """Return the keyed hash of a plaintext, which identifies equal contents in a bucket before encryption."""
         return blake3(plaintext, key=self._tag_key).digest()
 
-    def seal(self, plaintext: bytes, *, block_bytes: int = BLOCK_BYTES) -> EncryptedChunk:
+    def encrypt(self, plaintext: bytes, *, block_bytes: int = BLOCK_BYTES) -> EncryptedChunk:
         """Compress, encrypt and name a chunk.
 
         Args:
@@ -117,7 +117,7 @@ class ChunkCipher:
         frame = _compressed(plaintext)
         packing, body = (Packing.PLAIN, plaintext) if frame is None else (Packing.ZSTD, frame)
         stored_bytes = _padded_bytes(OVERHEAD_BYTES + len(body), block_bytes)
-        packed = _packing_room.of(stored_bytes - _NONCE_BYTES - _GCM_TAG_BYTES)
+        packed = _packing_buffer.of(stored_bytes - _NONCE_BYTES - _GCM_TAG_BYTES)
         end = _HEADER.size + len(body)
         _HEADER.pack_into(packed, 0, packing, len(body))
         packed[_HEADER.size : end] = body
@@ -129,13 +129,13 @@ class ChunkCipher:
         # away. So the nonce is a keyed hash of what is encrypted (as in SIV); for a plain one the tag already is that.
         # There is nothing to bind as associated data: bucket, content and purpose are all in the key.
         nonce = blake3(bytes((packing,)) + (frame or tag), key=self._nonce_key).digest(length=_NONCE_BYTES)
-        sealed = _sealing_room.of(stored_bytes)
-        sealed[:_NONCE_BYTES] = nonce
-        self._cipher(tag).encrypt_into(nonce, packed, None, sealed[_NONCE_BYTES:])
-        ciphertext = bytes(sealed)
+        view = _ciphertext_buffer.of(stored_bytes)
+        view[:_NONCE_BYTES] = nonce
+        self._cipher(tag).encrypt_into(nonce, packed, None, view[_NONCE_BYTES:])
+        ciphertext = bytes(view)
         return EncryptedChunk(ChunkRef(name_of(ciphertext), tag, len(plaintext), stored_bytes), ciphertext)
 
-    def open(self, ref: ChunkRef, ciphertext: bytes | bytearray) -> Plain:
+    def decrypt(self, ref: ChunkRef, ciphertext: bytes | bytearray) -> Plain:
         """Decrypt a chunk, and verify that it is the plaintext that `ref` identifies.
 
         The name is not checked here: the fetch did that, and GCM and the tag prove more.
@@ -146,13 +146,13 @@ class ChunkCipher:
         """
         if len(ciphertext) != ref.stored_bytes or len(ciphertext) < OVERHEAD_BYTES or ref.size_bytes > CHUNK_BYTES:
             raise damaged(ref.name, f"it has {len(ciphertext)} bytes")
-        sealed = memoryview(ciphertext)
-        room = bytearray(len(sealed) - _NONCE_BYTES - _GCM_TAG_BYTES)
+        view = memoryview(ciphertext)
+        buffer = bytearray(len(view) - _NONCE_BYTES - _GCM_TAG_BYTES)
         try:
-            self._cipher(ref.tag).decrypt_into(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None, room)
+            self._cipher(ref.tag).decrypt_into(view[:_NONCE_BYTES], view[_NONCE_BYTES:], None, buffer)
         except aes.invalid_tag() as error:
             raise damaged(ref.name, "decryption failed") from error
-        packed = memoryview(room).toreadonly()
+        packed = memoryview(buffer).toreadonly()
         packing, length = _HEADER.unpack_from(packed)
         body = packed[_HEADER.size : _HEADER.size + length]
         if packing == Packing.PLAIN:
@@ -160,7 +160,7 @@ class ChunkCipher:
                 raise damaged(ref.name, "its contents do not match its name")
             return body  # GCM has authenticated them, under a key that belongs to these bytes alone
         if packing == Packing.ZSTD:
-            plaintext = _expanded(ref, body)
+            plaintext = _decompressed(ref, body)
         else:
             raise UpgradeNeeded(
                 f"chunk {ref.name.hex()} was compressed by a newer version of freecloud", hint="upgrade this node"
@@ -171,7 +171,7 @@ class ChunkCipher:
         return plaintext
 
     def _cipher(self, tag: bytes) -> AESGCM:
-        return aes.gcm(blake3(tag, key=self._sealing_key).digest())
+        return aes.gcm(blake3(tag, key=self._encryption_key).digest())
 
 
 class ChunkCutter:
@@ -181,13 +181,13 @@ class ChunkCutter:
     """
 
     def __init__(self) -> None:
-        self._pieces: list[memoryview] = []
+        self._buffers: list[memoryview] = []
         self._held_bytes = 0
 
-    def add(self, piece: bytes) -> list[bytes]:
+    def add(self, data: bytes) -> list[bytes]:
         """Return the chunks that these bytes complete, in order."""
         chunks: list[bytes] = []
-        rest = memoryview(piece)
+        rest = memoryview(data)
         while self._held_bytes + len(rest) >= CHUNK_BYTES:
             missing_bytes = CHUNK_BYTES - self._held_bytes
             self._hold(rest[:missing_bytes])
@@ -198,18 +198,18 @@ class ChunkCutter:
 
     def finish(self) -> bytes:
         """Return the remaining bytes as the last, shorter chunk, which may be empty."""
-        if len(self._pieces) == 1 and type(whole := self._pieces[0].obj) is bytes and len(whole) == self._held_bytes:
+        if len(self._buffers) == 1 and type(whole := self._buffers[0].obj) is bytes and len(whole) == self._held_bytes:
             chunk = whole  # avoids a copy
         else:
-            chunk = b"".join(self._pieces)
-        self._pieces.clear()
+            chunk = b"".join(self._buffers)
+        self._buffers.clear()
         self._held_bytes = 0
         return chunk
 
-    def _hold(self, piece: memoryview) -> None:
-        if piece:
-            self._pieces.append(piece)
-            self._held_bytes += len(piece)
+    def _hold(self, data: memoryview) -> None:
+        if data:
+            self._buffers.append(data)
+            self._held_bytes += len(data)
 
 
 def name_of(ciphertext: bytes | bytearray) -> bytes:
@@ -233,7 +233,7 @@ def _derived(key: bytes, purpose: str) -> bytes:
 
 def _padded_bytes(size_bytes: int, block_bytes: int) -> int:
     """Round up to whole blocks, but not beyond the size of a full incompressible chunk."""
-    return min(-(-size_bytes // block_bytes) * block_bytes, SEALED_BYTES_MAX)
+    return min(-(-size_bytes // block_bytes) * block_bytes, CIPHERTEXT_BYTES_MAX)
 
 
 def _compressed(plaintext: bytes) -> bytes | None:
@@ -247,14 +247,14 @@ def _compressed(plaintext: bytes) -> bytes | None:
         # Samples from the start, middle and end predict the ratio in a hundredth of the time.
         last = len(plaintext) - _SAMPLE_BYTES
         sample = b"".join(plaintext[start : start + _SAMPLE_BYTES] for start in (0, last // 2, last))
-        if len(compressor.compress(sample)) > len(sample) * _WORTH_IT:
+        if len(compressor.compress(sample)) > len(sample) * _RATIO_MAX:
             return None
         compressor = zstandard.ZstdCompressor(level=_LEVEL, write_content_size=True)
     frame = compressor.compress(plaintext)
-    return frame if len(frame) <= len(plaintext) * _WORTH_IT else None
+    return frame if len(frame) <= len(plaintext) * _RATIO_MAX else None
 
 
-def _expanded(ref: ChunkRef, frame: memoryview) -> bytes:
+def _decompressed(ref: ChunkRef, frame: memoryview) -> bytes:
     import zstandard
 
     # The decompressor allocates the size that the frame declares, so that size is checked first.

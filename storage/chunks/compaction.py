@@ -11,8 +11,8 @@ from consensus.log.disk import NoSpace
 from mesh.job import Jobs
 from storage.chunks.lazy_store import LazyChunkStore
 
-LOOK_EVERY_S = 3600.0
-REST = 4
+SCAN_EVERY_S = 3600.0
+PAUSE_FACTOR = 4
 """The pause after each batch, as a multiple of its duration. Compaction thus uses a fifth of the disk's time."""
 
 
@@ -38,7 +38,7 @@ class Compaction:
         while True:
             with suppress(NoSpace):
                 await self.round()
-            await trio.sleep(LOOK_EVERY_S)
+            await trio.sleep(SCAN_EVERY_S)
 
     async def round(self) -> int:
         """Compact all sparse segments, and return their number."""
@@ -60,4 +60,4 @@ class Compaction:
         while moved is not None:
             began = trio.current_time()
             moved = await trio.to_thread.run_sync(next, parts, None)
-            await trio.sleep(REST * (trio.current_time() - began))
+            await trio.sleep(PAUSE_FACTOR * (trio.current_time() - began))

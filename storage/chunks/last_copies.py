@@ -33,19 +33,19 @@ class LastCopies:
     def __init__(self, store: LazyChunkStore, on_disk: Callable[[Callable[[], None]], Awaitable[None]]) -> None:
         self._store = store
         self._on_disk = on_disk
-        self._came = trio.Event()
+        self._has_unsynced = trio.Event()
 
-    async def put(self, name: bytes, sealed: bytes) -> None:
+    async def put(self, name: bytes, ciphertext: bytes) -> None:
         """Store a chunk without fsync. Raises as `LazyChunkStore.put`."""
-        await self._on_disk(lambda: self._store.put(name, sealed, is_compared=True, may_wait=True))
-        self._came.set()
+        await self._on_disk(lambda: self._store.put(name, ciphertext, is_verified=True, defer_sync=True))
+        self._has_unsynced.set()
 
     async def run(self) -> None:
         """Sync the stored chunks until cancelled. Raises DiskError if the process must end."""
         while True:
-            await self._came.wait()
-            self._came = trio.Event()
+            await self._has_unsynced.wait()
+            self._has_unsynced = trio.Event()
             names = self._store.unsynced()
             await trio.sleep(UNSYNCED_S)
             for name in names:
-                await self._on_disk(partial(self._store.settle, name))
+                await self._on_disk(partial(self._store.sync, name))

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from mesh.errors import FreecloudError, MissingError
 from storage.chunks.chunk_index import NewChunk
-from storage.chunks.chunk_store import ChunkStatistics, ChunkStore, Opened
+from storage.chunks.chunk_store import ChunkStatistics, ChunkStore, Decrypt
 from storage.chunks.chunks import Plain
 from storage.replication.placement import before, partition_of_chunk
 
@@ -24,7 +24,7 @@ class LazyChunkStore:
         self._opening = threading.Lock()
         self._store: ChunkStore | None = None
 
-    def put(self, name: bytes, sealed: bytes, *, is_compared: bool = False, may_wait: bool = False) -> None:
+    def put(self, name: bytes, ciphertext: bytes, *, is_verified: bool = False, defer_sync: bool = False) -> None:
         """Store a chunk durably. An existing chunk gets a new generation, which restarts its grace period in garbage
         collection.
 
@@ -34,7 +34,7 @@ class LazyChunkStore:
         """
         store = self._opened()
         generation = store.has((name,)).get(name, -1) + 1
-        store.put(name, sealed, generation=generation, is_compared=is_compared, may_wait=may_wait)
+        store.put(name, ciphertext, generation=generation, is_verified=is_verified, defer_sync=defer_sync)
 
     def put_many(self, chunks: Sequence[tuple[bytes, bytes]]) -> list[FreecloudError | None]:
         """Store several (name, ciphertext) pairs. Return for each None, or the error that `put` would have raised.
@@ -44,17 +44,17 @@ class LazyChunkStore:
         """
         store = self._opened()
         known = store.has([name for name, _ in chunks])
-        return [*store.put_many([NewChunk(name, sealed, known.get(name, -1) + 1) for name, sealed in chunks])]
+        return [*store.put_many([NewChunk(name, ciphertext, known.get(name, -1) + 1) for name, ciphertext in chunks])]
 
     def renew(self, name: bytes) -> None:
         """Verify a chunk and give it a new generation. Raises as `get` and `put`."""
-        self.put(name, self.get(name), is_compared=True)
+        self.put(name, self.get(name), is_verified=True)
 
     def unsynced(self) -> list[bytes]:
         return [] if self._store is None else self._store.unsynced()
 
-    def settle(self, name: bytes) -> None:
-        self._opened().settle(name)
+    def sync(self, name: bytes) -> None:
+        self._opened().sync(name)
 
     def get(self, name: bytes) -> bytes:
         store = self._opened_if_used()
@@ -62,15 +62,15 @@ class LazyChunkStore:
             raise MissingError(f"chunk {name.hex()} is not stored on this node")
         return store.get(name)
 
-    def get_each_opened(self, wanted: Mapping[bytes, Opened]) -> dict[bytes, Plain]:
-        """Call `ChunkStore.get_opened` for each of these chunks that is stored here."""
-        return {name: self._opened().get_opened(name, wanted[name]) for name in self.has(list(wanted))}
+    def get_each_decrypted(self, wanted: Mapping[bytes, Decrypt]) -> dict[bytes, Plain]:
+        """Call `ChunkStore.get_decrypted` for each of these chunks that is stored here."""
+        return {name: self._opened().get_decrypted(name, wanted[name]) for name in self.has(list(wanted))}
 
-    def get_opened_at_once(self, name: bytes, opened: Opened) -> Plain | None:
-        return None if self._store is None else self._store.get_opened_at_once(name, opened)
+    def get_decrypted_nowait(self, name: bytes, decrypt: Decrypt) -> Plain | None:
+        return None if self._store is None else self._store.get_decrypted_nowait(name, decrypt)
 
-    def get_at_once(self, name: bytes) -> bytes | None:
-        return None if self._store is None else self._store.get_at_once(name)
+    def get_nowait(self, name: bytes) -> bytes | None:
+        return None if self._store is None else self._store.get_nowait(name)
 
     def has(self, names: Sequence[bytes]) -> dict[bytes, int]:
         store = self._opened_if_used()
@@ -79,8 +79,8 @@ class LazyChunkStore:
     def size_of(self, names: Sequence[bytes]) -> int:
         return self._opened().size_of(names)
 
-    def unread_for(self, names: Sequence[bytes], seconds: float) -> list[bytes]:
-        return self._opened().unread_for(names, seconds)
+    def unverified_for(self, names: Sequence[bytes], seconds: float) -> list[bytes]:
+        return self._opened().unverified_for(names, seconds)
 
     def check(self, name: bytes) -> None:
         self._opened().check(name)

@@ -26,11 +26,11 @@ from blake3 import blake3
 
 from consensus.log.disk import FILE_MODE, NoSpace, RealDisk, read_file, replace_file
 from mesh.errors import DiskError, MissingError
-from storage.chunks.chunk_index import ChunkEntry, ChunkTotals, Place
+from storage.chunks.chunk_index import ChunkEntry, ChunkTotals, Location
 from storage.chunks.chunks import NAME_BYTES
 
 FILE = "chunks.lmdb"
-EARLIER = "earlier.lmdb"
+PREVIOUS = "earlier.lmdb"
 MARK = "left"
 
 MAP_BYTES_MIN = 16 * 1024 * 1024
@@ -63,45 +63,45 @@ class LmdbIndex:
         self._path = folder / FILE
         self._disk = RealDisk(folder)
         self._lock = threading.Lock()  # the map may grow only while no thread reads; a call takes about 10 µs
-        self._is_sound = True  # no corruption has been found so far
-        self._earlier: lmdb.Environment | None = None
+        self._is_intact = True  # no corruption has been found so far
+        self._previous: lmdb.Environment | None = None
         mark = self._mark()
         self.is_current = self._path.exists() and mark == self._closed_mark()
         if not self.is_current:
             if mark == _OPEN and self._path.exists():
                 replace_file(self._disk, MARK, _READING)
-                self._disk.rename(FILE, EARLIER)
-                self._earlier = self._opened_earlier()
+                self._disk.rename(FILE, PREVIOUS)
+                self._previous = self._open_previous()
             else:
                 self._disk.remove(FILE)
-        if self._earlier is None:
-            self._disk.remove(EARLIER)
+        if self._previous is None:
+            self._disk.remove(PREVIOUS)
             replace_file(self._disk, MARK, _OPEN)
-        with self._inside():
+        with self._locked():
             self._environment = self._opened()
 
-    def earlier(self, prefix: bytes) -> dict[bytes, ChunkEntry]:
-        if self._earlier is None:
+    def previous(self, prefix: bytes) -> dict[bytes, ChunkEntry]:
+        if self._previous is None:
             return {}
         try:
-            return self._starting_with(self._earlier, prefix)
+            return self._starting_with(self._previous, prefix)
         except lmdb.Error:
             return {}  # the folders have the same information
 
-    def forget_earlier(self) -> None:
-        if self._earlier is not None:
-            self._earlier.close()
-            self._earlier = None
-            self._is_sound = True  # any corruption was in the old index
-            self._disk.remove(EARLIER)
+    def finish_rebuild(self) -> None:
+        if self._previous is not None:
+            self._previous.close()
+            self._previous = None
+            self._is_intact = True  # any corruption was in the old index
+            self._disk.remove(PREVIOUS)
             replace_file(self._disk, MARK, _OPEN)
         self.is_current = True
 
     def get(self, name: bytes) -> ChunkEntry | None:
-        with self._inside(), self._environment.begin() as transaction:
+        with self._locked(), self._environment.begin() as transaction:
             return self._entry(name, transaction.get(name))
 
-    def get_at_once(self, name: bytes) -> ChunkEntry | None:
+    def get_nowait(self, name: bytes) -> ChunkEntry | None:
         if not self._lock.acquire(blocking=False):
             return None
         try:
@@ -113,16 +113,16 @@ class LmdbIndex:
             self._lock.release()
 
     def get_many(self, names: Sequence[bytes]) -> dict[bytes, ChunkEntry]:
-        with self._inside(), self._environment.begin() as transaction:
+        with self._locked(), self._environment.begin() as transaction:
             found = ((name, self._entry(name, transaction.get(name))) for name in names)
             return {name: entry for name, entry in found if entry is not None}
 
     def starting_with(self, prefix: bytes) -> dict[bytes, ChunkEntry]:
-        with self._inside():
+        with self._locked():
             return self._starting_with(self._environment, prefix)
 
     def change(self, changes: Mapping[bytes, ChunkEntry | None]) -> None:
-        with self._inside():
+        with self._locked():
             self._make_room(len(changes))
             with self._environment.begin(write=True) as transaction:
                 sums: dict[bytes, list[int]] = {}
@@ -142,18 +142,18 @@ class LmdbIndex:
                         transaction.delete(key)
 
     def totals(self, segment: int | None = None) -> ChunkTotals:
-        with self._inside(), self._environment.begin() as transaction:
+        with self._locked(), self._environment.begin() as transaction:
             return self._read_totals(transaction, _TOTALS_KEY if segment is None else _segment_key(segment))
 
-    def close(self, *, is_in_order: bool = True) -> None:
-        if self._earlier is not None:
-            self._earlier.close()
-        with self._inside():
+    def close(self, *, is_clean: bool = True) -> None:
+        if self._previous is not None:
+            self._previous.close()
+        with self._locked():
             self._environment.sync(True)
             self._environment.close()
-        if not self._is_sound:
+        if not self._is_intact:
             self._disk.remove(MARK)
-        elif self.is_current and is_in_order:
+        elif self.is_current and is_clean:
             replace_file(self._disk, MARK, self._closed_mark())
 
     # --- validation --------------------------------------------------------------------------------------------
@@ -188,15 +188,15 @@ class LmdbIndex:
         if packed is None:
             return None
         generation, stored_bytes, checked_s = _ENTRY.unpack_from(packed)
-        place = Place(*_PACKED_ENTRY.unpack(packed)[3:]) if is_packed else None
-        return ChunkEntry(stored_bytes, generation, checked_s, place)
+        location = Location(*_PACKED_ENTRY.unpack(packed)[3:]) if is_packed else None
+        return ChunkEntry(stored_bytes, generation, checked_s, location)
 
     @staticmethod
     def _count(sums: dict[bytes, list[int]], entry: ChunkEntry | None, sign: int) -> None:
         """Add a chunk to its totals, or subtract it."""
         if entry is None:
             return
-        for key in (_TOTALS_KEY,) if entry.place is None else (_TOTALS_KEY, _segment_key(entry.place.segment)):
+        for key in (_TOTALS_KEY,) if entry.location is None else (_TOTALS_KEY, _segment_key(entry.location.segment)):
             totals = sums.setdefault(key, [0, 0])
             totals[0] += sign
             totals[1] += sign * entry.stored_bytes
@@ -212,7 +212,7 @@ class LmdbIndex:
         packed = value[: shape.size]
         if value == _checked(key, packed):
             return packed
-        self._is_sound = False
+        self._is_intact = False
         return None
 
     # --- LMDB --------------------------------------------------------------------------------------------------
@@ -227,9 +227,9 @@ class LmdbIndex:
             str(self._path), map_size=map_bytes, subdir=False, sync=False, lock=False, readahead=False, mode=FILE_MODE
         )
 
-    def _opened_earlier(self) -> lmdb.Environment | None:
+    def _open_previous(self) -> lmdb.Environment | None:
         try:
-            return lmdb.open(str(self._path.with_name(EARLIER)), subdir=False, readonly=True, create=False, lock=False)
+            return lmdb.open(str(self._path.with_name(PREVIOUS)), subdir=False, readonly=True, create=False, lock=False)
         except lmdb.Error:
             return None
 
@@ -245,7 +245,7 @@ class LmdbIndex:
             self._environment.set_mapsize(map_bytes)
 
     @contextmanager
-    def _inside(self) -> Iterator[None]:
+    def _locked(self) -> Iterator[None]:
         """Serialize access to LMDB, and translate its errors."""
         with self._lock:
             try:
@@ -253,16 +253,16 @@ class LmdbIndex:
             except lmdb.DiskError as error:
                 raise NoSpace("the disk is full", why="cannot update the chunk index") from error
             except lmdb.Error as error:
-                self._is_sound = False
+                self._is_intact = False
                 hint = "restart the node to rebuild the index"
                 raise DiskError("the chunk index failed", why=str(error), hint=hint) from error
 
 
 def _packed(entry: ChunkEntry) -> bytes:
-    if entry.place is None:
+    if entry.location is None:
         return _ENTRY.pack(entry.generation, entry.stored_bytes, entry.checked_s)
-    place = entry.place
-    return _PACKED_ENTRY.pack(entry.generation, entry.stored_bytes, entry.checked_s, place.segment, place.offset)
+    location = entry.location
+    return _PACKED_ENTRY.pack(entry.generation, entry.stored_bytes, entry.checked_s, location.segment, location.offset)
 
 
 def _segment_key(segment: int) -> bytes:

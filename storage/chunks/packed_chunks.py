@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from consensus.log.disk import NoSpace
 from mesh.errors import DamagedError
-from storage.chunks.chunk_index import ChunkEntry, ChunkIndex, NewChunk, Place
+from storage.chunks.chunk_index import ChunkEntry, ChunkIndex, Location, NewChunk
 from storage.chunks.packed_records import Record, State
 from storage.chunks.packed_segments import PackedSegments
 
@@ -50,12 +50,12 @@ class PackedChunks:
         with self._lock:
             self._add(chunks)
 
-    def get(self, name: bytes, known: ChunkEntry, *, is_compared: bool = True) -> bytes:
+    def get(self, name: bytes, known: ChunkEntry, *, is_verified: bool = True) -> bytes:
         """Return the chunk's ciphertext. Small chunks are always verified. Raises DamagedError or DiskError."""
-        return self._segments.read(name, _place(known), known.stored_bytes)
+        return self._segments.read(name, _location(known), known.stored_bytes)
 
-    def get_at_once(self, name: bytes, known: ChunkEntry) -> bytes | None:
-        return self._segments.read_at_once(name, _place(known), known.stored_bytes)
+    def get_nowait(self, name: bytes, known: ChunkEntry) -> bytes | None:
+        return self._segments.read_cached(name, _location(known), known.stored_bytes)
 
     def renew(self, name: bytes, known: ChunkEntry, generation: int) -> None:
         """Give a chunk this generation, durably. Raises NoSpace, if the index has no room for it, and DiskError."""
@@ -70,14 +70,14 @@ class PackedChunks:
             self._index.change({name: None})
             self._mark({name: known}, State.DEAD)
 
-    def mend(self, name: bytes, known: ChunkEntry) -> None:
+    def repair_header(self, name: bytes, known: ChunkEntry) -> None:
         """Rewrite the record header of an intact chunk, if a scan would not find it."""
-        found = self._segments.record(_place(known))
+        found = self._segments.record(_location(known))
         if found is None or (found.name, found.state, found.generation) != (name, State.ALIVE, known.generation):
             with self._lock:
                 self._mark({name: known}, State.ALIVE)
 
-    def set_aside(self, name: bytes, known: ChunkEntry) -> None:
+    def quarantine(self, name: bytes, known: ChunkEntry) -> None:
         """Discard a corrupt chunk."""
         self.drop(name, known)
 
@@ -87,8 +87,8 @@ class PackedChunks:
     def _add(self, chunks: Sequence[NewChunk]) -> None:
         now_s = self._now_s()
         entries = {
-            chunk.name: ChunkEntry(len(chunk.ciphertext), chunk.generation, now_s, place)
-            for chunk, place in zip(chunks, self._segments.append(chunks), strict=True)
+            chunk.name: ChunkEntry(len(chunk.ciphertext), chunk.generation, now_s, location)
+            for chunk, location in zip(chunks, self._segments.append(chunks), strict=True)
         }
         try:
             self._index.change(entries)
@@ -99,9 +99,9 @@ class PackedChunks:
     def _mark(self, entries: Mapping[bytes, ChunkEntry], state: State) -> None:
         by_segment: dict[int, list[Record]] = {}
         for name, entry in entries.items():
-            place = _place(entry)
-            record = Record(place.offset, place.offset, name, entry.stored_bytes, entry.generation, state)
-            by_segment.setdefault(place.segment, []).append(record)
+            location = _location(entry)
+            record = Record(location.offset, location.offset, name, entry.stored_bytes, entry.generation, state)
+            by_segment.setdefault(location.segment, []).append(record)
         for segment, records in by_segment.items():
             self._segments.mark(segment, records)
 
@@ -112,28 +112,28 @@ class PackedChunks:
         segments = self._segments.segments()
         for segment in segments:
             records = list(self._segments.records(segment))
-            doubtful = records[-1].unit_start if records and segment == segments[-1] else None
+            maybe_torn = records[-1].unit_start if records and segment == segments[-1] else None
             alive = [record for record in records if record.state is State.ALIVE]
             known = self._index.get_many([record.name for record in alive])
             changes: dict[bytes, ChunkEntry | None] = {}
             for record in alive:
                 entry = self._entry(segment, record)
-                twin = changes.get(record.name) or known.get(record.name)
-                if doubtful is not None and record.offset >= doubtful and not self._is_intact(record.name, entry):
+                duplicate = changes.get(record.name) or known.get(record.name)
+                if maybe_torn is not None and record.offset >= maybe_torn and not self._is_intact(record.name, entry):
                     self._mark({record.name: entry}, State.DEAD)
-                elif twin is not None:
-                    changes[record.name] = self._survivor(record.name, twin, entry)
+                elif duplicate is not None:
+                    changes[record.name] = self._survivor(record.name, duplicate, entry)
                 else:
                     changes[record.name] = entry
             self._segments.mark(segment, ())  # syncs the segment, because its writer may have crashed before doing so
             self._index.change(changes)
         if segments:
-            self._segments.leave_alone()
+            self._segments.stop_appending()
 
     def _entry(self, segment: int, record: Record) -> ChunkEntry:
-        earlier = self._index.earlier(record.name).get(record.name)
-        checked_s = earlier.checked_s if earlier is not None else 0
-        return ChunkEntry(record.stored_bytes, record.generation, checked_s, Place(segment, record.offset))
+        previous = self._index.previous(record.name).get(record.name)
+        checked_s = previous.checked_s if previous is not None else 0
+        return ChunkEntry(record.stored_bytes, record.generation, checked_s, Location(segment, record.offset))
 
     def _survivor(self, name: bytes, one: ChunkEntry, other: ChunkEntry) -> ChunkEntry:
         """Keep one of two records of a chunk, preferring an intact one and then the newer one."""
@@ -158,18 +158,20 @@ class PackedChunks:
             if self._index.totals(segment).stored_bytes <= self._segments.size_bytes(segment) * SPARSE
         ]
 
-    def parts(self, segment: int) -> Iterator[list[Record]]:
+    def batches(self, segment: int) -> Iterator[list[Record]]:
         """Yield a segment's live records in batches. Move each batch before taking the next."""
-        yield from _in_parts(record for record in self._segments.records(segment) if record.state is State.ALIVE)
+        yield from _in_batches(record for record in self._segments.records(segment) if record.state is State.ALIVE)
         if self._index.totals(segment).chunks:
-            yield from _in_parts(self._headless(segment))
+            yield from _in_batches(self._without_header(segment))
 
-    def _headless(self, segment: int) -> Iterator[Record]:
+    def _without_header(self, segment: int) -> Iterator[Record]:
         """Yield the chunks of a segment that only the index lists, because their headers are corrupt."""
         for prefix in range(256):
             for name, entry in self._index.starting_with(bytes((prefix,))).items():
-                if entry.place is not None and entry.place.segment == segment:
-                    yield Record(entry.place.offset, entry.place.offset, name, entry.stored_bytes, entry.generation)
+                if entry.location is not None and entry.location.segment == segment:
+                    yield Record(
+                        entry.location.offset, entry.location.offset, name, entry.stored_bytes, entry.generation
+                    )
 
     def move(self, segment: int, records: Iterable[Record]) -> int:
         """Append those records that are still live to the last segment, and return their size in bytes.
@@ -184,19 +186,19 @@ class PackedChunks:
             moving: list[NewChunk] = []
             before: dict[bytes, ChunkEntry] = {}
             for record in records:
-                here = ChunkEntry(record.stored_bytes, record.generation, 0, Place(segment, record.offset))
+                here = ChunkEntry(record.stored_bytes, record.generation, 0, Location(segment, record.offset))
                 entry = known.get(record.name)
-                if entry is None and self._segments.record(_place(here)) == record:
+                if entry is None and self._segments.record(_location(here)) == record:
                     entry = here  # it was not deleted meanwhile: the index has lost it
-                if entry is None or entry.place != here.place:
+                if entry is None or entry.location != here.location:
                     continue
                 try:
-                    sealed = self.get(record.name, entry)
+                    ciphertext = self.get(record.name, entry)
                 except DamagedError:
                     self._index.change({record.name: None})
                     self.damaged += 1
                     continue
-                moving.append(NewChunk(record.name, sealed, entry.generation))
+                moving.append(NewChunk(record.name, ciphertext, entry.generation))
                 before[record.name] = entry
             if moving:
                 self._add(moving)
@@ -210,7 +212,7 @@ class PackedChunks:
                 self._segments.remove(segment)
 
 
-def _in_parts(records: Iterable[Record]) -> Iterator[list[Record]]:
+def _in_batches(records: Iterable[Record]) -> Iterator[list[Record]]:
     part: list[Record] = []
     part_bytes = 0
     for record in records:
@@ -223,6 +225,6 @@ def _in_parts(records: Iterable[Record]) -> Iterator[list[Record]]:
         yield part
 
 
-def _place(entry: ChunkEntry) -> Place:
-    assert entry.place is not None, "it has a file of its own"
-    return entry.place
+def _location(entry: ChunkEntry) -> Location:
+    assert entry.location is not None, "it has a file of its own"
+    return entry.location

@@ -18,14 +18,14 @@ from enum import IntEnum
 
 from mesh.dataclass import dataclass
 from mesh.errors import UpgradeNeeded
-from storage.chunks.chunks import NAME_BYTES, SEALED_BYTES_MAX
+from storage.chunks.chunks import CIPHERTEXT_BYTES_MAX, NAME_BYTES
 
 ALIGNMENT = 64
 _MAGIC = b"\xf5pck"
 _FORMAT = 1
 _HEADER = struct.Struct(f"<4sBB2xIIQ{NAME_BYTES}s4x")
 _CRC = struct.Struct("<I")
-_PLACE = struct.Struct("<II")  # segment, offset
+_POSITION = struct.Struct("<II")  # segment, offset
 HEADER_BYTES = _HEADER.size + _CRC.size
 
 
@@ -79,7 +79,7 @@ def parse_header(header: bytes, segment: int, offset: int) -> Record | None:
     _, form, state, stored_bytes, unit_start, generation, name = _HEADER.unpack(packed)
     if form != _FORMAT or not 0 < state <= max(State):
         raise UpgradeNeeded("this node's chunks were written by a newer version of freecloud", hint="upgrade this node")
-    if stored_bytes > SEALED_BYTES_MAX or unit_start > offset:
+    if stored_bytes > CIPHERTEXT_BYTES_MAX or unit_start > offset:
         return None
     return Record(offset, unit_start, name, stored_bytes, generation, State(state))
 
@@ -102,4 +102,4 @@ def find_record(window: bytes, segment: int, offset: int) -> Record | None:
 
 
 def _crc(packed: bytes, segment: int, offset: int) -> int:
-    return zlib.crc32(packed, zlib.crc32(_PLACE.pack(segment, offset)))
+    return zlib.crc32(packed, zlib.crc32(_POSITION.pack(segment, offset)))

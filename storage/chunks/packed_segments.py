@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 
 from consensus.log.disk import Disk, File, NoSpace, is_unreadable
 from mesh.errors import DiskError, MissingError
-from storage.chunks.chunk_index import NewChunk, Place
+from storage.chunks.chunk_index import Location, NewChunk
 from storage.chunks.chunks import BLOCK_BYTES, damaged, name_of
 from storage.chunks.packed_records import (
     HEADER_BYTES,
@@ -65,7 +65,7 @@ class PackedSegments:
         self._segment_bytes = segment_bytes
         self._step_bytes = step_bytes
         self._last: _Last | None = None  # opened on first use
-        self._may_go_on = True  # whether to append to an earlier process's last segment
+        self._may_append = True  # whether to append to an earlier process's last segment
 
     def segments(self) -> list[int]:
         """Return the segment numbers. The last segment is the one being filled."""
@@ -77,7 +77,7 @@ class PackedSegments:
 
     # --- writing -----------------------------------------------------------------------------------------------
 
-    def append(self, chunks: Sequence[NewChunk]) -> list[Place]:
+    def append(self, chunks: Sequence[NewChunk]) -> list[Location]:
         """Store chunks durably with one sync, and return their locations.
 
         Raises:
@@ -88,15 +88,15 @@ class PackedSegments:
         last = self._last_with_room(needed_bytes)
         is_longer = last.end + needed_bytes > last.size_bytes
         if is_longer:
-            self._lengthen(last, last.end + needed_bytes)
+            self._grow(last, last.end + needed_bytes)
         parts: list[bytes] = []
-        places: list[Place] = []
+        locations: list[Location] = []
         offset = last.end
         for chunk in chunks:
             record = Record(offset, last.end, chunk.name, len(chunk.ciphertext), chunk.generation)
             padding = bytes(record.end - offset - HEADER_BYTES - len(chunk.ciphertext))
             parts += (pack_header(record, last.segment), chunk.ciphertext, padding)
-            places.append(Place(last.segment, offset))
+            locations.append(Location(last.segment, offset))
             offset = record.end
         if is_longer:
             self._disk.pwrite(last.file, last.end, b"".join(parts))
@@ -106,7 +106,7 @@ class PackedSegments:
         if not last.end:
             self._disk.sync_folder()
         last.end = offset
-        return places
+        return locations
 
     def mark(self, segment: int, records: Iterable[Record]) -> None:
         """Rewrite the headers of these records durably. No other part of a record ever changes.
@@ -135,12 +135,12 @@ class PackedSegments:
                 return False
             raise
 
-    def leave_alone(self) -> None:
+    def stop_appending(self) -> None:
         """Stop appending to the existing segments after a crash, because their tails may hold garbage.
 
         The list of segments is durable when this returns.
         """
-        self._may_go_on = False
+        self._may_append = False
         self._disk.sync_folder()
 
     def remove(self, segment: int) -> None:
@@ -154,7 +154,7 @@ class PackedSegments:
 
     def _last_with_room(self, needed_bytes: int) -> _Last:
         """Return the segment to which `needed_bytes` can be appended, creating one if necessary."""
-        last = self._last or (self._found_last() if self._may_go_on else None)
+        last = self._last or (self._found_last() if self._may_append else None)
         if last is None or (last.end and last.end + needed_bytes > self._segment_bytes):
             self.close()
             segment = max(self.segments(), default=-1) + 1
@@ -173,7 +173,7 @@ class PackedSegments:
         file = self._disk.open(_file_name(segments[-1]))
         return _Last(segments[-1], file, end, self._disk.size(file))
 
-    def _lengthen(self, last: _Last, needed_bytes: int) -> None:
+    def _grow(self, last: _Last, needed_bytes: int) -> None:
         wanted_bytes = -(-needed_bytes // self._step_bytes) * self._step_bytes
         try:
             self._disk.preallocate(last.file, wanted_bytes)
@@ -186,15 +186,15 @@ class PackedSegments:
 
     # --- reading -----------------------------------------------------------------------------------------------
 
-    def read(self, name: bytes, place: Place, stored_bytes: int) -> bytes:
+    def read(self, name: bytes, location: Location, stored_bytes: int) -> bytes:
         """Return the verified ciphertext at a location.
 
         Raises:
             DamagedError: The bytes are corrupt or missing.
         """
         try:
-            with self._opened(place.segment) as file:
-                found = self._disk.read(file, place.offset + HEADER_BYTES, stored_bytes)
+            with self._opened(location.segment) as file:
+                found = self._disk.read(file, location.offset + HEADER_BYTES, stored_bytes)
         except MissingError as error:
             raise damaged(name, "its segment file is missing") from error
         except DiskError as error:
@@ -205,19 +205,19 @@ class PackedSegments:
             raise damaged(name, "its checksum does not match")
         return found
 
-    def read_at_once(self, name: bytes, place: Place, stored_bytes: int) -> bytes | None:
+    def read_cached(self, name: bytes, location: Location, stored_bytes: int) -> bytes | None:
         """Like `read`, but return None if the disk would block or the chunk does not verify."""
         try:
-            with self._opened(place.segment) as file:
-                found = self._disk.read_cached(file, place.offset + HEADER_BYTES, stored_bytes)
+            with self._opened(location.segment) as file:
+                found = self._disk.read_cached(file, location.offset + HEADER_BYTES, stored_bytes)
         except MissingError:
             return None
         return bytes(found) if found is not None and name_of(found) == name else None
 
-    def record(self, place: Place) -> Record | None:
+    def record(self, location: Location) -> Record | None:
         """Return the record that a scan would find at a location."""
-        with self._opened(place.segment) as file:
-            return parse_header(self._readable(file, place.offset, HEADER_BYTES), place.segment, place.offset)
+        with self._opened(location.segment) as file:
+            return parse_header(self._readable(file, location.offset, HEADER_BYTES), location.segment, location.offset)
 
     def records(self, segment: int) -> Iterator[Record]:
         """Yield a segment's records in order, including dead ones."""
@@ -250,8 +250,8 @@ class PackedSegments:
                 raise
         if size_bytes <= BLOCK_BYTES:
             return bytes(size_bytes)
-        pieces = range(offset, offset + size_bytes, BLOCK_BYTES)
-        return b"".join(self._readable(file, start, BLOCK_BYTES) for start in pieces)
+        blocks = range(offset, offset + size_bytes, BLOCK_BYTES)
+        return b"".join(self._readable(file, start, BLOCK_BYTES) for start in blocks)
 
     @contextmanager
     def _opened(self, segment: int) -> Iterator[File]:

@@ -20,7 +20,7 @@ from storage.chunks.chunk_folders import (
     leftovers,
 )
 from storage.chunks.chunk_index import ChunkEntry, ChunkIndex, NewChunk
-from storage.chunks.chunks import SEALED_BYTES_MAX, damaged, misnamed, name_of
+from storage.chunks.chunks import CIPHERTEXT_BYTES_MAX, damaged, misnamed, name_of
 
 UNSYNCED_MAX = 1024
 """The most chunks that may wait for a sync. A start after a crash reads them all: a GiB, in a few seconds."""
@@ -51,12 +51,12 @@ class PlainChunks:
         disk = self._disk(chunk.name)
         file = file_name(chunk.name, chunk.generation)
         try:
-            may_wait = chunk.may_wait and len(self._unsynced) < UNSYNCED_MAX
-            _write(disk, file + TEMPORARY, chunk, may_wait=may_wait)
-            if may_wait:
+            defer_sync = chunk.defer_sync and len(self._unsynced) < UNSYNCED_MAX
+            _write(disk, file + TEMPORARY, chunk, defer_sync=defer_sync)
+            if defer_sync:
                 self._unsynced[chunk.name] = None
             else:
-                _name(disk, file)
+                _rename_into_place(disk, file)
             entry = ChunkEntry(len(chunk.ciphertext), chunk.generation, self._now_s())
             self._index.change({chunk.name: entry})
         except (NoSpace, DamagedError):
@@ -64,45 +64,45 @@ class PlainChunks:
             disk.remove(file + TEMPORARY)
             disk.remove(file)
             raise
-        self.forget_damaged(chunk.name)
+        self.delete_damaged(chunk.name)
 
     def unsynced(self) -> list[bytes]:
-        """List the chunks that wait for `settle`. Any thread may call this."""
+        """List the chunks that wait for `sync`. Any thread may call this."""
         return list(self._unsynced)
 
-    def settle(self, name: bytes) -> None:
+    def sync(self, name: bytes) -> None:
         """Make a chunk durable, if it is unsynced."""
         if name not in self._unsynced:
             return
         known, disk = self._index.get(name), self._disk(name)
         if known is None or not self.has_file(name, known.generation):
-            self.compare(name)
+            self.reconcile(name)
             return
         file = file_name(name, known.generation)
         _sync(disk, file + TEMPORARY)
-        _name(disk, file)
+        _rename_into_place(disk, file)
         del self._unsynced[name]
 
-    def get(self, name: bytes, known: ChunkEntry, *, is_compared: bool = True) -> bytes:
-        """Return the chunk's ciphertext, verified if `is_compared`. Raises MissingError, DamagedError or DiskError."""
+    def get(self, name: bytes, known: ChunkEntry, *, is_verified: bool = True) -> bytes:
+        """Return the chunk's ciphertext, verified if `is_verified`. Raises MissingError, DamagedError or DiskError."""
         disk = self._disk(name)
         file = disk.open(self._file(name, known.generation))
         try:
             # The read is capped just above the largest chunk, in case a damaged inode claims a huge length.
             # An unverified read trusts the index's size to save a call; decryption detects a wrong one.
-            size_bytes = disk.size(file) if is_compared else known.stored_bytes
-            ciphertext = disk.read(file, 0, min(size_bytes, SEALED_BYTES_MAX + 1))
+            size_bytes = disk.size(file) if is_verified else known.stored_bytes
+            ciphertext = disk.read(file, 0, min(size_bytes, CIPHERTEXT_BYTES_MAX + 1))
         except DiskError as error:
             if is_unreadable(error):
                 raise damaged(name, "the disk cannot read it") from error
             raise
         finally:
             disk.close(file)
-        if is_compared and name_of(ciphertext) != name:
+        if is_verified and name_of(ciphertext) != name:
             raise damaged(name, "its checksum does not match")
         return ciphertext
 
-    def get_at_once(self, name: bytes, known: ChunkEntry) -> bytes | bytearray | None:
+    def get_nowait(self, name: bytes, known: ChunkEntry) -> bytes | bytearray | None:
         """Return the chunk's unverified ciphertext, or None if the read would block or fails."""
         disk = self._disk(name)
         try:
@@ -129,7 +129,7 @@ class PlainChunks:
         disk.sync_folder()
         self._index.change({name: None})
 
-    def set_aside(self, name: bytes, known: ChunkEntry) -> None:
+    def quarantine(self, name: bytes, known: ChunkEntry) -> None:
         """Quarantine a corrupt chunk. Its file stays until a good copy arrives."""
         # Rename instead of copying, because the disk may be full or the sectors unreadable.
         disk = self._disk(name)
@@ -138,7 +138,7 @@ class PlainChunks:
         disk.sync_folder()
         self._index.change({name: None})
 
-    def forget_damaged(self, name: bytes) -> None:
+    def delete_damaged(self, name: bytes) -> None:
         self._disk(name).remove(name.hex() + DAMAGED)
 
     def has_file(self, name: bytes, generation: int) -> bool:
@@ -151,19 +151,19 @@ class PlainChunks:
         unsynced = self._unsynced_in(bytes.fromhex(prefix))  # first, because a chunk may be renamed in between
         return {*unsynced, *generations(self._folders.folder(prefix).list())}
 
-    def compare_all(self) -> None:
+    def reconcile_all(self) -> None:
         """Fill the index from the folders, and clear what a crash left in them."""
         for prefix in self._folders.existing():
-            self.compare(bytes.fromhex(prefix))
+            self.reconcile(bytes.fromhex(prefix))
 
-    def compare(self, name: bytes) -> None:
+    def reconcile(self, name: bytes) -> None:
         """Update the index to match the folder of this chunk.
 
         A chunk that the index lists as packed stays so. It may also have a file, if the index once lost it.
         """
         disk, prefix = self._disk(name), name[:1]
         known = self._index.starting_with(prefix)
-        earlier = self._index.earlier(prefix)
+        previous = self._index.previous(prefix)
         changes: dict[bytes, ChunkEntry | None] = {}
         files = disk.list()
         if unnamed := [file for file in files if file.endswith(TEMPORARY)]:
@@ -173,15 +173,15 @@ class PlainChunks:
         for finished in self._unsynced_in(prefix):
             del self._unsynced[finished]
         chunks = generations(files)
-        packed = {found for found, entry in known.items() if entry.place is not None}
+        packed = {found for found, entry in known.items() if entry.location is not None}
         for file in leftovers(files, chunks.keys() | packed):
             disk.remove(file)
         for found, several in chunks.items():
             for older in several[:-1]:
                 disk.remove(file_name(found, older))
             entry = known.pop(found, None)
-            if entry is None or (entry.place is None and entry.generation != several[-1]):
-                changes[found] = _entry(disk, found, several[-1], earlier.get(found))
+            if entry is None or (entry.location is None and entry.generation != several[-1]):
+                changes[found] = _entry(disk, found, several[-1], previous.get(found))
         if changes:
             disk.sync_folder()  # the process that renamed the file may have crashed before this sync
         changes.update(dict.fromkeys(known.keys() - packed))
@@ -198,27 +198,27 @@ class PlainChunks:
         return self._folders.folder(folder_name(name))
 
 
-def _write(disk: Disk, file: str, chunk: NewChunk, *, may_wait: bool) -> None:
-    """Write a new file, replacing any leftover of an interrupted call, and sync it unless `may_wait`."""
+def _write(disk: Disk, file: str, chunk: NewChunk, *, defer_sync: bool) -> None:
+    """Write a new file, replacing any leftover of an interrupted call, and sync it unless `defer_sync`."""
     disk.remove(file)
     opened = disk.create(file)
     try:
         disk.pwrite(opened, 0, chunk.ciphertext)
-        if not may_wait and not chunk.is_compared:
+        if not defer_sync and not chunk.is_verified:
             disk.evict(opened)  # starts the writeback while the hash is computed
-        if not chunk.has_its_name():
+        if not chunk.matches_name():
             raise misnamed(chunk.name)
-        if not may_wait:
+        if not defer_sync:
             disk.fsync(opened)
             disk.evict(opened)  # caching every chunk would need fresh memory for each
     finally:
         disk.close(opened)
 
 
-def _name(disk: Disk, file: str) -> None:
+def _rename_into_place(disk: Disk, file: str) -> None:
     """Make a file durable under its temporary name, and rename it.
 
-    The rename is not synced, which would double the time. If a crash undoes it, `compare` finds the temporary file.
+    The rename is not synced, which would double the time. If a crash undoes it, `reconcile` finds the temporary file.
     """
     disk.sync_folder()
     disk.rename(file + TEMPORARY, file)
@@ -244,15 +244,15 @@ def _finish(disk: Disk, file: str) -> None:
             raise
         is_whole = False
     if is_whole:
-        _name(disk, final)
+        _rename_into_place(disk, final)
     else:
         disk.remove(file)
 
 
-def _entry(disk: Disk, name: bytes, generation: int, earlier: ChunkEntry | None) -> ChunkEntry:
+def _entry(disk: Disk, name: bytes, generation: int, previous: ChunkEntry | None) -> ChunkEntry:
     """Build the index entry of a file that the index does not list."""
-    if earlier is not None:
-        return replace(earlier, generation=generation, place=None)
+    if previous is not None:
+        return replace(previous, generation=generation, location=None)
     return ChunkEntry(_size_bytes(disk, file_name(name, generation)) or 0, generation, 0)
 
 

@@ -25,7 +25,7 @@ LIST_REFS = 8192
 """The references in one list chunk. They do not fill it, so that each list covers a round number of bytes."""
 
 
-WITHIN_BYTES_MAX = 8 * 1024
+INLINE_OBJECT_BYTES_MAX = 8 * 1024
 """The largest object that is stored inline in the index. Every trusted node then has a copy, but an upload needs one
 write instead of two in sequence. Larger objects would cost more Raft time than they save.
 """
@@ -47,9 +47,9 @@ def unpack_refs(packed: bytes) -> tuple[ChunkRef, ...]:
     return tuple([ChunkRef(*fields) for fields in _REF.iter_unpack(packed)])
 
 
-def pack_chunk(sealed: EncryptedChunk) -> bytes:
+def pack_chunk(encrypted: EncryptedChunk) -> bytes:
     """Encode a chunk with its reference, for an inline object."""
-    return pack_refs([sealed.ref]) + sealed.ciphertext
+    return pack_refs([encrypted.ref]) + encrypted.ciphertext
 
 
 def unpack_chunk(packed: bytes) -> EncryptedChunk:
@@ -60,12 +60,12 @@ def unpack_chunk(packed: bytes) -> EncryptedChunk:
     return EncryptedChunk(ref, packed[_REF.size :])
 
 
-def reach_bytes(depth: int) -> int:
+def span_bytes(depth: int) -> int:
     """Return how many bytes of an object one reference at this depth covers. The last one may cover fewer."""
     return CHUNK_BYTES * int(LIST_REFS**depth)
 
 
-def within(refs: Sequence[ChunkRef], depth: int, first: int, end: int) -> Iterator[tuple[ChunkRef, int, int]]:
+def refs_in_range(refs: Sequence[ChunkRef], depth: int, first: int, end: int) -> Iterator[tuple[ChunkRef, int, int]]:
     """Yield the references that a byte range needs.
 
     Args:
@@ -74,8 +74,8 @@ def within(refs: Sequence[ChunkRef], depth: int, first: int, end: int) -> Iterat
     Yields:
         A reference, and the part of the range that it covers, relative to its own start.
     """
-    reach = reach_bytes(depth)
-    places = range(first // reach, min(len(refs), -(-end // reach))) if first < end else ()
-    for place in places:
-        start = place * reach
-        yield refs[place], max(0, first - start), min(reach, end - start)
+    span = span_bytes(depth)
+    positions = range(first // span, min(len(refs), -(-end // span))) if first < end else ()
+    for position in positions:
+        start = position * span
+        yield refs[position], max(0, first - start), min(span, end - start)

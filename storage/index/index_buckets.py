@@ -9,9 +9,9 @@ from dataclasses import replace
 from consensus.fsm.sqlite_state import SqliteState, Value
 from consensus.ledger.ledger_facts import Context
 from mesh.dataclass import dataclass
-from storage.index.index_entries import INDEX, BucketRecord, BucketSettings, Content, Past, opened
+from storage.index.index_entries import INDEX, BucketRecord, BucketSettings, Content, VersionRecord, decode_record
 from storage.index.index_rules import SIZE_MAX, size_of, weight_of
-from storage.index.key_usage import SealCounts, added, counted, pack_counts, unpack_counts
+from storage.index.key_usage import KeyCounts, added, counted, pack_counts, unpack_counts
 
 CREATE_BUCKETS = (
     """CREATE TABLE buckets (
@@ -34,7 +34,7 @@ _COUNT = "UPDATE buckets SET objects = ?, size_bytes = ?, weight = ?, sealed = ?
 
 UNSET = BucketSettings()
 
-FOUND_MAX = 64
+CACHED_MAX = 64
 """The number of cached buckets. Each request looks its bucket up several times."""
 
 
@@ -50,7 +50,7 @@ class BucketFacts:
     size_bytes: int  # of all objects' contents, old versions' and incomplete uploads' too
     weight: int  # the size of all their records
     quota_bytes: int  # of the contents; 0: none
-    sealed: SealCounts
+    key_counts: KeyCounts
     old_versions: int
     settings: BucketSettings
 
@@ -62,20 +62,20 @@ class Buckets:
         self._state = state
         self._weight: int | None = None  # None: not added up yet
         self._changed: dict[str, BucketFacts] = {}  # since the batch began
-        self._found: dict[str, BucketFacts] = {}  # cached rows
+        self._cache: dict[str, BucketFacts] = {}  # cached rows
         self._known_at = state.generation
         state.before_commit(self._write_changed)
 
     def find(self, name: str) -> BucketFacts | None:
         """Return the bucket of this name, or None."""
-        self._forget_undone()
+        self._drop_stale_cache()
         if name in self._changed:
             return self._changed[name]
-        found = self._found.get(name)
+        found = self._cache.get(name)
         if found is None and (row := self._state.row(_FIND, (name,))) is not None:
-            if len(self._found) >= FOUND_MAX:
-                self._found.clear()
-            found = self._found[name] = _facts(row)
+            if len(self._cache) >= CACHED_MAX:
+                self._cache.clear()
+            found = self._cache[name] = _facts(row)
         return found
 
     def each(self, first: str = "") -> Generator[BucketFacts, None, None]:
@@ -86,7 +86,7 @@ class Buckets:
     @property
     def weight(self) -> int:
         """The total size of all records."""
-        self._forget_undone()
+        self._drop_stale_cache()
         if self._weight is None:
             assert not self._changed, "the first to change a bucket has asked for the weight before"
             self._weight = sum(bucket.weight for bucket in self.each())
@@ -101,7 +101,7 @@ class Buckets:
         if bucket.weight:  # of its incomplete uploads
             self._weight = self.weight - bucket.weight
         self._changed.pop(bucket.name, None)
-        self._found.pop(bucket.name, None)
+        self._cache.pop(bucket.name, None)
         self._state.run(_REMOVE, (bucket.number,))
 
     def set(self, bucket: BucketFacts) -> None:
@@ -109,13 +109,15 @@ class Buckets:
         record = BucketRecord(bucket.name, bucket.bucket_id, bucket.created_ms, bucket.quota_bytes, ())
         settings = b"" if bucket.settings == UNSET else INDEX.encode(bucket.settings)
         self._state.run(_SET, (INDEX.encode(record), settings, bucket.number))
-        self._found.pop(bucket.name, None)
+        self._cache.pop(bucket.name, None)
         if bucket.name in self._changed:
             self._changed[bucket.name] = bucket
 
-    def count(self, bucket: BucketFacts, gone: Past | None, come: Past | None, *, objects: int) -> None:
+    def count(
+        self, bucket: BucketFacts, removed: VersionRecord | None, inserted: VersionRecord | None, *, objects: int
+    ) -> None:
         """Update the counters after one version was removed, added or both. `objects` is the change in their number."""
-        weight = weight_of(come) - weight_of(gone)
+        weight = weight_of(inserted) - weight_of(removed)
         self._weight = self.weight + weight
         self._changed[bucket.name] = BucketFacts(  # `replace` takes three times as long
             bucket.number,
@@ -123,11 +125,11 @@ class Buckets:
             bucket.bucket_id,
             bucket.created_ms,
             bucket.objects + objects,
-            bucket.size_bytes + size_of(come) - size_of(gone),
+            bucket.size_bytes + size_of(inserted) - size_of(removed),
             bucket.weight + weight,
             bucket.quota_bytes,
-            counted(bucket.sealed, gone, come),
-            bucket.old_versions + (come is not None) - (gone is not None) - objects,
+            counted(bucket.key_counts, removed, inserted),
+            bucket.old_versions + (inserted is not None) - (removed is not None) - objects,
             bucket.settings,
         )
 
@@ -136,37 +138,37 @@ class Buckets:
     ) -> BucketFacts:
         """Add these differences for a change of a multipart upload, and return the bucket as it is then."""
         self._weight = self.weight + weight
-        size_bytes, weight, sealed = (
+        size_bytes, weight, key_counts = (
             bucket.size_bytes + size_bytes,
             bucket.weight + weight,
-            added(bucket.sealed, generations),
+            added(bucket.key_counts, generations),
         )
-        self._changed[bucket.name] = replace(bucket, size_bytes=size_bytes, weight=weight, sealed=sealed)
+        self._changed[bucket.name] = replace(bucket, size_bytes=size_bytes, weight=weight, key_counts=key_counts)
         return self._changed[bucket.name]
 
-    def _forget_undone(self) -> None:
+    def _drop_stale_cache(self) -> None:
         if self._known_at != self._state.generation:
             self._changed.clear()
-            self._found.clear()
+            self._cache.clear()
             self._weight, self._known_at = None, self._state.generation
 
     def _write_changed(self) -> None:
-        self._forget_undone()
+        self._drop_stale_cache()
         rows = [
-            (each.objects, each.size_bytes, each.weight, pack_counts(each.sealed), each.old_versions, each.number)
+            (each.objects, each.size_bytes, each.weight, pack_counts(each.key_counts), each.old_versions, each.number)
             for each in self._changed.values()
         ]
         self._state.run_each(_COUNT, rows)
-        self._found.update(self._changed)
+        self._cache.update(self._changed)
         self._changed.clear()
 
 
 def _facts(row: tuple[Value, ...]) -> BucketFacts:
-    number, packed, objects, size_bytes, weight, sealed, old_versions, settings = row
-    record = opened(packed, BucketRecord)
+    number, packed, objects, size_bytes, weight, key_counts, old_versions, settings = row
+    record = decode_record(packed, BucketRecord)
     assert isinstance(number, int) and isinstance(objects, int), "the table is STRICT"
     assert isinstance(size_bytes, int) and isinstance(weight, int), "the table is STRICT"
-    assert isinstance(sealed, bytes) and isinstance(old_versions, int), "the table is STRICT"
+    assert isinstance(key_counts, bytes) and isinstance(old_versions, int), "the table is STRICT"
     return BucketFacts(
         number,
         record.name,
@@ -176,18 +178,18 @@ def _facts(row: tuple[Value, ...]) -> BucketFacts:
         size_bytes,
         weight,
         record.quota_bytes,
-        unpack_counts(sealed),
+        unpack_counts(key_counts),
         old_versions,
-        opened(settings, BucketSettings) if settings else UNSET,
+        decode_record(settings, BucketSettings) if settings else UNSET,
     )
 
 
-def time_in(bucket: BucketFacts, context: Context) -> int:
+def change_time_ms(bucket: BucketFacts, context: Context) -> int:
     """Return the timestamp for a change in a bucket. A leader's slow clock must not make new objects look old."""
     return max(context.time_ms, bucket.settings.reached_ms)
 
 
-def wrong_content(bucket: BucketFacts, content: Content) -> str:
+def content_problem(bucket: BucketFacts, content: Content) -> str:
     """Return why this content could not be stored or read back, or "" if it could."""
     if content.size_bytes < 0 or bucket.size_bytes + content.size_bytes > SIZE_MAX:
         return f"no bucket holds {content.size_bytes} bytes more"

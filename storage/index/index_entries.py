@@ -23,7 +23,7 @@ FILES = Codec()
 INDEX = Codec(Limits(total_bytes_max=1024 * 1024 * 1024, bytes_max=64 * 1024, items_max=10_000_000))
 """The codec of the records in the tables."""
 
-WITHIN = -1
+INLINE = -1
 """The depth of content that is stored inline in the index."""
 
 FIRST_KEY = 0
@@ -40,7 +40,7 @@ class Content:
     """An object's size, its chunk references, and the generation of the key that encrypts it."""
 
     size_bytes: int
-    depth: int  # 0: `refs` name the chunks; above 0: they name lists; `WITHIN`: they hold the data
+    depth: int  # 0: `refs` name the chunks; above 0: they name lists; `INLINE`: they hold the data
     refs: bytes  # as `content.pack_refs` writes them, or `content.pack_chunk`
     generation: int = 0  # of the bucket's key that decrypts them
 
@@ -161,7 +161,7 @@ class DeleteObject:
 
 @FILES.message("files.reseal-object")
 @dataclass(frozen=True, slots=True)
-class ResealObject:
+class ReencryptObject:
     """A Raft entry that points an object at chunks re-encrypted ("resealed") under a newer key.
 
     It is rejected as `conflict` if the object's content has changed meanwhile.
@@ -196,7 +196,7 @@ class RestoreVersion:
 
 @FILES.message("files.reseal-version")
 @dataclass(frozen=True, slots=True)
-class ResealVersion:
+class ReencryptVersion:
     """A Raft entry that points a current or old object version at its re-encrypted ("resealed") chunks."""
 
     bucket: str
@@ -265,10 +265,10 @@ Change = (
     | Expire
     | PutObject
     | DeleteObject
-    | ResealObject
+    | ReencryptObject
     | DeleteVersion
     | RestoreVersion
-    | ResealVersion
+    | ReencryptVersion
     | SetMetadata
     | ChangeUpload
     | ImportVersion
@@ -297,7 +297,7 @@ class DeleteMarker:
     modified_ms: int  # the leader's clock
 
 
-Past = StoredObject | DeleteMarker
+VersionRecord = StoredObject | DeleteMarker
 """The record of a version."""
 
 
@@ -307,7 +307,7 @@ class Version:
 
     number: int  # later ones have higher numbers; for its name see `index_rules.version_name`
     is_newest: bool
-    past: Past
+    record: VersionRecord
 
 
 @INDEX.message(
@@ -346,7 +346,7 @@ class BucketRecord:
     objects: tuple[StoredObject, ...]  # by key
 
 
-def opened(record: object, expected: type[T], codec: Codec = INDEX) -> T:
+def decode_record(record: object, expected: type[T], codec: Codec = INDEX) -> T:
     """Decode a column of an index row that `codec` wrote.
 
     Raises:

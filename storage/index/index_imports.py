@@ -9,17 +9,24 @@ from dataclasses import replace
 
 from consensus.ledger.ledger_entries import Result
 from consensus.ledger.ledger_facts import done, usage
-from storage.index.index_buckets import BucketFacts, Buckets, wrong_content
-from storage.index.index_entries import DeleteMarker, ImportedSettings, ImportVersion, Past, StoredObject, Versioning
+from storage.index.index_buckets import BucketFacts, Buckets, content_problem
+from storage.index.index_entries import (
+    DeleteMarker,
+    ImportedSettings,
+    ImportVersion,
+    StoredObject,
+    Versioning,
+    VersionRecord,
+)
 from storage.index.index_objects import ObjectTables
 from storage.index.index_rules import (
     IMPORTED_NUMBER_MAX,
-    is_nameless,
+    is_null_version,
+    key_problem,
     no_bucket,
     too_many,
     version_offset,
     weight_of,
-    wrong_key,
 )
 
 IMPORTED = "imported"
@@ -30,26 +37,26 @@ def apply_import(change: ImportVersion, buckets: Buckets, objects: ObjectTables,
     bucket, key, number = buckets.find(change.bucket), change.key, change.version
     if bucket is None or bucket.bucket_id != change.bucket_id:
         return no_bucket(change.bucket)
-    if why := _wrong_import(bucket, change):
+    if why := _import_problem(bucket, change):
         return usage("cannot import this version", why)
-    if objects.find_version(bucket, key, None if is_nameless(number) else number) is not None:
+    if objects.find_version(bucket, key, None if is_null_version(number) else number) is not None:
         return done()
-    past: Past = DeleteMarker(key, change.modified_ms)
+    record: VersionRecord = DeleteMarker(key, change.modified_ms)
     if change.content is not None:
-        past = StoredObject(key, change.etag, change.content_type, change.fields, change.content, change.modified_ms)
-    if buckets.weight + weight_of(past) > weight_max:
+        record = StoredObject(key, change.etag, change.content_type, change.fields, change.content, change.modified_ms)
+    if buckets.weight + weight_of(record) > weight_max:
         return too_many(weight_max)
     if number:
         bucket = _reserve_number(bucket, number, buckets)
-    buckets.count(bucket, None, past, objects=_insert(bucket, past, number, objects))
+    buckets.count(bucket, None, record, objects=_insert(bucket, record, number, objects))
     return done(IMPORTED)
 
 
-def _wrong_import(bucket: BucketFacts, change: ImportVersion) -> str:
+def _import_problem(bucket: BucketFacts, change: ImportVersion) -> str:
     lowest = 1 if change.content is None else 0  # only buckets without versions use 0, and they have no markers
     if not lowest <= change.version <= IMPORTED_NUMBER_MAX:
         return f"its number must be {lowest} to {IMPORTED_NUMBER_MAX}"
-    return wrong_key(change.key) or ("" if change.content is None else wrong_content(bucket, change.content))
+    return key_problem(change.key) or ("" if change.content is None else content_problem(bucket, change.content))
 
 
 def _reserve_number(bucket: BucketFacts, number: int, buckets: Buckets) -> BucketFacts:
@@ -63,17 +70,17 @@ def _reserve_number(bucket: BucketFacts, number: int, buckets: Buckets) -> Bucke
     return bucket
 
 
-def _insert(bucket: BucketFacts, past: Past, number: int, objects: ObjectTables) -> int:
+def _insert(bucket: BucketFacts, record: VersionRecord, number: int, objects: ObjectTables) -> int:
     """Store a version at its place in the key's history, and return the change in the number of objects."""
-    _, newer = objects.newer(bucket, past.key, number, limit=1)
+    _, newer = objects.newer(bucket, record.key, number, limit=1)
     if newer:
-        objects.put_old(bucket, past, number)
+        objects.put_old(bucket, record, number)
         return 0
-    had_object = objects.find(bucket, past.key) is not None
-    objects.keep(bucket, past.key)
-    if isinstance(past, StoredObject):
-        objects.put(bucket, past, number)
+    had_object = objects.find(bucket, record.key) is not None
+    objects.archive(bucket, record.key)
+    if isinstance(record, StoredObject):
+        objects.put(bucket, record, number)
         return 1 - had_object
-    objects.delete(bucket, past.key)
-    objects.put_old(bucket, past, number)
+    objects.delete(bucket, record.key)
+    objects.put_old(bucket, record, number)
     return -had_object

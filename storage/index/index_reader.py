@@ -8,7 +8,7 @@ from contextlib import closing
 from consensus.fsm.sqlite_state import SqliteState
 from mesh.errors import MissingError
 from storage.index.index_buckets import BucketFacts, Buckets
-from storage.index.index_entries import Past, StoredObject, Version
+from storage.index.index_entries import StoredObject, Version, VersionRecord
 from storage.index.index_expiry import OLD_KEPT_MAX, is_due
 from storage.index.index_objects import ObjectTables, Page
 
@@ -38,7 +38,7 @@ class IndexReader:
         """Return the object with this key, or None."""
         return self._objects.find(bucket, key)
 
-    def find_version(self, bucket: BucketFacts, key: str, number: int | None) -> tuple[Past, int] | None:
+    def find_version(self, bucket: BucketFacts, key: str, number: int | None) -> tuple[VersionRecord, int] | None:
         """Return the record and number of a version. The number None selects the null version."""
         return self._objects.find_version(bucket, key, number)
 

@@ -7,7 +7,7 @@ import re
 from consensus.ledger.ledger_entries import Refused
 from consensus.ledger.ledger_facts import conflict, usage
 from mesh.errors import Kind
-from storage.index.index_entries import BucketSettings, ImportedSettings, Past, StoredObject, Versioning
+from storage.index.index_entries import BucketSettings, ImportedSettings, StoredObject, Versioning, VersionRecord
 
 PART = "files"
 """The index's name in the cluster state. An index group appends its slot (`part_of`)."""
@@ -31,7 +31,7 @@ WEIGHT_MAX = 1024 * 1024 * 1024
 
 OBJECT_OVERHEAD_BYTES = 200
 
-NAMELESS = "null"
+NULL_VERSION = "null"
 """S3's id for a version that was written while versioning was off."""
 
 VERSION_NAME = re.compile(r"[0-9a-f]{12}")
@@ -70,7 +70,7 @@ def not_empty(name: str, objects: int, old_versions: int) -> Refused:
     return Refused("bucket.not-empty", Kind.CONFLICT.value, f"the bucket {name} is not empty", why, hint)
 
 
-def wrong_bucket_name(name: str) -> Refused:
+def invalid_bucket_name(name: str) -> Refused:
     return usage(f"{name!r} cannot be a bucket's name", "3 to 63 of a-z, 0-9 and -, with no - at its ends")
 
 
@@ -85,12 +85,12 @@ def over_quota(name: str, quota_bytes: int) -> Refused:
     return Refused("limit.quota", Kind.EXHAUSTED.value, f"the bucket {name} has no room for this", why, hint)
 
 
-def size_of(past: Past | None) -> int:
+def size_of(record: VersionRecord | None) -> int:
     """Return the size of a version's contents."""
-    return past.content.size_bytes if isinstance(past, StoredObject) else 0
+    return record.content.size_bytes if isinstance(record, StoredObject) else 0
 
 
-def is_over_quota(quota_bytes: int, held_bytes: int, replaced: Past | None, size_bytes: int) -> bool:
+def is_over_quota(quota_bytes: int, held_bytes: int, replaced: VersionRecord | None, size_bytes: int) -> bool:
     """Return whether an object of this size exceeds the quota of a bucket that holds `held_bytes`.
 
     `held_bytes` includes `replaced`. A write that shrinks the bucket is allowed even if the bucket is over its quota.
@@ -99,12 +99,12 @@ def is_over_quota(quota_bytes: int, held_bytes: int, replaced: Past | None, size
     return 0 < quota_bytes < held_bytes + grown and grown > 0
 
 
-def wrong_quota(quota_bytes: int) -> str:
+def quota_problem(quota_bytes: int) -> str:
     """Return why a quota is invalid, or "" if it is valid."""
     return "" if 0 <= quota_bytes <= SIZE_MAX else f"it is 0 to {SIZE_MAX} bytes"
 
 
-def another_by_now(key: str) -> Refused:
+def object_changed(key: str) -> Refused:
     return conflict(f"the object {key!r} was not sealed anew", "it was changed meanwhile")
 
 
@@ -116,7 +116,7 @@ def amount(size_bytes: int) -> str:
     return f"{size_bytes} bytes"
 
 
-def wrong_key(key: str) -> str:
+def key_problem(key: str) -> str:
     """Return why a key is invalid, or "" if it is valid. Keys are not paths, so `..` and `//` are literal."""
     size = len(key.encode(errors="surrogatepass"))
     if not 1 <= size <= KEY_BYTES_MAX:
@@ -143,22 +143,22 @@ def next_version(settings: BucketSettings, index: int) -> int:
     return version_number(settings.versioning, version_offset(settings) + index)
 
 
-def is_nameless(number: int) -> bool:
+def is_null_version(number: int) -> bool:
     return number % 2 == 0
 
 
 def version_name(number: int) -> str:
     """Return the id of the version with this number. Later ids sort after earlier ones."""
-    return NAMELESS if is_nameless(number) else f"{number >> 1:012x}"
+    return NULL_VERSION if is_null_version(number) else f"{number >> 1:012x}"
 
 
 def number_of(name: str) -> int | None:
-    """Return the number of the version with this id; None for `NAMELESS`, which stands for any even number.
+    """Return the number of the version with this id; None for `NULL_VERSION`, which stands for any even number.
 
     Raises:
         ValueError: The id is invalid.
     """
-    if name == NAMELESS:
+    if name == NULL_VERSION:
         return None
     if not VERSION_NAME.fullmatch(name):
         raise ValueError(f"{name!r} is no version")
@@ -174,16 +174,16 @@ def was_removed(key: str) -> Refused:
     return usage(f"this version of {key!r} has no contents", "it says that the object was removed")
 
 
-def wrong_versioning() -> Refused:
+def invalid_versioning() -> Refused:
     return usage("a bucket cannot forget that it kept versions", "it can keep no more of them")
 
 
-def weight_of(past: Past | None) -> int:
+def weight_of(record: VersionRecord | None) -> int:
     """Return the approximate memory that a version's record takes, in bytes."""
-    if isinstance(past, StoredObject):
-        fields = sum(len(name) + len(value) for name, value in past.fields)
-        return OBJECT_OVERHEAD_BYTES + len(past.key) + len(past.content_type) + len(past.content.refs) + fields
-    return 0 if past is None else OBJECT_OVERHEAD_BYTES + len(past.key)
+    if isinstance(record, StoredObject):
+        fields = sum(len(name) + len(value) for name, value in record.fields)
+        return OBJECT_OVERHEAD_BYTES + len(record.key) + len(record.content_type) + len(record.content.refs) + fields
+    return 0 if record is None else OBJECT_OVERHEAD_BYTES + len(record.key)
 
 
 def unmet_condition(

@@ -19,7 +19,7 @@ from consensus.groups.directory import GROUPS_LEVEL
 from consensus.ledger.ledger_entries import Done, Result
 from consensus.ledger.ledger_facts import Context, conflict, done, missing, refused, usage
 from mesh.errors import ProtocolError
-from storage.index.index_buckets import CREATE_BUCKETS, CREATE_SETTINGS, BucketFacts, time_in, wrong_content
+from storage.index.index_buckets import CREATE_BUCKETS, CREATE_SETTINGS, BucketFacts, change_time_ms, content_problem
 from storage.index.index_entries import (
     FILES,
     ChangeUpload,
@@ -30,11 +30,10 @@ from storage.index.index_entries import (
     ImportVersion,
     MakeBucket,
     MakeSystemBucket,
-    Past,
     PutObject,
+    ReencryptObject,
+    ReencryptVersion,
     RemoveBucket,
-    ResealObject,
-    ResealVersion,
     RestoreVersion,
     SetExpiry,
     SetMetadata,
@@ -42,30 +41,31 @@ from storage.index.index_entries import (
     SetVersioning,
     StoredObject,
     Versioning,
+    VersionRecord,
 )
-from storage.index.index_expiry import wrong_expiry
-from storage.index.index_objects import CREATE_OBJECTS, CREATE_VERSIONS, CREATE_WITHIN
+from storage.index.index_expiry import expiry_problem
+from storage.index.index_objects import CREATE_INLINE, CREATE_OBJECTS, CREATE_VERSIONS
 from storage.index.index_reader import IndexReader
 from storage.index.index_rules import (
     BUCKET_NAME,
     PART,
     SYSTEM_BUCKET_NAME,
     WEIGHT_MAX,
-    another_by_now,
+    invalid_bucket_name,
+    invalid_versioning,
     is_over_quota,
+    key_problem,
     next_version,
     no_bucket,
     no_version,
     not_empty,
+    object_changed,
     over_quota,
+    quota_problem,
     too_many,
     unmet_condition,
     was_removed,
     weight_of,
-    wrong_bucket_name,
-    wrong_key,
-    wrong_quota,
-    wrong_versioning,
 )
 
 if TYPE_CHECKING:
@@ -76,7 +76,7 @@ KEYS_MAX = 1000
 
 FIRST_TABLES = (*RESULT_TABLES, *CREATE_BUCKETS, *CREATE_OBJECTS)
 SECOND_TABLES = (*CREATE_SETTINGS, *CREATE_VERSIONS)
-INDEX_TABLES = Tables(3, (*FIRST_TABLES, *SECOND_TABLES, *CREATE_WITHIN), {1: SECOND_TABLES, 2: CREATE_WITHIN})
+INDEX_TABLES = Tables(3, (*FIRST_TABLES, *SECOND_TABLES, *CREATE_INLINE), {1: SECOND_TABLES, 2: CREATE_INLINE})
 
 WHOLE_INDEX = b"\x93\xabfiles.index"
 """The prefix of an old-format snapshot that holds the whole index. No snapshot marker starts with it."""
@@ -118,14 +118,14 @@ class IndexPart(SqlitePart["IndexTables"]):
         return result
 
     def prepare(self, received: ReceivedPart) -> Callable[[], None]:
-        take = super().prepare(received)
+        install = super().prepare(received)
 
-        def take_and_notify() -> None:
-            take()
+        def install_and_notify() -> None:
+            install()
             if self.watcher is not None:
                 self.watcher(None)
 
-        return take_and_notify
+        return install_and_notify
 
     def check(self, payload: bytes) -> None:
         if payload.startswith(WHOLE_INDEX):
@@ -171,7 +171,7 @@ class IndexTables(IndexReader):
         try:
             change: object = FILES.decode(payload)
         except ProtocolError as error:  # deterministic on every node; this version never writes such an entry
-            return self._run_first(payload, context) or refused(
+            return self._run_v1(payload, context) or refused(
                 "unreadable", "this entry about files cannot be read", str(error)
             )
         match change:
@@ -195,15 +195,15 @@ class IndexTables(IndexReader):
                 return self.uploads.run(change, context)
             case SetMetadata():
                 return self._set_metadata(change, context)
-            case ResealObject() | ResealVersion():
-                return self._reseal(change)
+            case ReencryptObject() | ReencryptVersion():
+                return self._reencrypt(change)
             case ImportVersion():
                 from storage.index.index_imports import apply_import
 
                 return apply_import(change, self._buckets, self._objects, self._weight_max)
         return refused("unreadable", f"a {type(change).__name__} changes nothing")
 
-    def _run_first(self, payload: bytes, context: Context) -> Result | None:
+    def _run_v1(self, payload: bytes, context: Context) -> Result | None:
         """Apply an entry in the earliest format. Return None if it is not one."""
         from storage.index.migrate_v1 import number_of, read_entry
 
@@ -214,8 +214,8 @@ class IndexTables(IndexReader):
 
     def _make_bucket(self, change: MakeBucket, context: Context, number: int | None = None) -> Result:
         if not (SYSTEM_BUCKET_NAME if isinstance(change, MakeSystemBucket) else BUCKET_NAME).fullmatch(change.name):
-            return wrong_bucket_name(change.name)
-        if why := wrong_quota(change.quota_bytes):
+            return invalid_bucket_name(change.name)
+        if why := quota_problem(change.quota_bytes):
             return usage("no bucket can have this quota", why)
         if self.bucket(change.name) is not None:
             return conflict(f"there is a bucket {change.name} already", "")
@@ -240,15 +240,15 @@ class IndexTables(IndexReader):
         if bucket is None:
             return no_bucket(change.name)
         if isinstance(change, SetQuota):
-            if why := wrong_quota(change.quota_bytes):
+            if why := quota_problem(change.quota_bytes):
                 return usage("no bucket can have this quota", why)
             bucket = replace(bucket, quota_bytes=change.quota_bytes)
         elif isinstance(change, SetExpiry):
-            if why := wrong_expiry(change.expiry):
+            if why := expiry_problem(change.expiry):
                 return usage("no bucket can have this expiry", why)
             bucket = replace(bucket, settings=replace(bucket.settings, expiry=change.expiry))
         elif change.versioning is Versioning.NEVER:
-            return wrong_versioning()
+            return invalid_versioning()
         else:
             bucket = replace(bucket, settings=replace(bucket.settings, versioning=change.versioning))
         self._buckets.set(bucket)
@@ -258,15 +258,15 @@ class IndexTables(IndexReader):
         bucket = self.bucket(change.bucket)
         if bucket is None or bucket.bucket_id != change.bucket_id:
             return no_bucket(change.bucket)
-        if why := wrong_key(change.key):
+        if why := key_problem(change.key):
             return usage("this cannot be an object's key", why)
-        if why := wrong_content(bucket, change.content):
+        if why := content_problem(bucket, change.content):
             return usage("this cannot be an object's contents", why)
         known = self.find(bucket, change.key)
         if unmet := unmet_condition(known, change.if_match, change.if_none_match):
             return unmet
         stored = StoredObject(
-            change.key, change.etag, change.content_type, change.fields, change.content, time_in(bucket, context)
+            change.key, change.etag, change.content_type, change.fields, change.content, change_time_ms(bucket, context)
         )
         return self.add(bucket, known, stored, context)
 
@@ -277,13 +277,13 @@ class IndexTables(IndexReader):
         found = self.find_version(bucket, change.key, change.version)
         if found is None:
             return no_version(change.key, change.bucket)
-        past, _ = found
-        if isinstance(past, DeleteMarker):
+        record, _ = found
+        if isinstance(record, DeleteMarker):
             return was_removed(change.key)
-        if why := wrong_content(bucket, past.content):
+        if why := content_problem(bucket, record.content):
             return usage("this cannot be an object's contents", why)
         known = self.find(bucket, change.key)
-        return self.add(bucket, known, replace(past, modified_ms=time_in(bucket, context)), context)
+        return self.add(bucket, known, replace(record, modified_ms=change_time_ms(bucket, context)), context)
 
     def _set_metadata(self, change: SetMetadata, context: Context) -> Result:
         bucket = self.bucket(change.bucket)
@@ -295,7 +295,7 @@ class IndexTables(IndexReader):
         assert known is not None, "it has that ETag"
         stored = replace(known, content_type=change.content_type, fields=change.fields)
         if not change.in_place:
-            return self.add(bucket, known, replace(stored, modified_ms=time_in(bucket, context)), context)
+            return self.add(bucket, known, replace(stored, modified_ms=change_time_ms(bucket, context)), context)
         if (grown := weight_of(stored) - weight_of(known)) > 0 and self.weight + grown > self._weight_max:
             return too_many(self._weight_max)
         newest = self._objects.newest(bucket, change.key)
@@ -314,13 +314,13 @@ class IndexTables(IndexReader):
         has_room: bool = False,
     ) -> Result:
         """Store an object in place of `known`, if the limits allow it. Call this only while applying an entry."""
-        gone = self._gone_with_next(bucket, stored.key, known)
+        gone = self._replaced_version(bucket, stored.key, known)
         if not has_room and is_over_quota(bucket.quota_bytes, bucket.size_bytes, gone, stored.content.size_bytes):
             return over_quota(bucket.name, bucket.quota_bytes)
         grown = weight_of(stored) - weight_of(gone)
         if not has_room and grown > 0 and self.weight + grown > self._weight_max:
             return too_many(self._weight_max)
-        self._make_way(bucket, stored.key)
+        self._archive_current(bucket, stored.key)
         self._objects.put(bucket, stored, next_version(bucket.settings, context.index))
         self._buckets.count(bucket, gone, stored, objects=int(known is None))
         return done(stored.etag)
@@ -334,16 +334,16 @@ class IndexTables(IndexReader):
             return missing(f"no object {change.key!r} in {change.bucket}")
         if unmet := unmet_condition(known, change.if_match, ()):
             return unmet
-        gone, versioning = self._gone_with_next(bucket, change.key, known), bucket.settings.versioning
-        marker = None if versioning is Versioning.NEVER else DeleteMarker(change.key, time_in(bucket, context))
-        self._make_way(bucket, change.key)
+        gone, versioning = self._replaced_version(bucket, change.key, known), bucket.settings.versioning
+        marker = None if versioning is Versioning.NEVER else DeleteMarker(change.key, change_time_ms(bucket, context))
+        self._archive_current(bucket, change.key)
         self._objects.delete(bucket, change.key)
         if marker is not None:
             self._objects.put_old(bucket, marker, next_version(bucket.settings, context.index))
         self._buckets.count(bucket, gone, marker, objects=-1)
         return done()
 
-    def _gone_with_next(self, bucket: BucketFacts, key: str, known: StoredObject | None) -> Past | None:
+    def _replaced_version(self, bucket: BucketFacts, key: str, known: StoredObject | None) -> VersionRecord | None:
         """Return the version that the next write of this key will discard. `known` is the current object."""
         match bucket.settings.versioning:
             case Versioning.NEVER:
@@ -351,15 +351,15 @@ class IndexTables(IndexReader):
             case Versioning.ON:
                 return None
             case Versioning.OFF:
-                nameless = self.find_version(bucket, key, None)
-                return None if nameless is None else nameless[0]
+                null_version = self.find_version(bucket, key, None)
+                return None if null_version is None else null_version[0]
 
-    def _make_way(self, bucket: BucketFacts, key: str) -> None:
+    def _archive_current(self, bucket: BucketFacts, key: str) -> None:
         """Before a write or delete, keep the current object as an old version, and discard a replaced null version."""
         if bucket.settings.versioning is not Versioning.NEVER:
-            self._objects.keep(bucket, key)
+            self._objects.archive(bucket, key)
         if bucket.settings.versioning is Versioning.OFF:
-            self._objects.delete_nameless(bucket, key)
+            self._objects.delete_null_version(bucket, key)
 
     def _delete_version(self, change: DeleteVersion) -> Result:
         bucket = self.bucket(change.bucket)
@@ -371,7 +371,7 @@ class IndexTables(IndexReader):
         gone, _ = found
         was_there = self.find(bucket, change.key) is not None
         self._objects.delete_version(bucket, change.key, change.version)
-        is_there = self.find(bucket, change.key) is not None or self._objects.give_back(bucket, change.key)
+        is_there = self.find(bucket, change.key) is not None or self._objects.promote_latest(bucket, change.key)
         self._buckets.count(bucket, gone, None, objects=is_there - was_there)
         return done()
 
@@ -396,18 +396,18 @@ class IndexTables(IndexReader):
             expired += 1
         return done(str(expired))
 
-    def _reseal(self, change: ResealObject | ResealVersion) -> Result:
+    def _reencrypt(self, change: ReencryptObject | ReencryptVersion) -> Result:
         bucket = self.bucket(change.bucket)
         if bucket is None or bucket.bucket_id != change.bucket_id:
             return no_bucket(change.bucket)
-        if isinstance(change, ResealVersion):
+        if isinstance(change, ReencryptVersion):
             found = self.find_version(bucket, change.key, change.version)
         else:
             found = self._objects.newest(bucket, change.key)
         known, number = found or (None, 0)
         if not isinstance(known, StoredObject) or known.content != change.before:
-            return another_by_now(change.key)
-        if why := wrong_content(bucket, change.now):
+            return object_changed(change.key)
+        if why := content_problem(bucket, change.now):
             return usage("this cannot be an object's contents", why)
         now = replace(known, content=change.now)
         self._objects.rewrite(bucket, now, number)

@@ -19,18 +19,18 @@ from consensus.ledger.ledger_facts import Context, done, refused, usage
 from mesh.dataclass import dataclass
 from mesh.errors import Kind, ProtocolError
 from mesh.versioned import Codec
-from storage.index.index_buckets import BucketFacts, Buckets, time_in, wrong_content
-from storage.index.index_entries import INDEX, WITHIN, ChangeUpload, Content, Fields, StoredObject, opened
+from storage.index.index_buckets import BucketFacts, Buckets, change_time_ms, content_problem
+from storage.index.index_entries import INDEX, INLINE, ChangeUpload, Content, Fields, StoredObject, decode_record
 from storage.index.index_rules import (
     OBJECT_OVERHEAD_BYTES,
     is_over_quota,
+    key_problem,
     next_version,
     no_bucket,
     over_quota,
     too_many,
     unmet_condition,
     weight_of,
-    wrong_key,
 )
 
 if TYPE_CHECKING:
@@ -86,7 +86,7 @@ class PutPart:
 
 @UPLOADS.message("upload.reseal-part")
 @dataclass(frozen=True, slots=True)
-class ResealPart:
+class ReencryptPart:
     """A Raft entry that points one part of a multipart upload at chunks re-encrypted under a newer key.
 
     It has no effect if the part was replaced meanwhile.
@@ -124,7 +124,7 @@ class AbortUpload:
     upload_id: str
 
 
-UploadEntry = StartUpload | PutPart | ResealPart | CompleteUpload | AbortUpload
+UploadEntry = StartUpload | PutPart | ReencryptPart | CompleteUpload | AbortUpload
 
 
 def entry_for(bucket: BucketFacts, entry: UploadEntry) -> ChangeUpload:
@@ -186,7 +186,7 @@ _CLEAR = (
     "DELETE FROM completed_uploads WHERE bucket = ?",
 )
 
-PartPlace = tuple[str, str, int]
+PartPosition = tuple[str, str, int]
 """The key and id of an upload, and a part number."""
 
 
@@ -231,13 +231,15 @@ class UploadTables:
 
     def parts(self, bucket: BucketFacts, upload_id: str, *, after: int = 0, limit: int) -> list[Part]:
         rows = self._rows(_PARTS, bucket.number, upload_id, after, limit)
-        return [Part(number, opened(record, StoredObject)) for number, record in rows]
+        return [Part(number, decode_record(record, StoredObject)) for number, record in rows]
 
     def part(self, bucket: BucketFacts, upload_id: str, number: int) -> StoredObject | None:
         found = self.parts(bucket, upload_id, after=number - 1, limit=1)
         return found[0].stored if found and found[0].number == number else None
 
-    def all_parts(self, bucket: BucketFacts, *, after: PartPlace, limit: int) -> list[tuple[PartPlace, StoredObject]]:
+    def all_parts(
+        self, bucket: BucketFacts, *, after: PartPosition, limit: int
+    ) -> list[tuple[PartPosition, StoredObject]]:
         """Return the next parts of all uploads in a bucket, ordered by their places."""
         key, upload_id, number = after
         parts = self.parts(bucket, upload_id, after=number, limit=limit)
@@ -282,8 +284,8 @@ class UploadTables:
         match entry:
             case PutPart():
                 return self._put_part(bucket, upload, entry, context)
-            case ResealPart():
-                return self._reseal_part(bucket, upload, entry)
+            case ReencryptPart():
+                return self._reencrypt_part(bucket, upload, entry)
             case CompleteUpload():
                 return self._complete(bucket, upload, entry, context)
             case AbortUpload():
@@ -296,7 +298,7 @@ class UploadTables:
             self._state.run(statement, (bucket.number,))
 
     def _start(self, bucket: BucketFacts, entry: StartUpload, context: Context) -> Result:
-        if why := wrong_key(entry.key):
+        if why := key_problem(entry.key):
             return usage("invalid object key", why)
         if self.totals(bucket)[0] >= UPLOADS_MAX:
             return _too_many("incomplete uploads", UPLOADS_MAX)
@@ -307,33 +309,33 @@ class UploadTables:
             for statement in _CREATE:
                 self._state.run(statement)
         upload_id = f"{context.index:012x}{entry.nonce}"
-        place = bucket.number, _encoded(entry.key), upload_id
-        self._state.run(_START, (*place, time_in(bucket, context), UPLOADS.encode(entry)))
+        position = bucket.number, _encoded(entry.key), upload_id
+        self._state.run(_START, (*position, change_time_ms(bucket, context), UPLOADS.encode(entry)))
         self._buckets.count_parts(bucket, 0, weight, {})
         return done(upload_id)
 
     def _put_part(self, bucket: BucketFacts, upload: OpenUpload, entry: PutPart, context: Context) -> Result:
         if not 1 <= entry.number <= PART_NUMBER_MAX:
             return usage("invalid part number", f"it must be 1 to {PART_NUMBER_MAX}")
-        if why := _wrong_part(bucket, entry.content):
+        if why := _part_problem(bucket, entry.content):
             return usage("invalid part", why)
         old = self.part(bucket, upload.upload_id, entry.number)
         if old is None and self.totals(bucket)[1] >= BUCKET_PARTS_MAX:
             return _too_many("parts of incomplete uploads", BUCKET_PARTS_MAX)
         if is_over_quota(bucket.quota_bytes, bucket.size_bytes, old, entry.content.size_bytes):
             return over_quota(bucket.name, bucket.quota_bytes)
-        new = StoredObject("", entry.etag, "", entry.fields, entry.content, time_in(bucket, context))
+        new = StoredObject("", entry.etag, "", entry.fields, entry.content, change_time_ms(bucket, context))
         grown = weight_of(new) - weight_of(old)
         if grown > 0 and self._buckets.weight + grown > self._weight_max:
             return too_many(self._weight_max)
         return self._write_part(bucket, upload, entry.number, old, new)
 
-    def _reseal_part(self, bucket: BucketFacts, upload: OpenUpload, entry: ResealPart) -> Result:
+    def _reencrypt_part(self, bucket: BucketFacts, upload: OpenUpload, entry: ReencryptPart) -> Result:
         is_number = 1 <= entry.number <= PART_NUMBER_MAX
         old = self.part(bucket, upload.upload_id, entry.number) if is_number else None
         if old is None or old.content != entry.before:
             return _parts_changed()
-        if why := _wrong_part(bucket, entry.now):
+        if why := _part_problem(bucket, entry.now):
             return usage("invalid part", why)
         return self._write_part(bucket, upload, entry.number, old, replace(old, content=entry.now))
 
@@ -346,8 +348,8 @@ class UploadTables:
         if old is not None:
             grown_bytes -= old.content.size_bytes
             generations[old.content.generation] = generations.get(old.content.generation, 0) - 1
-        place = bucket.number, _encoded(upload.start.key), upload.upload_id
-        self._state.run(_GROW, (int(old is None), grown_bytes, *place))
+        position = bucket.number, _encoded(upload.start.key), upload.upload_id
+        self._state.run(_GROW, (int(old is None), grown_bytes, *position))
         self._buckets.count_parts(bucket, grown_bytes, weight_of(new) - weight_of(old), generations)
         return done(new.etag)
 
@@ -355,18 +357,18 @@ class UploadTables:
         """Complete an upload. No limit applies, because the object takes no more room than its parts took."""
         if entry.revision not in (ANY_REVISION, upload.revision):
             return _parts_changed()
-        if why := _wrong_part(bucket, entry.content):
+        if why := _part_problem(bucket, entry.content):
             return usage("invalid object", why)
         known = self._index.find(bucket, entry.key)
         if unmet := unmet_condition(known, entry.if_match, entry.if_none_match):
             return unmet
         bucket, start = self._drop(bucket, upload), upload.start
         stored = StoredObject(
-            entry.key, entry.etag, start.content_type, start.fields, entry.content, time_in(bucket, context)
+            entry.key, entry.etag, start.content_type, start.fields, entry.content, change_time_ms(bucket, context)
         )
         version = next_version(bucket.settings, context.index)
-        place = bucket.number, context.index, upload.upload_id, _encoded(entry.key)
-        self._state.run(_REMEMBER, (*place, entry.etag, version))
+        position = bucket.number, context.index, upload.upload_id, _encoded(entry.key)
+        self._state.run(_REMEMBER, (*position, entry.etag, version))
         self._state.run(_FORGET, (bucket.number, COMPLETED_KEPT))
         return self._index.add(bucket, known, stored, context, has_room=True)
 
@@ -382,7 +384,7 @@ class UploadTables:
 
 def _upload(row: tuple[Any, ...]) -> OpenUpload:
     upload_id, created_ms, parts, size_bytes, revision, record = row
-    return OpenUpload(upload_id, created_ms, parts, size_bytes, revision, opened(record, StartUpload, UPLOADS))
+    return OpenUpload(upload_id, created_ms, parts, size_bytes, revision, decode_record(record, StartUpload, UPLOADS))
 
 
 def _weight_of(start: StartUpload) -> int:
@@ -390,8 +392,8 @@ def _weight_of(start: StartUpload) -> int:
     return OBJECT_OVERHEAD_BYTES + len(start.key) + len(start.content_type) + fields
 
 
-def _wrong_part(bucket: BucketFacts, content: Content) -> str:
-    return "it must be stored in chunks" if content.depth == WITHIN else wrong_content(bucket, content)
+def _part_problem(bucket: BucketFacts, content: Content) -> str:
+    return "it must be stored in chunks" if content.depth == INLINE else content_problem(bucket, content)
 
 
 def _encoded(key: str) -> bytes:

@@ -31,7 +31,7 @@ from consensus.proposals.refusal_texts import error_of
 from consensus.raft.quorum import is_quorum
 from mesh.errors import ConflictError, FreecloudError, MissingError, UnavailableError, UsageError
 from mesh.names import NodeId
-from storage.index.index_buckets import FOUND_MAX, BucketFacts
+from storage.index.index_buckets import CACHED_MAX, BucketFacts
 from storage.index.index_entries import FILES, Change, ChangeUpload, ImportVersion, MakeBucket, PutObject, SetMetadata
 from storage.index.index_rules import PART, no_bucket
 from storage.index.index_tables import IndexPart, IndexTables
@@ -43,14 +43,14 @@ FRESH_S = 2.0
 FRESH_S_MAX = 8.0
 """The total timeout while this node knows a leader, which may be overloaded or have just died."""
 
-STRANGERS_MAX = 16
+ANONYMOUS_REFRESHES_MAX = 16
 """The most refreshes within `FRESH_S` for unauthenticated callers."""
 
 Opened = Callable[[], AbstractContextManager[IndexTables]]
 """Opens one of this node's indexes briefly. Raises UnavailableError while the index is being fetched."""
 
 
-@lru_cache(FOUND_MAX)
+@lru_cache(CACHED_MAX)
 def slot_of(bucket_name: str) -> int:
     """Return the slot of a bucket's group: the arc of the hash ring that its name falls on. It never changes."""
     return SLOTS[partition_of(bucket_name.encode(errors="surrogatepass")) // ARC]
@@ -93,7 +93,7 @@ class Indexes:
         """Is called with the bucket's name after each change through this node that was, or may be, committed."""
         self._ledger = ledger
         self._groups = groups
-        self._strangers_at = deque([-inf] * STRANGERS_MAX, STRANGERS_MAX)
+        self._anonymous_refreshes = deque([-inf] * ANONYMOUS_REFRESHES_MAX, ANONYMOUS_REFRESHES_MAX)
 
     # --- this node's copies -----------------------------------------------------------------------------------
 
@@ -122,7 +122,7 @@ class Indexes:
         logs: list[Log] = [self._ledger, *(() if self._groups is None else self._groups.hosted.values())]
         return {cast(IndexPart, self._part_of(log)): partial(self._opened, log) for log in logs}
 
-    def buckets_at_hand(self) -> list[BucketFacts]:
+    def available_buckets(self) -> list[BucketFacts]:
         """List the buckets by name, except those of `unavailable` indexes. So a missing bucket proves nothing."""
         found: list[BucketFacts] = []
         for opened in self.each():
@@ -170,11 +170,11 @@ class Indexes:
 
     # --- bringing them up to date -----------------------------------------------------------------------------
 
-    async def refresh(self, bucket_name: str, *, or_old: bool = False) -> float:
+    async def refresh(self, bucket_name: str, *, allow_stale: bool = False) -> float:
         """Catch up with all completed writes to a bucket. A cluster state without a leader is left as it is.
 
         Args:
-            or_old: Also accept the stale copy of a group that has lost its quorum. For reads that report its age.
+            allow_stale: Also accept the stale copy of a group that has lost its quorum. For reads that report its age.
 
         Returns:
             0, or the age of the stale copy in seconds; inf if it predates this boot.
@@ -182,15 +182,15 @@ class Indexes:
         Raises:
             UnavailableError: No leader has answered in time.
         """
-        log, age_s = self._at_hand(bucket_name), 0.0
+        log, age_s = self._available_log(bucket_name), 0.0
         if not isinstance(log, HostedGroup):
             age_s = await self.refresh_ledger()
             log = await self._group_of(bucket_name, trio.current_time() + FRESH_S_MAX)
-        return age_s if log is None else await self._refresh(log, or_old=or_old)
+        return age_s if log is None else await self._refresh(log, allow_stale=allow_stale)
 
     async def refresh_ledger(self) -> float:
         """Refresh the cluster state, which holds the bucket keys."""
-        return await self._refresh(self._ledger, or_old=True)
+        return await self._refresh(self._ledger, allow_stale=True)
 
     async def refresh_all(self) -> dict[int, float]:
         """Refresh all buckets, tolerating groups without a quorum. Return the ages of the stale copies, by slot."""
@@ -199,7 +199,7 @@ class Indexes:
         async def refresh(groups: Groups, slot: int) -> None:
             try:
                 if (hosted := await groups.open(slot, deadline=trio.current_time() + FRESH_S_MAX)) is not None:
-                    ages[slot] = await self._refresh(hosted, or_old=True)
+                    ages[slot] = await self._refresh(hosted, allow_stale=True)
             except UnavailableError:
                 ages[slot] = self._age_of(groups.hosted[slot]) if slot in groups.hosted else inf
 
@@ -209,16 +209,16 @@ class Indexes:
                     nursery.start_soon(refresh, self._groups, slot)
         return {slot: age_s for slot, age_s in ages.items() if age_s}
 
-    async def refresh_for_stranger(self, bucket_name: str) -> None:
+    async def refresh_for_anonymous(self, bucket_name: str) -> None:
         """Refresh the cluster state and a bucket for an unauthenticated caller, within a time and rate limit."""
         now = trio.current_time()
-        if now - self._strangers_at[0] < FRESH_S:
+        if now - self._anonymous_refreshes[0] < FRESH_S:
             return
-        self._strangers_at.append(now)
+        self._anonymous_refreshes.append(now)
         with trio.move_on_after(FRESH_S), suppress(UnavailableError):
             await self.refresh_ledger()
             if (hosted := await self._group_of(bucket_name, now + FRESH_S)) is not None:
-                await self._refresh(hosted, or_old=True)
+                await self._refresh(hosted, allow_stale=True)
 
     async def catch_up_groups(self, *, deadline: float) -> None:
         """Run a read barrier on every group, for a caller that must not see a stale copy.
@@ -228,18 +228,18 @@ class Indexes:
         if self._groups is not None and (failures := await self._groups.read_barriers(deadline=deadline)):
             raise failures[min(failures)]
 
-    async def _refresh(self, log: Log, *, or_old: bool) -> float:
+    async def _refresh(self, log: Log, *, allow_stale: bool) -> float:
         if log.has_lease():
             return 0.0
         last = trio.current_time() + FRESH_S_MAX
         while True:
-            if or_old and self._has_lost_quorum(log):
+            if allow_stale and self._has_lost_quorum(log):
                 return self._age_of(log)
             try:
                 await log.read_barrier(deadline=min(last, trio.current_time() + FRESH_S))
             except UnavailableError:
                 is_late = trio.current_time() >= last
-                if or_old and _has_no_quorum(log, is_late=is_late):
+                if allow_stale and _has_no_quorum(log, is_late=is_late):
                     return self._age_of(log)
                 if is_late:
                     raise
@@ -252,8 +252,8 @@ class Indexes:
             return False
         configuration = log.group.configuration if isinstance(log, HostedGroup) else log.configuration
         voters = configuration.all_voters()
-        living = [voter for voter in voters if not self._is_down(voter)]
-        return len(living) < len(voters) and not is_quorum(configuration, [*living, *log.quorum().reached])
+        live = [voter for voter in voters if not self._is_down(voter)]
+        return len(live) < len(voters) and not is_quorum(configuration, [*live, *log.quorum().reached])
 
     def _age_of(self, log: Log) -> float:
         """Return a copy's age after its read barrier failed.
@@ -263,7 +263,7 @@ class Indexes:
         own_s = log.group.age(trio.current_time()) if isinstance(log, HostedGroup) else 0.0
         return max(FRESH_S, own_s, self._ledger.age() if self._ledger.leader is None else 0.0)
 
-    def _at_hand(self, bucket_name: str) -> Log | None:
+    def _available_log(self, bucket_name: str) -> Log | None:
         """Like `_log_of`, but return the cluster state while its own index is being fetched."""
         try:
             return self._log_of(bucket_name)
@@ -272,7 +272,7 @@ class Indexes:
 
     async def _group_of(self, bucket_name: str, deadline: float) -> HostedGroup | None:
         """Open the group of a bucket that is not in the cluster state. The group may have just been created."""
-        if self._groups is None or self._at_hand(bucket_name) is self._ledger:
+        if self._groups is None or self._available_log(bucket_name) is self._ledger:
             return None
         return await self._groups.open(slot_of(bucket_name), deadline=deadline)
 
@@ -291,7 +291,7 @@ class Indexes:
                 self.on_change(bucket_name, change)
 
     async def _change(self, bucket_name: str, change: Change, key_generation: int, deadline: float) -> Committed:
-        payload, log = FILES.encode(change), self._at_hand(bucket_name)
+        payload, log = FILES.encode(change), self._available_log(bucket_name)
         if log is self._ledger:
             try:
                 return await self._propose(self._ledger, ForPart(PART, payload, key_generation), change, deadline)
@@ -300,10 +300,10 @@ class Indexes:
                     raise
                 # The bucket was removed there, or groups were enabled since.
                 await self._ledger.read_barrier(deadline=deadline)
-                if self._at_hand(bucket_name) is self._ledger:
+                if self._available_log(bucket_name) is self._ledger:
                     raise
         if not isinstance(log, HostedGroup):
-            log = await self._find_group(bucket_name, founds=isinstance(change, MakeBucket), deadline=deadline)
+            log = await self._find_group(bucket_name, creates=isinstance(change, MakeBucket), deadline=deadline)
         # Its leader may not have heard of that yet.
         if 0 < key_generation < key_floor_of(self._ledger.state).generation:
             raise error_of(OLD_KEY)
@@ -320,9 +320,9 @@ class Indexes:
         await self.redundancy.confirm(log, done.index, was_replicated=was_replicated, deadline=deadline)
         return done
 
-    async def _find_group(self, bucket_name: str, *, founds: bool, deadline: float) -> HostedGroup:
+    async def _find_group(self, bucket_name: str, *, creates: bool, deadline: float) -> HostedGroup:
         assert self._groups is not None, "without them all lies in the ledger"
-        if founds:
+        if creates:
             return await self._groups.open_or_create(slot_of(bucket_name), deadline=deadline)
         await self._ledger.read_barrier(deadline=deadline)
         hosted = await self._groups.open(slot_of(bucket_name), deadline=deadline)

@@ -5,15 +5,15 @@ from __future__ import annotations
 import struct
 from collections.abc import Mapping
 
-from storage.index.index_entries import Past, StoredObject
+from storage.index.index_entries import StoredObject, VersionRecord
 
-SealCounts = tuple[tuple[int, int], ...]
+KeyCounts = tuple[tuple[int, int], ...]
 """Pairs of a key generation and its number of objects and parts, sorted. Unused generations are omitted."""
 
 _ONE = struct.Struct(">QQ")
 
 
-def counted(counts: SealCounts, before: Past | None, now: Past | None) -> SealCounts:
+def counted(counts: KeyCounts, before: VersionRecord | None, now: VersionRecord | None) -> KeyCounts:
     """Return the counts after one version has replaced another."""
     old, new = _generation(before), _generation(now)
     if old == new:
@@ -21,7 +21,7 @@ def counted(counts: SealCounts, before: Past | None, now: Past | None) -> SealCo
     return added(counts, {generation: sign for generation, sign in ((old, -1), (new, 1)) if generation is not None})
 
 
-def added(counts: SealCounts, differences: Mapping[int, int]) -> SealCounts:
+def added(counts: KeyCounts, differences: Mapping[int, int]) -> KeyCounts:
     """Add a difference to the count of each generation."""
     changed = dict(counts)
     for generation, difference in differences.items():
@@ -29,16 +29,16 @@ def added(counts: SealCounts, differences: Mapping[int, int]) -> SealCounts:
     return tuple(sorted(each for each in changed.items() if each[1]))
 
 
-def _generation(past: Past | None) -> int | None:
+def _generation(record: VersionRecord | None) -> int | None:
     """Return the generation of a version's key, or None if the version has no contents."""
-    return past.content.generation if isinstance(past, StoredObject) else None
+    return record.content.generation if isinstance(record, StoredObject) else None
 
 
-def pack_counts(counts: SealCounts) -> bytes:
+def pack_counts(counts: KeyCounts) -> bytes:
     """Encode counts in 16 bytes each."""
     return b"".join([_ONE.pack(*each) for each in counts])
 
 
-def unpack_counts(packed: bytes) -> SealCounts:
+def unpack_counts(packed: bytes) -> KeyCounts:
     """Decode the result of `pack_counts`."""
     return tuple([(generation, objects) for generation, objects in _ONE.iter_unpack(packed)])

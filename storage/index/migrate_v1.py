@@ -47,7 +47,7 @@ class _Content:
     depth: int
     refs: bytes
 
-    def today(self) -> Content:
+    def upgraded(self) -> Content:
         return Content(self.size_bytes, self.depth, self.refs, FIRST_KEY)
 
 
@@ -71,9 +71,9 @@ class _PutObject:
     if_match: tuple[str, ...]
     if_none_match: tuple[str, ...]
 
-    def today(self) -> PutObject:
-        told = self.bucket, self.bucket_id, self.key, self.etag, self.content_type, self.fields
-        return PutObject(*told, self.content.today(), self.if_match, self.if_none_match)
+    def upgraded(self) -> PutObject:
+        metadata = self.bucket, self.bucket_id, self.key, self.etag, self.content_type, self.fields
+        return PutObject(*metadata, self.content.upgraded(), self.if_match, self.if_none_match)
 
 
 @FIRST.message("files.object")
@@ -86,8 +86,10 @@ class _Object:
     content: _Content
     modified_ms: int
 
-    def today(self) -> StoredObject:
-        return StoredObject(self.key, self.etag, self.content_type, self.fields, self.content.today(), self.modified_ms)
+    def upgraded(self) -> StoredObject:
+        return StoredObject(
+            self.key, self.etag, self.content_type, self.fields, self.content.upgraded(), self.modified_ms
+        )
 
 
 @FIRST.message("files.bucket")
@@ -121,7 +123,7 @@ def read_entry(payload: bytes) -> MakeBucket | PutObject | None:
         return None
     if isinstance(entry, _MakeBucket):
         return MakeBucket(entry.name, entry.bucket_id)
-    return entry.today() if isinstance(entry, _PutObject) else None
+    return entry.upgraded() if isinstance(entry, _PutObject) else None
 
 
 def read_snapshot(payload: bytes) -> tuple[_Bucket, ...]:
@@ -141,7 +143,7 @@ def fill(state: SqliteState, payload: bytes, at: int) -> None:
     state.reset()
     with state.batch():
         for bucket in buckets:
-            number, objects = number_of(bucket.name), [each.today() for each in bucket.objects]
+            number, objects = number_of(bucket.name), [each.upgraded() for each in bucket.objects]
             size_bytes = sum(each.content.size_bytes for each in objects)
             _add_bucket(state, bucket, len(objects), size_bytes, sum(map(weight_of, objects)))
             state.run_each(_ADD_OBJECT, ((number, each.key.encode(), INDEX.encode(each)) for each in objects))
@@ -151,7 +153,7 @@ def fill(state: SqliteState, payload: bytes, at: int) -> None:
 
 def convert_tables(state: SqliteState) -> None:
     """Convert the earliest tables, after all schema upgrades, to the current ones. It blocks, and is atomic."""
-    state.connection.create_scalar_function("of_today", _record_of_today, 1)
+    state.connection.create_scalar_function("of_today", _upgraded_record, 1)
     with state.batch():
         rows = list(state.rows("SELECT number, record, objects, size_bytes, weight FROM buckets"))
         for statement in ("DROP TABLE buckets", *CREATE_BUCKETS, *CREATE_SETTINGS):  # column order affects digests
@@ -164,13 +166,13 @@ def convert_tables(state: SqliteState) -> None:
             state.run(moved, (number_of(bucket.name), number))
 
 
-def _record_of_today(*columns: object) -> bytes:
+def _upgraded_record(*columns: object) -> bytes:
     (record,) = columns
     assert isinstance(record, bytes), "the table is STRICT"
-    return INDEX.encode(FIRST.decode(record, _Object).today())
+    return INDEX.encode(FIRST.decode(record, _Object).upgraded())
 
 
 def _add_bucket(state: SqliteState, bucket: _Bucket, objects: int, size_bytes: Value, weight: Value) -> None:
     record = INDEX.encode(BucketRecord(bucket.name, bucket.bucket_id, bucket.created_ms, 0, ()))
-    sealed = pack_counts(((FIRST_KEY, objects),) if objects else ())
-    state.run(_ADD_BUCKET, (number_of(bucket.name), bucket.name, record, objects, size_bytes, weight, sealed))
+    key_counts = pack_counts(((FIRST_KEY, objects),) if objects else ())
+    state.run(_ADD_BUCKET, (number_of(bucket.name), bucket.name, record, objects, size_bytes, weight, key_counts))

@@ -28,29 +28,29 @@ from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from storage.chunks.chunks import name_of
 from storage.index.index_buckets import BucketFacts
-from storage.index.index_entries import WITHIN, StoredObject, Version
+from storage.index.index_entries import INLINE, StoredObject, Version
 from storage.objects.bloom import PART, pages_of
 from storage.objects.service import Files
-from storage.replication.chunk_calls import FETCH, VOUCH, FetchChunk
-from storage.replication.hedged_fetch import first_given
-from storage.replication.placement import ENOUGH, ChunkPlacement
+from storage.replication.chunk_calls import FETCH, VERIFY, FetchChunk
+from storage.replication.hedged_fetch import fetch_hedged
+from storage.replication.placement import WRITE_QUORUM, ChunkPlacement
 from storage.replication.replicator import ChunkReplicator
-from storage.replication.untrusted_calls import GUEST_ASK, Named
+from storage.replication.untrusted_calls import UNTRUSTED_HAS, ChunkNameList
 
 EVERY_S = 6 * 3600.0
-AGAIN_S = 600.0
+RETRY_S = 600.0
 """The interval between audits while objects are lost, because a node may return with their chunks."""
 
-SPARED_S = 600.0
+REMOVAL_CHECK_VALID_S = 600.0
 """How long a successful removal check stays valid. Chunks written since the audit began have a copy on one other,
 unknown node, so it is valid only while no member is removed, silent, restarted or draining.
 """
 
 NAMED_MAX = 1000
 BATCH = 512
-READ_AT_ONCE = 4
-ASK_S = 5.0
-GIVE_S = 60.0
+CONCURRENT_READS = 4
+REQUEST_S = 5.0
+SEND_S = 60.0
 
 Owner = tuple[str, str, int]
 """A chunk's bucket, key and old version number; -1 for the current version, and `PART` for an upload."""
@@ -66,7 +66,7 @@ class Count:
     answering: set[NodeId]
     stale: list[int]  # groups without a quorum: they may have objects that this node does not know
     readers: Readers
-    guests: set[NodeId]  # untrusted nodes that have not failed a request
+    untrusted: set[NodeId]  # untrusted nodes that have not failed a request
     part_time: set[NodeId]  # that are awake, and have not failed to answer
     only_part_time: set[bytes] = field(default_factory=set)  # chunks of this batch that were found only there
     objects: int = 0
@@ -101,10 +101,10 @@ Counted = Callable[[Count, Mapping[bytes, set[NodeId]]], Awaitable[None]]
 """Receives each batch of audited chunks, with the nodes that have them."""
 
 
-def _readers_for(member: NodeId, having: set[NodeId], answering: set[NodeId]) -> set[NodeId]:
+def _readers_for(member: NodeId, holding: set[NodeId], answering: set[NodeId]) -> set[NodeId]:
     """Choose the nodes that must verify a chunk. A silent member may have any chunk that lacks a copy."""
-    may_have = member in having if member in answering else len(having) < COPIES
-    return having - {member} if may_have else set()
+    may_have = member in holding if member in answering else len(holding) < COPIES
+    return holding - {member} if may_have else set()
 
 
 class ReplicaAudit:
@@ -112,12 +112,12 @@ class ReplicaAudit:
 
     Args:
         files: The objects that reference chunks.
-        copies, peers: Access to the chunks on other nodes.
-        places: Returns the current chunk placement.
+        replicator, peers: Access to the chunks on other nodes.
+        placement: Returns the current chunk placement.
         members: Returns the always-on members, each with a value that changes when it restarts.
-        here: Returns the always-on members that appear to be alive.
+        alive: Returns the always-on members that appear to be alive.
         part_time: Returns the part-time members that appear to be awake. Chunks that only they have are copied back.
-        guests: Returns the untrusted members. Chunks that only they have are copied back.
+        untrusted: Returns the untrusted members. Chunks that only they have are copied back.
         jobs: Records progress.
         note: Reports losses, as (kind, text).
     """
@@ -125,24 +125,24 @@ class ReplicaAudit:
     def __init__(
         self,
         files: Files,
-        copies: ChunkReplicator,
+        replicator: ChunkReplicator,
         peers: Peers,
         *,
-        places: Callable[[], ChunkPlacement],
+        placement: Callable[[], ChunkPlacement],
         members: Callable[[], Mapping[NodeId, object]],
-        here: Callable[[], Collection[NodeId]],
-        guests: Callable[[], Collection[NodeId]],
+        alive: Callable[[], Collection[NodeId]],
+        untrusted: Callable[[], Collection[NodeId]],
         jobs: Jobs,
         note: Callable[[str, str], None],
         part_time: Callable[[], Collection[NodeId]] = tuple,
     ) -> None:
         self._part_time = part_time
-        self._files, self._copies, self._peers = files, copies, peers
-        self._places, self._members, self._here, self._guests = places, members, here, guests
+        self._files, self._replicator, self._peers = files, replicator, peers
+        self._placement, self._members, self._alive, self._untrusted = placement, members, alive, untrusted
         self._jobs, self._note = jobs, note
-        self._sparing = trio.Lock()
-        self._spared: dict[NodeId, tuple[RemovalCheck, float]] = {}  # and until when that holds
-        self._spared_among: object = None
+        self._removal_lock = trio.Lock()
+        self._removal_checks: dict[NodeId, tuple[RemovalCheck, float]] = {}  # and until when that holds
+        self._checked_among: object = None
         self.lost = 0
         """The number of lost objects at this node's last audit."""
 
@@ -150,13 +150,13 @@ class ReplicaAudit:
         """Audit periodically until cancelled. A part-time node does not, because offline it would report losses."""
         due = trio.current_time() + EVERY_S
         while True:
-            await trio.sleep(AGAIN_S)
+            await trio.sleep(RETRY_S)
             if self.lost or (trio.current_time() >= due and not is_part_time()):
                 with suppress(FreecloudError):  # an index is being fetched: it stays due
-                    await self.take()
+                    await self.audit()
                     due = trio.current_time() + EVERY_S
 
-    async def take(self, counted: Counted | None = None, readers: Readers = lambda *_: set()) -> Count:
+    async def audit(self, counted: Counted | None = None, readers: Readers = lambda *_: set()) -> Count:
         """Audit all chunks. For a group without a quorum, use this node's copy of the index.
 
         Raises:
@@ -167,7 +167,7 @@ class ReplicaAudit:
             why = f"it has not downloaded index group {lacking[0]} yet"
             raise UnavailableError("the file index on this node is incomplete", why=why, hint="try another node")
         count, waiting = (
-            Count(set(self._here()), stale, readers, set(self._guests()), set(self._part_time())),
+            Count(set(self._alive()), stale, readers, set(self._untrusted()), set(self._part_time())),
             list[tuple[Owner, bytes | None]](),
         )
         total = sum(bucket.objects + bucket.old_versions for bucket in self._files.buckets())
@@ -185,70 +185,70 @@ class ReplicaAudit:
         if count.restored:
             self._note("files.rescued", f"{count.restored} chunks were restored from remotes")
         if (count.rescued or count.returned or count.restored) and count.unlisted:  # their lists may be among them
-            return await self.take(counted, readers)
+            return await self.audit(counted, readers)
         if count.short or count.lost:
-            self._spared.clear()
+            self._removal_checks.clear()
         if count.lost > self.lost:
             self._note("files.lost", f"{count.lost} objects cannot be read; run `freecloud storage check` to list them")
         self.lost = count.lost
         return count
 
-    async def spare(self, member: NodeId) -> RemovalCheck:
+    async def check_removal(self, member: NodeId) -> RemovalCheck:
         """Copy the chunks that would have too few copies without this member to other nodes.
 
         If the member is silent, it is assumed to have every chunk that no other node has.
 
         Raises:
-            UnavailableError: As `take`; or the member answers, and may have chunks of objects that are not known here.
+            UnavailableError: As `audit`; or the member answers, and may have chunks of objects that are not known here.
         """
-        async with self._sparing:
-            among = dict(self._members()), set(self._here()), self._places().others
-            if among != self._spared_among:
-                self._spared, self._spared_among = {}, among
-            if member in self._spared and trio.current_time() < self._spared[member][1]:
-                return self._spared[member][0]
-            spared = RemovalCheck(relies_on=set(self._members()) - {member})
-            count = await self.take(partial(self._hand_over, member, spared), partial(_readers_for, member))
+        async with self._removal_lock:
+            among = dict(self._members()), set(self._alive()), self._placement().others
+            if among != self._checked_among:
+                self._removal_checks, self._checked_among = {}, among
+            if member in self._removal_checks and trio.current_time() < self._removal_checks[member][1]:
+                return self._removal_checks[member][0]
+            check = RemovalCheck(relies_on=set(self._members()) - {member})
+            count = await self.audit(partial(self._hand_over, member, check), partial(_readers_for, member))
             if count.stale and member in count.answering:
                 raise UnavailableError("cannot list all files", why=f"index group {count.stale[0]} has no quorum")
-            spared.left += count.unlisted
-            if not (spared.left or count.stale):
-                self._spared[member] = spared, trio.current_time() + SPARED_S
-            return spared
+            check.left += count.unlisted
+            if not (check.left or count.stale):
+                self._removal_checks[member] = check, trio.current_time() + REMOVAL_CHECK_VALID_S
+            return check
 
     async def _hand_over(
-        self, member: NodeId, spared: RemovalCheck, count: Count, held: Mapping[bytes, set[NodeId]]
+        self, member: NodeId, check: RemovalCheck, count: Count, held: Mapping[bytes, set[NodeId]]
     ) -> None:
-        others = set(self._here()) - {member}
-        staying = others.intersection(each.node_id for each in self._places().others) or others
-        for name, having in held.items():
-            if member in having:
-                spared.left += not await self._spread(name, having, staying, count.answering)
+        others = set(self._alive()) - {member}
+        staying = others.intersection(each.node_id for each in self._placement().others) or others
+        for name, holding in held.items():
+            if member in holding:
+                check.left += not await self._spread(name, holding, staying, count.answering)
             elif member in count.part_time:
-                spared.left += not having and name in count.only_part_time
+                check.left += not holding and name in count.only_part_time
             elif member not in count.answering:
-                spared.left += not having
+                check.left += not holding
 
     async def _spread(
         self,
         name: bytes,
-        having: set[NodeId],
+        holding: set[NodeId],
         others: set[NodeId],
         answering: set[NodeId],
-        guests: Sequence[NodeId] = (),
-        sealed: bytes | None = None,
+        untrusted: Sequence[NodeId] = (),
+        ciphertext: bytes | None = None,
     ) -> bool:
-        """Copy a chunk until enough of `others` have it, and return whether they do. Updates `having`."""
-        wanted = max(1, min(ENOUGH, len(others))) - len(having & others)
+        """Copy a chunk until enough of `others` have it, and return whether they do. Updates `holding`."""
+        wanted = max(1, min(WRITE_QUORUM, len(others))) - len(holding & others)
         if wanted <= 0:
             return True
-        deadline, lacking = trio.current_time() + GIVE_S, (others & answering) - having
-        sealed = sealed or await first_given(self._peers, name, sorted(having), guests, deadline=deadline)
-        for node_id in dict.fromkeys([*self._places().order(name), *sorted(lacking)]):
-            if sealed is not None and wanted and node_id in lacking:
+        deadline, lacking = trio.current_time() + SEND_S, (others & answering) - holding
+        ciphertext = ciphertext or await fetch_hedged(self._peers, name, sorted(holding), untrusted, deadline=deadline)
+        for node_id in dict.fromkeys([*self._placement().order(name), *sorted(lacking)]):
+            if ciphertext is not None and wanted and node_id in lacking:
                 with suppress(FreecloudError):  # try the next node; the caller counts a chunk that none accepts
-                    await self._copies.give(node_id, name, sealed, deadline=deadline)
-                    having.add(node_id)
+                    await self._replicator.store_on(node_id, name, ciphertext, deadline=deadline)
+                    holding.add(node_id)
                     wanted -= 1
         return not wanted
 
@@ -261,13 +261,13 @@ class ReplicaAudit:
         counted: Counted | None,
     ) -> None:
         """Queue the chunks of one version for counting. None stands for the chunks of an unreadable list."""
-        if not isinstance(version.past, StoredObject):
+        if not isinstance(version.record, StoredObject):
             return
         count.objects += version.number != PART
-        owner = bucket.name, version.past.key, -1 if version.is_newest else version.number
-        if version.past.content.depth == WITHIN:
+        owner = bucket.name, version.record.key, -1 if version.is_newest else version.number
+        if version.record.content.depth == INLINE:
             return
-        names = self._files.chunks_of(bucket, version.past.content)
+        names = self._files.chunks_of(bucket, version.record.content)
         while True:
             try:
                 waiting.append((owner, await anext(names)))
@@ -280,20 +280,20 @@ class ReplicaAudit:
 
     async def _count(self, count: Count, waiting: list[tuple[Owner, bytes | None]], counted: Counted | None) -> None:
         """Count the copies of the queued chunks: ask their holders, and all nodes if the holders have too few."""
-        places, copies = self._places(), min(COPIES, len(self._members()))
+        placement, copies = self._placement(), min(COPIES, len(self._members()))
         held: dict[bytes, set[NodeId]] = {name: set() for _, name in waiting if name is not None}
-        await self._ask({name: places.holders(name) for name in held}, held, count.answering)
-        few = {name: count.answering.difference(places.holders(name)) for name in held if len(held[name]) < COPIES}
+        await self._ask({name: placement.holders(name) for name in held}, held, count.answering)
+        few = {name: count.answering.difference(placement.holders(name)) for name in held if len(held[name]) < COPIES}
         await self._ask(few, held, count.answering)
         await self._read(held, count)
         count.only_part_time.clear()
         for node_id in sorted(count.part_time):
-            if names := [name for name, having in held.items() if not having]:
-                await self._take_back(node_id, names, held, count)
-        for guest in sorted(count.guests):
-            if names := [name for name, having in held.items() if not having]:
-                await self._rescue(guest, names, held, count)
-        await self._restore(held, count)
+            if names := [name for name, holding in held.items() if not holding]:
+                await self._restore_from_part_time(node_id, names, held, count)
+        for untrusted_node in sorted(count.untrusted):
+            if names := [name for name, holding in held.items() if not holding]:
+                await self._restore_from_untrusted(untrusted_node, names, held, count)
+        await self._restore_from_remotes(held, count)
         for owner, name in waiting:
             count.chunks += name is not None
             if name is None:
@@ -307,21 +307,21 @@ class ReplicaAudit:
             await counted(count, held)
 
     async def _ask(
-        self, whom: Mapping[bytes, Collection[NodeId]], held: Mapping[bytes, set[NodeId]], answering: set[NodeId]
+        self, targets: Mapping[bytes, Collection[NodeId]], held: Mapping[bytes, set[NodeId]], answering: set[NodeId]
     ) -> None:
         """Add the nodes that have each chunk to `held`. A silent node is not asked again."""
         by_node: dict[NodeId, list[bytes]] = defaultdict(list)
-        for name, nodes in whom.items():
+        for name, nodes in targets.items():
             for node_id in answering.intersection(nodes):
                 by_node[node_id].append(name)
 
         async def ask(node_id: NodeId, names: Sequence[bytes]) -> None:
             try:
-                told = await self._copies.ask(node_id, names, deadline=trio.current_time() + ASK_S)
+                response = await self._replicator.query(node_id, names, deadline=trio.current_time() + REQUEST_S)
             except FreecloudError:
                 answering.discard(node_id)
                 return
-            for name, has in zip(names, told.held, strict=False):
+            for name, has in zip(names, response.held, strict=False):
                 if has:
                     held[name].add(node_id)
 
@@ -338,65 +338,73 @@ class ReplicaAudit:
                     held[name].remove(node_id)
                     continue
                 try:
-                    await self._peers.call(node_id, VOUCH, FetchChunk(name), deadline=trio.current_time() + ASK_S)
+                    await self._peers.call(node_id, VERIFY, FetchChunk(name), deadline=trio.current_time() + REQUEST_S)
                 except FreecloudError as error:
                     held[name].remove(node_id)
                     if not isinstance(error, MissingError | DamagedError):
                         count.answering.discard(node_id)
 
         by_node: dict[NodeId, list[bytes]] = defaultdict(list)
-        for name, having in held.items():
-            for node_id in count.readers(having, count.answering):
+        for name, holding in held.items():
+            for node_id in count.readers(holding, count.answering):
                 by_node[node_id].append(name)
         async with trio.open_nursery() as nursery:
             for node_id, names in by_node.items():
-                for shared in [iter(names)] * READ_AT_ONCE:
+                for shared in [iter(names)] * CONCURRENT_READS:
                     nursery.start_soon(read, node_id, shared)
 
-    async def _take_back(
+    async def _restore_from_part_time(
         self, node_id: NodeId, names: list[bytes], held: Mapping[bytes, set[NodeId]], count: Count
     ) -> None:
         """Give always-on nodes those of these chunks that a part-time node has."""
         try:
-            told = await self._copies.ask(node_id, names, deadline=trio.current_time() + ASK_S)
-            for name in compress(names, told.held):
+            response = await self._replicator.query(node_id, names, deadline=trio.current_time() + REQUEST_S)
+            for name in compress(names, response.held):
                 with suppress(MissingError, DamagedError):  # it has no good copy after all
-                    deadline = trio.current_time() + GIVE_S
-                    sealed = (await self._peers.call(node_id, FETCH, FetchChunk(name), deadline=deadline)).sealed
-                    if name_of(sealed) == name:
-                        await self._spread(name, held[name], set(count.answering), count.answering, sealed=sealed)
+                    deadline = trio.current_time() + SEND_S
+                    ciphertext = (
+                        await self._peers.call(node_id, FETCH, FetchChunk(name), deadline=deadline)
+                    ).ciphertext
+                    if name_of(ciphertext) == name:
+                        await self._spread(
+                            name, held[name], set(count.answering), count.answering, ciphertext=ciphertext
+                        )
                         count.returned += bool(held[name])
                         count.only_part_time.add(name)
         except FreecloudError:
             count.part_time.remove(node_id)  # it has fallen asleep, and is not asked again
 
-    async def _rescue(self, guest: NodeId, names: list[bytes], held: Mapping[bytes, set[NodeId]], count: Count) -> None:
+    async def _restore_from_untrusted(
+        self, untrusted_node: NodeId, names: list[bytes], held: Mapping[bytes, set[NodeId]], count: Count
+    ) -> None:
         """Copy those of these chunks that an untrusted node has to trusted nodes."""
-        count.guests.remove(guest)
+        count.untrusted.remove(untrusted_node)
         try:
-            told = await self._peers.call(guest, GUEST_ASK, Named(tuple(names)), deadline=trio.current_time() + ASK_S)
+            response = await self._peers.call(
+                untrusted_node, UNTRUSTED_HAS, ChunkNameList(tuple(names)), deadline=trio.current_time() + REQUEST_S
+            )
         except FreecloudError:
             return
-        for name in compress(names, told.held):
-            deadline = trio.current_time() + GIVE_S
-            await self._spread(name, held[name], set(count.answering), count.answering, (guest,))
+        for name in compress(names, response.held):
+            deadline = trio.current_time() + SEND_S
+            await self._spread(name, held[name], set(count.answering), count.answering, (untrusted_node,))
             count.rescued += bool(held[name])
             if trio.current_time() >= deadline:
                 return
-        count.guests.add(guest)
+        count.untrusted.add(untrusted_node)
 
-    async def _restore(self, held: Mapping[bytes, set[NodeId]], count: Count) -> None:
+    async def _restore_from_remotes(self, held: Mapping[bytes, set[NodeId]], count: Count) -> None:
         """Give trusted nodes the chunks that no node has and a remote does."""
-        if (outside := self._copies.outside) is None:
+        if (outside := self._replicator.outside) is None:
             return
-        names = iter([name for name, having in held.items() if not having])
+        names = iter([name for name, holding in held.items() if not holding])
 
         async def restore() -> None:
             for name in names:
-                if sealed := await outside(name, trio.current_time() + GIVE_S, count.silent_remotes):
-                    await self._spread(name, held[name], set(count.answering), count.answering, sealed=sealed)
+                if ciphertext := await outside(name, trio.current_time() + SEND_S, count.silent_remotes):
+                    await self._spread(name, held[name], set(count.answering), count.answering, ciphertext=ciphertext)
                     count.restored += bool(held[name])
 
         async with trio.open_nursery() as nursery:
-            for _ in range(READ_AT_ONCE):
+            for _ in range(CONCURRENT_READS):
                 nursery.start_soon(restore)

@@ -12,9 +12,9 @@ from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, RpcServer
 from storage.maintenance.rebalance import PartitionMover
 from storage.maintenance.repair import RepairWorker
-from storage.replication.chunk_calls import DEBTS, AskDebts, Debt, NodeDebts
+from storage.replication.chunk_calls import BACKLOG, BacklogRequest, MissingCopies, NodeBacklog
 
-ASK_S = 2.0
+REQUEST_S = 2.0
 """The timeout for each node. It is short, because a user is waiting."""
 
 
@@ -24,39 +24,41 @@ class RepairBacklog:
     Args:
         peers: Sends requests to other nodes.
         server: Receives their requests.
-        upkeep: The repair task, which sends the copies that other nodes lack.
+        repair_worker: The repair task, which sends the copies that other nodes lack.
         moves: The rebalancer, which fetches the partitions assigned to this node.
     """
 
-    def __init__(self, peers: Peers, server: RpcServer, upkeep: RepairWorker, moves: PartitionMover) -> None:
+    def __init__(self, peers: Peers, server: RpcServer, repair_worker: RepairWorker, moves: PartitionMover) -> None:
         self._peers = peers
-        self._upkeep = upkeep
+        self._repair_worker = repair_worker
         self._moves = moves
-        server.register(DEBTS, self._serve)
+        server.register(BACKLOG, self._serve)
 
     def missing_copies(self) -> int:
         """Count the copies that this node has found missing on other nodes and has not sent yet."""
-        return self._upkeep.owed().total()
+        return self._repair_worker.missing_copies().total()
 
-    async def of(self, nodes: Iterable[NodeId]) -> dict[NodeId, NodeDebts]:
+    async def of(self, nodes: Iterable[NodeId]) -> dict[NodeId, NodeBacklog]:
         """Return the backlogs of those nodes that answer in time."""
-        told: dict[NodeId, NodeDebts] = {}
-        deadline = trio.current_time() + ASK_S
+        backlogs: dict[NodeId, NodeBacklog] = {}
+        deadline = trio.current_time() + REQUEST_S
 
         async def ask(node_id: NodeId) -> None:
             try:
-                told[node_id] = await self._peers.call(node_id, DEBTS, AskDebts(), deadline=deadline)
+                backlogs[node_id] = await self._peers.call(node_id, BACKLOG, BacklogRequest(), deadline=deadline)
             except (UnavailableError, OutcomeUnknown):
                 return  # the caller reports the silent nodes
             except FreecloudError:
-                told[node_id] = NodeDebts((), None)  # it is alive, but runs an older version
+                backlogs[node_id] = NodeBacklog((), None)  # it is alive, but runs an older version
 
         async with trio.open_nursery() as nursery:
             for node_id in nodes:
                 nursery.start_soon(ask, node_id)
-        return told
+        return backlogs
 
-    async def _serve(self, caller: Caller, asked: AskDebts) -> NodeDebts:
-        owed = tuple(Debt(node_id, copies) for node_id, copies in self._upkeep.owed().items())
-        times = self._upkeep.left_s(), self._moves.left_s()
-        return NodeDebts(owed, None if None in times else max(each or 0.0 for each in times))
+    async def _serve(self, caller: Caller, request: BacklogRequest) -> NodeBacklog:
+        missing = tuple(
+            MissingCopies(node_id, copies) for node_id, copies in self._repair_worker.missing_copies().items()
+        )
+        times = self._repair_worker.left_s(), self._moves.left_s()
+        return NodeBacklog(missing, None if None in times else max(each or 0.0 for each in times))

@@ -24,19 +24,19 @@ from storage.index.index_expiry import may_be_due
 from storage.objects.redact import short_id, without_names
 from storage.objects.service import VERSIONS_LEVEL, Files
 
-LOOK_EVERY_S = 3600.0
+SCAN_EVERY_S = 3600.0
 PAGE = 200
-AT_ONCE = 50
+BATCH = 50
 """The versions that one entry deletes. It delays all other entries for a few milliseconds."""
 
 CHANGE_S = 30.0
-REST = 1.0
+PAUSE_FACTOR = 1.0
 """The pause after each entry, as a multiple of its duration. Half of the group's capacity is left to clients."""
 
 JUMP_MS = 60_000
 """No clock drifts this far between two scans."""
 
-BELIEVED_AFTER_S = 24 * 3600.0
+ACCEPTED_AFTER_S = 24 * 3600.0
 """The time that an operator has to notice that the mesh's clocks are wrong."""
 
 
@@ -47,7 +47,7 @@ class SteadyTime:
         self._ahead_ms: int | None = None  # the wall clock minus the time since boot
         self._jump: tuple[int, float] | None = None  # the smallest offset since a jump, and when the jump was seen
 
-    def told(self, wall_ms: int, boottime_s: float) -> int:
+    def accept(self, wall_ms: int, boottime_s: float) -> int:
         """Return the accepted Unix time in milliseconds.
 
         Args:
@@ -60,7 +60,7 @@ class SteadyTime:
             self._ahead_ms, self._jump = ahead_ms, None
         elif self._jump is None or ahead_ms > self._jump[0] + JUMP_MS:
             self._jump = ahead_ms, boottime_s  # another jump is another mistake
-        elif boottime_s - self._jump[1] >= BELIEVED_AFTER_S:
+        elif boottime_s - self._jump[1] >= ACCEPTED_AFTER_S:
             self._ahead_ms, self._jump = ahead_ms, None
         else:
             self._jump = min(ahead_ms, self._jump[0]), self._jump[1]
@@ -96,7 +96,7 @@ class Expirer:
         self._time = SteadyTime()
         self._jobs = jobs
         self._note = note
-        self._asked = trio.Event()
+        self._requested = trio.Event()
 
     async def set(self, bucket_name: str, expiry: tuple[Expiry, ...], *, deadline: float) -> None:
         """Replace a bucket's expiry rules, and start a scan.
@@ -107,19 +107,19 @@ class Expirer:
         """
         self._files.check_level(VERSIONS_LEVEL)
         await self._files.change(bucket_name, SetExpiry(bucket_name, expiry), deadline)
-        self._asked.set()
+        self._requested.set()
 
     async def run(self) -> None:
         """Scan periodically and on request, until cancelled."""
         while True:
-            with trio.move_on_after(LOOK_EVERY_S):
-                await self._asked.wait()
-            is_asked, self._asked = self._asked.is_set(), trio.Event()
+            with trio.move_on_after(SCAN_EVERY_S):
+                await self._requested.wait()
+            is_requested, self._requested = self._requested.is_set(), trio.Event()
             try:
-                if is_asked or self._ledger.is_leader:
+                if is_requested or self._ledger.is_leader:
                     await self.round()
                 else:
-                    await self._look()  # a future leader must know how old a clock jump is
+                    await self._candidates()  # a future leader must know how old a clock jump is
             except FreecloudError as error:
                 self._note("files.expiry", f"some expired objects could not be deleted yet: {without_names(error)}")
 
@@ -131,7 +131,7 @@ class Expirer:
         """
         removed = 0
         failure: FreecloudError | None = None
-        wanted, now_ms = await self._look()
+        wanted, now_ms = await self._candidates()
         for bucket in wanted:
             where = f"in bucket {short_id(bucket.bucket_id)}"
             total = bucket.objects + bucket.old_versions
@@ -153,12 +153,12 @@ class Expirer:
             raise failure
         return removed
 
-    async def _look(self) -> tuple[list[BucketFacts], int]:
+    async def _candidates(self) -> tuple[list[BucketFacts], int]:
         """Return the buckets in which something can expire, and the time. Return no buckets if the time is unknown."""
-        buckets = self._files.indexes.buckets_at_hand()
+        buckets = self._files.indexes.available_buckets()
         wanted = [bucket for bucket in buckets if bucket.settings.expiry or self._has_uploads(bucket)]
         wall_ms = await self._now_ms() if wanted else None
-        return ([], 0) if wall_ms is None else (wanted, self._time.told(wall_ms, self._boottime()))
+        return ([], 0) if wall_ms is None else (wanted, self._time.accept(wall_ms, self._boottime()))
 
     def _has_uploads(self, bucket: BucketFacts) -> bool:
         with suppress(UnavailableError):  # another index is being fetched
@@ -181,17 +181,17 @@ class Expirer:
             await trio.lowlevel.checkpoint()  # there may be millions, and few of them due
             with self._files.index(bucket.name) as index:
                 page = index.versions(bucket, after=after, limit=PAGE)
-                places = [
-                    (each.past.key, each.number) for each in page if may_be_due(bucket.settings.expiry, each, now_ms)
+                candidates = [
+                    (each.record.key, each.number) for each in page if may_be_due(bucket.settings.expiry, each, now_ms)
                 ]
-                due = [place for place in places if index.is_due(bucket, *place, now_ms)]
-            for first in range(0, len(due), AT_ONCE):
+                due = [candidate for candidate in candidates if index.is_due(bucket, *candidate, now_ms)]
+            for first in range(0, len(due), BATCH):
                 began = trio.current_time()
-                change = Expire(bucket.name, tuple(due[first : first + AT_ONCE]), now_ms)
+                change = Expire(bucket.name, tuple(due[first : first + BATCH]), now_ms)
                 done = await self._files.change(bucket.name, change, began + CHANGE_S)
                 removed += int(done.detail)
-                await trio.sleep(REST * (trio.current_time() - began))
+                await trio.sleep(PAUSE_FACTOR * (trio.current_time() - began))
             job.done += len(page)
             if not page:
                 return removed
-            after = page[-1].past.key, page[-1].number
+            after = page[-1].record.key, page[-1].number

@@ -29,18 +29,18 @@ from storage.chunks.lazy_store import LazyChunkStore
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import (
     FILES,
-    WITHIN,
+    INLINE,
     ChangeUpload,
     Content,
     ImportVersion,
     PutObject,
-    ResealObject,
-    ResealVersion,
+    ReencryptObject,
+    ReencryptVersion,
     StoredObject,
     Versioning,
 )
 from storage.index.index_tables import IndexPart
-from storage.index.index_uploads import UPLOADS, CompleteUpload, PutPart, ResealPart
+from storage.index.index_uploads import UPLOADS, CompleteUpload, PutPart, ReencryptPart
 from storage.index.indexes import Opened
 from storage.objects.bloom import pages_of
 from storage.objects.service import Files
@@ -57,11 +57,11 @@ SCAN_EVERY_S = 6 * 3600.0
 RETRY_S, RETRY_S_MAX = 5.0, 600.0
 
 BATCH = 256
-AHEAD = 4
+CONCURRENT_FETCHES = 4
 """Chunks that are fetched at once."""
 
 FETCH_S = 60.0
-ASK_S = 5.0
+REQUEST_S = 5.0
 
 Contents = AsyncIterator[tuple[BucketFacts, Content]]
 
@@ -83,7 +83,7 @@ class Mirror:
     Args:
         me: This node.
         store: The local chunk store.
-        copies: Access to the chunks on other nodes.
+        replicator: Access to the chunks on other nodes.
         files: The objects that reference chunks.
         ledger: The cluster state, which receives the reports.
         has_room: Returns whether the disk may take more chunks.
@@ -96,7 +96,7 @@ class Mirror:
         self,
         me: NodeId,
         store: LazyChunkStore,
-        copies: ChunkReplicator,
+        replicator: ChunkReplicator,
         files: Files,
         ledger: Ledger,
         *,
@@ -105,7 +105,7 @@ class Mirror:
         throttle: Throttle,
         jobs: Jobs,
     ) -> None:
-        self._me, self._store, self._copies, self._files, self._ledger = me, store, copies, files, ledger
+        self._me, self._store, self._replicator, self._files, self._ledger = me, store, replicator, files, ledger
         self._has_room, self._now_ms, self._throttle, self._jobs = has_room, now_ms, throttle, jobs
         self._followed: dict[IndexPart, _Followed] = {}
         self._woken = trio.Event()
@@ -254,15 +254,15 @@ class Mirror:
                 async for name in self._files.chunks_of(bucket, content):
                     names.append(name)
                     if len(names) >= BATCH:
-                        yield await self._not_here(names), unlisted
+                        yield await self._missing_locally(names), unlisted
                         names, unlisted = [], 0
             except DiskError:
                 raise
             except FreecloudError:
                 unlisted += 1
-        yield await self._not_here(names), unlisted
+        yield await self._missing_locally(names), unlisted
 
-    async def _not_here(self, names: Sequence[bytes]) -> list[bytes]:
+    async def _missing_locally(self, names: Sequence[bytes]) -> list[bytes]:
         held = await trio.to_thread.run_sync(self._store.has, names) if names else {}
         return [name for name in dict.fromkeys(names) if name not in held]
 
@@ -279,7 +279,7 @@ class Mirror:
                         job.done += 1
 
         async with trio.open_nursery() as nursery:
-            for _ in range(min(AHEAD, len(names))):
+            for _ in range(min(CONCURRENT_FETCHES, len(names))):
                 nursery.start_soon(fetch_some)
         return fetched
 
@@ -288,14 +288,14 @@ class Mirror:
         if self._is_full:
             return False
         try:
-            sealed = await self._copies.fetch_for_repair(name, deadline=trio.current_time() + FETCH_S)
-            await self._copies.keep_here(name, sealed)
+            ciphertext = await self._replicator.fetch_for_repair(name, deadline=trio.current_time() + FETCH_S)
+            await self._replicator.store_locally(name, ciphertext)
         except DiskError:
             raise
         except FreecloudError as error:  # it is reported as missing, and tried again
             self._is_full |= isinstance(error, NoSpace)
             return False
-        await self._throttle.pay(len(sealed))
+        await self._throttle.pay(len(ciphertext))
         return True
 
     # --- reporting --------------------------------------------------------------------------------------------
@@ -310,7 +310,7 @@ class Mirror:
         self._report_at = trio.current_time() + REPORT_EVERY_S
         if self._ledger.leader is None:
             return None
-        now_ms, deadline = await self._now_ms(), trio.current_time() + ASK_S
+        now_ms, deadline = await self._now_ms(), trio.current_time() + REQUEST_S
         try:
             await self._ledger.read_barrier(deadline=deadline)
             await self._files.indexes.catch_up_groups(deadline=deadline)
@@ -321,7 +321,7 @@ class Mirror:
 
     async def _report(self, report: Mirrored) -> None:
         with suppress(FreecloudError):  # `_is_reported` stays false, so it is sent again
-            await self._ledger.propose(for_layout(report), deadline=trio.current_time() + ASK_S)
+            await self._ledger.propose(for_layout(report), deadline=trio.current_time() + REQUEST_S)
         self._report_at = trio.current_time() + REPORT_EVERY_S
 
 
@@ -329,8 +329,8 @@ async def _all_in(opened: Opened) -> Contents:
     """Yield the content of every version and every part in an index, unless it is stored inline."""
     async for page in pages_of(opened):
         for bucket, version in page:
-            if isinstance(version.past, StoredObject) and version.past.content.depth != WITHIN:
-                yield bucket, version.past.content
+            if isinstance(version.record, StoredObject) and version.record.content.depth != INLINE:
+                yield bucket, version.record.content
 
 
 def _addition_in(payload: bytes) -> tuple[str, str, Content] | None:
@@ -342,12 +342,16 @@ def _addition_in(payload: bytes) -> tuple[str, str, Content] | None:
         return None  # a consistency check, or a format that was replaced before there were part-time nodes
     found = None
     match change, upload:
-        case PutObject(bucket=bucket, key=key, content=content) | ResealObject(bucket=bucket, key=key, now=content), _:
+        case PutObject(bucket=bucket, key=key, content=content) | ReencryptObject(
+            bucket=bucket, key=key, now=content
+        ), _:
             found = bucket, key, content
-        case ResealVersion(bucket=bucket, now=content) | ImportVersion(bucket=bucket, content=Content() as content), _:
+        case ReencryptVersion(bucket=bucket, now=content) | ImportVersion(
+            bucket=bucket, content=Content() as content
+        ), _:
             found = bucket, "", content
         case ChangeUpload(bucket=bucket), CompleteUpload(key=key, content=content):
             found = bucket, key, content
-        case ChangeUpload(bucket=bucket), PutPart(content=content) | ResealPart(now=content):
+        case ChangeUpload(bucket=bucket), PutPart(content=content) | ReencryptPart(now=content):
             found = bucket, "", content
-    return None if found is None or found[2].depth == WITHIN else found
+    return None if found is None or found[2].depth == INLINE else found

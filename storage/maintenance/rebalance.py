@@ -25,16 +25,16 @@ from storage.replication.placement import partition_of_chunk
 from storage.replication.replicator import ChunkReplicator
 from storage.replication.throttle import Throttle
 
-TOGETHER = 32
+BATCH = 32
 """The partitions listed in one request. An empty node needs few calls, and a full one's 30,000 names take a few MiB."""
 
-AHEAD = 4
+CONCURRENT_FETCHES = 4
 """The chunks that are fetched concurrently, so that downloads overlap with disk writes."""
 
-TELL_S = 5.0
+REPORT_EVERY_S = 5.0
 """The interval between progress reports during a long move. Each report is a Raft entry."""
 
-AGAIN_S = 5.0
+RETRY_S = 5.0
 """The pause after a failed fetch, as when a holder is down or the disk is full."""
 
 LIST_S = 30.0
@@ -48,9 +48,9 @@ class PartitionMover:
     Args:
         me: This node.
         store: The local chunk store.
-        copies: Access to the chunks on other nodes.
+        replicator: Access to the chunks on other nodes.
         ledger: The cluster state, which assigns partitions and records finished moves.
-        is_here: Returns whether a node appears to be alive.
+        is_alive: Returns whether a node appears to be alive.
         wait: Returns when the mesh changes, or at the given time.
         throttle: The bandwidth limit, charged for each chunk.
         jobs: Records progress.
@@ -61,10 +61,10 @@ class PartitionMover:
         self,
         me: NodeId,
         store: LazyChunkStore,
-        copies: ChunkReplicator,
+        replicator: ChunkReplicator,
         ledger: Ledger,
         *,
-        is_here: Callable[[NodeId], bool],
+        is_alive: Callable[[NodeId], bool],
         wait: Callable[[float], Awaitable[None]],
         throttle: Throttle,
         jobs: Jobs,
@@ -72,23 +72,23 @@ class PartitionMover:
     ) -> None:
         self._me = me
         self._store = store
-        self._copies = copies
+        self._replicator = replicator
         self._ledger = ledger
-        self._is_here = is_here
+        self._is_alive = is_alive
         self._wait = wait
         self._throttle = throttle
         self._jobs = jobs
         self._note = note
-        self._taken = 0  # chunks fetched since the last report
-        self._going: tuple[Job, float] | None = None  # the job and its start time, while no fetch has failed
+        self._fetched = 0  # chunks fetched since the last report
+        self._progress: tuple[Job, float] | None = None  # the job and its start time, while no fetch has failed
 
     def left_s(self) -> float | None:
         """Estimate the remaining time from the rate so far. Return None if there is no rate yet, or a move is stuck."""
         if not self._ledger.state.layout.awaited(self._me):
             return 0.0
-        if self._going is None or not self._going[0].done:
+        if self._progress is None or not self._progress[0].done:
             return None
-        job, began = self._going
+        job, began = self._progress
         return (trio.current_time() - began) * (job.total - job.done) / job.done
 
     async def run(self) -> None:
@@ -102,7 +102,7 @@ class PartitionMover:
             if not awaited:
                 await self._wait(inf)
             elif not await self.take_over(awaited):
-                await trio.sleep(AGAIN_S)
+                await trio.sleep(RETRY_S)
 
     async def take_over(self, awaited: Mapping[int, int]) -> bool:
         """Fetch these partitions, and return whether all that are still assigned here have arrived.
@@ -112,37 +112,37 @@ class PartitionMover:
         """
         table = self._ledger.state.layout.table
         assert table is not None, "it says what is to come"
-        order = iter(sorted(awaited, key=lambda partition: (self._living(table, partition), partition)))
+        order = iter(sorted(awaited, key=lambda partition: (self._live_holders(table, partition), partition)))
         arrived: dict[int, int] = {}
-        told_at, is_whole = trio.current_time(), True
+        reported_at, is_complete = trio.current_time(), True
         with self._jobs.running("files.move", "rebalancing chunks to this node", len(awaited)) as job:
-            self._going = job, told_at
-            while batch := list(islice(order, TOGETHER)):
+            self._progress = job, reported_at
+            while batch := list(islice(order, BATCH)):
                 still = self._ledger.state.layout.awaited(self._me)
                 wanted = {partition: still[partition] for partition in batch if partition in still}
-                came = await self._take(wanted)
-                arrived.update({partition: wanted[partition] for partition in came})
-                is_whole &= len(came) == len(wanted)
+                fetched = await self._fetch_partitions(wanted)
+                arrived.update({partition: wanted[partition] for partition in fetched})
+                is_complete &= len(fetched) == len(wanted)
                 job.done += len(batch)
-                if not is_whole:
-                    self._going = None
-                if trio.current_time() >= told_at + TELL_S:
-                    is_whole &= await self._tell(arrived)
-                    told_at, arrived = trio.current_time(), {}
+                if not is_complete:
+                    self._progress = None
+                if trio.current_time() >= reported_at + REPORT_EVERY_S:
+                    is_complete &= await self._report(arrived)
+                    reported_at, arrived = trio.current_time(), {}
                 if still.keys() - awaited.keys():
                     break  # a partition that begins to move now may be at greater risk than the rest
-            is_whole &= await self._tell(arrived)
-        self._going = None
-        return is_whole
+            is_complete &= await self._report(arrived)
+        self._progress = None
+        return is_complete
 
-    def _living(self, table: Layout, partition: int) -> int:
-        return sum(map(self._is_here, table.holders(partition)))
+    def _live_holders(self, table: Layout, partition: int) -> int:
+        return sum(map(self._is_alive, table.holders(partition)))
 
-    async def _take(self, wanted: Mapping[int, int]) -> list[int]:
+    async def _fetch_partitions(self, wanted: Mapping[int, int]) -> list[int]:
         """Fetch these partitions, and return those that arrived completely."""
-        names, told = await self._list(wanted)
+        names, listed = await self._list(wanted)
         failed = await self._fetch_all(await trio.to_thread.run_sync(self._lacking, names))
-        return [partition for partition in told if partition not in failed]
+        return [partition for partition in listed if partition not in failed]
 
     async def _list(self, wanted: Mapping[int, int]) -> tuple[set[bytes], list[int]]:
         """Return the chunks that the holders have in these partitions, and the partitions for which enough replied.
@@ -154,14 +154,14 @@ class PartitionMover:
         by_node: dict[NodeId, list[int]] = defaultdict(list)
         for partition in wanted:
             for node_id in table.holders(partition):
-                if not self._copies.is_rationed(node_id):
+                if not self._replicator.is_rationed(node_id):
                     by_node[node_id].append(partition)
         names: set[bytes] = set()
         heard: set[NodeId] = set()
 
         async def ask(node_id: NodeId, partitions: Sequence[int]) -> None:
             try:
-                found = await self._copies.names_on(node_id, partitions, deadline=trio.current_time() + LIST_S)
+                found = await self._replicator.names_on(node_id, partitions, deadline=trio.current_time() + LIST_S)
             except FreecloudError:
                 return  # other holders may be enough
             names.update(found)
@@ -189,25 +189,25 @@ class PartitionMover:
                     failed.add(partition_of_chunk(name))
 
         async with trio.open_nursery() as nursery:
-            for _ in range(AHEAD):
+            for _ in range(CONCURRENT_FETCHES):
                 nursery.start_soon(fetch_some)
         return failed
 
     async def _fetch(self, name: bytes) -> bool:
         """Fetch and store a chunk, and return whether that succeeded."""
         try:
-            sealed = await self._copies.fetch_for_repair(name, deadline=trio.current_time() + FETCH_S)
-            await trio.to_thread.run_sync(self._store.put, name, sealed)
+            ciphertext = await self._replicator.fetch_for_repair(name, deadline=trio.current_time() + FETCH_S)
+            await trio.to_thread.run_sync(self._store.put, name, ciphertext)
         except DiskError:
             raise
         except FreecloudError as error:
             self._note("files.move", f"cannot move a chunk to this node yet: {error}")
             return False
-        self._taken += 1
-        await self._throttle.pay(len(sealed))
+        self._fetched += 1
+        await self._throttle.pay(len(ciphertext))
         return True
 
-    async def _tell(self, arrived: Mapping[int, int]) -> bool:
+    async def _report(self, arrived: Mapping[int, int]) -> bool:
         """Record in the cluster state that these partitions have arrived, and return whether that succeeded."""
         if not arrived:
             return True
@@ -216,7 +216,7 @@ class PartitionMover:
             await self._ledger.propose(entry, deadline=trio.current_time() + PROPOSE_S)
         except FreecloudError:
             return False  # the retry is cheap, because the chunks are here
-        if self._taken:
-            self._note("files.moved", f"{self._taken} chunks were moved to this node")
-        self._taken = 0
+        if self._fetched:
+            self._note("files.moved", f"{self._fetched} chunks were moved to this node")
+        self._fetched = 0
         return True

@@ -23,13 +23,13 @@ from storage.objects.service import Files
 
 SHORT_BYTES = 128 * 1024 * 1024
 
-LOOK_S = 5.0
-SHORT_LOOK_S = 1.0
+POLL_S = 5.0
+SHORT_POLL_S = 1.0
 KEPT_S = 1.0
 PAUSE_S, PAUSE_S_MAX = 2.0, 60.0
 """Between sweeps on a short disk. The pause doubles while an upload or a silent node holds the chunks back."""
 
-REST = 9
+PAUSE_FACTOR = 9
 """A sweep or a measurement is followed by a rest of this many times its duration."""
 
 MEASURE_S = 1.5
@@ -46,13 +46,13 @@ class Reclaim:
         self,
         store: LazyChunkStore,
         files: Files,
-        upkeep: RepairWorker,
+        repair_worker: RepairWorker,
         compaction: Compaction,
         room_bytes: Callable[[], int],
     ) -> None:
         self._store = store
         self._files = files
-        self._upkeep = upkeep
+        self._repair_worker = repair_worker
         self._compaction = compaction
         self._room_bytes = room_bytes
         self._measured: tuple[Hashable, int | None] = (None, None)
@@ -64,11 +64,11 @@ class Reclaim:
     async def run(self) -> None:
         """Sweep while the disk is short and there is something to gain. Raises DiskError if the process must end."""
         swept: Hashable = None
-        due, rested_at, pause_s = -inf, -inf, PAUSE_S
+        due, paused_until, pause_s = -inf, -inf, PAUSE_S
         while True:
-            await beat(SHORT_LOOK_S if self.is_short() else LOOK_S)
+            await beat(SHORT_POLL_S if self.is_short() else POLL_S)
             began = trio.current_time()
-            if not self.is_short() or began < rested_at:
+            if not self.is_short() or began < paused_until:
                 continue
             if (contents := self._contents()) != swept:
                 pause_s = PAUSE_S
@@ -78,19 +78,19 @@ class Reclaim:
             with suppress(NoSpace):  # the index has no room to note a deletion; the next sweep tries again
                 is_done = await self._sweep()
             now = trio.current_time()
-            swept, rested_at = contents, now + REST * (now - began)
+            swept, paused_until = contents, now + PAUSE_FACTOR * (now - began)
             due, pause_s = inf if is_done else now + pause_s, min(2 * pause_s, PAUSE_S_MAX)
 
     async def _sweep(self) -> bool:
         """Sweep and compact once, and return whether nothing is left to free."""
         began = trio.current_time()
-        if await self._upkeep.sweep(KEPT_S):
+        if await self._repair_worker.sweep(KEPT_S):
             await self._compaction.round()
-        return self._upkeep.is_clean_since(began)
+        return self._repair_worker.is_clean_since(began)
 
     def _contents(self) -> Hashable:
         """Return a value that changes when objects are removed or replaced."""
-        buckets = self._files.indexes.buckets_at_hand()
+        buckets = self._files.indexes.available_buckets()
         return tuple(buckets), self._store.statistics().chunks
 
     async def pending_bytes(self) -> int | None:
@@ -101,7 +101,7 @@ class Reclaim:
             with trio.move_on_after(MEASURE_S) as scope, suppress(FreecloudError):  # the caller says "unknown"
                 size_bytes = await self._measure()
             self._measured = (None if size_bytes is None else contents, size_bytes)
-            self._measure_at = trio.current_time() + REST * MEASURE_S if scope.cancelled_caught else -inf
+            self._measure_at = trio.current_time() + PAUSE_FACTOR * MEASURE_S if scope.cancelled_caught else -inf
         return self._measured[1]
 
     async def _measure(self) -> int:

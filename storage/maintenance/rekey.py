@@ -24,19 +24,19 @@ from storage.objects.bucket_keys import BucketKeys
 from storage.objects.redact import short_id, without_names
 from storage.objects.service import Files
 
-LOOK_EVERY_S = 3600.0
+SCAN_EVERY_S = 3600.0
 
-AGAIN_S = 600.0
+RETRY_S = 600.0
 """The retry interval after a failure, as when a chunk is unavailable or there is no leader."""
 
 KEYS_MAX = 100
 """A bucket with more keys is re-encrypted automatically. They share one secret, which has room for about 1,800."""
 
-REST = 1.0
+PAUSE_FACTOR = 1.0
 """The pause after each chunk, as a multiple of its duration. Half of the disks' and links' capacity is left free."""
 
 PAGE = 200
-ASK_S = 10.0
+REQUEST_S = 10.0
 BEGIN_S = 60.0
 CHANGE_S = 30.0
 FAILURES_MAX = 10
@@ -79,76 +79,76 @@ class Rekey:
         self._jobs = jobs
         self._note = note
         self._kept = kept
-        self._wanted: dict[str, None] = {}  # ids of buckets, in the order in which they were asked for
-        self._asked = trio.Event()
+        self._queue: dict[str, None] = {}  # ids of buckets, in the order in which they were asked for
+        self._requested = trio.Event()
 
-    def old(self, buckets: Iterable[BucketFacts]) -> int:
+    def count_outdated(self, buckets: Iterable[BucketFacts]) -> int:
         """Count the objects of these buckets that use an older key, according to this node."""
         objects = 0
         for bucket in buckets:
             with suppress(MissingError):  # a moment after it was made, or before this node was given its key
                 newest = self._keys.generations(bucket.bucket_id)[0]
-                objects += sum(count for generation, count in bucket.sealed if generation != newest)
+                objects += sum(count for generation, count in bucket.key_counts if generation != newest)
         return objects
 
-    async def ask(self, buckets: Iterable[BucketFacts]) -> None:
+    async def request(self, buckets: Iterable[BucketFacts]) -> None:
         """Queue these buckets for re-encryption in the background.
 
         Raises:
             NoSpace: The disk is full, and nothing was noted.
         """
-        if old := [bucket.bucket_id for bucket in buckets if self.old([bucket])]:
-            self._wanted.update(dict.fromkeys(old))
-            await self._note_wanted()
-            self._asked.set()
+        if count_outdated := [bucket.bucket_id for bucket in buckets if self.count_outdated([bucket])]:
+            self._queue.update(dict.fromkeys(count_outdated))
+            await self._save_queue()
+            self._requested.set()
 
-    async def _note_wanted(self) -> None:
-        await trio.to_thread.run_sync(self._kept.write, tuple(self._wanted))
+    async def _save_queue(self) -> None:
+        await trio.to_thread.run_sync(self._kept.write, tuple(self._queue))
 
     async def run(self) -> None:
         """Re-encrypt the queued buckets, including those from before a restart, and delete unused keys, until
         cancelled.
         """
         if before := await trio.to_thread.run_sync(self._kept.read):
-            self._wanted.update(dict.fromkeys(before))
-            self._asked.set()
+            self._queue.update(dict.fromkeys(before))
+            self._requested.set()
         while True:
-            with trio.move_on_after(AGAIN_S if self._wanted else LOOK_EVERY_S):
-                await self._asked.wait()
-            self._asked = trio.Event()
-            is_mine = bool(self._wanted) or self._ledger.is_leader
-            for bucket_id in tuple(self._wanted):
-                if await self._has_done(bucket_id):
-                    del self._wanted[bucket_id]
+            with trio.move_on_after(RETRY_S if self._queue else SCAN_EVERY_S):
+                await self._requested.wait()
+            self._requested = trio.Event()
+            is_mine = bool(self._queue) or self._ledger.is_leader
+            for bucket_id in tuple(self._queue):
+                if await self._finish_bucket(bucket_id):
+                    del self._queue[bucket_id]
                     with suppress(NoSpace):  # the bucket is then checked again at the next start
-                        await self._note_wanted()
+                        await self._save_queue()
             if is_mine:
-                await self.tidy()
+                await self.delete_unused_keys()
 
-    async def _has_done(self, bucket_id: str) -> bool:
+    async def _finish_bucket(self, bucket_id: str) -> bool:
         """Re-encrypt a bucket, and return whether nothing is left to do."""
         try:
             await self._ledger.read_barrier(deadline=trio.current_time() + BEGIN_S)
-            found = _named(self._files.indexes.buckets_at_hand(), bucket_id)
+            found = _named(self._files.indexes.available_buckets(), bucket_id)
             if not found:  # or this node's copy of its group is behind
                 await self._files.indexes.catch_up_groups(deadline=trio.current_time() + BEGIN_S)
                 found = _named(self._files.buckets(), bucket_id)
             if found:
                 await self._files.refresh(found[0])
-                await self.reseal(found[0])
-            return not found or not self.old([self._files.bucket(found[0])])
+                await self.reencrypt(found[0])
+            return not found or not self.count_outdated([self._files.bucket(found[0])])
         except FreecloudError:
             return False
 
-    async def reseal(self, name: str) -> int:
+    async def reencrypt(self, name: str) -> int:
         """Re-encrypt all objects of a bucket that do not use its newest key, and return their number."""
         done, which = 0, "a bucket"
         try:
             bucket = self._files.bucket(name)
-            total, which = self.old([bucket]), f"bucket {short_id(bucket.bucket_id)}"
+            total, which = self.count_outdated([bucket]), f"bucket {short_id(bucket.bucket_id)}"
             with self._jobs.running("files.rekey", f"re-encrypting {which} with its newest key", total) as job:
                 try:
-                    await self._reseal_all(name, job)
+                    await self._reencrypt_all(name, job)
                 finally:
                     done = job.done
         except FreecloudError as error:
@@ -157,14 +157,14 @@ class Rekey:
             self._note("files.rekeyed", f"{done} objects in {which} were re-encrypted with its newest key")
         return done
 
-    async def _reseal_all(self, name: str, job: Job) -> None:
+    async def _reencrypt_all(self, name: str, job: Job) -> None:
         """Re-encrypt a bucket's old objects. A failure does not stop the others, and the last one is raised."""
         failures = 0
         failure: FreecloudError | None = None
         async with aclosing(self._old_in(name)) as steps:
-            async for reseal in steps:
+            async for reencrypt in steps:
                 try:
-                    job.done += await reseal(change_s=CHANGE_S, rest=REST)
+                    job.done += await reencrypt(change_s=CHANGE_S, rest=PAUSE_FACTOR)
                     failures = 0
                 except FreecloudError as error:
                     failure, failures = error, failures + 1
@@ -180,9 +180,9 @@ class Rekey:
             from storage.objects.multipart import Multipart
 
             newest = self._keys.generations(bucket.bucket_id)[0]
-            for place, part in parts:
+            for position, part in parts:
                 if part.content.generation != newest:
-                    yield partial(Multipart(self._files).reseal, bucket, place, part.content)
+                    yield partial(Multipart(self._files).reencrypt, bucket, position, part.content)
         after = "", 0
         while True:
             await trio.lowlevel.checkpoint()  # there may be millions, and few of them old
@@ -191,39 +191,39 @@ class Rekey:
                 page = index.versions(bucket, after=after, limit=PAGE)
             newest = self._keys.generations(bucket.bucket_id)[0]
             for version in page:
-                stored = version.past
+                stored = version.record
                 if isinstance(stored, StoredObject) and stored.content.generation != newest:
-                    yield partial(self._files.reseal, name, stored, version.number)
+                    yield partial(self._files.reencrypt, name, stored, version.number)
             if not page:
                 break
-            after = page[-1].past.key, page[-1].number
+            after = page[-1].record.key, page[-1].number
 
-    async def tidy(self) -> None:
+    async def delete_unused_keys(self) -> None:
         """Delete unused keys, and queue the buckets that have too many keys for re-encryption."""
         with suppress(FreecloudError):  # in an hour again
-            buckets = self._files.indexes.buckets_at_hand()
-            await self.ask(bucket for bucket in buckets if len(bucket.sealed) > KEYS_MAX)
+            buckets = self._files.indexes.available_buckets()
+            await self.request(bucket for bucket in buckets if len(bucket.key_counts) > KEYS_MAX)
             for bucket in buckets:
                 with suppress(FreecloudError):  # it got another key meanwhile, is gone, or its group has no quorum
-                    if self._needless(bucket):
-                        await self._forget(bucket.name)
+                    if self._unused_generations(bucket):
+                        await self._delete_keys(bucket.name)
 
-    async def _forget(self, name: str) -> None:
+    async def _delete_keys(self, name: str) -> None:
         """Delete a bucket's unused keys.
 
         Once the index refuses data under an old key, that key's objects can only become fewer. A restored version uses
         the key of an existing version, so it is never a key's first user. It is therefore enough that this node's index
         has caught up to that point.
         """
-        taken_from = await self._files.indexes.retire_keys(name, deadline=trio.current_time() + ASK_S)
+        taken_from = await self._files.indexes.retire_keys(name, deadline=trio.current_time() + REQUEST_S)
         bucket = self._files.bucket(name)  # nothing is awaited between this and the check of the keys
-        if needless := frozenset(each for each in self._needless(bucket) if each < taken_from):
-            await self._keys.forget(bucket.bucket_id, needless, deadline=trio.current_time() + ASK_S)
+        if unused := frozenset(each for each in self._unused_generations(bucket) if each < taken_from):
+            await self._keys.forget(bucket.bucket_id, unused, deadline=trio.current_time() + REQUEST_S)
 
-    def _needless(self, bucket: BucketFacts) -> frozenset[int]:
+    def _unused_generations(self, bucket: BucketFacts) -> frozenset[int]:
         """Return the generations of the keys that no object uses or will use."""
         kept = self._keys.generations(bucket.bucket_id)
-        needed = {kept[-1] if generation == FIRST_KEY else generation for generation, _ in bucket.sealed}
+        needed = {kept[-1] if generation == FIRST_KEY else generation for generation, _ in bucket.key_counts}
         return frozenset(kept[1:]) - needed
 
 

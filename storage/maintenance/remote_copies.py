@@ -17,7 +17,7 @@ from storage.backends.base import RemoteFull, RemoteUnreachable, Throttled
 from storage.chunks.chunks import name_of
 from storage.maintenance.remote_plan import Action, Names, RemotePlan, Step
 
-AT_ONCE = 4
+CONCURRENCY = 4
 POLL_S = 2.0
 """The interval between checks of the index's version. A check sends nothing."""
 
@@ -30,7 +30,7 @@ OnPage = Callable[[Iterable[tuple[bytes, int]]], None]
 class RemoteStore(Protocol):
     """The interface to the chunk copies at an outside storage service. Every method may raise `FreecloudError`."""
 
-    async def put(self, name: bytes, sealed: bytes) -> None: ...
+    async def put(self, name: bytes, ciphertext: bytes) -> None: ...
 
     async def get(self, name: bytes) -> bytes | None: ...
 
@@ -124,13 +124,13 @@ class RemoteCopies:
                         raise RemoteUnreachable("cannot read from the remote", why=str(self.failure))
                     await trio.sleep_until(plan.reads.until)
                 try:
-                    sealed = await self._get(name)
+                    ciphertext = await self._get(name)
                 except FreecloudError as error:
                     if not tries_left:
                         raise RemoteUnreachable("cannot read from the remote", why=str(error)) from error
                     continue
-                if sealed is not None:
-                    return sealed
+                if ciphertext is not None:
+                    return ciphertext
                 break
         raise MissingError("the remote has no intact copy of the chunk", code="remote.no-chunk")
 
@@ -164,7 +164,7 @@ class RemoteCopies:
                     left.clear()
 
         async with trio.open_nursery() as nursery:
-            for _ in range(min(AT_ONCE, len(names))):
+            for _ in range(min(CONCURRENCY, len(names))):
                 nursery.start_soon(work)
 
     async def _list(self) -> None:
@@ -211,24 +211,24 @@ class RemoteCopies:
 
     async def _copy(self, name: bytes) -> bool:
         try:
-            sealed = await self._source.fetch(name)
+            ciphertext = await self._source.fetch(name)
         except FreecloudError as error:
             self.plan.skip(name, trio.current_time())
             self._remember(f"cannot copy a chunk: {error}")
             return True
-        if not self.plan.reserve(name, len(sealed)):
+        if not self.plan.reserve(name, len(ciphertext)):
             return False
         try:
-            await self._store.put(name, sealed)
+            await self._store.put(name, ciphertext)
         except FreecloudError as error:
-            self.plan.end_copy(name, len(sealed), trio.current_time(), is_stored=False)
+            self.plan.end_copy(name, len(ciphertext), trio.current_time(), is_stored=False)
             retry_after_s = self._record(error)
             if isinstance(error, RemoteFull):
                 self.plan.provider_full(trio.current_time())
             else:
                 self.plan.failed(trio.current_time(), retry_after_s)
             return False
-        self.plan.end_copy(name, len(sealed), trio.current_time(), is_stored=True)
+        self.plan.end_copy(name, len(ciphertext), trio.current_time(), is_stored=True)
         return True
 
     async def _delete(self, name: bytes) -> bool:
@@ -250,14 +250,14 @@ class RemoteCopies:
 
     async def _get(self, name: bytes) -> bytes | None:
         try:
-            sealed = await self._store.get(name)
+            ciphertext = await self._store.get(name)
         except FreecloudError as error:
             self.plan.read_failed(trio.current_time(), self._record(error))
             raise
-        is_intact = sealed is not None and name_of(sealed) == name
+        is_intact = ciphertext is not None and name_of(ciphertext) == name
         if self.plan.was_read(name, trio.current_time(), is_intact=is_intact):
-            self._report_damage(f"the remote has {'lost' if sealed is None else 'altered'} a chunk")
-        return sealed if is_intact else None
+            self._report_damage(f"the remote has {'lost' if ciphertext is None else 'altered'} a chunk")
+        return ciphertext if is_intact else None
 
     def _record(self, error: FreecloudError) -> float:
         """Record a failed request, and return the wait that the remote asked for."""

@@ -35,10 +35,10 @@ RETRY_AFTER_S_MAX = 3600.0
 READ_PAUSE_S_MAX = 10.0
 """A reader is waiting, so reads are tried again sooner than background work."""
 
-SCAN_PAUSE_S, SCAN_REST = 1.0, 20
+SCAN_PAUSE_S, SCAN_PAUSE_FACTOR = 1.0, 20
 """After a scan of the index, the next one waits so many times as long as it took."""
 
-SCAN_AGAIN_S = 60.0
+SCAN_RETRY_S = 60.0
 """After a scan that was incomplete, or a chunk that no node returned."""
 
 QUEUE_MAX = 32_768
@@ -127,8 +127,8 @@ class RemotePlan:
         self._has_copied = False  # since the last scan
         self._found: dict[bytes, None] = {}
         self._beyond_found = 0
-        self._doomed: dict[bytes, None] = {}
-        self._doomed_until = -inf
+        self._to_delete: dict[bytes, None] = {}
+        self._to_delete_until = -inf
         self._checks = self._checked = 0
         self._bad_reads: Counter[bytes] = Counter()
         self._unlisted_reads, self._unlisted_at = 0, -inf
@@ -145,8 +145,8 @@ class RemotePlan:
         if now < self.requests.until:
             return Step(Action.WAIT, until=min(self.requests.until, self._scan_at if self.is_listed else inf))
         batch = 1 if self.requests.failures else BATCH
-        if self._doomed and now < self._doomed_until:
-            return Step(Action.DELETE, tuple(islice(self._doomed, batch)))
+        if self._to_delete and now < self._to_delete_until:
+            return Step(Action.DELETE, tuple(islice(self._to_delete, batch)))
         if now >= self._mark_at:
             return Step(Action.MARK)
         copy_at = self.room.until if self._queue and not self.is_capped else inf
@@ -170,7 +170,7 @@ class RemotePlan:
         if cap_bytes != self.cap_bytes:
             self.cap_bytes, self.is_capped = cap_bytes, False
 
-    def doubt_inventory(self) -> None:
+    def invalidate_inventory(self) -> None:
         """List the remote again soon, because another keeper may have changed it, or it contradicted the listing."""
         self._is_stale = True
         self._list_at = min(self._list_at, self._relist_at)
@@ -180,8 +180,8 @@ class RemotePlan:
         self.requests.fail(now, retry_after_s)
         if retry_after_s:
             self.reads.fail(now, retry_after_s, READ_PAUSE_S_MAX)
-        if self._doomed:
-            self._doomed.clear()
+        if self._to_delete:
+            self._to_delete.clear()
             self._mark_at = now + self._sweep_after_s
 
     # --- listing ----------------------------------------------------------------------------------------------
@@ -207,7 +207,7 @@ class RemotePlan:
         self._list_at = self._daily_at
         self._relist_at = now + RELIST_S_PER_PAGE * (1 + len(self.inventory) // PAGE)
         self._scan_at = self._mark_at = now
-        self._doomed.clear()
+        self._to_delete.clear()
         self.requests.succeed(now)
         return vanished
 
@@ -220,7 +220,7 @@ class RemotePlan:
         known = self.inventory.get(name)
         if known is not None and known[1]:
             self.inventory.put(name, known[0])
-            self._doomed.pop(name, None)
+            self._to_delete.pop(name, None)
         if known is None or name in self._bad_reads:
             if len(self._found) < QUEUE_MAX:
                 self._found[name] = None
@@ -230,8 +230,8 @@ class RemotePlan:
     def end_scan(self, began: float, now: float, *, is_complete: bool) -> None:
         self._queue, self._beyond_queue, self._found = self._found, self._beyond_found, {}
         self.is_scanned, self.is_capped, self._has_copied, self._unavailable = True, False, False, 0
-        self._rescan_at = now + max(SCAN_PAUSE_S, SCAN_REST * (now - began))
-        self._scan_at = inf if is_complete else max(self._rescan_at, now + SCAN_AGAIN_S)
+        self._rescan_at = now + max(SCAN_PAUSE_S, SCAN_PAUSE_FACTOR * (now - began))
+        self._scan_at = inf if is_complete else max(self._rescan_at, now + SCAN_RETRY_S)
         if not self._queue:
             self.room = Backoff()
 
@@ -266,33 +266,33 @@ class RemotePlan:
         """Leave a chunk that no node returned to a later scan."""
         self._queue.pop(name, None)
         self._unavailable += 1
-        self._scan_at = min(self._scan_at, max(self._rescan_at, now + SCAN_AGAIN_S))
+        self._scan_at = min(self._scan_at, max(self._rescan_at, now + SCAN_RETRY_S))
 
     # --- deleting ---------------------------------------------------------------------------------------------
 
     def mark(self, needed: Names, began: float, now: float) -> Iterator[None]:
         """Mark the chunks that a complete and current scan did not find. Yield now and then, for the caller's loop."""
-        self._doomed, self._doomed_until, due = {}, now + DELETE_WITHIN_S, inf
-        self._remark_at = now + max(self._sweep_after_s / 4, SCAN_REST * (now - began))
+        self._to_delete, self._to_delete_until, due = {}, now + DELETE_WITHIN_S, inf
+        self._remark_at = now + max(self._sweep_after_s / 4, SCAN_PAUSE_FACTOR * (now - began))
         for page in self.inventory.pages():
             for name, size, mark in page:
                 since = 0 if name in needed else mark or int(now) + 1
                 if since != mark:
                     self.inventory.put(name, size, since)
-                if since and since + self._sweep_after_s <= began and len(self._doomed) < QUEUE_MAX:
-                    self._doomed[name] = None
+                if since and since + self._sweep_after_s <= began and len(self._to_delete) < QUEUE_MAX:
+                    self._to_delete[name] = None
                 if since:
                     due = min(due, since + self._sweep_after_s)
             yield
         self._mark_at = max(due, self._remark_at)
 
     def mark_failed(self, now: float) -> None:
-        self._doomed.clear()
+        self._to_delete.clear()
         self._mark_at = self._remark_at = now + self._sweep_after_s / 4
 
     def deleted(self, name: bytes, now: float) -> None:
         self.inventory.remove(name)
-        self._doomed.pop(name, None)
+        self._to_delete.pop(name, None)
         self._bad_reads.pop(name, None)
         self.is_capped, self.room.until = False, -inf
         self.requests.succeed(now)
@@ -321,7 +321,7 @@ class RemotePlan:
         if is_intact:
             self._bad_reads.pop(name, None)
             if self.is_listed and not is_known:
-                self.doubt_inventory()
+                self.invalidate_inventory()
         if is_intact or not is_known or (name not in self._bad_reads and len(self._bad_reads) >= QUEUE_MAX):
             return False
         self._bad_reads[name] += 1

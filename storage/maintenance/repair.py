@@ -34,15 +34,15 @@ from storage.replication.placement import ChunkPlacement
 from storage.replication.replicator import ChunkReplicator
 from storage.replication.throttle import Throttle
 
-LOOK_EVERY_S = 600.0
+SCAN_EVERY_S = 600.0
 """The interval between scans for missing copies while the layout is unchanged. Copies are missing more often after a
 change, so the interval then starts short and doubles.
 """
 
-AGAIN_S = 15.0
+RETRY_S = 15.0
 """The interval while copies could not be made, and the first one after a change of the layout."""
 
-RETURN_S, RETURN_REST = 1.0, 5
+RETURN_S, RETURN_PAUSE_FACTOR = 1.0, 5
 """The delay of the scan after a node returns. Scans for a flapping node take at most a fifth of the time."""
 
 SWEEP_EVERY_S = 1800.0
@@ -58,15 +58,15 @@ KNOWN_S = 3 * SWEEP_EVERY_S
 they must then be repaired even if no later sweep could read the index.
 """
 
-SWEEP_REST = 20
+SWEEP_PAUSE_FACTOR = 20
 """The least pause before `repair` triggers another sweep, as a multiple of the last sweep's duration."""
 
-PUT_OFF_MAX = 16 * 1024
+DEFERRED_MAX = 16 * 1024
 """The most chunks that wait, because they still have two copies, until those with one copy are repaired."""
 
 BATCH = 512
-ASK_S = 10.0
-GIVE_S = 60.0
+REQUEST_S = 10.0
+SEND_S = 60.0
 
 
 class RepairWorker:
@@ -75,11 +75,11 @@ class RepairWorker:
     Args:
         me: This node.
         store: The local chunk store.
-        copies: Access to the chunks on other nodes.
+        replicator: Access to the chunks on other nodes.
         files: The objects that reference chunks.
         uploads: The uploads in progress, whose chunks are not referenced yet.
         ledger: Provides the read barrier that precedes garbage collection.
-        places: Returns the current chunk placement.
+        placement: Returns the current chunk placement.
         wait: Returns when the mesh changes, or at the given time.
         throttle: The bandwidth limit, charged for each copy that is sent.
         jobs: Records progress.
@@ -91,12 +91,12 @@ class RepairWorker:
         self,
         me: NodeId,
         store: LazyChunkStore,
-        copies: ChunkReplicator,
+        replicator: ChunkReplicator,
         files: Files,
         uploads: Uploads,
         ledger: Ledger,
         *,
-        places: Callable[[], ChunkPlacement],
+        placement: Callable[[], ChunkPlacement],
         wait: Callable[[float], Awaitable[None]],
         throttle: Throttle,
         jobs: Jobs,
@@ -106,40 +106,40 @@ class RepairWorker:
         self._present = present
         self._me = me
         self._store = store
-        self._copies = copies
+        self._replicator = replicator
         self._files = files
         self._uploads = uploads
         self._ledger = ledger
-        self._places = places
+        self._placement = placement
         self._wait = wait
         self._throttle = throttle
         self._jobs = jobs
         self._note = note
-        self._needless: dict[bytes, tuple[int, float]] = {}  # generation, and since when it is unreferenced
+        self._unreferenced: dict[bytes, tuple[int, float]] = {}  # generation, and since when it is unreferenced
         self._sweeping = trio.Lock()
         self._swept_at = -inf  # the time of the last sweep
         self._sure_until = -inf  # no upload can claim a chunk that was unreferenced before this time
-        self._again_at = -inf  # from when on `repair` may sweep
+        self._may_sweep_at = -inf  # from when on `repair` may sweep
         self._refusing: set[NodeId] = set()  # nodes that refused a copy in this round; each try costs a whole chunk
-        self._put_off: dict[bytes, Sequence[NodeId]] = {}  # the nodes that lack each chunk
-        self._not_taken: Counter[NodeId] = Counter()  # copies, in this round
+        self._deferred: dict[bytes, Sequence[NodeId]] = {}  # the nodes that lack each chunk
+        self._refused: Counter[NodeId] = Counter()  # copies, in this round
         self._stuck: Counter[NodeId] = Counter()  # the same in the last one
         self._has_seen_all = True  # in this round
         self._referenced: ReferencedChunks | tuple[()] | None = None  # in this round, on a part-time node
-        self._given, self._giving_s = 0, 0.0  # in this round, and how long that took
+        self._sent, self._sending_s = 0, 0.0  # in this round, and how long that took
 
-    def owed(self) -> Counter[NodeId]:
+    def missing_copies(self) -> Counter[NodeId]:
         """Count, by node, the missing copies that this node has found and not yet sent."""
-        waiting = Counter(node_id for lacking in self._put_off.values() for node_id in lacking)
-        return (waiting + self._not_taken) | self._stuck
+        waiting = Counter(node_id for lacking in self._deferred.values() for node_id in lacking)
+        return (waiting + self._refused) | self._stuck
 
     def left_s(self) -> float | None:
         """Estimate the remaining time from the rate so far. Return None if there is no rate yet, or a node refuses."""
-        if self._stuck or self._not_taken or (self._put_off and not self._given):
+        if self._stuck or self._refused or (self._deferred and not self._sent):
             return None
-        if self._given and not self._has_seen_all:
+        if self._sent and not self._has_seen_all:
             return None  # more missing copies may be found
-        return len(self._put_off) * self._giving_s / max(1, self._given)
+        return len(self._deferred) * self._sending_s / max(1, self._sent)
 
     async def run(self) -> None:
         """Repair and collect the local chunks until cancelled. A full disk is not fatal.
@@ -147,21 +147,21 @@ class RepairWorker:
         Raises:
             DiskError: The process must end.
         """
-        seen, due, pause_s = -1, 0.0, AGAIN_S
+        seen, due, pause_s = -1, 0.0, RETRY_S
         sweep_at = trio.current_time() + SWEEP_EVERY_S
-        present, rested_at = self._present(), 0.0
+        present, paused_until = self._present(), 0.0
         while True:
-            places, now = self._places(), trio.current_time()
+            placement, now = self._placement(), trio.current_time()
             before, present = present, self._present()
             if present - before:
-                due, pause_s = min(due, max(now + RETURN_S, rested_at)), AGAIN_S / 2
-            has_settled = places.version != seen and not places.has_moves
+                due, pause_s = min(due, max(now + RETURN_S, paused_until)), RETRY_S / 2
+            has_settled = placement.version != seen and not placement.has_moves
             if has_settled or now >= due:
-                seen, pause_s = (places.version, AGAIN_S) if has_settled else (seen, min(2 * pause_s, LOOK_EVERY_S))
+                seen, pause_s = (placement.version, RETRY_S) if has_settled else (seen, min(2 * pause_s, SCAN_EVERY_S))
                 with suppress(NoSpace):
                     await self.repair()
-                due = trio.current_time() + (AGAIN_S if self._stuck else pause_s)
-                rested_at = now + RETURN_REST * (trio.current_time() - now)
+                due = trio.current_time() + (RETRY_S if self._stuck else pause_s)
+                paused_until = now + RETURN_PAUSE_FACTOR * (trio.current_time() - now)
             if now >= sweep_at:
                 with suppress(NoSpace):
                     await self.sweep()
@@ -173,58 +173,60 @@ class RepairWorker:
     async def repair(self) -> int:
         """Check all local chunks once, and return how many copies are still missing."""
         self._refusing.clear()
-        self._put_off.clear()
+        self._deferred.clear()
         self._has_seen_all, self._referenced = False, None
-        self._not_taken, self._given, self._giving_s = Counter(), 0, 0.0
+        self._refused, self._sent, self._sending_s = Counter(), 0, 0.0
         names = await trio.to_thread.run_sync(self._store.names)  # it may have to open the store first
         with self._jobs.running("files.repair", "looking for missing copies", self._store.statistics().chunks) as job:
             while batch := await _next(names):
-                await self._repair(batch, may_put_off=len(self._put_off) < PUT_OFF_MAX)
+                await self._repair(batch, may_defer=len(self._deferred) < DEFERRED_MAX)
                 job.done += len(batch)
-            job.total, self._has_seen_all = job.done + len(self._put_off), True
-            while batch := list(islice(self._put_off, BATCH)):
-                await self._repair(batch, may_put_off=False)  # query the holders again, as hours may have passed
+            job.total, self._has_seen_all = job.done + len(self._deferred), True
+            while batch := list(islice(self._deferred, BATCH)):
+                await self._repair(batch, may_defer=False)  # query the holders again, as hours may have passed
                 for name in batch:
-                    self._put_off.pop(name, None)
+                    self._deferred.pop(name, None)
                 job.done += len(batch)
-        if self._given:
-            self._note("files.repaired", f"{self._given} missing copies were restored")
-        self._stuck, self._referenced = self._not_taken, None
+        if self._sent:
+            self._note("files.repaired", f"{self._sent} missing copies were restored")
+        self._stuck, self._referenced = self._refused, None
         return self._stuck.total()
 
-    async def _repair(self, names: Sequence[bytes], *, may_put_off: bool) -> None:
+    async def _repair(self, names: Sequence[bytes], *, may_defer: bool) -> None:
         """Send these chunks to the holders that lack them, and delete the local copies that are surplus."""
-        places = self._places()
+        placement = self._placement()
         # A node that was down for long is not in the table until the mesh sees it again, and keeps its chunks.
-        is_part_time = self._me in places.part_time
-        is_known = places.table is not None and self._me in places.table.nodes and not is_part_time
-        wanted = {name: tuple(each for each in places.holders(name) if each not in places.part_time) for name in names}
+        is_part_time = self._me in placement.part_time
+        is_known = placement.table is not None and self._me in placement.table.nodes and not is_part_time
+        wanted = {
+            name: tuple(each for each in placement.holders(name) if each not in placement.part_time) for name in names
+        }
         # A chunk that is stored or verified here meanwhile gets a higher generation, which protects it.
-        here = await trio.to_thread.run_sync(self._store.has, names)
-        held, agreed = await self._ask_around(wanted)
+        local = await trio.to_thread.run_sync(self._store.has, names)
+        held, agreed = await self._query_holders(wanted)
         for name, nodes in wanted.items():
             lacking = [node_id for node_id in nodes if node_id != self._me and held.get((node_id, name)) is False]
-            having = [node_id for node_id in nodes if node_id == self._me or held.get((node_id, name))]
-            is_giver = bool(lacking) and (not having or having[0] == self._me)
-            if not is_giver and (self._me in nodes or places.is_moving(name) or not is_known):
+            holding = [node_id for node_id in nodes if node_id == self._me or held.get((node_id, name))]
+            is_sender = bool(lacking) and (not holding or holding[0] == self._me)
+            if not is_sender and (self._me in nodes or placement.is_moving(name) or not is_known):
                 continue  # it belongs here, may be assigned here, or may be needed by a move
-            if await (self._is_unreferenced(name) if is_part_time else self._is_garbage(name, here.get(name))):
+            if await (self._is_unreferenced(name) if is_part_time else self._is_garbage(name, local.get(name))):
                 continue  # repairing garbage would keep it alive forever
-            if is_giver and may_put_off and len({self._me, *having}) > 1:
-                self._put_off[name] = lacking
-            elif is_giver:
-                self._not_taken.update(await self._give(name, lacking))
-                self._put_off.pop(name, None)
-            elif len(having) == COPIES and agreed.issuperset(nodes):
-                are_sure = await self._copies.vouched(name, nodes, deadline=trio.current_time() + ASK_S)
-                if are_sure and name in here and self._may_drop(name, places.version):
+            if is_sender and may_defer and len({self._me, *holding}) > 1:
+                self._deferred[name] = lacking
+            elif is_sender:
+                self._refused.update(await self._send(name, lacking))
+                self._deferred.pop(name, None)
+            elif len(holding) == COPIES and agreed.issuperset(nodes):
+                are_verified = await self._replicator.verify_on(name, nodes, deadline=trio.current_time() + REQUEST_S)
+                if are_verified and name in local and self._may_drop(name, placement.version):
                     with suppress(NoSpace):  # a later round deletes it; the deferred chunks must not be held up
-                        await trio.to_thread.run_sync(partial(self._store.delete, name, generation=here[name]))
-                        self._needless.pop(name, None)  # its generations restart if it is stored again
+                        await trio.to_thread.run_sync(partial(self._store.delete, name, generation=local[name]))
+                        self._unreferenced.pop(name, None)  # its generations restart if it is stored again
 
     def _may_drop(self, name: bytes, version: int) -> bool:
-        places = self._places()
-        return places.accepts(name, version) and self._me not in places.part_time
+        placement = self._placement()
+        return placement.accepts(name, version) and self._me not in placement.part_time
 
     async def _is_unreferenced(self, name: bytes) -> bool:
         """Check the current index, because the other nodes may have collected a chunk while this one slept."""
@@ -236,38 +238,38 @@ class RepairWorker:
         return name not in self._referenced
 
     async def _is_garbage(self, name: bytes, generation: int | None) -> bool:
-        """Like `_is_needless`, but sweep again first if an upload may have been in progress during the last sweep."""
-        is_needless = self._is_needless(name, generation)
-        is_open = self._needless[name][1] >= self._sure_until if is_needless else self._again_at == -inf
-        if is_open and trio.current_time() >= self._again_at:
+        """Like `_is_still_unreferenced`, but sweep again first if the last sweep may have met an upload."""
+        is_unreferenced = self._is_still_unreferenced(name, generation)
+        is_open = self._unreferenced[name][1] >= self._sure_until if is_unreferenced else self._may_sweep_at == -inf
+        if is_open and trio.current_time() >= self._may_sweep_at:
             with suppress(NoSpace):
                 await self.sweep()
-            return self._is_needless(name, generation)
-        return is_needless
+            return self._is_still_unreferenced(name, generation)
+        return is_unreferenced
 
-    def _is_needless(self, name: bytes, generation: int | None) -> bool:
+    def _is_still_unreferenced(self, name: bytes, generation: int | None) -> bool:
         """Return whether a chunk was unreferenced at the last sweep, and has not been stored again since."""
-        return self.was_needless(name) and self._needless[name][0] == generation
+        return self.was_unreferenced(name) and self._unreferenced[name][0] == generation
 
-    async def _ask_around(
+    async def _query_holders(
         self, wanted: dict[bytes, tuple[NodeId, ...]]
     ) -> tuple[dict[tuple[NodeId, bytes], bool], set[NodeId]]:
         """Return which responsive holders have each chunk, and the nodes that agree on the placement."""
         by_node: dict[NodeId, list[bytes]] = defaultdict(list)
         for name, nodes in wanted.items():
             for node_id in nodes:
-                if node_id != self._me and not self._copies.is_rationed(node_id):  # it counts as not answering
+                if node_id != self._me and not self._replicator.is_rationed(node_id):  # it counts as not answering
                     by_node[node_id].append(name)
         held: dict[tuple[NodeId, bytes], bool] = {}
         agreed: set[NodeId] = set()
 
         async def ask(node_id: NodeId, names: Sequence[bytes]) -> None:
             try:
-                told = await self._copies.ask(node_id, names, deadline=trio.current_time() + ASK_S)
+                response = await self._replicator.query(node_id, names, deadline=trio.current_time() + REQUEST_S)
             except FreecloudError:
                 return  # it may have them; a node that stays silent is removed from the layout
-            held.update({(node_id, name): has for name, has in zip(names, told.held, strict=False)})
-            if told.agrees:
+            held.update({(node_id, name): has for name, has in zip(names, response.held, strict=False)})
+            if response.agrees:
                 agreed.add(node_id)
 
         async with trio.open_nursery() as nursery:
@@ -275,26 +277,26 @@ class RepairWorker:
                 nursery.start_soon(ask, node_id, names)
         return held, agreed
 
-    async def _give(self, name: bytes, nodes: Sequence[NodeId]) -> set[NodeId]:
+    async def _send(self, name: bytes, nodes: Sequence[NodeId]) -> set[NodeId]:
         """Send a local chunk to these nodes, and return those that did not store it."""
         began, lacking = trio.current_time(), set(nodes)
         try:
-            sealed = await trio.to_thread.run_sync(self._store.get, name)
+            ciphertext = await trio.to_thread.run_sync(self._store.get, name)
         except (MissingError, DamagedError):
             return lacking  # another holder sends it
         for node_id in nodes:
             if node_id in self._refusing:
                 continue
             try:
-                await self._copies.give(node_id, name, sealed, deadline=trio.current_time() + GIVE_S)
+                await self._replicator.store_on(node_id, name, ciphertext, deadline=trio.current_time() + SEND_S)
             except FreecloudError as error:
                 if error.stable_code != OUTDATED:
                     self._refusing.add(node_id)
                 continue
             lacking.remove(node_id)
-            await self._throttle.pay(len(sealed))
-        self._given += len(nodes) - len(lacking)
-        self._giving_s += trio.current_time() - began
+            await self._throttle.pay(len(ciphertext))
+        self._sent += len(nodes) - len(lacking)
+        self._sending_s += trio.current_time() - began
         return lacking
 
     # --- garbage ----------------------------------------------------------------------------------------------
@@ -305,20 +307,20 @@ class RepairWorker:
         Raises:
             FreecloudError: This node's copy of the index may be behind, or a list of chunks cannot be read.
         """
-        await self._ledger.read_barrier(deadline=trio.current_time() + ASK_S)
+        await self._ledger.read_barrier(deadline=trio.current_time() + REQUEST_S)
         try:
             return await self._files.needed_chunks()
         except FreecloudError as error:
             self._note("files.collect", f"garbage collection skipped: cannot list the chunks in use: {error}")
             raise
 
-    def was_needless(self, name: bytes) -> bool:
+    def was_unreferenced(self, name: bytes) -> bool:
         """Return whether a local chunk was unreferenced at the last sweep."""
-        return name in self._needless and trio.current_time() < self._swept_at + KNOWN_S
+        return name in self._unreferenced and trio.current_time() < self._swept_at + KNOWN_S
 
     def is_clean_since(self, moment: float) -> bool:
         """Check whether a sweep has succeeded since then and left no unused chunk behind."""
-        return self._swept_at >= moment and not self._needless
+        return self._swept_at >= moment and not self._unreferenced
 
     async def sweep(self, kept_s: float | None = None) -> int:
         """Delete the chunks that have been unused for `kept_s`, by default `KEPT_S`, and return their number.
@@ -331,7 +333,7 @@ class RepairWorker:
             return await self._sweep(KEPT_S if kept_s is None else kept_s)
 
     async def _sweep(self, kept_s: float) -> int:
-        self._again_at = trio.current_time() + AGAIN_S
+        self._may_sweep_at = trio.current_time() + RETRY_S
         names = await trio.to_thread.run_sync(self._store.names)
         batch = await _next(names)
         if not batch:
@@ -344,14 +346,14 @@ class RepairWorker:
         except FreecloudError:
             return 0
         removed, self._swept_at, self._sure_until = 0, trio.current_time(), began
-        self._again_at = self._swept_at + max(AGAIN_S, SWEEP_REST * (self._swept_at - asked_at))
-        before, self._needless = self._needless, {}
+        self._may_sweep_at = self._swept_at + max(RETRY_S, SWEEP_PAUSE_FACTOR * (self._swept_at - asked_at))
+        before, self._unreferenced = self._unreferenced, {}
         text = "deleting unused chunks"
         with self._jobs.running("files.collect", text, self._store.statistics().chunks) as job:
             while batch:
-                needless = [name for name in batch if name not in needed]
+                unreferenced = [name for name in batch if name not in needed]
                 now = trio.current_time()
-                removed += await trio.to_thread.run_sync(self._drop, needless, before, until, now)
+                removed += await trio.to_thread.run_sync(self._drop, unreferenced, before, until, now)
                 job.done += len(batch)
                 batch = await _next(names)
         if removed:
@@ -368,7 +370,7 @@ class RepairWorker:
             if since <= until and self._store.delete(name, generation=generation):
                 removed += 1
             else:
-                self._needless[name] = (generation, since)
+                self._unreferenced[name] = (generation, since)
         return removed
 
 

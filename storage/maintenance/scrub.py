@@ -20,8 +20,8 @@ from storage.replication.replicator import ChunkReplicator
 EVERY_S = 14 * 24 * 3600
 """About the usual interval between scrubs in Ceph and ZFS."""
 
-LOOK_EVERY_S = 3600.0
-REST = 9
+SCAN_EVERY_S = 3600.0
+PAUSE_FACTOR = 9
 """The pause after each chunk, as a multiple of its duration. Scrubbing thus uses a tenth of the disk's time."""
 
 BATCH = 512
@@ -33,16 +33,16 @@ class Scrub:
 
     Args:
         store: The local chunk store.
-        copies: Fetches a good copy from another node.
+        replicator: Fetches a good copy from another node.
         jobs: Records the progress of rounds that have work to do.
         note: Records an event, as (kind, text).
     """
 
     def __init__(
-        self, store: LazyChunkStore, copies: ChunkReplicator, jobs: Jobs, note: Callable[[str, str], None]
+        self, store: LazyChunkStore, replicator: ChunkReplicator, jobs: Jobs, note: Callable[[str, str], None]
     ) -> None:
         self._store = store
-        self._copies = copies
+        self._replicator = replicator
         self._jobs = jobs
         self._note = note
 
@@ -55,25 +55,25 @@ class Scrub:
         while True:
             with suppress(NoSpace):  # recording a verification needs space too
                 await self.round()
-            await trio.sleep(LOOK_EVERY_S)
+            await trio.sleep(SCAN_EVERY_S)
 
     async def round(self) -> int:
         """Verify all chunks that have not been verified for two weeks, and return how many were damaged."""
         damaged = 0
         names = await trio.to_thread.run_sync(self._store.names)
         while batch := await trio.to_thread.run_sync(lambda: list(islice(names, BATCH))):
-            due = await trio.to_thread.run_sync(self._store.unread_for, batch, EVERY_S)
+            due = await trio.to_thread.run_sync(self._store.unverified_for, batch, EVERY_S)
             if not due:
                 continue
             with self._jobs.running("files.scrub", "verifying chunk checksums", len(due)) as job:
                 for name in due:
                     began = trio.current_time()
-                    damaged += not await self._is_whole(name)
+                    damaged += not await self._verify(name)
                     job.done += 1
-                    await trio.sleep(REST * (trio.current_time() - began))
+                    await trio.sleep(PAUSE_FACTOR * (trio.current_time() - began))
         return damaged
 
-    async def _is_whole(self, name: bytes) -> bool:
+    async def _verify(self, name: bytes) -> bool:
         """Verify a chunk and return whether it was intact. If not, repair it or report the failure."""
         try:
             await trio.to_thread.run_sync(self._store.check, name)
@@ -81,8 +81,8 @@ class Scrub:
             return True  # it was deleted meanwhile
         except DamagedError:
             try:
-                sealed = await self._copies.fetch_for_repair(name, deadline=trio.current_time() + FETCH_S)
-                await trio.to_thread.run_sync(self._store.put, name, sealed)
+                ciphertext = await self._replicator.fetch_for_repair(name, deadline=trio.current_time() + FETCH_S)
+                await trio.to_thread.run_sync(self._store.put, name, ciphertext)
             except (UnavailableError, NoSpace) as error:
                 self._note("files.damaged", f"found a damaged chunk and cannot repair it yet: {error}")
             else:

@@ -23,12 +23,12 @@ from storage.index.index_entries import Content, StoredObject, Version
 from storage.index.indexes import Opened
 
 if TYPE_CHECKING:
-    from storage.index.index_uploads import PartPlace
+    from storage.index.index_uploads import PartPosition
 
 PART = -2
 """The version number under which `pages_of` lists a part of an incomplete upload."""
 
-OBJECTS_AT_ONCE = 200
+PAGE = 200
 """The objects that are read in one event-loop iteration."""
 
 _WORDS = struct.Struct("<8I")  # a name is a hash: its parts are as good as hashes of it
@@ -55,14 +55,14 @@ class ReferencedChunks:
     def add(self, name: bytes) -> None:
         bits, factor, shift = self._bits, self._factor, self._shift
         for word in _WORDS.unpack(name):
-            place = (word * factor & 0xFFFFFFFF) >> shift
-            bits[place >> 3] |= 1 << (place & 7)
+            position = (word * factor & 0xFFFFFFFF) >> shift
+            bits[position >> 3] |= 1 << (position & 7)
 
     def __contains__(self, name: bytes) -> bool:
         bits, factor, shift = self._bits, self._factor, self._shift
         for word in _WORDS.unpack(name):
-            place = (word * factor & 0xFFFFFFFF) >> shift
-            if not bits[place >> 3] >> (place & 7) & 1:
+            position = (word * factor & 0xFFFFFFFF) >> shift
+            if not bits[position >> 3] >> (position & 7) & 1:
                 return False
         return True
 
@@ -86,7 +86,7 @@ async def needed_by(
     return needed
 
 
-async def parts_of(opened: Opened, bucket: BucketFacts) -> AsyncIterator[list[tuple[PartPlace, StoredObject]]]:
+async def parts_of(opened: Opened, bucket: BucketFacts) -> AsyncIterator[list[tuple[PartPosition, StoredObject]]]:
     """Yield the parts of all incomplete uploads in a bucket, a few at a time. Raises as `opened`."""
     after = "", "", 0
     while True:
@@ -95,7 +95,7 @@ async def parts_of(opened: Opened, bucket: BucketFacts) -> AsyncIterator[list[tu
             now = index.bucket(bucket.name)  # the number of a removed bucket may be another one's by now
             if now is None or now.bucket_id != bucket.bucket_id or not index.has_uploads:
                 return
-            parts = index.uploads.all_parts(bucket, after=after, limit=OBJECTS_AT_ONCE)
+            parts = index.uploads.all_parts(bucket, after=after, limit=PAGE)
         if not parts:
             return
         after = parts[-1][0]
@@ -117,10 +117,10 @@ async def pages_of(opened: Opened) -> AsyncIterator[list[tuple[BucketFacts, Vers
     while True:
         await trio.lowlevel.checkpoint()  # there may be millions
         with opened() as index:
-            versions = index.all_versions(after=after, limit=OBJECTS_AT_ONCE)
+            versions = index.all_versions(after=after, limit=PAGE)
         if not versions:
             return
-        after = versions[-1][0].name, versions[-1][1].past.key, versions[-1][1].number
+        after = versions[-1][0].name, versions[-1][1].record.key, versions[-1][1].number
         yield versions
 
 
@@ -129,9 +129,9 @@ async def _add_all(
 ) -> None:
     async for versions in pages_of(opened):
         for bucket, version in versions:
-            if not isinstance(version.past, StoredObject):
+            if not isinstance(version.record, StoredObject):
                 continue
-            content = version.past.content
+            content = version.record.content
             if content.depth > 0:
                 async for name in listed(bucket, content):
                     needed.add(name)

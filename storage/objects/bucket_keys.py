@@ -62,7 +62,7 @@ class Keyring:
         self._ledger = ledger
         self._keys = keys
 
-    async def sealing(self, bucket: BucketFacts, *, wait_s: float, after: int = -1) -> BucketKey:
+    async def for_encryption(self, bucket: BucketFacts, *, wait_s: float, after: int = -1) -> BucketKey:
         """Return the key for encryption, waiting while the leader replaces one that a removed node knows.
 
         Args:
@@ -79,7 +79,7 @@ class Keyring:
                 while (key := self._newest(bucket)) is None or key.generation <= after:
                     await changes.receive()
             return key
-        raise _renewing(bucket)
+        raise _rotating_error(bucket)
 
     def has_all(self, bucket: BucketFacts) -> bool:
         """Return whether this node has all keys that a bucket's objects need. An index may be ahead of the ledger."""
@@ -87,14 +87,14 @@ class Keyring:
             newest = self._keys.generations(bucket.bucket_id)[0]
         except MissingError:
             return False
-        return all(generation <= newest for generation, _ in bucket.sealed)
+        return all(generation <= newest for generation, _ in bucket.key_counts)
 
-    def opening(self, bucket: BucketFacts, generation: int) -> BucketKey:
+    def for_decryption(self, bucket: BucketFacts, generation: int) -> BucketKey:
         """Return the key of this generation. Raises UnavailableError if this node does not have it."""
         try:
             return BucketKey(generation, self._keys.open(bucket.bucket_id, generation))
         except MissingError as error:
-            raise _closed(bucket) from error
+            raise _missing_key_error(bucket) from error
 
     def for_links(self, bucket: BucketFacts) -> bytes:
         """Return the key that signs share links. Only the newest is valid, or a removed node could forge links.
@@ -104,26 +104,26 @@ class Keyring:
         """
         key = self._newest(bucket)
         if key is None:
-            raise _renewing(bucket)
+            raise _rotating_error(bucket)
         return key.key
 
     def _newest(self, bucket: BucketFacts) -> BucketKey | None:
         try:
             return self._keys.newest(bucket.bucket_id)
         except MissingError as error:
-            raise _closed(bucket) from error
+            raise _missing_key_error(bucket) from error
 
 
 _cipher_of = lru_cache(maxsize=64)(ChunkCipher)
 """Cached, because each request would derive the same three keys."""
 
 
-def _closed(bucket: BucketFacts) -> UnavailableError:
+def _missing_key_error(bucket: BucketFacts) -> UnavailableError:
     what = f"this node cannot decrypt bucket {short_id(bucket.bucket_id)} yet"
     return UnavailableError(what, why="it has not received the bucket's key", hint="try another node")
 
 
-def _renewing(bucket: BucketFacts) -> UnavailableError:
+def _rotating_error(bucket: BucketFacts) -> UnavailableError:
     what = f"bucket {short_id(bucket.bucket_id)} is temporarily read-only"
     return UnavailableError(
         what, why="its key is being rotated because a node was removed", hint="try again in a moment"

@@ -81,9 +81,9 @@ class ChunkCache:
             self._kept.append(chunk)
             self._has_some.set()
             return
-        place = self._rng.randrange(KEPT_MAX)
-        self._kept[place].is_kept = False
-        self._kept[place] = chunk
+        position = self._rng.randrange(KEPT_MAX)
+        self._kept[position].is_kept = False
+        self._kept[position] = chunk
 
     @contextmanager
     def reading(self, file: bytes) -> Iterator[Callable[[DecryptedChunk], None]]:
@@ -93,7 +93,7 @@ class ChunkCache:
             file: Any value that identifies the file.
         """
 
-        def come_to(chunk: DecryptedChunk) -> None:
+        def on_reached(chunk: DecryptedChunk) -> None:
             if self._readers[file] > 1:
                 self._trail[chunk] = file
                 if len(self._trail) > TRAIL_MAX:
@@ -101,7 +101,7 @@ class ChunkCache:
 
         self._readers[file] += 1
         try:
-            yield come_to
+            yield on_reached
         finally:
             self._readers[file] -= 1
             if not self._readers[file]:

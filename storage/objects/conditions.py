@@ -21,14 +21,14 @@ _RANGE = re.compile(r"bytes=([0-9]{0,19})-([0-9]{0,19})")
 
 TAGS_MAX = 100
 
-OF_CHANGES = ("if-match", "if-none-match", "if-unmodified-since")
+WRITE_CONDITIONS = ("if-match", "if-none-match", "if-unmodified-since")
 """The fields that make a change conditional."""
 
 NO_TAG = '"'
 """An entity tag that matches no object."""
 
 
-class NoSuchPart(RefusedError):
+class RangeNotSatisfiable(RefusedError):
     """The requested range starts past the end of the object. The response gives the size (RFC 9110 §15.5.17)."""
 
     code = "range"
@@ -95,7 +95,7 @@ def check_expected(headers: Mapping[str, str], stored: StoredObject) -> None:
         )
 
 
-def reader_has(headers: Mapping[str, str], stored: StoredObject) -> bool:
+def is_not_modified(headers: Mapping[str, str], stored: StoredObject) -> bool:
     """Return whether the client's copy is current, by If-None-Match or else by If-Modified-Since."""
     if "if-none-match" in headers:
         return matches(tags_of(headers["if-none-match"]), stored.etag)
@@ -132,7 +132,7 @@ def tags_in(headers: Mapping[str, str]) -> tuple[tuple[str, ...], tuple[str, ...
 
 def refuse_conditions(headers: Mapping[str, str], what: str) -> None:
     """Raise UsageError if the request has a conditional header. `what` is such as "removing a version"."""
-    if named := [name for name in OF_CHANGES if name in headers]:
+    if named := [name for name in WRITE_CONDITIONS if name in headers]:
         raise UsageError(f"conditional headers are not supported when {what}", hint=f"omit {', '.join(named)}")
 
 
@@ -173,7 +173,7 @@ def plan_read(headers: Mapping[str, str], stored: StoredObject) -> tuple[int, di
         "x-content-type-options": "nosniff",
         "content-security-policy": "sandbox",
     }
-    if reader_has(headers, stored):
+    if is_not_modified(headers, stored):
         return 304, answer, 0, 0
     # If-Range is a tag or a date, and must match exactly (§13.1.5).
     is_current = headers.get("if-range", etag) in (etag, modified)
@@ -181,7 +181,7 @@ def plan_read(headers: Mapping[str, str], stored: StoredObject) -> tuple[int, di
     first, end = part or (0, size)
     if part is not None:
         if first == end:
-            raise NoSuchPart(size)
+            raise RangeNotSatisfiable(size)
         answer["content-range"] = f"bytes {first}-{end - 1}/{size}"
     answer["content-length"] = str(end - first)
     return 200 if part is None else 206, answer, first, end

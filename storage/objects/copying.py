@@ -16,7 +16,7 @@ from consensus.proposals.refusal_texts import plain
 from mesh.errors import ConflictError, ExhaustedError, FreecloudError, UsageError
 from mesh.rpc.failures import sole_error
 from storage.index.index_entries import StoredObject
-from storage.index.index_rules import wrong_key
+from storage.index.index_rules import key_problem
 from storage.objects.incoming import Upload
 from storage.objects.service import Files
 
@@ -41,8 +41,8 @@ async def stream_object(
     """
     sender, receiver = trio.open_memory_channel[bytes](0)
 
-    async def emit(piece: bytes | memoryview) -> None:
-        await sender.send(bytes(piece))  # a view's buffer is reused once this returns
+    async def emit(data: bytes | memoryview) -> None:
+        await sender.send(bytes(data))  # a view's buffer is reused once this returns
 
     async def read() -> None:
         await files.read(bucket, stored, emit, first=first, end=end)
@@ -73,7 +73,7 @@ class Rename:
     def __init__(self, files: Files, bucket: str, key: str, to: str, etag: str | None = None) -> None:
         self._files, self._bucket, self._key, self._to = files, bucket, key, to
         self._failed = f"cannot rename {key!r} to {to!r}"
-        if why := wrong_key(to):
+        if why := key_problem(to):
             raise UsageError(f"cannot rename {key[:100]!r}: invalid new key", why=plain(why))
         if to == key:
             raise UsageError(self._failed, why="the keys are the same")
@@ -105,11 +105,11 @@ class Rename:
                 raise
 
     async def _store(
-        self, progress: Callable[[int], Awaitable[None]], change_s: float, pieces: AsyncIterable[bytes]
+        self, progress: Callable[[int], Awaitable[None]], change_s: float, stream: AsyncIterable[bytes]
     ) -> None:
         old = self.source
         upload = Upload(old.content_type, old.fields, if_none_match=("*",), size_bytes=old.content.size_bytes)
-        await self._files.put(self._bucket, self._to, _reported(pieces, progress), upload, change_s=change_s)
+        await self._files.put(self._bucket, self._to, _reported(stream, progress), upload, change_s=change_s)
 
     async def _delete_source(self, change_s: float) -> None:
         await self._files.refresh(self._bucket)
@@ -139,11 +139,11 @@ class Rename:
         return error
 
 
-async def _reported(pieces: AsyncIterable[bytes], progress: Callable[[int], Awaitable[None]]) -> AsyncIterator[bytes]:
+async def _reported(stream: AsyncIterable[bytes], progress: Callable[[int], Awaitable[None]]) -> AsyncIterator[bytes]:
     copied = reported = 0
-    async for piece in pieces:
+    async for data in stream:
         if copied - reported >= PROGRESS_BYTES:
             await progress(reported := copied)
-        copied += len(piece)
-        yield piece
+        copied += len(data)
+        yield data
     await progress(copied)

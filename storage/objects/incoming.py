@@ -29,12 +29,12 @@ class Upload:
         return tuple(sorted(dict((*self.fields, *self.late_fields())).items()))
 
 
-async def beginning(pieces: AsyncIterable[bytes], size_bytes: int) -> tuple[bytes, AsyncIterable[bytes]]:
+async def peek(stream: AsyncIterable[bytes], size_bytes: int) -> tuple[bytes, AsyncIterable[bytes]]:
     """Return at least `size_bytes` from the start of a stream, or all of a shorter one, and the whole stream."""
-    rest = aiter(pieces)
+    rest = aiter(stream)
     first = bytearray()
-    async for piece in rest:
-        first += piece
+    async for data in rest:
+        first += data
         if len(first) >= size_bytes:
             break
     return bytes(first), _resumed(bytes(first), rest)
@@ -43,8 +43,8 @@ async def beginning(pieces: AsyncIterable[bytes], size_bytes: int) -> tuple[byte
 async def _resumed(first: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     if first:
         yield first
-    async for piece in rest:
-        yield piece
+    async for data in rest:
+        yield data
 
 
 async def streamed(whole: bytes) -> AsyncIterator[bytes]:
@@ -53,14 +53,14 @@ async def streamed(whole: bytes) -> AsyncIterator[bytes]:
 
 
 async def within_quota(
-    pieces: AsyncIterable[bytes], bucket: BucketFacts, gone: StoredObject | None, announced_bytes: int
+    stream: AsyncIterable[bytes], bucket: BucketFacts, gone: StoredObject | None, announced_bytes: int
 ) -> AsyncIterator[bytes]:
     """Pass a stream through, and raise as soon as it is certain to exceed the bucket's quota."""
     size = 0
     if is_over_quota(bucket.quota_bytes, bucket.size_bytes, gone, announced_bytes):
         raise error_of(over_quota(bucket.name, bucket.quota_bytes))
-    async for piece in pieces:
-        size += len(piece)
+    async for data in stream:
+        size += len(data)
         if is_over_quota(bucket.quota_bytes, bucket.size_bytes, gone, size):
             raise error_of(over_quota(bucket.name, bucket.quota_bytes))
-        yield piece
+        yield data

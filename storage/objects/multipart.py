@@ -21,7 +21,7 @@ from mesh.rpc.failures import sole_error
 from storage.chunks.chunks import CHUNK_BYTES, Plain
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import Change, Content, StoredObject
-from storage.index.index_rules import S3_INDEX_LEVEL, unmet_condition, version_name, wrong_key
+from storage.index.index_rules import S3_INDEX_LEVEL, key_problem, unmet_condition, version_name
 from storage.index.index_uploads import (
     ANY_REVISION,
     PART_NUMBER_MAX,
@@ -30,9 +30,9 @@ from storage.index.index_uploads import (
     CompleteUpload,
     OpenUpload,
     Part,
-    PartPlace,
+    PartPosition,
     PutPart,
-    ResealPart,
+    ReencryptPart,
     StartUpload,
     entry_for,
     no_upload,
@@ -110,7 +110,7 @@ class Multipart:
         The id ends with `nonce`, which has 20 hexadecimal digits and is random by default.
         """
         self._files.check_level(S3_INDEX_LEVEL)
-        if why := wrong_key(key):
+        if why := key_problem(key):
             raise UsageError("invalid object key", why=plain(why))
         await self._files.refresh(bucket_name)
         entry = StartUpload(key, nonce or secrets.token_hex(10), metadata.content_type, metadata.fields, *checksum)
@@ -142,7 +142,7 @@ class Multipart:
         bucket: BucketFacts,
         upload: OpenUpload,
         number: int,
-        pieces: AsyncIterable[bytes],
+        stream: AsyncIterable[bytes],
         part: Upload,
         *,
         change_s: float,
@@ -154,17 +154,17 @@ class Multipart:
             replaced = index.uploads.part(bucket, upload.upload_id, number)
 
         async def write(key: BucketKey) -> Written:
-            checked = within_quota(pieces, bucket, replaced, part.size_bytes)
+            checked = within_quota(stream, bucket, replaced, part.size_bytes)
             written = await self._files.write_chunks(checked, key.cipher(), part.size_bytes)
             self._files.written_bytes += written.content.size_bytes
             return written
 
-        def wanted(etag: str, content: Content) -> Change:
+        def make_change(etag: str, content: Content) -> Change:
             return entry_for(
                 bucket, PutPart(upload.start.key, upload.upload_id, number, etag, part.all_fields(), content)
             )
 
-        etag, _ = await self._files.store(bucket, write, wanted, change_s=change_s)
+        etag, _ = await self._files.store(bucket, write, make_change, change_s=change_s)
         return etag
 
     async def abort(self, name: UploadName, *, deadline: float) -> None:
@@ -227,10 +227,10 @@ class Multipart:
             revision = ANY_REVISION  # the object has chunks of its own
             return await self._rewrite(bucket, contents, key)
 
-        def wanted(_: str, content: Content) -> Change:
+        def make_change(_: str, content: Content) -> Change:
             return entry_for(bucket, CompleteUpload(name.key, name.upload_id, revision, etag, content, *conditions))
 
-        _, done = await self._files.store(bucket, write, wanted, change_s=change_s)
+        _, done = await self._files.store(bucket, write, make_change, change_s=change_s)
         return self._files.version_id(bucket.name, done)
 
     async def _listed_parts(
@@ -255,13 +255,13 @@ class Multipart:
     async def _rewrite(self, bucket: BucketFacts, contents: Sequence[Content], key: BucketKey) -> Written:
         """Read the parts and write their bytes as one object, a few chunks at a time."""
         ciphers = {
-            generation: self._files.keyring.opening(bucket, generation).cipher()
+            generation: self._files.keyring.for_decryption(bucket, generation).cipher()
             for generation in {content.generation for content in contents}
         }
         send, receive = trio.open_memory_channel[bytes](0)
 
-        async def emit(piece: Plain) -> None:
-            await send.send(bytes(piece))
+        async def emit(data: Plain) -> None:
+            await send.send(bytes(data))
 
         async def read() -> None:
             for content in contents:
@@ -279,20 +279,26 @@ class Multipart:
 
     # --- maintenance ------------------------------------------------------------------------------------------
 
-    async def reseal(
-        self, bucket: BucketFacts, place: PartPlace, content: Content, *, change_s: float, rest: float = 0.0
+    async def reencrypt(
+        self,
+        bucket: BucketFacts,
+        position: PartPosition,
+        content: Content,
+        *,
+        change_s: float,
+        pause_factor: float = 0.0,
     ) -> bool:
         """Re-encrypt a part with the newest key. Return False if it was replaced or removed meanwhile."""
 
         async def write(key: BucketKey) -> Written:
-            old = self._files.keyring.opening(bucket, content.generation)
-            return await self._files.objects.rewrite(content, old.cipher(), key.cipher(), rest=rest)
+            old = self._files.keyring.for_decryption(bucket, content.generation)
+            return await self._files.objects.rewrite(content, old.cipher(), key.cipher(), pause_factor=pause_factor)
 
-        def wanted(_: str, now: Content) -> Change:
-            return entry_for(bucket, ResealPart(*place, content, now))
+        def make_change(_: str, now: Content) -> Change:
+            return entry_for(bucket, ReencryptPart(*position, content, now))
 
         try:
-            await self._files.store(bucket, write, wanted, change_s=change_s)
+            await self._files.store(bucket, write, make_change, change_s=change_s)
         except (ConflictError, MissingError):
             return False
         return True

@@ -23,17 +23,17 @@ from storage.index.content import (
     LIST_REFS,
     pack_chunk,
     pack_refs,
-    reach_bytes,
+    refs_in_range,
+    span_bytes,
     unpack_chunk,
     unpack_refs,
-    within,
 )
-from storage.index.index_entries import WITHIN, Content
+from storage.index.index_entries import INLINE, Content
 from storage.objects.cache import DecryptedChunk
 from storage.objects.reader import CHUNK_S, ChunkReader
 from storage.replication.replicator import ChunkReplicator
 
-AHEAD_MIN, AHEAD = 2, 8
+WINDOW_MIN, WINDOW_MAX = 2, 8
 """The bounds of an upload's window: the number of its chunks that are in flight at once."""
 
 SLOW_CHUNK_S = 3.0
@@ -45,10 +45,10 @@ RUN = 4
 READ_AHEAD = 3 * RUN
 """With only two runs, a processor is sometimes idle and a download takes 5% longer."""
 
-TOGETHER = 32
+IN_FLIGHT_MAX = 32
 """The chunks in flight over all objects, so that a hundred clients cannot exhaust memory. Each gets at least one."""
 
-RESTED_S = 3600.0
+PAUSING_S_MAX = 3600.0
 """A re-encryption stops pausing after this long, because it must finish within the upload time limit."""
 
 
@@ -71,28 +71,28 @@ class _PendingRead:
     ref: ChunkRef
     first: int
     end: int
-    is_there: trio.Event = field(default_factory=trio.Event)
-    opened: DecryptedChunk | None = None
+    is_ready: trio.Event = field(default_factory=trio.Event)
+    decrypted: DecryptedChunk | None = None
 
-    def give(self, opened: DecryptedChunk) -> None:
-        self.opened = opened
-        self.is_there.set()
+    def complete(self, decrypted: DecryptedChunk) -> None:
+        self.decrypted = decrypted
+        self.is_ready.set()
 
 
 class Objects:
     """Writes and reads the contents of objects as encrypted chunks, which `ChunkReplicator` replicates."""
 
-    def __init__(self, copies: ChunkReplicator) -> None:
-        self._copies = copies
+    def __init__(self, replicator: ChunkReplicator) -> None:
+        self._replicator = replicator
         self._work = ChunkWork()
         self._transfers = 0
-        self._opener = ChunkReader(copies, self._work)
+        self._reader = ChunkReader(replicator, self._work)
 
     async def run(self) -> None:
         """Expire the chunk cache until cancelled."""
-        await self._opener.run()
+        await self._reader.run()
 
-    async def write(self, pieces: AsyncIterable[bytes], cipher: ChunkCipher, *, size_bytes: int = 0) -> Written:
+    async def write(self, stream: AsyncIterable[bytes], cipher: ChunkCipher, *, size_bytes: int = 0) -> Written:
         """Store a stream as chunks. All of them are durable when this returns.
 
         Args:
@@ -100,14 +100,14 @@ class Objects:
 
         Raises:
             UnavailableError: Too few nodes took a chunk.
-            FreecloudError: What `pieces` raised.
+            FreecloudError: What `stream` raised.
         """
-        async with aclosing(_cut(pieces)) as chunks:
-            begun = [await anext(chunks, b"")]
-            if len(begun[0]) == size_bytes:  # as most objects are
+        async with aclosing(_cut(stream)) as chunks:
+            head = [await anext(chunks, b"")]
+            if len(head[0]) == size_bytes:  # as most objects are
                 assert not await anext(chunks, b""), "nobody can send more than he has announced"
-                return await self._write_one(begun[0], cipher)
-            return await self._write_many(_resumed(begun, chunks), cipher)
+                return await self._write_one(head[0], cipher)
+            return await self._write_many(_resumed(head, chunks), cipher)
 
     async def _write_one(self, chunk: bytes, cipher: ChunkCipher) -> Written:
         """Store an object of at most one chunk, with as few tasks as possible."""
@@ -115,22 +115,22 @@ class Objects:
         if not chunk:
             return Written(Content(0, 0, b""), digest.hexdigest())
 
-        def sum_up_and_seal() -> EncryptedChunk:
+        def hash_and_encrypt() -> EncryptedChunk:
             digest.update(chunk)
-            return cipher.seal(chunk)
+            return cipher.encrypt(chunk)
 
         with self._transfer():
             try:
                 if self._transfers > 1:  # other transfers keep the processors busy, so save a thread call
-                    await self._keep(sealed := await self._work.do(len(chunk), sum_up_and_seal))
+                    await self._store(encrypted := await self._work.run(len(chunk), hash_and_encrypt))
                 else:
                     async with trio.open_nursery() as nursery:
                         # Hash during the encryption, because sending the copies afterwards needs all processors.
-                        nursery.start_soon(self._work.do_beside, len(chunk), partial(digest.update, chunk))
-                        await self._keep(sealed := await self._work.do(len(chunk), partial(cipher.seal, chunk)))
+                        nursery.start_soon(self._work.run_on_spare_cpu, len(chunk), partial(digest.update, chunk))
+                        await self._store(encrypted := await self._work.run(len(chunk), partial(cipher.encrypt, chunk)))
             except (FreecloudError, BaseExceptionGroup) as error:
                 raise sole_error(error) from error
-        return Written(Content(len(chunk), 0, pack_refs([sealed.ref])), digest.hexdigest())
+        return Written(Content(len(chunk), 0, pack_refs([encrypted.ref])), digest.hexdigest())
 
     async def _write_many(self, cut: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> Written:
         digest = md5()
@@ -146,30 +146,32 @@ class Objects:
                     await unread.send(chunk)
                     del chunk
 
-        async def sum_up() -> None:
+        async def hash_chunks() -> None:
             """Compute the MD5 while the next chunk arrives, because it is the slowest local step."""
             async for chunk in read:
-                await self._work.do(len(chunk), partial(digest.update, chunk))
+                await self._work.run(len(chunk), partial(digest.update, chunk))
 
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(sum_up)
-                refs = await self._keep_all(chunks(), cipher)
+                nursery.start_soon(hash_chunks)
+                refs = await self._store_all(chunks(), cipher)
         except (FreecloudError, BaseExceptionGroup) as error:
             raise sole_error(error) from error
         return Written(await self._listed(size, 0, refs, cipher), digest.hexdigest())
 
-    async def rewrite(self, content: Content, old: ChunkCipher, new: ChunkCipher, *, rest: float = 0.0) -> Written:
+    async def rewrite(
+        self, content: Content, old: ChunkCipher, new: ChunkCipher, *, pause_factor: float = 0.0
+    ) -> Written:
         """Re-encrypt an object's bytes with another key, a few chunks at a time.
 
         Args:
-            rest: The pause after each chunk, as a multiple of its duration. Pauses end after `RESTED_S`.
+            pause_factor: The pause after each chunk, as a multiple of its duration. Pauses end after `PAUSING_S_MAX`.
 
         Raises:
             FreecloudError: As `read` and `write`.
         """
-        if content.depth == WITHIN:
-            return written_within(_opened_within(content, old), new)
+        if content.depth == INLINE:
+            return encrypt_inline(_decrypt_inline(content, old), new)
         send, receive = trio.open_memory_channel[Plain](0)
 
         async def read() -> None:
@@ -178,18 +180,18 @@ class Objects:
 
         async def paced() -> AsyncGenerator[bytes, None]:
             began = last = trio.current_time()
-            async for piece in receive:
-                yield bytes(piece)
+            async for data in receive:
+                yield bytes(data)
                 now = trio.current_time()
-                if now - began < RESTED_S:
-                    await trio.sleep(rest * (now - last))
+                if now - began < PAUSING_S_MAX:
+                    await trio.sleep(pause_factor * (now - last))
                 last = trio.current_time()
 
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(read)
-                async with aclosing(paced()) as pieces:
-                    written = await self.write(pieces, new, size_bytes=content.size_bytes)
+                async with aclosing(paced()) as stream:
+                    written = await self.write(stream, new, size_bytes=content.size_bytes)
         except (FreecloudError, BaseExceptionGroup) as error:
             raise sole_error(error) from error
         return written
@@ -214,26 +216,28 @@ class Objects:
             if refs:
                 yield pack_refs(refs)
 
-        if size <= INLINE_REFS_MAX * reach_bytes(0):
+        if size <= INLINE_REFS_MAX * span_bytes(0):
             return Content(size, 0, b"".join([content.refs for content in contents]))
-        return await self._listed(size, 1, await self._keep_all(lists(), cipher), cipher)
+        return await self._listed(size, 1, await self._store_all(lists(), cipher), cipher)
 
     async def _listed(self, size_bytes: int, depth: int, refs: Sequence[ChunkRef], cipher: ChunkCipher) -> Content:
         """Store references in lists, level by level, until the rest is short enough for the index."""
         while len(refs) > INLINE_REFS_MAX:
-            refs, depth = await self._keep_all(_lists_of(refs), cipher), depth + 1
+            refs, depth = await self._store_all(_lists_of(refs), cipher), depth + 1
         return Content(size_bytes, depth, pack_refs(refs))
 
     async def replicate(self, content: Content, cipher: ChunkCipher) -> None:
         """Store each chunk of an object again, on as many nodes as are required now. Raises as `read` and `write`."""
         async for ref in self.refs_of(content, cipher):
             deadline = trio.current_time() + CHUNK_S
-            await self._copies.keep(ref.name, await self._copies.fetch(ref.name, deadline=deadline), deadline=deadline)
+            await self._replicator.replicate(
+                ref.name, await self._replicator.fetch(ref.name, deadline=deadline), deadline=deadline
+            )
 
     async def renew(self, content: Content, cipher: ChunkCipher) -> None:
         """Protect each chunk of an object from garbage collection as if it were new. Raises as `replicate`."""
         async for ref in self.refs_of(content, cipher):
-            await self._copies.renew(ref.name, deadline=trio.current_time() + CHUNK_S)
+            await self._replicator.renew(ref.name, deadline=trio.current_time() + CHUNK_S)
 
     @contextmanager
     def _transfer(self) -> Iterator[None]:
@@ -244,31 +248,31 @@ class Objects:
         finally:
             self._transfers -= 1
 
-    def _ahead(self, most: int) -> int:
+    def _window(self, most: int) -> int:
         """Return how many chunks each transfer may have in flight."""
-        return max(1, min(most, TOGETHER // self._transfers))
+        return max(1, min(most, IN_FLIGHT_MAX // self._transfers))
 
-    async def _keep_all(self, chunks: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> list[ChunkRef]:
+    async def _store_all(self, chunks: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> list[ChunkRef]:
         with self._transfer():
-            return await self._keep_each(chunks, cipher)
+            return await self._store_each(chunks, cipher)
 
-    async def _keep_each(self, chunks: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> list[ChunkRef]:
+    async def _store_each(self, chunks: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> list[ChunkRef]:
         refs: list[ChunkRef | None] = []
-        window = AHEAD_MIN
-        room = trio.CapacityLimiter(self._ahead(window))
+        window = WINDOW_MIN
+        room = trio.CapacityLimiter(self._window(window))
 
-        async def keep(place: int, chunk: bytes) -> None:
+        async def store(position: int, chunk: bytes) -> None:
             nonlocal window
             slow_at = trio.current_time() + SLOW_CHUNK_S
             try:
-                sealed = await self._work.do(len(chunk), partial(cipher.seal, chunk))
+                encrypted = await self._work.run(len(chunk), partial(cipher.encrypt, chunk))
                 del chunk  # while the copies are awaited
-                await self._keep(sealed)
-                refs[place] = sealed.ref
-                window = min(AHEAD, window + 1) if trio.current_time() < slow_at else AHEAD_MIN
+                await self._store(encrypted)
+                refs[position] = encrypted.ref
+                window = min(WINDOW_MAX, window + 1) if trio.current_time() < slow_at else WINDOW_MIN
             finally:
-                room.total_tokens = self._ahead(window)  # the number of transfers may have changed
-                room.release_on_behalf_of(place)
+                room.total_tokens = self._window(window)  # the number of transfers may have changed
+                room.release_on_behalf_of(position)
 
         try:
             async with aclosing(chunks), trio.open_nursery() as nursery:
@@ -278,14 +282,16 @@ class Objects:
                     except trio.WouldBlock:
                         await room.acquire_on_behalf_of(len(refs))
                     refs.append(None)
-                    nursery.start_soon(keep, len(refs) - 1, chunk)
+                    nursery.start_soon(store, len(refs) - 1, chunk)
                     del chunk  # while the next one is awaited
         except (FreecloudError, BaseExceptionGroup) as error:
             raise sole_error(error) from error
         return [ref for ref in refs if ref is not None]
 
-    async def _keep(self, sealed: EncryptedChunk) -> None:
-        await self._copies.keep(sealed.ref.name, sealed.ciphertext, deadline=trio.current_time() + CHUNK_S)
+    async def _store(self, encrypted: EncryptedChunk) -> None:
+        await self._replicator.replicate(
+            encrypted.ref.name, encrypted.ciphertext, deadline=trio.current_time() + CHUNK_S
+        )
 
     async def read(
         self,
@@ -302,9 +308,9 @@ class Objects:
             UnavailableError: No node gave a chunk in time.
             DamagedError: A chunk is corrupt.
         """
-        if content.depth == WITHIN:
-            if piece := _opened_within(content, cipher)[first:end]:
-                await emit(piece)
+        if content.depth == INLINE:
+            if data := _decrypt_inline(content, cipher)[first:end]:
+                await emit(data)
             return
         with self._transfer():
             last = content.size_bytes if end is None else min(end, content.size_bytes)
@@ -314,46 +320,46 @@ class Objects:
         refs = unpack_refs(content.refs)
         if len(refs) == 1 and not content.depth:  # most objects: without tasks and threads it takes half the time
             if first < last:
-                await emit(_plain(await self._opener.open_whole(refs[0], cipher))[first:last])
+                await emit(_plain(await self._reader.read_whole(refs[0], cipher))[first:last])
             return
-        ahead = self._ahead(READ_AHEAD)
+        ahead = self._window(READ_AHEAD)
         length = max(1, min(RUN, ahead // 2))  # one run is decrypted while the previous one is sent
         send, receive = trio.open_memory_channel[list[_PendingRead]](ahead // length - 1)
 
-        async def fetch(coming: _PendingRead) -> None:
-            coming.give(await self._opener.open_elsewhere(coming.ref, cipher))
+        async def fetch(pending: _PendingRead) -> None:
+            pending.complete(await self._reader.read_remote(pending.ref, cipher))
 
-        async def open_run(run: list[_PendingRead]) -> None:
-            here = await self._opener.open_here([coming.ref for coming in run], cipher)
-            for coming in run:
-                if coming.ref.name in here:
-                    coming.give(here[coming.ref.name])
+        async def read_run(run: list[_PendingRead]) -> None:
+            local = await self._reader.read_local([pending.ref for pending in run], cipher)
+            for pending in run:
+                if pending.ref.name in local:
+                    pending.complete(local[pending.ref.name])
                 else:
-                    nursery.start_soon(fetch, coming)
+                    nursery.start_soon(fetch, pending)
 
-        async def ask_ahead() -> None:
+        async def read_ahead() -> None:
             leaves = self._leaves(refs, content.depth, cipher, first, last)
             async with send, aclosing(leaves), aclosing(_runs(leaves, length)) as runs:
                 async for run in runs:
                     await send.send(run)
-                    nursery.start_soon(open_run, run)
+                    nursery.start_soon(read_run, run)
 
         try:
-            with self._opener.reading(content.refs) as come_to:
+            with self._reader.reading(content.refs) as on_reached:
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(ask_ahead)
+                    nursery.start_soon(read_ahead)
                     async for run in receive:
-                        for coming in run:
-                            while coming.opened is None:
-                                await coming.is_there.wait()
-                            come_to(coming.opened)
-                            await emit(_plain(coming.opened)[coming.first : coming.end])
+                        for pending in run:
+                            while pending.decrypted is None:
+                                await pending.is_ready.wait()
+                            on_reached(pending.decrypted)
+                            await emit(_plain(pending.decrypted)[pending.first : pending.end])
         except (FreecloudError, BaseExceptionGroup) as error:
             raise sole_error(error) from error
 
     async def refs_of(self, content: Content, cipher: ChunkCipher) -> AsyncIterator[ChunkRef]:
         """Yield every chunk that an object needs, including its list chunks. An inline object needs none."""
-        if content.depth == WITHIN:
+        if content.depth == INLINE:
             return
         async for ref in self._all_refs(unpack_refs(content.refs), content.depth, cipher):
             yield ref
@@ -366,13 +372,13 @@ class Objects:
                     yield below
 
     async def _listed_in(self, ref: ChunkRef, cipher: ChunkCipher) -> Sequence[ChunkRef]:
-        return unpack_refs(bytes(_plain(await self._opener.open(ref, cipher))))
+        return unpack_refs(bytes(_plain(await self._reader.read(ref, cipher))))
 
     async def _leaves(
         self, refs: Sequence[ChunkRef], depth: int, cipher: ChunkCipher, first: int, end: int
     ) -> AsyncGenerator[tuple[ChunkRef, int, int], None]:
         """Yield the chunks of a range, each with the offsets that are needed from it."""
-        for ref, start, stop in within(refs, depth, first, end):
+        for ref, start, stop in refs_in_range(refs, depth, first, end):
             if not depth:
                 yield ref, start, stop
                 continue
@@ -382,21 +388,21 @@ class Objects:
                     yield leaf
 
 
-def written_within(plaintext: bytes, cipher: ChunkCipher) -> Written:
-    """Encrypt an object of at most `WITHIN_BYTES_MAX` for inline storage. It is durable once it is in the index."""
-    sealed = cipher.seal(plaintext, block_bytes=1)
+def encrypt_inline(plaintext: bytes, cipher: ChunkCipher) -> Written:
+    """Encrypt an object of at most `INLINE_OBJECT_BYTES_MAX` for inline storage. It is durable once committed."""
+    encrypted = cipher.encrypt(plaintext, block_bytes=1)
     etag = hashlib.md5(plaintext, usedforsecurity=False).hexdigest()
-    return Written(Content(len(plaintext), WITHIN, pack_chunk(sealed)), etag)
+    return Written(Content(len(plaintext), INLINE, pack_chunk(encrypted)), etag)
 
 
-def _plain(opened: DecryptedChunk | None) -> Plain:
-    assert opened is not None and opened.plain is not None, "it is there"
-    return opened.plain
+def _plain(decrypted: DecryptedChunk | None) -> Plain:
+    assert decrypted is not None and decrypted.plain is not None, "it is there"
+    return decrypted.plain
 
 
-def _opened_within(content: Content, cipher: ChunkCipher) -> bytes:
-    sealed = unpack_chunk(content.refs)
-    return bytes(cipher.open(sealed.ref, sealed.ciphertext))
+def _decrypt_inline(content: Content, cipher: ChunkCipher) -> bytes:
+    encrypted = unpack_chunk(content.refs)
+    return bytes(cipher.decrypt(encrypted.ref, encrypted.ciphertext))
 
 
 def md5() -> hashlib._Hash:
@@ -404,19 +410,19 @@ def md5() -> hashlib._Hash:
     return hashlib.md5(usedforsecurity=False)
 
 
-async def _resumed(begun: list[bytes], rest: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def _resumed(head: list[bytes], rest: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
     """Yield the chunks already taken from a stream, dropping the references to them, and then the rest."""
-    while begun:
-        yield begun.pop()
+    while head:
+        yield head.pop()
     async for chunk in rest:
         yield chunk
 
 
-async def _cut(pieces: AsyncIterable[bytes]) -> AsyncGenerator[bytes, None]:
+async def _cut(stream: AsyncIterable[bytes]) -> AsyncGenerator[bytes, None]:
     """Split a stream into chunks, of which only the last may be short."""
     cutter = ChunkCutter()
-    async for piece in pieces:
-        for chunk in cutter.add(piece):
+    async for data in stream:
+        for chunk in cutter.add(data):
             yield chunk
     if rest := cutter.finish():
         yield rest

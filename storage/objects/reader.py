@@ -29,85 +29,85 @@ class ChunkReader:
     Methods raise UnavailableError if no node returns a chunk in time, and DamagedError if it is corrupt.
     """
 
-    def __init__(self, copies: ChunkReplicator, work: ChunkWork) -> None:
-        self._copies = copies
+    def __init__(self, replicator: ChunkReplicator, work: ChunkWork) -> None:
+        self._replicator = replicator
         self._work = work
-        self._open_chunks = ChunkCache(random.Random())
+        self._cache = ChunkCache(random.Random())
 
     async def run(self) -> None:
         """Expire the chunk cache until cancelled."""
-        await self._open_chunks.run()
+        await self._cache.run()
 
     def reading(self, refs: bytes) -> AbstractContextManager[Callable[[DecryptedChunk], None]]:
         """Register a reader of the object with these references; see `ChunkCache.reading`."""
-        return self._open_chunks.reading(refs)
+        return self._cache.reading(refs)
 
-    async def open(self, ref: ChunkRef, cipher: ChunkCipher) -> DecryptedChunk:
+    async def read(self, ref: ChunkRef, cipher: ChunkCipher) -> DecryptedChunk:
         """Return a decrypted chunk from any source."""
-        return await self._open(ref, cipher, by_loop=False)
+        return await self._read(ref, cipher, on_loop=False)
 
-    async def open_whole(self, ref: ChunkRef, cipher: ChunkCipher) -> DecryptedChunk:
+    async def read_whole(self, ref: ChunkRef, cipher: ChunkCipher) -> DecryptedChunk:
         """Return the only chunk of an object, and cache it briefly.
 
         The event loop decrypts it if that takes at most half a millisecond. A thread would take twice as long, because
         it contends for the GIL, and nothing else could be sent meanwhile.
         """
         is_quick = ref.stored_bytes > max(PACKED_BYTES_MAX, ref.size_bytes)  # it is not compressed
-        opened = await self._open(ref, cipher, by_loop=is_quick)
-        self._open_chunks.keep(opened)
-        return opened
+        decrypted = await self._read(ref, cipher, on_loop=is_quick)
+        self._cache.keep(decrypted)
+        return decrypted
 
-    async def open_here(self, refs: Sequence[ChunkRef], cipher: ChunkCipher) -> dict[bytes, DecryptedChunk]:
+    async def read_local(self, refs: Sequence[ChunkRef], cipher: ChunkCipher) -> dict[bytes, DecryptedChunk]:
         """Return, by name, those chunks that are already decrypted, or are stored here and not being decrypted.
 
         They share one call to a thread, which costs about as much as decrypting a MiB.
         """
-        found = {ref.name: opened for ref in refs if (opened := self._open_chunks.get(ref.name)) is not None}
-        if wanted := {ref.name: partial(cipher.open, ref) for ref in refs if ref.name not in found}:
-            with self._opening(list(wanted)) as begun:
-                for name, plain in (await self._copies.opened_here(wanted)).items():
-                    begun[name].plain = plain
-            found |= begun
-        return {name: opened for name, opened in found.items() if opened.plain is not None}
+        found = {ref.name: decrypted for ref in refs if (decrypted := self._cache.get(ref.name)) is not None}
+        if wanted := {ref.name: partial(cipher.decrypt, ref) for ref in refs if ref.name not in found}:
+            with self._decrypting(list(wanted)) as started:
+                for name, plain in (await self._replicator.decrypt_local(wanted)).items():
+                    started[name].plain = plain
+            found |= started
+        return {name: decrypted for name, decrypted in found.items() if decrypted.plain is not None}
 
-    async def open_elsewhere(self, ref: ChunkRef, cipher: ChunkCipher) -> DecryptedChunk:
-        """Return a chunk that `open_here` omitted."""
-        return await self._open(ref, cipher, by_loop=False, may_be_here=False)
+    async def read_remote(self, ref: ChunkRef, cipher: ChunkCipher) -> DecryptedChunk:
+        """Return a chunk that `read_local` omitted."""
+        return await self._read(ref, cipher, on_loop=False, may_be_local=False)
 
-    async def _open(
-        self, ref: ChunkRef, cipher: ChunkCipher, *, by_loop: bool, may_be_here: bool = True
+    async def _read(
+        self, ref: ChunkRef, cipher: ChunkCipher, *, on_loop: bool, may_be_local: bool = True
     ) -> DecryptedChunk:
-        while (opened := self._open_chunks.get(ref.name)) is not None:
-            await opened.is_done.wait()
-            if opened.plain is not None:
-                return opened
-        with self._opening((ref.name,)) as begun:
-            opened = begun[ref.name]
-            if may_be_here:
-                opened.plain = await self._from_here(ref, cipher, by_loop=by_loop)
-            if opened.plain is None:
-                sealed = await self._copies.fetch(ref.name, deadline=trio.current_time() + CHUNK_S)
-                opened.plain = await self._work.do(ref.size_bytes, partial(cipher.open, ref, sealed))
-        return opened
+        while (decrypted := self._cache.get(ref.name)) is not None:
+            await decrypted.is_done.wait()
+            if decrypted.plain is not None:
+                return decrypted
+        with self._decrypting((ref.name,)) as started:
+            decrypted = started[ref.name]
+            if may_be_local:
+                decrypted.plain = await self._decrypt_local(ref, cipher, on_loop=on_loop)
+            if decrypted.plain is None:
+                ciphertext = await self._replicator.fetch(ref.name, deadline=trio.current_time() + CHUNK_S)
+                decrypted.plain = await self._work.run(ref.size_bytes, partial(cipher.decrypt, ref, ciphertext))
+        return decrypted
 
-    async def _from_here(self, ref: ChunkRef, cipher: ChunkCipher, *, by_loop: bool) -> Plain | None:
-        unseal = partial(cipher.open, ref)
+    async def _decrypt_local(self, ref: ChunkRef, cipher: ChunkCipher, *, on_loop: bool) -> Plain | None:
+        decrypt = partial(cipher.decrypt, ref)
         if ref.stored_bytes <= PACKED_BYTES_MAX:
-            return self._copies.opened_at_once(ref.name, unseal)
-        if by_loop:
+            return self._replicator.decrypt_local_nowait(ref.name, decrypt)
+        if on_loop:
             await bulk_turn()
-            if (plain := self._copies.opened_at_once(ref.name, unseal)) is not None:
+            if (plain := self._replicator.decrypt_local_nowait(ref.name, decrypt)) is not None:
                 return plain
-        return (await self._copies.opened_here({ref.name: unseal})).get(ref.name)
+        return (await self._replicator.decrypt_local({ref.name: decrypt})).get(ref.name)
 
     @contextmanager
-    def _opening(self, names: Sequence[bytes]) -> Iterator[dict[bytes, DecryptedChunk]]:
+    def _decrypting(self, names: Sequence[bytes]) -> Iterator[dict[bytes, DecryptedChunk]]:
         """Mark these chunks as being decrypted, so that other readers wait for the end of the block."""
-        begun = {name: self._open_chunks.begin(name) for name in names}
+        started = {name: self._cache.begin(name) for name in names}
         try:
-            yield begun
+            yield started
         finally:
-            for name, opened in begun.items():
-                if opened.plain is None:
-                    self._open_chunks.forget(name)  # a waiting reader then tries again itself
-                opened.is_done.set()
+            for name, decrypted in started.items():
+                if decrypted.plain is None:
+                    self._cache.forget(name)  # a waiting reader then tries again itself
+                decrypted.is_done.set()

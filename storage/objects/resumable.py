@@ -101,11 +101,11 @@ class Resumable:
     ) -> str:
         digest, read_bytes = hashlib.md5(usedforsecurity=False), 0
 
-        async def take(piece: Plain) -> None:
-            await trio.to_thread.run_sync(digest.update, piece)
+        async def take(data: Plain) -> None:
+            await trio.to_thread.run_sync(digest.update, data)
 
         for part in parts:
-            cipher = self._files.keyring.opening(bucket, part.content.generation).cipher()
+            cipher = self._files.keyring.for_decryption(bucket, part.content.generation).cipher()
             await self._files.objects.read(part.content, cipher, take)
             read_bytes += part.content.size_bytes
             await progress(read_bytes)

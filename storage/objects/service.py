@@ -33,7 +33,7 @@ from mesh.errors import (
     UsageError,
 )
 from storage.chunks.chunks import CHUNK_BYTES, ChunkCipher, Plain
-from storage.index.content import WITHIN_BYTES_MAX
+from storage.index.content import INLINE_OBJECT_BYTES_MAX
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import (
     Change,
@@ -43,9 +43,9 @@ from storage.index.index_entries import (
     MakeBucket,
     MakeSystemBucket,
     PutObject,
+    ReencryptObject,
+    ReencryptVersion,
     RemoveBucket,
-    ResealObject,
-    ResealVersion,
     SetMetadata,
     SetQuota,
     StoredObject,
@@ -57,18 +57,18 @@ from storage.index.index_rules import (
     SYSTEM_BUCKETS_LEVEL,
     WEIGHT_MAX,
     is_system_bucket,
+    key_problem,
     next_version,
     no_bucket,
     unmet_condition,
     version_name,
-    wrong_key,
 )
 from storage.index.index_tables import KEYS_MAX, IndexTables
 from storage.index.indexes import FRESH_S, Indexes
 from storage.objects.bloom import ReferencedChunks, needed_by
 from storage.objects.bucket_keys import BucketKey, BucketKeys, Keyring
-from storage.objects.incoming import Upload, beginning, streamed, within_quota
-from storage.objects.objects import Emit, Objects, Written, written_within
+from storage.objects.incoming import Upload, peek, streamed, within_quota
+from storage.objects.objects import Emit, Objects, Written, encrypt_inline
 from storage.objects.shares import is_proof, proof_of
 from storage.objects.uploads import UPLOAD_S_MAX, Uploads
 
@@ -80,10 +80,10 @@ chunks.
 VERSIONS_LEVEL = 4
 """The first feature level with object versions."""
 
-WITHIN_LEVEL = 6
+INLINE_LEVEL = 6
 """The first feature level with inline objects."""
 
-WITHIN_WEIGHT_MAX = WEIGHT_MAX // 4
+INLINE_WEIGHT_MAX = WEIGHT_MAX // 4
 """Beyond this size of the index, small objects are stored in chunks too, to leave room for keys."""
 
 CATCH_UP_S = 10.0
@@ -142,9 +142,9 @@ class Files:
         self._check_open(bucket_name)
         return self.indexes.of(bucket_name)
 
-    async def refresh(self, bucket_name: str, *, or_old: bool = False) -> float:
+    async def refresh(self, bucket_name: str, *, allow_stale: bool = False) -> float:
         """Bring this node's copy of a bucket and its keys up to date; see `Indexes.refresh`."""
-        age_s = await self.indexes.refresh(bucket_name, or_old=or_old)
+        age_s = await self.indexes.refresh(bucket_name, allow_stale=allow_stale)
         if (bucket := self._if_known(bucket_name)) is not None and not self.keyring.has_all(bucket):
             await self.indexes.refresh_ledger()
         return age_s
@@ -153,10 +153,10 @@ class Files:
         """Return a warning for `status` while uploads are refused, or stored files may have a single copy."""
         if (redundancy := self.indexes.redundancy) is None:
             return []
-        if (refusal := redundancy.refusal_warning()) and self.indexes.buckets_at_hand():
+        if (refusal := redundancy.refusal_warning()) and self.indexes.available_buckets():
             return [refusal]
         warning = redundancy.warning()
-        has_files = bool(warning) and any(bucket.size_bytes for bucket in self.indexes.buckets_at_hand())
+        has_files = bool(warning) and any(bucket.size_bytes for bucket in self.indexes.available_buckets())
         return [warning] if has_files else []
 
     # --- buckets ----------------------------------------------------------------------------------------------
@@ -236,13 +236,13 @@ class Files:
     # --- objects ----------------------------------------------------------------------------------------------
 
     async def put(
-        self, bucket_name: str, key: str, pieces: AsyncIterable[bytes], upload: Upload, *, change_s: float
+        self, bucket_name: str, key: str, stream: AsyncIterable[bytes], upload: Upload, *, change_s: float
     ) -> StoredObject:
         """Store a stream as this object; see `put_version`."""
-        return (await self.put_version(bucket_name, key, pieces, upload, change_s=change_s))[0]
+        return (await self.put_version(bucket_name, key, stream, upload, change_s=change_s))[0]
 
     async def put_version(
-        self, bucket_name: str, key: str, pieces: AsyncIterable[bytes], upload: Upload, *, change_s: float
+        self, bucket_name: str, key: str, stream: AsyncIterable[bytes], upload: Upload, *, change_s: float
     ) -> Put:
         """Store a stream as an object. When this returns, the object is durable and visible on every node.
 
@@ -255,9 +255,9 @@ class Files:
             ExhaustedError: The object would exceed the bucket's quota.
             UnavailableError: Too few nodes can store chunks; nothing changed.
         """
-        if why := wrong_key(key):
+        if why := key_problem(key):
             raise UsageError("invalid object key", why=plain(why))
-        stored, version_id = await self._put(bucket_name, key, pieces, upload, change_s)
+        stored, version_id = await self._put(bucket_name, key, stream, upload, change_s)
         self.written_bytes += stored.content.size_bytes
         return stored, version_id
 
@@ -272,25 +272,25 @@ class Files:
         return self.as_indexed(self.bucket(bucket_name), wanted), self.version_id(bucket_name, done)
 
     async def _put(
-        self, bucket_name: str, key: str, pieces: AsyncIterable[bytes], upload: Upload, change_s: float
+        self, bucket_name: str, key: str, stream: AsyncIterable[bytes], upload: Upload, change_s: float
     ) -> Put:
-        if upload.size_bytes <= WITHIN_BYTES_MAX and await self.has_room_within(bucket_name):
-            first, pieces = await beginning(pieces, WITHIN_BYTES_MAX + 1)
-            if 0 < len(first) <= WITHIN_BYTES_MAX:
+        if upload.size_bytes <= INLINE_OBJECT_BYTES_MAX and await self.has_inline_room(bucket_name):
+            first, stream = await peek(stream, INLINE_OBJECT_BYTES_MAX + 1)
+            if 0 < len(first) <= INLINE_OBJECT_BYTES_MAX:
                 with suppress(MissingError):  # else this copy may not know the bucket yet, or know the one before it
-                    return await self._put_within(bucket_name, key, first, upload, change_s)
+                    return await self._put_inline(bucket_name, key, first, upload, change_s)
                 await self.refresh(bucket_name)
-                return await self._put_within(bucket_name, key, first, upload, change_s)
-        elif self._certain_to_take(bucket_name, upload) is not None:
-            whole = b"".join([piece async for piece in pieces])
-            if (bucket := self._certain_to_take(bucket_name, upload)) is not None:  # it may have taken long
+                return await self._put_inline(bucket_name, key, first, upload, change_s)
+        elif self._fast_path_bucket(bucket_name, upload) is not None:
+            whole = b"".join([data async for data in stream])
+            if (bucket := self._fast_path_bucket(bucket_name, upload)) is not None:  # it may have taken long
                 with suppress(MissingError):  # else this copy knew the bucket before the one that has its name now
                     return await self._put_chunks(bucket, key, streamed(whole), upload, change_s)
-            pieces = streamed(whole)
+            stream = streamed(whole)
         await self.refresh(bucket_name)
-        return await self._put_chunks(self.bucket(bucket_name), key, pieces, upload, change_s)
+        return await self._put_chunks(self.bucket(bucket_name), key, stream, upload, change_s)
 
-    def _certain_to_take(self, bucket_name: str, upload: Upload) -> BucketFacts | None:
+    def _fast_path_bucket(self, bucket_name: str, upload: Upload) -> BucketFacts | None:
         """Return the bucket if the upload can skip the read barrier, or else None.
 
         It can if the local index has no reason to refuse it, and it is one chunk, which can be held for a retry.
@@ -303,7 +303,7 @@ class Files:
         return None if bucket is None or bucket.quota_bytes or not self.keyring.has_all(bucket) else bucket
 
     async def _put_chunks(
-        self, bucket: BucketFacts, key: str, pieces: AsyncIterable[bytes], upload: Upload, change_s: float
+        self, bucket: BucketFacts, key: str, stream: AsyncIterable[bytes], upload: Upload, change_s: float
     ) -> Put:
         """Store the chunks on their holders, and then commit the object to the index."""
         known = self.known(bucket, key)
@@ -312,84 +312,88 @@ class Files:
             raise error_of(unmet)
         with self._uploads.running() as running:
             with running.unproposed():
-                begun = self._boottime()
-                seal = await self.keyring.sealing(bucket, wait_s=change_s)
+                began = self._boottime()
+                bucket_key = await self.keyring.for_encryption(bucket, wait_s=change_s)
                 gone = None if bucket.settings.versioning is Versioning.ON else known
-                checked = within_quota(pieces, bucket, gone, upload.size_bytes)
-                write = partial(self.write_chunks, checked, seal.cipher(), upload.size_bytes)
-                written = await self._in_time(begun, write)
-            return await self._put_written(bucket, key, written, seal, upload, begun=begun, change_s=change_s)
+                checked = within_quota(stream, bucket, gone, upload.size_bytes)
+                write = partial(self.write_chunks, checked, bucket_key.cipher(), upload.size_bytes)
+                written = await self._in_time(began, write)
+            return await self._put_written(bucket, key, written, bucket_key, upload, began=began, change_s=change_s)
 
     async def store(
         self,
         bucket: BucketFacts,
         write: Callable[[BucketKey], Awaitable[Written]],
-        wanted: Callable[[str, Content], Change],
+        make_change: Callable[[str, Content], Change],
         *,
         change_s: float,
     ) -> tuple[str, Committed]:
-        """Write chunks under the newest key and commit the entry that `wanted` makes of their ETag and content.
+        """Write chunks under the newest key and commit the entry that `make_change` makes of their ETag and content.
 
         The collector spares the chunks meanwhile. Returns the ETag and the result. Raises as `put_version`.
         """
         with self._uploads.running() as running:
             with running.unproposed():
-                begun = self._boottime()
-                seal = await self.keyring.sealing(bucket, wait_s=change_s)
-                written = await self._in_time(begun, partial(write, seal))
-            entry = partial(wanted, written.etag)
-            _, done = await self._agree(bucket, written.content, seal, entry, begun=begun, change_s=change_s)
+                began = self._boottime()
+                bucket_key = await self.keyring.for_encryption(bucket, wait_s=change_s)
+                written = await self._in_time(began, partial(write, bucket_key))
+            entry = partial(make_change, written.etag)
+            _, done = await self._commit(bucket, written.content, bucket_key, entry, began=began, change_s=change_s)
         return written.etag, done
 
-    async def write_chunks(self, pieces: AsyncIterable[bytes], cipher: ChunkCipher, size_bytes: int) -> Written:
+    async def write_chunks(self, stream: AsyncIterable[bytes], cipher: ChunkCipher, size_bytes: int) -> Written:
         """Store the chunks. If a second node joins meanwhile, also give it those that were stored with one copy."""
         if (redundancy := self.indexes.redundancy) is None:
-            return await self.objects.write(pieces, cipher, size_bytes=size_bytes)
+            return await self.objects.write(stream, cipher, size_bytes=size_bytes)
         needed = redundancy.copies_needed()
         try:
-            written = await self.objects.write(pieces, cipher, size_bytes=size_bytes)
+            written = await self.objects.write(stream, cipher, size_bytes=size_bytes)
             if redundancy.copies_needed() > needed:
                 await self.objects.replicate(written.content, cipher)
         except UnavailableError as error:
             raise redundancy.explain(error) from None
         return written
 
-    async def has_room_within(self, bucket_name: str) -> bool:
+    async def has_inline_room(self, bucket_name: str) -> bool:
         """Return whether small objects may be stored inline in this bucket's index."""
         mesh = self._ledger.state.mesh
-        if mesh is None or mesh.feature_level < WITHIN_LEVEL:
+        if mesh is None or mesh.feature_level < INLINE_LEVEL:
             return False
         if (bucket := self._if_known(bucket_name)) is None or not self.keyring.has_all(bucket):
             await self.refresh(bucket_name)
         with self.index(bucket_name) as index:
-            return index.weight < WITHIN_WEIGHT_MAX
+            return index.weight < INLINE_WEIGHT_MAX
 
-    async def _put_within(self, bucket_name: str, key: str, plaintext: bytes, upload: Upload, change_s: float) -> Put:
+    async def _put_inline(self, bucket_name: str, key: str, plaintext: bytes, upload: Upload, change_s: float) -> Put:
         """Commit an inline object in one entry. Its conditions and the quota are checked when that is applied."""
         bucket = self.bucket(bucket_name)
-        seal = await self.keyring.sealing(bucket, wait_s=change_s)
-        written = written_within(plaintext, seal.cipher())
-        return await self._put_written(bucket, key, written, seal, upload, begun=self._boottime(), change_s=change_s)
+        bucket_key = await self.keyring.for_encryption(bucket, wait_s=change_s)
+        written = encrypt_inline(plaintext, bucket_key.cipher())
+        return await self._put_written(
+            bucket, key, written, bucket_key, upload, began=self._boottime(), change_s=change_s
+        )
 
     async def _put_written(
         self,
         bucket: BucketFacts,
         key: str,
         written: Written,
-        seal: BucketKey,
+        bucket_key: BucketKey,
         upload: Upload,
         *,
-        begun: float,
+        began: float,
         change_s: float,
     ) -> Put:
         """Commit an object whose data is durable or inline to the index."""
         fields = upload.all_fields()
 
-        def wanted(content: Content) -> PutObject:
-            told = upload.content_type, fields, content, upload.if_match, upload.if_none_match
-            return PutObject(bucket.name, bucket.bucket_id, key, written.etag, *told)
+        def make_change(content: Content) -> PutObject:
+            metadata = upload.content_type, fields, content, upload.if_match, upload.if_none_match
+            return PutObject(bucket.name, bucket.bucket_id, key, written.etag, *metadata)
 
-        content, done = await self._agree(bucket, written.content, seal, wanted, begun=begun, change_s=change_s)
+        content, done = await self._commit(
+            bucket, written.content, bucket_key, make_change, began=began, change_s=change_s
+        )
         stored = StoredObject(key, written.etag, upload.content_type, fields, content, 0)
         return self.as_indexed(bucket, stored), self.version_id(bucket.name, done)
 
@@ -406,46 +410,46 @@ class Files:
         now = self.known(bucket, stored.key)
         return now if now is not None and (now.content, now.fields) == (stored.content, stored.fields) else stored
 
-    async def reseal(
-        self, bucket_name: str, stored: StoredObject, number: int = 0, *, change_s: float, rest: float = 0.0
+    async def reencrypt(
+        self, bucket_name: str, stored: StoredObject, number: int = 0, *, change_s: float, pause_factor: float = 0.0
     ) -> bool:
         """Re-encrypt an object with the newest key. Return False if it has that key already, or was replaced meanwhile.
 
         Args:
             number: The object's version number.
-            rest: The pause after each chunk, as a multiple of its duration.
+            pause_factor: The pause after each chunk, as a multiple of its duration.
 
         Raises:
             UnavailableError: A temporary failure; the object is unchanged.
         """
         bucket = self.bucket(bucket_name)
-        begun = self._boottime()
-        seal = await self.keyring.sealing(bucket, wait_s=change_s)
-        if stored.content.generation == seal.generation:
+        began = self._boottime()
+        bucket_key = await self.keyring.for_encryption(bucket, wait_s=change_s)
+        if stored.content.generation == bucket_key.generation:
             return False
-        old = self.keyring.opening(bucket, stored.content.generation)
+        old = self.keyring.for_decryption(bucket, stored.content.generation)
 
-        def wanted(content: Content) -> Change:
+        def make_change(content: Content) -> Change:
             if bucket.settings.versioning is Versioning.NEVER:
-                return ResealObject(bucket_name, bucket.bucket_id, stored.key, stored.content, content)
-            return ResealVersion(bucket_name, bucket.bucket_id, stored.key, number, stored.content, content)
+                return ReencryptObject(bucket_name, bucket.bucket_id, stored.key, stored.content, content)
+            return ReencryptVersion(bucket_name, bucket.bucket_id, stored.key, number, stored.content, content)
 
         try:
             with self._uploads.running():
-                content = await self._rewritten(stored.content, old, seal, begun, rest)
-                await self._agree(bucket, content, seal, wanted, begun=begun, change_s=change_s)
+                content = await self._rewritten(stored.content, old, bucket_key, began, pause_factor)
+                await self._commit(bucket, content, bucket_key, make_change, began=began, change_s=change_s)
         except (ConflictError, MissingError):
             return False
         return True
 
-    async def _agree(
+    async def _commit(
         self,
         bucket: BucketFacts,
         content: Content,
-        seal: BucketKey,
-        wanted: Callable[[Content], Change],
+        bucket_key: BucketKey,
+        make_change: Callable[[Content], Change],
         *,
-        begun: float,
+        began: float,
         change_s: float,
     ) -> tuple[Content, Committed]:
         """Commit content that was written with this key to the index, and return the committed content.
@@ -453,22 +457,29 @@ class Files:
         A node that was removed meanwhile knows the key. The bytes are then re-encrypted before anything references
         them.
         """
-        content = Content(content.size_bytes, content.depth, content.refs, seal.generation)
+        content = Content(content.size_bytes, content.depth, content.refs, bucket_key.generation)
         while True:
-            stored_at = await self._renew(content, seal, begun)
-            change, deadline = wanted(content), trio.current_time() + change_s
+            stored_at = await self._renew(content, bucket_key, began)
+            change, deadline = make_change(content), trio.current_time() + change_s
             try:
-                done = await self.indexes.change(bucket.name, change, key_generation=seal.generation, deadline=deadline)
+                done = await self.indexes.change(
+                    bucket.name, change, key_generation=bucket_key.generation, deadline=deadline
+                )
             except ConflictError as error:
                 if error.stable_code != OLD_KEY:
                     raise
             else:
-                await self._renew(content, seal, stored_at, is_committed=True)
+                await self._renew(content, bucket_key, stored_at, is_committed=True)
                 return content, done
-            old, seal = seal, await self.keyring.sealing(bucket, wait_s=change_s, after=seal.generation)
-            content = await self._rewritten(content, old, seal, begun)
+            old, bucket_key = (
+                bucket_key,
+                await self.keyring.for_encryption(bucket, wait_s=change_s, after=bucket_key.generation),
+            )
+            content = await self._rewritten(content, old, bucket_key, began)
 
-    async def _renew(self, content: Content, seal: BucketKey, stored_at: float, *, is_committed: bool = False) -> float:
+    async def _renew(
+        self, content: Content, bucket_key: BucketKey, stored_at: float, *, is_committed: bool = False
+    ) -> float:
         """Renew the chunks of a slow upload through a part-time node, and return when they were last stored.
 
         Collectors do not wait for such a node. Renewing before the commit keeps the old object if chunks are gone, and
@@ -478,7 +489,7 @@ class Files:
             return stored_at
         began = self._boottime()
         try:
-            await self.objects.renew(content, seal.cipher())
+            await self.objects.renew(content, bucket_key.cipher())
         except UnavailableError as error:
             if not is_committed:
                 raise
@@ -487,19 +498,19 @@ class Files:
         return began
 
     async def _rewritten(
-        self, content: Content, old: BucketKey, new: BucketKey, begun: float, rest: float = 0.0
+        self, content: Content, old: BucketKey, new: BucketKey, began: float, pause_factor: float = 0.0
     ) -> Content:
         written = await self._in_time(
-            begun, lambda: self.objects.rewrite(content, old.cipher(), new.cipher(), rest=rest)
+            began, lambda: self.objects.rewrite(content, old.cipher(), new.cipher(), pause_factor=pause_factor)
         )
         return replace(written.content, generation=new.generation)
 
-    async def _in_time(self, begun: float, write: Callable[[], Awaitable[Written]]) -> Written:
+    async def _in_time(self, began: float, write: Callable[[], Awaitable[Written]]) -> Written:
         """Run `write`, failing it before garbage collection could mistake it for a failed upload."""
-        with trio.move_on_after(max(0.0, UPLOAD_S_MAX - (self._boottime() - begun))):
+        with trio.move_on_after(max(0.0, UPLOAD_S_MAX - (self._boottime() - began))):
             written = await write()
             # A laptop may have slept meanwhile, while other nodes collected the unreferenced chunks.
-            if self._boottime() - begun <= UPLOAD_S_MAX:
+            if self._boottime() - began <= UPLOAD_S_MAX:
                 return written
         raise DeadlineError("the upload timed out", why=f"the limit is {UPLOAD_S_MAX / 3600:g} h")
 
@@ -526,11 +537,11 @@ class Files:
         end: int | None = None,
     ) -> None:
         """Emit the bytes of an object that `find` returned. Raises as `Objects.read`."""
-        cipher = self.keyring.opening(self.bucket(bucket_name), stored.content.generation).cipher()
+        cipher = self.keyring.for_decryption(self.bucket(bucket_name), stored.content.generation).cipher()
 
-        def count_and_emit(piece: Plain) -> Awaitable[None]:
-            self.read_bytes += len(piece)
-            return emit(piece)
+        def count_and_emit(data: Plain) -> Awaitable[None]:
+            self.read_bytes += len(data)
+            return emit(data)
 
         await self.objects.read(stored.content, cipher, count_and_emit, first=first, end=end)
 
@@ -584,7 +595,7 @@ class Files:
 
     async def chunks_of(self, bucket: BucketFacts, content: Content) -> AsyncIterator[bytes]:
         """Yield the names of all chunks of one object, including its list chunks."""
-        cipher = self.keyring.opening(bucket, content.generation).cipher()
+        cipher = self.keyring.for_decryption(bucket, content.generation).cipher()
         async for ref in self.objects.refs_of(content, cipher):
             yield ref.name
 

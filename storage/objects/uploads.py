@@ -31,8 +31,8 @@ quarter of an hour.
 PART_TIME_S = 20.0
 """The age of the oldest upload that a silent part-time node is assumed to have."""
 
-ASK_S, ASK_PART_TIME_S = 10.0, 2.0
-TRIES, AGAIN_S = 3, 5.0
+REQUEST_S, REQUEST_PART_TIME_S = 10.0, 2.0
+TRIES, RETRY_S = 3, 5.0
 """A node is asked several times, because one broken link would otherwise delay garbage collection for hours."""
 
 
@@ -126,16 +126,18 @@ class Uploads:
             oldest_s = UPLOAD_S_MAX + LATE_S
             for tries_left in reversed(range(TRIES)):
                 try:
-                    told = await self._peers.call(node_id, UPLOADS, AskUploads(), deadline=trio.current_time() + ASK_S)
+                    response = await self._peers.call(
+                        node_id, UPLOADS, AskUploads(), deadline=trio.current_time() + REQUEST_S
+                    )
                 except FreecloudError:
-                    await trio.sleep(AGAIN_S if tries_left else 0)
+                    await trio.sleep(RETRY_S if tries_left else 0)
                 else:
-                    oldest_s = told.began_s_ago
+                    oldest_s = response.began_s_ago
                     break
             began.append(asked_at - oldest_s)
 
         async def ask_part_time(node_id: NodeId, is_awake: bool) -> None:
-            oldest_s, deadline = PART_TIME_S, asked_at + ASK_PART_TIME_S
+            oldest_s, deadline = PART_TIME_S, asked_at + REQUEST_PART_TIME_S
             if is_awake:
                 with suppress(FreecloudError):  # it has just fallen asleep
                     oldest_s = (await self._peers.call(node_id, UPLOADS, AskUploads(), deadline=deadline)).began_s_ago
@@ -148,5 +150,5 @@ class Uploads:
                 nursery.start_soon(ask_part_time, node_id, is_awake)
         return min(began)
 
-    async def _serve(self, caller: Caller, asked: AskUploads) -> OldestUpload:
+    async def _serve(self, caller: Caller, request: AskUploads) -> OldestUpload:
         return OldestUpload(self.oldest_s())

@@ -7,12 +7,12 @@ from mesh.errors import UsageError
 from storage.index.index_entries import (
     Change,
     DeleteVersion,
-    Past,
     RestoreVersion,
     SetVersioning,
     StoredObject,
     Version,
     Versioning,
+    VersionRecord,
 )
 from storage.index.index_rules import no_version, number_of, was_removed
 from storage.index.index_tables import KEYS_MAX
@@ -30,7 +30,7 @@ class Versions:
     def __init__(self, files: Files) -> None:
         self._files = files
 
-    async def keep(self, bucket_name: str, *, on: bool, deadline: float) -> None:
+    async def set_versioning(self, bucket_name: str, *, on: bool, deadline: float) -> None:
         """Turn versioning on or off for a bucket. Existing old versions stay."""
         await self._change(bucket_name, SetVersioning(bucket_name, Versioning.ON if on else Versioning.OFF), deadline)
 
@@ -47,7 +47,7 @@ class Versions:
         with self._files.index(bucket_name) as index:
             found = index.versions(bucket, prefix=prefix, after=(key, int(number or 0)), limit=limit)
         last = found[-1] if len(found) == limit else None
-        return found, "" if last is None else f"{last.number}/{last.past.key}"
+        return found, "" if last is None else f"{last.number}/{last.record.key}"
 
     def find(self, bucket_name: str, key: str, name: str) -> StoredObject:
         """Return the object's version with this id.
@@ -55,10 +55,10 @@ class Versions:
         Raises:
             UsageError: The version is a delete marker.
         """
-        past, _ = self._find(bucket_name, key, name)
-        if not isinstance(past, StoredObject):
+        record, _ = self._find(bucket_name, key, name)
+        if not isinstance(record, StoredObject):
             raise error_of(was_removed(key))
-        return past
+        return record
 
     def share(self, bucket_name: str, key: str, name: str, until_ms: int) -> str:
         """Return the proof of a link to one version; see `Files.share`. Raises as `find`."""
@@ -81,7 +81,7 @@ class Versions:
         _, number = self._find(bucket_name, key, name)
         await self._change(bucket_name, DeleteVersion(bucket_name, key, number), deadline)
 
-    def _find(self, bucket_name: str, key: str, name: str) -> tuple[Past, int]:
+    def _find(self, bucket_name: str, key: str, name: str) -> tuple[VersionRecord, int]:
         bucket = self._files.bucket(bucket_name)
         try:
             number = number_of(name)

@@ -20,14 +20,14 @@ from storage.chunks.lazy_store import LazyChunkStore
 
 MIB = 1 << 20
 
-NEWS = 8
+CHANGE_DIVISOR = 8
 """A change of capacity is reported once it exceeds one part in this many."""
 
 STEADY_S = 600.0
 """How long a change must last. A node that is down keeps its partitions for the same time."""
 
-LOOK_EVERY_S = 60.0
-AGAIN_S = 5.0
+CHECK_EVERY_S = 60.0
+RETRY_S = 5.0
 PROPOSE_S = 10.0
 
 
@@ -60,23 +60,23 @@ class CapacityReporter:
 
     async def run(self) -> None:
         """Keep the advertised capacity up to date, until cancelled."""
-        look_at = 0.0
+        check_at = 0.0
         while True:
             state = self._ledger.state
             me = state.active_members().get(self._me)
             is_missing = me is not None and me.trusted and self._me not in state.layout.capacities
             if state.mesh is None or state.mesh.feature_level < FEATURE_LEVEL:
                 await self._wait(float("inf"))
-            elif is_missing or trio.current_time() >= look_at:
-                is_true = await self.look()
-                look_at = next_beat(LOOK_EVERY_S)
-                if not is_true:
-                    await trio.sleep(AGAIN_S)
-                    look_at = 0.0
+            elif is_missing or trio.current_time() >= check_at:
+                is_current = await self.report()
+                check_at = next_beat(CHECK_EVERY_S)
+                if not is_current:
+                    await trio.sleep(RETRY_S)
+                    check_at = 0.0
             else:
-                await self._wait(look_at)
+                await self._wait(check_at)
 
-    async def look(self) -> bool:
+    async def report(self) -> bool:
         """Report the capacity if that is due, and return whether the cluster state is up to date."""
         known = self._ledger.state.layout.capacities.get(self._me)
         try:
@@ -100,7 +100,7 @@ class CapacityReporter:
     def _is_due(self, known: Offer | None, offer: Offer) -> bool:
         if known is None or (known.has_room and not offer.has_room):
             return True
-        if known.has_room == offer.has_room and abs(offer.weight - known.weight) * NEWS <= known.weight:
+        if known.has_room == offer.has_room and abs(offer.weight - known.weight) * CHANGE_DIVISOR <= known.weight:
             self._off_since = None
             return False
         if self._off_since is None:

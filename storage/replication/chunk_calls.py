@@ -24,17 +24,17 @@ OUTDATED = "layout.outdated"
 
 @CHUNKS.message("chunk.keep", version=2, upgrades={1: lambda fields: [*fields, 0]})
 @dataclass(frozen=True, slots=True)
-class KeepChunk:
+class StoreChunk:
     """A request to store a copy of a chunk."""
 
     name: bytes
-    sealed: bytes
+    ciphertext: bytes
     version: int  # of the layout
 
 
 @CHUNKS.message("chunk.kept")
 @dataclass(frozen=True, slots=True)
-class ChunkKept:
+class ChunkStored:
     """The reply that a chunk is stored durably."""
 
 
@@ -53,7 +53,7 @@ class FetchChunk:
 @CHUNKS.message("chunk.content")
 @dataclass(frozen=True, slots=True)
 class ChunkContent:
-    sealed: bytes
+    ciphertext: bytes
 
 
 @CHUNKS.message("chunk.ask", version=2, upgrades={1: lambda fields: [fields[0], 0]})
@@ -105,27 +105,27 @@ class OldestUpload:
 
 @CHUNKS.message("chunk.ask-debts")
 @dataclass(frozen=True, slots=True)
-class AskDebts:
+class BacklogRequest:
     """Asks a node for its repair backlog: the chunk copies that it must still transfer, and when it will finish."""
 
 
 @CHUNKS.message("chunk.debt")
 @dataclass(frozen=True, slots=True)
-class Debt:
+class MissingCopies:
     node_id: NodeId  # the node that lacks them
     copies: int
 
 
 @CHUNKS.message("chunk.debts")
 @dataclass(frozen=True, slots=True)
-class NodeDebts:
-    owed: tuple[Debt, ...]
+class NodeBacklog:
+    missing: tuple[MissingCopies, ...]
     left_s: float | None  # at its rate so far; None if it has no rate yet, or is stuck
 
 
-KEEP = Method("chunks.keep", KeepChunk, ChunkKept, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY)
-LEAVE = Method("chunks.leave", KeepChunk, ChunkTaken, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY)
-VOUCH = Method("chunks.vouch", FetchChunk, ChunkKept, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY)
+STORE = Method("chunks.keep", StoreChunk, ChunkStored, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY)
+STORE_UNSYNCED = Method("chunks.leave", StoreChunk, ChunkTaken, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY)
+VERIFY = Method("chunks.vouch", FetchChunk, ChunkStored, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY)
 FETCH = Method(
     "chunks.fetch",
     FetchChunk,
@@ -136,7 +136,7 @@ FETCH = Method(
     CallType.UNARY,
     answers_at_length=True,
 )
-ASK = Method("chunks.ask", AskChunks, ChunksHeld, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
+HAS = Method("chunks.ask", AskChunks, ChunksHeld, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 LIST = Method("chunks.list", ListChunks, ChunkNames, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 UPLOADS = Method("chunks.uploads", AskUploads, OldestUpload, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
-DEBTS = Method("chunks.debts", AskDebts, NodeDebts, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
+BACKLOG = Method("chunks.debts", BacklogRequest, NodeBacklog, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)

@@ -6,12 +6,12 @@ from math import inf
 
 from mesh.names import NodeId
 
-SOONER_S = 0.05
+HEDGE_S_MIN = 0.05
 """The least time that the quorum gets to store a chunk before the other replicas are sent it too. Alone, the quorum
 needs half as long, because a home's uplink and each disk are slow.
 """
 
-SOONER_S_MAX = 1.0
+HEDGE_S_MAX = 1.0
 
 WEIGHT = 0.2
 """The weight of the last chunk in the moving average."""
@@ -38,11 +38,11 @@ class WriteLatency:
     def begin(self, node_id: NodeId) -> None:
         self._took_s[node_id] = inf
 
-    def end(self, node_id: NodeId, begun: float, now: float) -> None:
+    def end(self, node_id: NodeId, began: float, now: float) -> None:
         """Record that a node has made a copy durable."""
-        self._took_s[node_id], self._known_at[node_id] = now - begun, now
+        self._took_s[node_id], self._known_at[node_id] = now - began, now
 
-    def may_leave(self, node_id: NodeId, now: float) -> bool:
+    def may_defer_sync(self, node_id: NodeId, now: float) -> bool:
         """Return whether to send a node a copy that it need not sync immediately."""
         is_known = now < self._known_at.get(node_id, -inf) + KNOWN_S
         return is_known and now >= self._refused_at.get(node_id, -inf) + KNOWN_S
@@ -54,6 +54,6 @@ class WriteLatency:
     def note_safe(self, took_s: float) -> None:
         self._usual_s += WEIGHT * (took_s - self._usual_s)
 
-    def patience_s(self) -> float:
+    def hedge_delay_s(self) -> float:
         """Return how long to wait for a chunk's first copies before asking another node for a durable one."""
-        return max(SOONER_S, min(2 * self._usual_s, SOONER_S_MAX))
+        return max(HEDGE_S_MIN, min(2 * self._usual_s, HEDGE_S_MAX))

@@ -26,14 +26,14 @@ async def nodes_then_outside(
     async def ask_outside() -> None:
         with trio.move_on_after(OUTSIDE_AFTER_S):
             await nodes_failed.wait()
-        if (sealed := await outside(name, deadline, set())) is not None:
-            found.append((sealed, True))
+        if (ciphertext := await outside(name, deadline, set())) is not None:
+            found.append((ciphertext, True))
             nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(ask_outside)
-        if (sealed := await from_nodes()) is not None:
-            found.append((sealed, False))
+        if (ciphertext := await from_nodes()) is not None:
+            found.append((ciphertext, False))
             nursery.cancel_scope.cancel()
         nodes_failed.set()
     return found[0] if found else (None, False)

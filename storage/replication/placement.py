@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from consensus.ledger.ledger_state import LedgerState
 
 
-ENOUGH = 2
+WRITE_QUORUM = 2
 """The durable copies that a write needs before it is acknowledged; fewer if there are fewer nodes."""
 
 JOIN_S = 10.0
@@ -42,7 +42,7 @@ def before(partition: int) -> bytes:
     return (first - 1).to_bytes(NAME_BITS // 8, "big") if first else b""
 
 
-def others_in(state: LedgerState) -> tuple[Holder, ...]:
+def handoff_candidates_in(state: LedgerState) -> tuple[Holder, ...]:
     """List the possible handoff nodes: always-on members that are not out, and are not draining if possible."""
     always_on = [member for member in state.active_members().values() if member.is_always_on and member.seen_alive]
     staying = [member for member in always_on if member.status is MemberStatus.ACTIVE] or always_on
@@ -80,9 +80,9 @@ def counted_in(state: LedgerState, lost: Collection[NodeId]) -> tuple[Holder, ..
 
 
 def reserves_in(state: LedgerState, lost: Collection[NodeId] = ()) -> tuple[Holder, ...]:
-    """List the members that must take a copy because `others_in` has too few: new, draining or down ones."""
-    others = others_in(state)
-    if sum(other.node_id not in lost for other in others) >= ENOUGH:
+    """List the members that must take a copy because handoff nodes are too few: new, draining or down ones."""
+    others = handoff_candidates_in(state)
+    if sum(other.node_id not in lost for other in others) >= WRITE_QUORUM:
         return ()
     return tuple([holder for holder in counted_in(state, lost) if holder not in others])
 
@@ -100,10 +100,12 @@ def is_diskless(state: LedgerState, node_id: NodeId) -> bool:
     return node_id in state.hosted and state.hosted[node_id].diskless
 
 
-def guests_in(state: LedgerState) -> tuple[Holder, ...]:
+def untrusted_in(state: LedgerState) -> tuple[Holder, ...]:
     """List the untrusted members that may hold extra copies: those that have a disk and are not draining."""
-    guests = [one for one in state.active_members().values() if not one.trusted and not is_diskless(state, one.node_id)]
-    return tuple([Holder(one.node_id, one.zone) for one in guests if one.status is MemberStatus.ACTIVE])
+    untrusted = [
+        one for one in state.active_members().values() if not one.trusted and not is_diskless(state, one.node_id)
+    ]
+    return tuple([Holder(one.node_id, one.zone) for one in untrusted if one.status is MemberStatus.ACTIVE])
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,8 +114,8 @@ class ChunkPlacement:
 
     Args:
         table: The partition layout. None if none is committed yet; rendezvous hashing then places chunks.
-        others: The possible handoff nodes, including nodes that have just joined (`others_in`).
-        guests: Untrusted nodes, whose extra copies never count towards a quorum (`guests_in`).
+        others: The possible handoff nodes, including nodes that have just joined (`handoff_candidates_in`).
+        untrusted: Untrusted nodes, whose extra copies never count towards a quorum (`untrusted_in`).
         reserves: Nodes that are asked for a copy when `others` are too few (`reserves_in`).
         has_newcomers: Whether a node that refuses a copy now may take it in a moment.
         gone: Nodes that are not asked for a copy, although the table may name them: lost, removed and part-time.
@@ -122,7 +124,7 @@ class ChunkPlacement:
 
     table: Layout | None
     others: tuple[Holder, ...]
-    guests: tuple[Holder, ...] = ()
+    untrusted: tuple[Holder, ...] = ()
     reserves: tuple[Holder, ...] = ()
     has_newcomers: bool = False
     gone: frozenset[NodeId] = frozenset()
@@ -131,7 +133,10 @@ class ChunkPlacement:
     @classmethod
     def of(cls, state: LedgerState, lost: frozenset[NodeId] = frozenset()) -> ChunkPlacement:
         """Read the placement from the cluster state. `lost` is the result of `lost_in`."""
-        nodes, part_time = (others_in(state), guests_in(state), reserves_in(state, lost)), part_time_in(state)
+        nodes, part_time = (
+            (handoff_candidates_in(state), untrusted_in(state), reserves_in(state, lost)),
+            part_time_in(state),
+        )
         return cls(state.layout.table, *nodes, has_newcomers(state), lost | removed_in(state) | part_time, part_time)
 
     @property
@@ -152,51 +157,51 @@ class ChunkPlacement:
     def is_moving(self, name: bytes) -> bool:
         return self.table is not None and bool(self.table.places[partition_of_chunk(name)].incoming)
 
-    def seats(self, name: bytes) -> tuple[NodeId | None, ...]:
+    def slots(self, name: bytes) -> tuple[NodeId | None, ...]:
         """Return the intended node of each copy of a new chunk, including incoming replicas.
 
         None stands for a copy without an assigned node, because the table may list fewer nodes than there are.
         """
-        asked = self.holders(name) if self.table is None else self.table.all_holders(partition_of_chunk(name))
-        free = len(self._everybody(asked)) - len(asked)
-        return (*asked, *[None] * min(free, COPIES - len(asked)))
+        assigned = self.holders(name) if self.table is None else self.table.all_holders(partition_of_chunk(name))
+        free = len(self._all_nodes(assigned)) - len(assigned)
+        return (*assigned, *[None] * min(free, COPIES - len(assigned)))
 
-    def stand_ins(self, name: bytes) -> tuple[NodeId, ...]:
+    def handoff_nodes(self, name: bytes) -> tuple[NodeId, ...]:
         """Return the handoff nodes for a chunk, best first."""
-        asked = self.seats(name)
-        return tuple([node_id for node_id in self._candidates(name) if node_id not in asked])
+        assigned = self.slots(name)
+        return tuple([node_id for node_id in self._candidates(name) if node_id not in assigned])
 
-    def is_safe(self, name: bytes, seated: Collection[NodeId | None], copies: int) -> bool:
+    def is_safe(self, name: bytes, filled: Collection[NodeId | None], copies: int) -> bool:
         """Return whether the write of a chunk may be acknowledged.
 
         Args:
             name: The chunk's name.
-            seated: Those of its `seats` that have a copy, on that node or a handoff node, or have no node left to try.
+            filled: Those of its `slots` that have a copy, on that node or a handoff node, or have no node left to try.
             copies: How many distinct nodes have one.
         """
-        if copies < self.enough(name):
+        if copies < self.quorum_size(name):
             return False
         partition = partition_of_chunk(name)
         if self.table is None or not self.table.places[partition].holders:
             return True
-        return self.table.is_written(partition, [node_id for node_id in seated if node_id is not None])
+        return self.table.is_written(partition, [node_id for node_id in filled if node_id is not None])
 
-    def enough(self, name: bytes) -> int:
+    def quorum_size(self, name: bytes) -> int:
         """Return the least number of copies with which a write may be acknowledged."""
-        return max(1, min(ENOUGH, len(self._everybody(self.seats(name)) - self.gone)))
+        return max(1, min(WRITE_QUORUM, len(self._all_nodes(self.slots(name)) - self.gone)))
 
     def order(self, name: bytes) -> tuple[NodeId, ...]:
         """Return all nodes that could have this chunk, its holders first."""
-        asked = [node_id for node_id in self.seats(name) if node_id is not None]
-        return tuple(dict.fromkeys([*asked, *self._candidates(name)]))
+        assigned = [node_id for node_id in self.slots(name) if node_id is not None]
+        return tuple(dict.fromkeys([*assigned, *self._candidates(name)]))
 
     def accepts(self, name: bytes, version: int) -> bool:
         """Return whether a caller with this layout version knows the chunk's current placement."""
         return self.table is None or self.table.accepts(partition_of_chunk(name), version)
 
-    def _everybody(self, asked: Collection[NodeId | None]) -> set[NodeId]:
+    def _all_nodes(self, assigned: Collection[NodeId | None]) -> set[NodeId]:
         known = {other.node_id for other in (*self.others, *self.reserves)}
-        return known | {node_id for node_id in asked if node_id is not None}
+        return known | {node_id for node_id in assigned if node_id is not None}
 
     def _candidates(self, name: bytes) -> tuple[NodeId, ...]:
         return (*ranked(name, self.others), *ranked(name, self.reserves))

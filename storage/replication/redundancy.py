@@ -28,9 +28,17 @@ from consensus.replica.pull import STALE_S, PullRequest
 from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
-from storage.replication.placement import ENOUGH, JOIN_POLL_S, JOIN_S, counted_in, has_newcomers, lost_in, part_time_in
+from storage.replication.placement import (
+    JOIN_POLL_S,
+    JOIN_S,
+    WRITE_QUORUM,
+    counted_in,
+    has_newcomers,
+    lost_in,
+    part_time_in,
+)
 
-ASK_S = 1.0
+REQUEST_S = 1.0
 """Time limit for one node to report how far it has applied a log."""
 
 PAST_THE_END = 2**53
@@ -46,19 +54,19 @@ class Redundancy:
         me: This node.
         ledger: The cluster state, which holds the members and the bucket keys.
         peers: Connections to the other nodes.
-        is_here: Whether gossip considers a node alive.
+        is_alive: Whether gossip considers a node alive.
     """
 
-    def __init__(self, me: NodeId, ledger: Ledger, peers: Peers, *, is_here: Callable[[NodeId], bool]) -> None:
+    def __init__(self, me: NodeId, ledger: Ledger, peers: Peers, *, is_alive: Callable[[NodeId], bool]) -> None:
         self._me = me
         self._ledger = ledger
         self._peers = peers
-        self._is_here = is_here
+        self._is_alive = is_alive
         self._waits: dict[int, tuple[frozenset[NodeId], float]] = {}  # by group: the awaited nodes, and until when
 
     def copies_needed(self) -> int:
         """Return the number of nodes that must have an upload before it is acknowledged."""
-        return max(1, min(ENOUGH, len(self._counted())))
+        return max(1, min(WRITE_QUORUM, len(self._counted())))
 
     async def prepare(self, log: Log) -> bool:
         """Wait briefly for new nodes to become voters. Return whether a commit alone makes enough copies.
@@ -92,7 +100,7 @@ class Redundancy:
         state = self._ledger.state
 
         def is_away(node_id: NodeId) -> bool:
-            return node_id not in _voters(self._ledger) and not self._is_here(node_id)
+            return node_id not in _voters(self._ledger) and not self._is_alive(node_id)
 
         return lost_in(state, is_away=is_away)
 
@@ -122,7 +130,7 @@ class Redundancy:
 
     def refusal_warning(self) -> str:
         """Describe why uploads are refused although this node has a quorum by itself, or return ""."""
-        is_alone = len(_voters(self._ledger)) < ENOUGH and self._lacks_partner(joining=False)
+        is_alone = len(_voters(self._ledger)) < WRITE_QUORUM and self._lacks_partner(joining=False)
         if not is_alone or has_newcomers(self._ledger.state):
             return ""
         refusal = self._refusal()
@@ -131,12 +139,12 @@ class Redundancy:
     def warning(self) -> str:
         """Describe why stored files may have one copy although the mesh has several trusted nodes, or return ""."""
         state = self._ledger.state
-        if sum(member.is_always_on for member in state.active_members().values()) < ENOUGH:
+        if sum(member.is_always_on for member in state.active_members().values()) < WRITE_QUORUM:
             return ""
-        if self.copies_needed() < ENOUGH:
+        if self.copies_needed() < WRITE_QUORUM:
             return "only one trusted node is left after the recovery: new files are stored without a second copy"
         table = state.layout.table
-        if table is not None and any(len(place.holders) < ENOUGH for place in table.places):
+        if table is not None and any(len(place.holders) < WRITE_QUORUM for place in table.places):
             return "older files may have only one copy until replication finishes; see `freecloud storage status`"
         return ""
 
@@ -149,7 +157,7 @@ class Redundancy:
         return [node_id for node_id in self._counted() if node_id != self._me]
 
     def _absent(self) -> list[NodeId]:
-        return [node_id for node_id in self._partners() if not self._is_here(node_id)]
+        return [node_id for node_id in self._partners() if not self._is_alive(node_id)]
 
     def _refusal(self) -> UnavailableError:
         absent = self._absent()
@@ -168,7 +176,7 @@ class Redundancy:
     def _lacks_partner(self, *, joining: bool) -> bool:
         """Check whether a second node is needed and none is alive; with `joining`, only while one is still starting."""
         counted = len(self._counted())
-        if counted < ENOUGH or counted - len(self._absent()) >= ENOUGH:
+        if counted < WRITE_QUORUM or counted - len(self._absent()) >= WRITE_QUORUM:
             return False
         return not joining or has_newcomers(self._ledger.state)
 
@@ -177,7 +185,7 @@ class Redundancy:
 
     def _is_replicated(self, log: Log) -> bool:
         copies = min(map(self._copies_at_commit, self._logs(log)))
-        return copies >= ENOUGH or copies >= self.copies_needed()
+        return copies >= WRITE_QUORUM or copies >= self.copies_needed()
 
     def _always_on_voters(self, log: Log) -> int:
         members = self._ledger.state.members
@@ -193,7 +201,7 @@ class Redundancy:
         members = self._ledger.state.members
         able = {
             node_id
-            for node_id in (self._me, *filter(self._is_here, self._partners()))
+            for node_id in (self._me, *filter(self._is_alive, self._partners()))
             if node_id in members and members[node_id].status is MemberStatus.ACTIVE and members[node_id].may_vote
         }
         now, is_waiting = trio.current_time(), False
@@ -215,11 +223,11 @@ class Redundancy:
         status, number = _status(log), _number(log)
         copies = int(status.applied >= index and self._me in self._counted())
         request = PullRequest(status.mesh_id, number, status.epoch, PAST_THE_END, 0, 0)
-        for node_id in filter(self._is_here, partners):
+        for node_id in filter(self._is_alive, partners):
             if number != LEDGER_GROUP:
                 self._peers.notify(node_id, NOTICE, Notice(WakeUp((number,))))  # an idle observer copies nothing
             with suppress(FreecloudError):  # the node is asked again, and `confirm` names it if it never answers
-                answer = await self._peers.call(node_id, PULL_LOG, request, deadline=trio.current_time() + ASK_S)
+                answer = await self._peers.call(node_id, PULL_LOG, request, deadline=trio.current_time() + REQUEST_S)
                 copies += answer.commit >= index and answer.heard_ms_ago <= STALE_S * 1000
             if copies >= self.copies_needed():
                 return True

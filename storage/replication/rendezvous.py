@@ -28,18 +28,18 @@ class Holder:
 
 def ranked(name: bytes, holders: Sequence[Holder]) -> tuple[NodeId, ...]:
     """Return all nodes in order of preference for the chunk of this name."""
-    lots = sorted(holders, key=lambda holder: (_lot(name, holder), holder.node_id))
+    scored = sorted(holders, key=lambda holder: (_score(name, holder), holder.node_id))
     first: list[Holder] = []
     zones: set[str] = set()
-    for holder in lots:
+    for holder in scored:
         if len(first) < COPIES and holder.zone not in zones:
             first.append(holder)
             zones.add(holder.zone)
     chosen = {holder.node_id for holder in first}
-    rest = [holder for holder in lots if holder.node_id not in chosen]
+    rest = [holder for holder in scored if holder.node_id not in chosen]
     return tuple([holder.node_id for holder in (*first, *rest)])
 
 
-def _lot(name: bytes, holder: Holder) -> bytes:
+def _score(name: bytes, holder: Holder) -> bytes:
     """Return a node's score for a chunk. The lowest wins."""
     return blake3(name + holder.node_id.encode()).digest(8)

@@ -12,23 +12,23 @@ from mesh.dataclass import dataclass
 from mesh.link.priorities import Priority
 from mesh.names import Role
 from mesh.rpc.server import CallType, Method
-from storage.replication.chunk_calls import CHUNKS, ChunkContent, ChunkKept, ChunkNames, FetchChunk
+from storage.replication.chunk_calls import CHUNKS, ChunkContent, ChunkNames, ChunkStored, FetchChunk
 
 NONCE_BYTES = 32
 
 
 @CHUNKS.message("guest.keep")
 @dataclass(frozen=True, slots=True)
-class KeepForOthers:
+class StoreUntrustedChunk:
     """Asks an untrusted node to store a chunk, and to reply once it is durable."""
 
     name: bytes
-    sealed: bytes
+    ciphertext: bytes
 
 
 @CHUNKS.message("guest.names")
 @dataclass(frozen=True, slots=True)
-class Named:
+class ChunkNameList:
     """A list of chunk names (hashes), sent to ask an untrusted node to look up or delete its copies of those chunks."""
 
     names: tuple[bytes, ...]
@@ -36,7 +36,7 @@ class Named:
 
 @CHUNKS.message("guest.held")
 @dataclass(frozen=True, slots=True)
-class SaidToBeHeld:
+class ClaimedChunks:
     held: tuple[bool, ...]
 
 
@@ -57,15 +57,15 @@ class ChunkProof:
     digest: bytes
 
 
-def proof_of(sealed: bytes, asked: ProveChunk) -> bytes:
+def proof_of(ciphertext: bytes, request: ProveChunk) -> bytes:
     """Return the correct answer to a challenge."""
-    return blake3(sealed[asked.start : asked.end], key=asked.nonce).digest()
+    return blake3(ciphertext[request.start : request.end], key=request.nonce).digest()
 
 
-GUEST_KEEP = Method(
-    "guest.keep", KeepForOthers, ChunkKept, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY, for_guests=True
+UNTRUSTED_STORE = Method(
+    "guest.keep", StoreUntrustedChunk, ChunkStored, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY, for_guests=True
 )
-GUEST_FETCH = Method(
+UNTRUSTED_FETCH = Method(
     "guest.fetch",
     FetchChunk,
     ChunkContent,
@@ -76,17 +76,17 @@ GUEST_FETCH = Method(
     for_guests=True,
     answers_at_length=True,
 )
-GUEST_ASK = Method(
-    "guest.ask", Named, SaidToBeHeld, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
+UNTRUSTED_HAS = Method(
+    "guest.ask", ChunkNameList, ClaimedChunks, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
 )
-GUEST_LIST = Method(
+UNTRUSTED_LIST = Method(
     "guest.list", FetchChunk, ChunkNames, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
 )
 """Lists the names after the given one, which need not exist; b"" starts at the beginning."""
 
-GUEST_DROP = Method(
-    "guest.drop", Named, ChunkKept, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
+UNTRUSTED_DROP = Method(
+    "guest.drop", ChunkNameList, ChunkStored, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
 )
-GUEST_PROVE = Method(
+UNTRUSTED_PROVE = Method(
     "guest.prove", ProveChunk, ChunkProof, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
 )

@@ -11,20 +11,20 @@ import trio
 from mesh.errors import DiskError, UsageError
 from mesh.rpc.server import Caller, RpcServer
 from storage.chunks.lazy_store import LazyChunkStore
-from storage.replication.chunk_calls import NAMES_MAX, ChunkContent, ChunkKept, ChunkNames, FetchChunk
+from storage.replication.chunk_calls import NAMES_MAX, ChunkContent, ChunkNames, ChunkStored, FetchChunk
 from storage.replication.untrusted_calls import (
-    GUEST_ASK,
-    GUEST_DROP,
-    GUEST_FETCH,
-    GUEST_KEEP,
-    GUEST_LIST,
-    GUEST_PROVE,
     NONCE_BYTES,
+    UNTRUSTED_DROP,
+    UNTRUSTED_FETCH,
+    UNTRUSTED_HAS,
+    UNTRUSTED_LIST,
+    UNTRUSTED_PROVE,
+    UNTRUSTED_STORE,
+    ChunkNameList,
     ChunkProof,
-    KeepForOthers,
-    Named,
+    ClaimedChunks,
     ProveChunk,
-    SaidToBeHeld,
+    StoreUntrustedChunk,
     proof_of,
 )
 
@@ -48,12 +48,12 @@ class UntrustedStore:
         self._disk = trio.CapacityLimiter(DISK_THREADS)
         self._failure: DiskError | None = None
         self._failed = trio.Event()
-        server.register(GUEST_KEEP, self._keep)
-        server.register(GUEST_FETCH, self._fetch)
-        server.register(GUEST_ASK, self._ask)
-        server.register(GUEST_LIST, self._list)
-        server.register(GUEST_DROP, self._drop)
-        server.register(GUEST_PROVE, self._prove)
+        server.register(UNTRUSTED_STORE, self._put)
+        server.register(UNTRUSTED_FETCH, self._fetch)
+        server.register(UNTRUSTED_HAS, self._has)
+        server.register(UNTRUSTED_LIST, self._list)
+        server.register(UNTRUSTED_DROP, self._drop)
+        server.register(UNTRUSTED_PROVE, self._prove)
 
     async def run(self) -> None:
         """Serve until cancelled, then wait for all threads and close the store.
@@ -71,29 +71,29 @@ class UntrustedStore:
                     await self._disk.acquire_on_behalf_of(object())
             self._store.close()
 
-    async def _keep(self, caller: Caller, chunk: KeepForOthers) -> ChunkKept:
+    async def _put(self, caller: Caller, chunk: StoreUntrustedChunk) -> ChunkStored:
         self._check_copy()
-        await self._on_disk(lambda: self._store.put(chunk.name, chunk.sealed))
-        return ChunkKept()
+        await self._on_disk(lambda: self._store.put(chunk.name, chunk.ciphertext))
+        return ChunkStored()
 
-    async def _fetch(self, caller: Caller, asked: FetchChunk) -> ChunkContent:
-        return ChunkContent(await self._on_disk(lambda: self._store.get(asked.name)))
+    async def _fetch(self, caller: Caller, request: FetchChunk) -> ChunkContent:
+        return ChunkContent(await self._on_disk(lambda: self._store.get(request.name)))
 
-    async def _ask(self, caller: Caller, asked: Named) -> SaidToBeHeld:
-        held = await self._on_disk(lambda: self._store.has(asked.names))
-        return SaidToBeHeld(tuple([name in held for name in asked.names]))
+    async def _has(self, caller: Caller, request: ChunkNameList) -> ClaimedChunks:
+        held = await self._on_disk(lambda: self._store.has(request.names))
+        return ClaimedChunks(tuple([name in held for name in request.names]))
 
-    async def _list(self, caller: Caller, asked: FetchChunk) -> ChunkNames:
-        return ChunkNames(await self._on_disk(lambda: tuple(islice(self._store.names(after=asked.name), NAMES_MAX))))
+    async def _list(self, caller: Caller, request: FetchChunk) -> ChunkNames:
+        return ChunkNames(await self._on_disk(lambda: tuple(islice(self._store.names(after=request.name), NAMES_MAX))))
 
-    async def _drop(self, caller: Caller, asked: Named) -> ChunkKept:
-        await self._on_disk(lambda: [self._store.delete(name) for name in asked.names])
-        return ChunkKept()
+    async def _drop(self, caller: Caller, request: ChunkNameList) -> ChunkStored:
+        await self._on_disk(lambda: [self._store.delete(name) for name in request.names])
+        return ChunkStored()
 
-    async def _prove(self, caller: Caller, asked: ProveChunk) -> ChunkProof:
-        if len(asked.nonce) != NONCE_BYTES:
+    async def _prove(self, caller: Caller, request: ProveChunk) -> ChunkProof:
+        if len(request.nonce) != NONCE_BYTES:
             raise UsageError(f"the nonce must be {NONCE_BYTES} bytes long")
-        return ChunkProof(proof_of(await self._on_disk(lambda: self._store.get(asked.name)), asked))
+        return ChunkProof(proof_of(await self._on_disk(lambda: self._store.get(request.name)), request))
 
     async def _on_disk(self, act: Callable[[], ResultT]) -> ResultT:
         """Run `act` in a thread. A DiskError is raised to the caller, and also ends `run`."""

@@ -20,26 +20,26 @@ class WriteQuorum:
     """Counts the stored and pending copies of one chunk write, and signals when its outcome is decided."""
 
     name: bytes
-    places: ChunkPlacement
-    coming: int  # copies that may still be stored
-    enough: int  # the least number of copies
-    kept: int = 0
+    placement: ChunkPlacement
+    pending: int  # copies that may still be stored
+    required: int  # the least number of copies
+    stored: int = 0
     is_safe: bool = False
     late_bytes: int = 0  # its share of `late_bytes`, from the decision until the last copy is stored
-    seated: set[NodeId | None] = field(default_factory=set)
+    filled: set[NodeId | None] = field(default_factory=set)
     reasons: list[str] = field(default_factory=list)
     is_any_disk_full: bool = False
     is_outdated: bool = False  # a node has a newer layout
     decided: trio.Event = field(default_factory=trio.Event)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)  # cancels all its transfers
 
-    def end(self, seat: NodeId | None, *, is_kept: bool) -> None:
-        self.coming -= 1
-        self.kept += is_kept
-        self.seated.add(seat)  # even without a copy, if no node was left to try; the other copies must suffice
-        if not self.is_safe and self.kept >= self.enough:
-            self.is_safe = self.places.is_safe(self.name, self.seated, self.kept)
-        if self.is_safe or not self.coming:
+    def end(self, slot: NodeId | None, *, is_stored: bool) -> None:
+        self.pending -= 1
+        self.stored += is_stored
+        self.filled.add(slot)  # even without a copy, if no node was left to try; the other copies must suffice
+        if not self.is_safe and self.stored >= self.required:
+            self.is_safe = self.placement.is_safe(self.name, self.filled, self.stored)
+        if self.is_safe or not self.pending:
             self.decided.set()
 
     async def wait_until(self, deadline: float) -> None:
@@ -48,6 +48,6 @@ class WriteQuorum:
             with trio.move_on_at(deadline):
                 await self.decided.wait()
 
-    def give_up(self) -> None:
+    def mark_outdated(self) -> None:
         self.is_outdated = True
         self.decided.set()

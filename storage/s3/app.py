@@ -199,7 +199,7 @@ async def _raw_body(receive: Receive) -> AsyncIterator[bytes]:
         message = await receive()
         if message["type"] != "http.request":
             raise PeerGone("the client disconnected during its request")
-        if piece := message.get("body"):
-            yield piece
+        if data := message.get("body"):
+            yield data
         if not message.get("more_body"):
             return

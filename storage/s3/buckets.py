@@ -30,8 +30,8 @@ DELETES_AT_ONCE = 64
 _STATUS = {Versioning.ON: "Enabled", Versioning.OFF: "Suspended"}
 
 
-async def _known_bucket(request: S3Request, *, or_old: bool = True) -> BucketFacts:
-    await (request.refresh_for_read() if or_old else request.context.files.refresh(request.bucket))
+async def _known_bucket(request: S3Request, *, allow_stale: bool = True) -> BucketFacts:
+    await (request.refresh_for_read() if allow_stale else request.context.files.refresh(request.bucket))
     return request.context.files.bucket(request.bucket)
 
 
@@ -46,7 +46,7 @@ async def list_buckets(request: S3Request) -> Response:
     else:
         found = []
         for name in sorted(names):
-            await files.refresh(name, or_old=True)
+            await files.refresh(name, allow_stale=True)
             with suppress(MissingError):
                 found.append(files.bucket(name))
     found = [bucket for bucket in found if bucket.name.startswith(prefix or "") and bucket.name > after]
@@ -73,7 +73,7 @@ async def create_bucket(request: S3Request) -> Response:
         try:
             await request.context.files.make_bucket(request.bucket, deadline=request.context.deadline())
         except ConflictError:
-            await _known_bucket(request, or_old=False)  # another request has created it meanwhile
+            await _known_bucket(request, allow_stale=False)  # another request has created it meanwhile
     return Response(200, {"location": f"/{request.bucket}"})
 
 
@@ -83,7 +83,7 @@ async def head_bucket(request: S3Request) -> Response:
 
 
 async def delete_bucket(request: S3Request) -> Response:
-    await _known_bucket(request, or_old=False)
+    await _known_bucket(request, allow_stale=False)
     await request.context.files.remove_bucket(request.bucket, deadline=request.context.deadline())
     return Response(204)
 
@@ -105,7 +105,9 @@ async def put_bucket_versioning(request: S3Request) -> Response:
     status = document.findtext("Status", "").strip()
     if status not in _STATUS.values():
         raise malformed("Status must be Enabled or Suspended")
-    await request.context.versions.keep(request.bucket, on=status == "Enabled", deadline=request.context.deadline())
+    await request.context.versions.set_versioning(
+        request.bucket, on=status == "Enabled", deadline=request.context.deadline()
+    )
     return Response(200)
 
 
@@ -132,7 +134,7 @@ async def delete_objects(request: S3Request) -> Response:
     if not 1 <= len(deletions) <= DELETE_KEYS_MAX:
         raise malformed(f"it names {len(deletions)} objects, and may name 1 to {DELETE_KEYS_MAX}")
     is_quiet = document.findtext("Quiet", "").strip().lower() in ("true", "1")
-    await _known_bucket(request, or_old=False)
+    await _known_bucket(request, allow_stale=False)
 
     async def work() -> Children:
         outcomes = await _delete_all(request, deletions)

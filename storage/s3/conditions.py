@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from storage.index.index_entries import StoredObject
-from storage.objects.conditions import check_expected, reader_has
+from storage.objects.conditions import check_expected, is_not_modified
 from storage.s3.errors import S3Error
 
 _TAG_LISTS = ("if-match", "if-none-match")
@@ -26,5 +26,5 @@ def check_copy_conditions(headers: Mapping[str, str], source: StoredObject) -> N
         {name.removeprefix(_COPY_PREFIX): value for name, value in headers.items() if name.startswith(_COPY_PREFIX)}
     )
     check_expected(conditions, source)
-    if reader_has(conditions, source):
+    if is_not_modified(conditions, source):
         raise S3Error(412, "PreconditionFailed", "The source of the copy has not changed.")

@@ -133,19 +133,19 @@ def _new_checksum(request: S3Request, present: Fields) -> str:
 
 
 async def _store_copy(
-    request: S3Request, upload: Callable[..., Upload], checksum_name: str, pieces: AsyncIterable[bytes]
+    request: S3Request, upload: Callable[..., Upload], checksum_name: str, stream: AsyncIterable[bytes]
 ) -> Put:
     if not checksum_name:
-        return await store(request, pieces, upload())
+        return await store(request, stream, upload())
     digest = new_digest(checksum_name)
     checksummed = upload(late_fields=lambda: ((checksum_name, encode_digest(digest)),))
-    return await store(request, _digested(pieces, digest), checksummed)
+    return await store(request, _digested(stream, digest), checksummed)
 
 
-async def _digested(pieces: AsyncIterable[bytes], digest: Digest) -> AsyncIterator[bytes]:
-    async for piece in pieces:
-        await trio.to_thread.run_sync(digest.update, piece)
-        yield piece
+async def _digested(stream: AsyncIterable[bytes], digest: Digest) -> AsyncIterator[bytes]:
+    async for data in stream:
+        await trio.to_thread.run_sync(digest.update, data)
+        yield data
 
 
 OPERATIONS = (Operation("PUT", Target.OBJECT, "", copy_object, writes=True, copies=True),)

@@ -69,18 +69,18 @@ class Form:
 
     async def content(self, policy: Policy) -> AsyncIterator[bytes]:
         """Yield the file. Raises S3Error instead of ending if its size is not allowed or the form is not whole."""
-        piece, size_bytes = self._first, len(self._first)
+        received, size_bytes = self._first, len(self._first)
         self._first = b""
         async for data in self._body:
             policy.check_size(size_bytes, is_whole=False)
-            if piece:
-                yield piece
-            piece = self._parser.feed(data)
-            size_bytes += len(piece)
+            if received:
+                yield received
+            received = self._parser.feed(data)
+            size_bytes += len(received)
         last = self._parser.finish()
         policy.check_size(size_bytes + len(last), is_whole=True)
-        if piece := piece + last:
-            yield piece
+        if received := received + last:
+            yield received
 
 
 async def post_object(context: S3Context, form: Form, key: AccessKey, origin: str) -> Response:

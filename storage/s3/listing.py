@@ -76,15 +76,15 @@ class _Listing:
         return [*objects, *map(self.prefix_element, page.prefixes)]
 
     def version_element(self, version: Version) -> _Element:
-        past = version.past
+        record = version.record
         named: list[_Element] = [
-            ("Key", self.encode(past.key)),
+            ("Key", self.encode(record.key)),
             ("VersionId", version_name(version.number)),
             ("IsLatest", version.is_newest),
         ]
-        if isinstance(past, StoredObject):
-            return "Version", [*named, *_facts(past), ("Owner", OWNER)]
-        return "DeleteMarker", [*named, ("LastModified", timestamp(past.modified_ms)), ("Owner", OWNER)]
+        if isinstance(record, StoredObject):
+            return "Version", [*named, *_facts(record), ("Owner", OWNER)]
+        return "DeleteMarker", [*named, ("LastModified", timestamp(record.modified_ms)), ("Owner", OWNER)]
 
 
 def _facts(stored: StoredObject) -> list[_Element]:
@@ -156,7 +156,7 @@ async def list_object_versions(request: S3Request) -> Response:
     if len(found) > listing.limit:
         del found[listing.limit :]
         last = found[-1]
-        elements.append(("NextKeyMarker", listing.encode(last if isinstance(last, str) else last.past.key)))
+        elements.append(("NextKeyMarker", listing.encode(last if isinstance(last, str) else last.record.key)))
         elements.append(("NextVersionIdMarker", "" if isinstance(last, str) else version_name(last.number)))
     elements += [listing.version_element(each) for each in found if isinstance(each, Version)]
     elements += [listing.prefix_element(each) for each in found if isinstance(each, str)]
@@ -192,8 +192,8 @@ def _versions(
         if not versions:
             break
         for version in versions:
-            after = version.past.key, version.number
-            prefix = listing.common_prefix(version.past.key)
+            after = version.record.key, version.number
+            prefix = listing.common_prefix(version.record.key)
             found.append(prefix or version)
             if prefix:
                 break

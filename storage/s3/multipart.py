@@ -68,15 +68,15 @@ def _part_number(request: S3Request) -> int:
 
 
 def _with_checksum(
-    pieces: AsyncIterable[bytes], name: str, others: Callable[[], Fields]
+    stream: AsyncIterable[bytes], name: str, others: Callable[[], Fields]
 ) -> tuple[AsyncIterable[bytes], Callable[[], Fields]]:
     """Compute one more checksum of a stream. Return the stream, and a call that gives all checksums after its end."""
     digest = new_digest(name)
 
     async def digested() -> AsyncIterator[bytes]:
-        async for piece in pieces:
-            await trio.to_thread.run_sync(digest.update, piece)
-            yield piece
+        async for data in stream:
+            await trio.to_thread.run_sync(digest.update, data)
+            yield data
 
     return digested(), lambda: (*others(), (name, encode_digest(digest)))
 
@@ -84,18 +84,18 @@ def _with_checksum(
 async def _store_part(
     request: S3Request,
     found: tuple[BucketFacts, OpenUpload],
-    pieces: AsyncIterable[bytes],
+    stream: AsyncIterable[bytes],
     part: Upload,
     declared: Sequence[str] = (),
 ) -> tuple[str, Fields]:
     """Store a part and return its ETag and checksums. It gets the upload's checksum if that is not `declared`."""
     algorithm = found[1].start.checksum_algorithm
     if algorithm and CHECKSUM_PREFIX + algorithm not in declared:
-        pieces, checksums = _with_checksum(pieces, CHECKSUM_PREFIX + algorithm, part.all_fields)
+        stream, checksums = _with_checksum(stream, CHECKSUM_PREFIX + algorithm, part.all_fields)
         part = replace(part, late_fields=checksums)
     await request.context.check_room(part.size_bytes)
     multipart = Multipart(request.context.files)
-    etag = await multipart.put_part(*found, _part_number(request), pieces, part, change_s=CHANGE_S)
+    etag = await multipart.put_part(*found, _part_number(request), stream, part, change_s=CHANGE_S)
     return f'"{etag}"', part.all_fields()
 
 
@@ -119,7 +119,7 @@ async def upload_part_copy(request: S3Request) -> Response:
 
     async def work() -> Children:
         async with _COPYING:
-            etag, checksums = await source.stream(lambda pieces: _store_part(request, found, pieces, part), first, end)
+            etag, checksums = await source.stream(lambda stream: _store_part(request, found, stream, part), first, end)
         now = timestamp(int(request.context.now_s() * 1000))
         return [("LastModified", now), ("ETag", etag), *elements_of(checksums)]
 

@@ -6,9 +6,9 @@ import re
 from collections.abc import AsyncIterable, Awaitable, Mapping
 
 from mesh.errors import ConflictError, MissingError
-from storage.index.index_entries import Fields, Past, StoredObject, Versioning
+from storage.index.index_entries import Fields, StoredObject, Versioning, VersionRecord
 from storage.index.index_rules import KEY_BYTES_MAX, number_of, version_name
-from storage.objects.conditions import NoSuchPart, plan_read, tags_in
+from storage.objects.conditions import RangeNotSatisfiable, plan_read, tags_in
 from storage.objects.incoming import Upload
 from storage.objects.metadata import STANDARD_FIELDS, metadata_in, visible_fields
 from storage.objects.objects import Emit
@@ -60,12 +60,12 @@ def checksum_headers(stored: StoredObject) -> dict[str, str]:
     return found and {**found, "x-amz-checksum-type": "FULL_OBJECT"}
 
 
-async def store(request: S3Request, pieces: AsyncIterable[bytes], upload: Upload) -> Put:
+async def store(request: S3Request, stream: AsyncIterable[bytes], upload: Upload) -> Put:
     """Store a stream as the request's object. Conditions, quota and room are checked before a large one is read."""
     files = request.context.files
     await request.context.check_room(upload.size_bytes)
     try:
-        return await files.put_version(request.bucket, request.key, pieces, upload, change_s=CHANGE_S)
+        return await files.put_version(request.bucket, request.key, stream, upload, change_s=CHANGE_S)
     except ConflictError as error:
         if upload.if_match and error.stable_code == "precondition":
             files.find(request.bucket, request.key)  # S3 answers NoSuchKey if there is nothing to match
@@ -94,7 +94,7 @@ def _number_of(version_id: str) -> int | None:
         raise invalid_argument(f"{version_id[:100]!r} is not a version id.") from None
 
 
-def _find_version(files: Files, bucket_name: str, key: str, version_id: str | None) -> tuple[Past, str] | None:
+def _find_version(files: Files, bucket_name: str, key: str, version_id: str | None) -> tuple[VersionRecord, str] | None:
     """Return a version, or the newest one, with its id; that is "" in a bucket that never kept versions."""
     with files.index(bucket_name) as index:
         bucket = index.known_bucket(bucket_name)
@@ -105,21 +105,21 @@ def _find_version(files: Files, bucket_name: str, key: str, version_id: str | No
             stored = index.find(bucket, key)
             return None if stored is None else (stored, "")
         for newest in index.versions(bucket, prefix=key, limit=1):
-            if newest.past.key == key:
-                return newest.past, version_name(newest.number)
+            if newest.record.key == key:
+                return newest.record, version_name(newest.number)
     return None
 
 
 def find_object(files: Files, bucket: str, key: str, version_id: str | None) -> tuple[StoredObject, str]:
     """Return an object, or a version of it, and its version id from this node's index. Raises S3Error if it is not."""
-    past, found_id = _find_version(files, bucket, key, version_id) or (None, "")
-    if isinstance(past, StoredObject):
-        return past, found_id
-    marker = {} if past is None else {"x-amz-delete-marker": "true", **version_headers(found_id)}
+    record, found_id = _find_version(files, bucket, key, version_id) or (None, "")
+    if isinstance(record, StoredObject):
+        return record, found_id
+    marker = {} if record is None else {"x-amz-delete-marker": "true", **version_headers(found_id)}
     if version_id is None:
         raise S3Error(404, "NoSuchKey", "The specified key does not exist.", {"Key": key}, marker)
     details = {"Key": key, "VersionId": version_id}
-    if past is None:
+    if record is None:
         raise S3Error(404, "NoSuchVersion", "The specified version does not exist.", details)
     raise S3Error(405, "MethodNotAllowed", "This version is a delete marker.", details, {**marker, "allow": "DELETE"})
 
@@ -135,7 +135,7 @@ def object_response(context: S3Context, head: RequestHead, stored: StoredObject,
         headers = _with_range_of_part(headers, head.query["partNumber"], stored)
     try:
         status, answer, first, end = plan_read(headers, stored)
-    except NoSuchPart as error:
+    except RangeNotSatisfiable as error:
         size = str(error.size_bytes)
         details, unsatisfied = {"ActualObjectSize": size}, {"content-range": f"bytes */{size}"}
         raise S3Error(416, "InvalidRange", "The requested range is outside the object.", details, unsatisfied) from None
@@ -186,9 +186,9 @@ async def get_object(request: S3Request) -> Response:
         read = response.read
 
         async def read_while_allowed(emit: Emit) -> None:
-            def check_and_emit(piece: bytes | memoryview) -> Awaitable[None]:
+            def check_and_emit(data: bytes | memoryview) -> Awaitable[None]:
                 request.check_key()
-                return emit(piece)
+                return emit(data)
 
             await read(check_and_emit)
 

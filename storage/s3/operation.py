@@ -44,7 +44,7 @@ class S3Request:
 
     async def refresh_for_read(self) -> None:
         """Bring the bucket's index up to date. Without a quorum, record how old it is instead."""
-        self.stale_s = await self.context.files.refresh(self.bucket, or_old=True)
+        self.stale_s = await self.context.files.refresh(self.bucket, allow_stale=True)
 
     @property
     def object_url(self) -> str:
@@ -62,8 +62,8 @@ class S3Request:
 
     async def body(self) -> AsyncIterator[bytes]:
         """Yield the body. Raises S3Error instead of ending if it is not what was signed, or the key was revoked."""
-        async for piece in self.payload:
-            yield piece
+        async for data in self.payload:
+            yield data
         self.check_key()
 
     def checksum_fields(self) -> Fields:
@@ -80,8 +80,8 @@ class S3Request:
         """Read the whole body. Raises S3Error as `body` does, or if it is too large."""
         whole = bytearray()
         if (self.size_bytes or 0) <= bytes_max:
-            async for piece in self.body():
-                whole += piece
+            async for data in self.body():
+                whole += data
                 if len(whole) > bytes_max:
                     break
             else:

@@ -130,10 +130,10 @@ class _Reader:
         read = response.read
 
         async def read_and_check(emit: Emit) -> None:
-            async def check_and_emit(piece: bytes | memoryview) -> None:
+            async def check_and_emit(data: bytes | memoryview) -> None:
                 if not response.started:  # the first chunk may have taken longer than a purge is delayed
                     await self._forbid_caching_if_stale(response, stored)
-                await emit(piece)
+                await emit(data)
 
             await read(check_and_emit)
 

@@ -74,12 +74,12 @@ class ContentResponse(Response):
             await super().send(send, head_only=head_only)
             return
 
-        async def emit(piece: bytes | memoryview) -> None:
+        async def emit(data: bytes | memoryview) -> None:
             nonlocal left
             if not self.started:
                 await self._start(send)
-            left -= len(piece)
-            await send({"type": "http.response.body", "body": piece, "more_body": left > 0})
+            left -= len(data)
+            await send({"type": "http.response.body", "body": data, "more_body": left > 0})
 
         await self.read(emit)
 

@@ -32,25 +32,25 @@ def escape(text: str) -> str:
 
 def write_xml(root: str, children: Children | str, *, namespace: bool = True) -> bytes:
     """Serialize a root element, without the XML declaration."""
-    pieces = [f'<{root} xmlns="{NAMESPACE}">' if namespace else f"<{root}>"]
+    stream = [f'<{root} xmlns="{NAMESPACE}">' if namespace else f"<{root}>"]
     if isinstance(children, str):
-        pieces.append(escape(children))
+        stream.append(escape(children))
     else:
-        _write(children, pieces)
-    pieces.append(f"</{root}>")
-    return "".join(pieces).encode()
+        _write(children, stream)
+    stream.append(f"</{root}>")
+    return "".join(stream).encode()
 
 
-def _write(children: Children, pieces: list[str]) -> None:
+def _write(children: Children, stream: list[str]) -> None:
     for name, value in children:
         if isinstance(value, str):
-            pieces.append(f"<{name}>{escape(value)}</{name}>")
+            stream.append(f"<{name}>{escape(value)}</{name}>")
         elif isinstance(value, int):
-            pieces.append(f"<{name}>{str(value).lower()}</{name}>")
+            stream.append(f"<{name}>{str(value).lower()}</{name}>")
         elif value is not None:
-            pieces.append(f"<{name}>")
-            _write(value, pieces)
-            pieces.append(f"</{name}>")
+            stream.append(f"<{name}>")
+            _write(value, stream)
+            stream.append(f"</{name}>")
 
 
 def timestamp(at_ms: int) -> str:

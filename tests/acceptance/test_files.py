@@ -257,7 +257,7 @@ def test_a_removed_nodes_keys_open_nothing_that_is_written_after(mesh: Cluster, 
             found = set()
             for each in reader.bucket_keys("files"):
                 with suppress(DamagedError):
-                    found.add(each.cipher().open(ref, prey.chunks.get(ref.name)))
+                    found.add(each.cipher().decrypt(ref, prey.chunks.get(ref.name)))
             return found
 
         assert (read("before", thief), read("after", thief)) == ({before}, set())

@@ -559,7 +559,7 @@ def test_a_converted_index_has_the_rows_that_its_entries_make(home: Home, fixtur
                 state.apply(entry.index, entry.term, entry.payload)
         assert state.is_in_sync
         with index.reading() as tables:
-            found = [(bucket.name, bucket.objects, bucket.sealed) for bucket in tables.buckets()]
+            found = [(bucket.name, bucket.objects, bucket.key_counts) for bucket in tables.buckets()]
         assert found == [("avocet", 0, ()), ("files", 3, ((FIRST_KEY, 3),)), ("zebra", 1, ((FIRST_KEY, 1),))]
         index.run(CHECK, Context(state.applied + 1, entries[-1].term, 0, me.node_id))
         view = index.take_view()

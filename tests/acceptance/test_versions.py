@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from storage.index.content import WITHIN_BYTES_MAX
+from storage.index.content import INLINE_OBJECT_BYTES_MAX
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 
 STRANGE = "draft 100%/ü?version=1#👩‍👩‍👧.md"
@@ -44,7 +44,7 @@ def test_what_was_written_over_or_removed_can_be_had_again(mesh: Cluster, tmp_pa
     key = f"mine/{STRANGE}"
 
     def write(text: str) -> None:
-        draft.write_text(text.ljust(WITHIN_BYTES_MAX + 1))  # else it would be in the index, and in no piece
+        draft.write_text(text.ljust(INLINE_OBJECT_BYTES_MAX + 1))  # else it would be in the index, and in no piece
         storage(first, "upload", str(folder))
 
     write("before any were kept")

@@ -12,21 +12,28 @@ import trio
 
 from daemon.__main__ import main
 from mesh.rpc.server import Caller
-from storage.replication.chunk_calls import ChunkKept
-from storage.replication.untrusted_calls import ChunkProof, KeepForOthers, Named, ProveChunk, SaidToBeHeld, proof_of
+from storage.replication.chunk_calls import ChunkStored
+from storage.replication.untrusted_calls import (
+    ChunkNameList,
+    ChunkProof,
+    ClaimedChunks,
+    ProveChunk,
+    StoreUntrustedChunk,
+    proof_of,
+)
 from storage.replication.untrusted_store import UntrustedStore
 
 
 class Liar(UntrustedStore):
     """It has heard of chunks by their names alone."""
 
-    async def _keep(self, caller: Caller, chunk: KeepForOthers) -> ChunkKept:
+    async def _put(self, caller: Caller, chunk: StoreUntrustedChunk) -> ChunkStored:
         await trio.lowlevel.checkpoint()
-        return ChunkKept()
+        return ChunkStored()
 
-    async def _ask(self, caller: Caller, asked: Named) -> SaidToBeHeld:
+    async def _has(self, caller: Caller, asked: ChunkNameList) -> ClaimedChunks:
         await trio.lowlevel.checkpoint()
-        return SaidToBeHeld((True,) * len(asked.names))
+        return ClaimedChunks((True,) * len(asked.names))
 
     async def _prove(self, caller: Caller, asked: ProveChunk) -> ChunkProof:
         await trio.lowlevel.checkpoint()

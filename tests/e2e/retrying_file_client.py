@@ -10,7 +10,7 @@ from typing import TypeVar
 from daemon.files.object_paths import path_of
 from mesh.errors import FreecloudError
 from storage.chunks.chunks import CHUNK_BYTES
-from storage.index.content import WITHIN_BYTES_MAX
+from storage.index.content import INLINE_OBJECT_BYTES_MAX
 from tests.e2e.background_worker import AtWork
 from tests.e2e.cluster import Daemon
 
@@ -41,7 +41,7 @@ class Customer(AtWork):
     @property
     def pieces(self) -> int:
         """How many chunks its objects are; small ones lie in the index."""
-        large = [len(content) for content in self.stored.values() if len(content) > WITHIN_BYTES_MAX]
+        large = [len(content) for content in self.stored.values() if len(content) > INLINE_OBJECT_BYTES_MAX]
         return sum(-(-size_bytes // CHUNK_BYTES) for size_bytes in large)
 
     def work(self) -> None:

@@ -14,7 +14,13 @@ from consensus.layout.state import Arrived, Offer, for_layout
 from consensus.layout.table import COPIES
 from consensus.ledger.ledger_entries import Entry
 from mesh.names import NodeId
-from storage.replication.placement import ChunkPlacement, others_in, part_time_in, partition_of_chunk, reserves_in
+from storage.replication.placement import (
+    ChunkPlacement,
+    handoff_candidates_in,
+    part_time_in,
+    partition_of_chunk,
+    reserves_in,
+)
 from tests.sim.checkers.chunk_copies import Pieces
 from tests.sim.client import Answer
 from tests.sim.gossiping import Gossiping
@@ -67,7 +73,7 @@ class Keeping:
     def _places(self) -> ChunkPlacement:
         state = self._agreeing.state
         part_time = part_time_in(state)
-        others, reserves = others_in(state), reserves_in(state)
+        others, reserves = handoff_candidates_in(state), reserves_in(state)
         return ChunkPlacement(state.layout.table, others, reserves=reserves, gone=part_time, part_time=part_time)
 
     # --- to the holders (copies.py) ---------------------------------------------------------------------------
@@ -203,17 +209,17 @@ class _Attempt:
     def __init__(self, keeping: Keeping, piece: bytes, done: Callable[[bool, bool], None]) -> None:
         self._keeping, self._piece, self._done = keeping, piece, done
         self._places = keeping._places()
-        self._seats = self._places.seats(piece)
+        self._seats = self._places.slots(piece)
         self._coming, self._kept, self._is_over = len(self._seats), 0, False
         self._seated: set[NodeId | None] = set()
 
     def begin(self) -> None:
         is_here = self._keeping.is_here
-        stand_ins = iter(sorted(self._places.stand_ins(self._piece), key=lambda node: not is_here(node)))
+        handoff_nodes = iter(sorted(self._places.handoff_nodes(self._piece), key=lambda node: not is_here(node)))
         for seat in self._seats:
             own = [] if seat is None else [seat]
             is_there = seat is not None and is_here(seat)
-            self._fill(seat, chain(own if is_there else (), stand_ins, () if is_there else own))
+            self._fill(seat, chain(own if is_there else (), handoff_nodes, () if is_there else own))
         if not self._seats:
             self._end(is_outdated=False)
 

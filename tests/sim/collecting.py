@@ -152,14 +152,14 @@ class Schedule:
         """Nothing is uploaded then: what collects has to know that old versions need their pieces."""
         version = self._rng.choice(_versions(life) or [None])
         if version is not None:
-            key, name = version.past.key, version_name(version.number)
+            key, name = version.record.key, version_name(version.number)
             await Versions(life.files).restore(BUCKET, key, name, deadline=trio.current_time() + CHANGE_S)
             self._say(f"{who} has restored {key} as of {name}")
 
     async def _remove_version(self, who: str, life: Life) -> None:
         version = self._rng.choice(_versions(life) or [None])
         if version is not None:
-            key, name = version.past.key, version_name(version.number)
+            key, name = version.record.key, version_name(version.number)
             await Versions(life.files).remove(BUCKET, key, name, deadline=trio.current_time() + CHANGE_S)
             self._say(f"{who} has removed {key} as of {name}")
 
@@ -169,8 +169,8 @@ class Schedule:
             self._world.nursery.start_soon(self._renew, self._world.keys.remove_a_node())
         sealed = 0
         for version in _versions(life):
-            if isinstance(version.past, StoredObject):
-                sealed += await life.files.reseal(BUCKET, version.past, version.number, change_s=CHANGE_S)
+            if isinstance(version.record, StoredObject):
+                sealed += await life.files.reencrypt(BUCKET, version.record, version.number, change_s=CHANGE_S)
         self._say(f"{who} has sealed {sealed} objects anew")
 
     async def _renew(self, generation: int) -> None:
@@ -178,11 +178,11 @@ class Schedule:
         self._world.keys.renew(generation)
 
     async def _collect(self, who: str, life: Life) -> None:
-        removed = await life.upkeep.sweep()
+        removed = await life.repair_worker.sweep()
         self._say(f"{who} has thrown {removed} pieces away")
 
     async def _copy(self, who: str, life: Life) -> None:
-        missing = await life.upkeep.repair()
+        missing = await life.repair_worker.repair()
         self._say(f"{who} has looked for copies, {missing} are missing")
 
     async def _crash(self, node: FileNode | GuestNode) -> None:
@@ -202,7 +202,7 @@ class Schedule:
         needed: set[bytes] = set()
         life = self._rng.choice(self._world.up()).life
         assert life is not None, "it is up"
-        for stored in [each.past for each in _versions(life) if isinstance(each.past, StoredObject)]:
+        for stored in [each.record for each in _versions(life) if isinstance(each.record, StoredObject)]:
             digest = hashlib.md5(usedforsecurity=False)
 
             async def emit(piece: bytes, digest: hashlib._Hash = digest) -> None:
@@ -228,7 +228,7 @@ class Schedule:
     def _wrong_on_guests(self, needed: set[bytes]) -> Iterator[str]:
         """Each piece is on one of those that can be believed, and whoever lied is not."""
         world = self._world
-        guests = world.places().guests
+        guests = world.placement().untrusted
         if not world.guests:
             return
         if world.distrusted - {world.liar}:

@@ -119,7 +119,7 @@ def made_up(seed: int, shape: Shape) -> Iterator[random.Random]:
             ("storage.objects.objects", "LIST_REFS", LIST_REFS),
             ("storage.objects.objects", "INLINE_REFS_MAX", INLINE_REFS_MAX),
             ("storage.chunks.chunk_writer", "DedicatedThread", _ThreadAtOnce),
-            ("storage.maintenance.repair", "LOOK_EVERY_S", SWEEP_EVERY_S),  # a third of the work, and of the time
+            ("storage.maintenance.repair", "SCAN_EVERY_S", SWEEP_EVERY_S),  # a third of the work, and of the time
             ("trio.to_thread", "run_sync", at_once),
             ("storage.chunks.chunk_writer", "PACKED_BYTES_MAX", PACKED_BYTES_MAX if shape.is_packed else 0),
             ("trio._core._run", "_ALLOW_DETERMINISTIC_SCHEDULING", True),
@@ -156,7 +156,7 @@ class World:
         self.distrusted: set[NodeId] = set()
         self._places = self._make_places()
 
-    def places(self) -> ChunkPlacement:
+    def placement(self) -> ChunkPlacement:
         return self._places
 
     def _make_places(self) -> ChunkPlacement:
@@ -271,9 +271,9 @@ class _Server:
 class Life(_Server):
     """One start of a node: what is in its memory."""
 
-    def __init__(self, world: World, me: NodeId, shelf: LazyChunkStore, nursery: trio.Nursery) -> None:
+    def __init__(self, world: World, me: NodeId, chunk_store: LazyChunkStore, nursery: trio.Nursery) -> None:
         super().__init__(nursery)
-        self.shelf = shelf
+        self.chunk_store = chunk_store
         peers: Any = _Peers(world, me)
         server: Any = self
         ledger: Any = _Ledger(world)
@@ -284,26 +284,26 @@ class Life(_Server):
 
         self.copies = ChunkReplicator(
             me,
-            shelf,
+            chunk_store,
             peers,
             server,
-            places=world.places,
+            placement=world.placement,
             refresh=refresh,
-            is_here=lambda _: True,
+            is_alive=lambda _: True,
             check_copy=lambda: None,
         )
         self.uploads = Uploads(peers, server, members=lambda: members, boottime=trio.current_time)
         self.files = Files(
             ledger, Indexes(ledger), world.keys, Objects(self.copies), self.uploads, boottime=trio.current_time
         )
-        self.upkeep = RepairWorker(
+        self.repair_worker = RepairWorker(
             me,
-            shelf,
+            chunk_store,
             self.copies,
             self.files,
             self.uploads,
             ledger,
-            places=world.places,
+            placement=world.placement,
             wait=trio.sleep_until,
             throttle=Throttle(),
             jobs=Jobs(),
@@ -311,11 +311,11 @@ class Life(_Server):
         )
         self.guest_copies = UntrustedCopies(
             me,
-            shelf,
+            chunk_store,
             peers,
-            self.upkeep,
-            places=world.places,
-            is_here=lambda _: True,
+            self.repair_worker,
+            placement=world.placement,
+            is_alive=lambda _: True,
             distrust=world.distrust,
             every_s=SWEEP_EVERY_S,
             wait=trio.sleep_until,
@@ -347,7 +347,7 @@ class _Node(Generic[ServerT]):
         else:
             self._folders, self._index = self._folders.crash(self._world.rng), MemoryIndex()
 
-    def shelf(self) -> LazyChunkStore:
+    def chunk_store(self) -> LazyChunkStore:
         """Its disk, as a start finds it."""
         segments = PackedSegments(
             self._folders.folder(PACKED), segment_bytes=SEGMENT_BYTES, step_bytes=SEGMENT_BYTES // 4
@@ -368,12 +368,12 @@ class GuestNode(_Node[_Server]):
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """One life, until `kill`."""
-        shelf = self.shelf()
+        chunk_store = self.chunk_store()
         async with trio.open_nursery() as nursery:
             self.life = _Server(nursery)
             server: Any = self.life
             kind = Liar if self.id == self._world.liar else UntrustedStore
-            nursery.start_soon(kind(shelf, server, lambda: None).run)
+            nursery.start_soon(kind(chunk_store, server, lambda: None).run)
             task_status.started()
 
 
@@ -383,14 +383,14 @@ class FileNode(_Node[Life]):
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """One life, until `kill`."""
         async with trio.open_nursery() as nursery:
-            life = Life(self._world, self.id, self.shelf(), nursery)
+            life = Life(self._world, self.id, self.chunk_store(), nursery)
             await nursery.start(life.copies.run)
             self.life = life
             task_status.started()
             await trio.sleep(self._world.rng.uniform(0, SWEEP_EVERY_S))  # not all at the same time
             if self._world.guests:
                 nursery.start_soon(life.guest_copies.run)
-            await life.upkeep.run()
+            await life.repair_worker.run()
 
 
 class _Shelf(LazyChunkStore):

@@ -26,11 +26,10 @@ from storage.index.index_entries import (
     Expiry,
     ImportVersion,
     MakeBucket,
-    Past,
     PutObject,
+    ReencryptObject,
+    ReencryptVersion,
     RemoveBucket,
-    ResealObject,
-    ResealVersion,
     RestoreVersion,
     SetExpiry,
     SetQuota,
@@ -38,8 +37,9 @@ from storage.index.index_entries import (
     StoredObject,
     Version,
     Versioning,
+    VersionRecord,
 )
-from storage.index.index_expiry import is_due, wrong_expiry
+from storage.index.index_expiry import expiry_problem, is_due
 from storage.index.index_imports import IMPORTED
 from storage.index.index_objects import Page
 from storage.index.index_rules import (
@@ -47,28 +47,28 @@ from storage.index.index_rules import (
     IMPORTED_NUMBER_MAX,
     PART,
     WEIGHT_MAX,
-    another_by_now,
-    is_nameless,
+    invalid_bucket_name,
+    invalid_versioning,
+    is_null_version,
     is_over_quota,
+    key_problem,
     no_bucket,
     no_version,
     not_empty,
+    object_changed,
     over_quota,
+    quota_problem,
     size_of,
     too_many,
     unmet_condition,
     version_number,
     was_removed,
     weight_of,
-    wrong_bucket_name,
-    wrong_key,
-    wrong_quota,
-    wrong_versioning,
 )
 
 SNAPSHOTS = Codec(Limits(total_bytes_max=1024 * 1024 * 1024, bytes_max=64 * 1024, items_max=10_000_000))
 
-Pasts = tuple[tuple[int, Past], ...]
+Pasts = tuple[tuple[int, VersionRecord], ...]
 """All that one key was, with their numbers, the newest last."""
 
 
@@ -184,7 +184,7 @@ class IndexModel:
                 return self._delete_version(change)
             case RestoreVersion():
                 return self._restore(change, context)
-            case ResealObject() | ResealVersion():
+            case ReencryptObject() | ReencryptVersion():
                 return self._reseal(change)
             case ImportVersion():
                 return self._import(change)
@@ -213,15 +213,15 @@ class IndexModel:
                 version_offset=record.version_offset,
             )
             for number, packed in zip(record.numbers, record.pasts, strict=True):
-                past: Past = INDEX.decode(packed)
+                past: VersionRecord = INDEX.decode(packed)
                 self._write(bucket, past.key, (*bucket.pasts.get(past.key, ()), (number, past)))
 
     # --- changes ----------------------------------------------------------------------------------------------
 
     def _make_bucket(self, change: MakeBucket, context: Context) -> Result:
         if not BUCKET_NAME.fullmatch(change.name):
-            return wrong_bucket_name(change.name)
-        if why := wrong_quota(change.quota_bytes):
+            return invalid_bucket_name(change.name)
+        if why := quota_problem(change.quota_bytes):
             return usage("no bucket can have this quota", why)
         if change.name in self._buckets:
             return conflict(f"there is a bucket {change.name} already", "")
@@ -233,7 +233,7 @@ class IndexModel:
         bucket = self._buckets.get(change.name)
         if bucket is None:
             return no_bucket(change.name)
-        if why := wrong_quota(change.quota_bytes):
+        if why := quota_problem(change.quota_bytes):
             return usage("no bucket can have this quota", why)
         bucket.quota_bytes = change.quota_bytes
         return done(change.name)
@@ -243,7 +243,7 @@ class IndexModel:
         if bucket is None:
             return no_bucket(change.name)
         if change.versioning is Versioning.NEVER:
-            return wrong_versioning()
+            return invalid_versioning()
         bucket.versioning = change.versioning
         return done(change.name)
 
@@ -251,7 +251,7 @@ class IndexModel:
         bucket = self._buckets.get(change.name)
         if bucket is None:
             return no_bucket(change.name)
-        if why := wrong_expiry(change.expiry):
+        if why := expiry_problem(change.expiry):
             return usage("no bucket can have this expiry", why)
         bucket.expiry = change.expiry
         return done(change.name)
@@ -289,7 +289,7 @@ class IndexModel:
         bucket = self._buckets.get(change.bucket)
         if bucket is None or bucket.bucket_id != change.bucket_id:
             return no_bucket(change.bucket)
-        if why := wrong_key(change.key):
+        if why := key_problem(change.key):
             return usage("this cannot be an object's key", why)
         known = bucket.objects.get(change.key)
         if unmet := unmet_condition(known, change.if_match, change.if_none_match):
@@ -316,10 +316,10 @@ class IndexModel:
         lowest = int(change.content is None)
         if not lowest <= number <= IMPORTED_NUMBER_MAX:
             return usage("cannot import this version", f"its number must be {lowest} to {IMPORTED_NUMBER_MAX}")
-        if why := wrong_key(key):
+        if why := key_problem(key):
             return usage("cannot import this version", why)
         pasts = dict(bucket.pasts.get(key, ()))
-        if number in pasts or (is_nameless(number) and any(map(is_nameless, pasts))):
+        if number in pasts or (is_null_version(number) and any(map(is_null_version, pasts))):
             return done()
         pasts[number] = (
             DeleteMarker(key, change.modified_ms)
@@ -344,24 +344,24 @@ class IndexModel:
         self._write(bucket, stored.key, (*kept, (bucket.next_version(context.index), stored)))
         return done(stored.etag)
 
-    def _kept(self, bucket: Bucket, key: str) -> tuple[Pasts, Past | None]:
+    def _kept(self, bucket: Bucket, key: str) -> tuple[Pasts, VersionRecord | None]:
         """What stays of a key when there is something newer, and what does not."""
         pasts = bucket.pasts.get(key, ())
         if bucket.versioning is Versioning.ON:
             return pasts, None
-        gone = [past for number, past in pasts if is_nameless(number)]
+        gone = [past for number, past in pasts if is_null_version(number)]
         assert len(gone) <= 1, "each takes the place of the one before"
-        return tuple(each for each in pasts if not is_nameless(each[0])), gone[0] if gone else None
+        return tuple(each for each in pasts if not is_null_version(each[0])), gone[0] if gone else None
 
-    def _reseal(self, change: ResealObject | ResealVersion) -> Result:
+    def _reseal(self, change: ReencryptObject | ReencryptVersion) -> Result:
         bucket = self._buckets.get(change.bucket)
         if bucket is None or bucket.bucket_id != change.bucket_id:
             return no_bucket(change.bucket)
         pasts = dict(bucket.pasts.get(change.key, ()))
-        number = change.version if isinstance(change, ResealVersion) else max(pasts, default=0)
+        number = change.version if isinstance(change, ReencryptVersion) else max(pasts, default=0)
         known = pasts.get(number)
         if not isinstance(known, StoredObject) or known.content != change.before:
-            return another_by_now(change.key)
+            return object_changed(change.key)
         pasts[number] = replace(known, content=change.now)
         self._write(bucket, change.key, tuple(pasts.items()))
         return done(known.etag)

@@ -32,7 +32,7 @@ from mesh.errors import DeadlineError, RefusedError, UnavailableError
 from mesh.names import NodeId
 from mesh.transports.address import is_url
 from mesh.transports.kinds import Transport
-from storage.replication.placement import ENOUGH, others_in
+from storage.replication.placement import WRITE_QUORUM, handoff_candidates_in
 
 DRAIN = schema(("on",), on="boolean")
 REMOVE = schema((), force="string")
@@ -77,10 +77,10 @@ async def _stream_progress(services: Services, member: Member, emit: Emit[NodeLe
         (left, must_poll), started_at = await _remaining_on(services, member), trio.current_time()
         is_draining = services.ledger.state.members.get(member.node_id, member).status is MemberStatus.DRAINING
         if left["empty"] and member.trusted and is_draining:
-            left["pieces"] = left["chunks"] = (await services.replica_audit.spare(member.node_id)).left
+            left["pieces"] = left["chunks"] = (await services.replica_audit.check_removal(member.node_id)).left
             left["empty"] = not left["chunks"]
         elif left["empty"] and is_draining:
-            await services.replica_audit.take()  # copies back the chunks that only this untrusted node has
+            await services.replica_audit.audit()  # copies back the chunks that only this untrusted node has
         if left["chunks"]:
             await emit(sent := left)
             # Nothing signals that another node has room again.
@@ -145,13 +145,15 @@ def _partitions_on(services: Services, member: Member) -> int:
     """Count the member's partitions that have too few holders without it."""
     state = services.ledger.state
     table = state.layout.table
-    others = {other.node_id for other in others_in(state)} - {member.node_id}
+    others = {other.node_id for other in handoff_candidates_in(state)} - {member.node_id}
     held = [] if table is None else [table.holders(at) for at in range(len(table.places))]
     # With fewer nodes than copies, the member stays a holder until its removal, and all others hold everything too.
     # The drain does not wait for a full node, unless the removal would need its copy.
     with_room = others - {node_id for node_id, capacity in state.layout.capacities.items() if not capacity.has_room}
     other_holders = [others.intersection(holders) for holders in held if member.node_id in holders]
-    return sum(len(some) < max(min(ENOUGH, len(others)), min(COPIES, len(with_room | some))) for some in other_holders)
+    return sum(
+        len(some) < max(min(WRITE_QUORUM, len(others)), min(COPIES, len(with_room | some))) for some in other_holders
+    )
 
 
 async def remove_node(call: Call) -> NodeRemoved:
@@ -301,7 +303,7 @@ def _check_partitions(services: Services, member: Member, *, is_index_current: b
     if not is_live and not state.layout.mirrored.keys().isdisjoint(live):
         return frozenset()  # a former part-time node has copies that the table does not show; the audit counts them
     # Removing a node that is down loses no readable copy, but another holder must be alive.
-    enough = min(ENOUGH if is_live else 1, len(live - {member.node_id}))
+    enough = min(WRITE_QUORUM if is_live else 1, len(live - {member.node_id}))
     relies_on: set[NodeId] = set()
     endangered = 0
     for partition in range(len(table.places)):
@@ -325,12 +327,12 @@ async def _check_chunks(services: Services, member: Member) -> frozenset[NodeId]
         return await _check_extra_copies(services, member)
     if not member.trusted:  # copy back the chunks that only it has, but never let it block its removal
         with trio.move_on_after(AUDIT_S), suppress(UnavailableError):
-            await services.replica_audit.take()
+            await services.replica_audit.audit()
         return frozenset()
     why = f"checking and copying them took longer than {AUDIT_S:g} s"
     with trio.move_on_after(AUDIT_S):
         try:
-            checked = await services.replica_audit.spare(member.node_id)
+            checked = await services.replica_audit.check_removal(member.node_id)
         except UnavailableError as error:
             raise _still_needed(member, "may have", str(error)) from error
         if not checked.left:
@@ -346,7 +348,7 @@ async def _check_extra_copies(services: Services, member: Member) -> frozenset[N
         RefusedError: No always-on node has some chunks that it has, or may have because it is asleep.
     """
     with trio.move_on_after(AUDIT_S), suppress(UnavailableError):
-        if left := (await services.replica_audit.spare(member.node_id)).left:
+        if left := (await services.replica_audit.check_removal(member.node_id)).left:
             raise _still_needed(member, "may have", f"chunks affected: {left}; see `freecloud storage check`")
     return frozenset()
 

@@ -131,7 +131,7 @@ async def _copy_back_chunks(services: Services, member: Member) -> list[str]:
     """Copy the chunks that only this member has to always-on nodes before repair would; warn if some may remain."""
     later = f"keep {member.name} running, and run `freecloud storage check`"
     with trio.move_on_after(AUDIT_S), suppress(UnavailableError):
-        left = (await services.replica_audit.spare(member.node_id)).left
+        left = (await services.replica_audit.check_removal(member.node_id)).left
         return [f"{member.name} may have the only copy of {left} chunks; {later}"] * bool(left)
     return [f"could not check in time that the always-on nodes have every file; {later}"]
 

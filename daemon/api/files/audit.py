@@ -51,7 +51,7 @@ async def _follow(services: Services, emit: Emit[FilesChecked], *, reads: bool) 
             await emit(_document(services, count, done=False))
             tell_at = trio.current_time() + TELL_EVERY_S
 
-    count = await services.replica_audit.take(counted, lambda having, _: having if reads else set())
+    count = await services.replica_audit.audit(counted, lambda having, _: having if reads else set())
     await emit(_document(services, count, done=True))
 
 

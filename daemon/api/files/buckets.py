@@ -30,7 +30,7 @@ from daemon.web.validation import check, schema
 from mesh.errors import MissingError, UsageError
 from mesh.names import NodeId
 from storage.index.index_entries import Expiry
-from storage.index.index_expiry import wrong_expiry
+from storage.index.index_expiry import expiry_problem
 from storage.index.index_rules import is_system_bucket
 from storage.index.index_tables import KEYS_MAX
 from storage.objects.conditions import (
@@ -38,7 +38,7 @@ from storage.objects.conditions import (
 )
 from storage.objects.redact import short_id
 from storage.objects.service import VERSIONS_LEVEL
-from storage.replication.chunk_calls import NodeDebts
+from storage.replication.chunk_calls import NodeBacklog
 from storage.replication.placement import part_time_in
 
 BUCKET = "/v1/buckets/{bucket}"
@@ -57,7 +57,7 @@ async def _refresh(call: Call, name: str | None) -> list[int]:
     """This bucket, or all; returns the groups whose copies here stay old."""
     files = call.services.files
     if name:
-        age_s = await files.refresh(name, or_old=True)
+        age_s = await files.refresh(name, allow_stale=True)
         ages = {files.indexes.group_of(name): age_s} if age_s else {}
     else:
         ages = await files.indexes.refresh_all()
@@ -70,7 +70,7 @@ async def list_buckets(call: Call) -> Buckets:
     files, name = call.services.files, call.query("name")
     stale = await _refresh(call, name)
     try:
-        found = [files.bucket(name)] if name else files.indexes.buckets_at_hand()
+        found = [files.bucket(name)] if name else files.indexes.available_buckets()
     except MissingError:
         found = []
     found = [bucket for bucket in found if not is_system_bucket(bucket.name)]
@@ -131,14 +131,14 @@ async def change_bucket(call: Call) -> BucketChanged:
         raise UsageError("no bucket setting was given", why=f"valid fields: {', '.join(SETTINGS['properties'])}")
     # Each is an entry of its own. The quota is the first, so all that could refuse a later one is asked before.
     rules = tuple(map(_expiry_of, expiry or ()))
-    if why := wrong_expiry(rules):
+    if why := expiry_problem(rules):
         raise UsageError("invalid expiry rule", why=plain(why))
     if versioning is not None or expiry is not None:
         services.files.check_level(VERSIONS_LEVEL)
     if quota is not None:
         await services.files.set_quota(name, quota, deadline=change_deadline(services))
     if versioning is not None:
-        await services.versions.keep(name, on=versioning == "on", deadline=change_deadline(services))
+        await services.versions.set_versioning(name, on=versioning == "on", deadline=change_deadline(services))
     if expiry is not None:
         await services.expirer.set(name, rules, deadline=change_deadline(services))
     return {"name": name}
@@ -167,7 +167,7 @@ def limit_of(call: Call) -> int:
 
 async def list_objects(call: Call) -> ObjectPage:
     limit, files = limit_of(call), call.services.files
-    call.note_age(await files.refresh(call.path("bucket"), or_old=True))
+    call.note_age(await files.refresh(call.path("bucket"), allow_stale=True))
     page = files.page(
         call.path("bucket"),
         prefix=call.query("prefix"),
@@ -186,18 +186,18 @@ async def rekey(call: Call) -> Rekeying:
     name = (await json_of(call, REKEY)).get("bucket")
     files, work = call.services.files, call.services.rekey
     await _refresh(call, name)
-    found = [files.bucket(name)] if name else files.indexes.buckets_at_hand()
-    old = [bucket for bucket in found if work.old([bucket])]
+    found = [files.bucket(name)] if name else files.indexes.available_buckets()
+    old = [bucket for bucket in found if work.count_outdated([bucket])]
     unavailable = [] if name else files.indexes.unavailable()
-    await work.ask(old)
+    await work.request(old)
     names = [bucket.name for bucket in old if not is_system_bucket(bucket.name)]
-    return {"buckets": names, "objects": work.old(old), "unavailable_groups": unavailable}
+    return {"buckets": names, "objects": work.count_outdated(old), "unavailable_groups": unavailable}
 
 
 async def files_status(call: Call) -> FilesStatus:
     services = call.services
     here, table = services.chunks.statistics(), services.ledger.state.layout.table
-    buckets, unavailable = services.files.indexes.buckets_at_hand(), services.files.indexes.unavailable()
+    buckets, unavailable = services.files.indexes.available_buckets(), services.files.indexes.unavailable()
     partition_bytes = sum(bucket.size_bytes for bucket in buckets) / PARTITIONS
     part_time = part_time_in(services.ledger.state)
     debts = await services.repair_backlog.of(
@@ -223,7 +223,7 @@ async def files_status(call: Call) -> FilesStatus:
         "on_guests": services.untrusted_copies.held,
         "on_untrusted_nodes": services.untrusted_copies.held,
         "damaged": here.damaged,
-        "under_old_keys": services.rekey.old(buckets),
+        "under_old_keys": services.rekey.count_outdated(buckets),
         "unavailable_groups": unavailable,
     }
 
@@ -241,9 +241,9 @@ def _extra_copies(services: Services, node_id: NodeId) -> PartTimeCopies:
 
 
 def _holders(
-    table: Layout, state: LedgerState, partition_bytes: float, debts: Mapping[NodeId, NodeDebts]
+    table: Layout, state: LedgerState, partition_bytes: float, debts: Mapping[NodeId, NodeBacklog]
 ) -> list[HolderState]:
-    owed = [debt for each in debts.values() for debt in each.owed]
+    owed = [debt for each in debts.values() for debt in each.missing]
     held = Counter(node for place in table.places for node in place.holders)
     found: list[HolderState] = []
     for index, node_id in enumerate(table.nodes):

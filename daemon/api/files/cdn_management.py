@@ -22,7 +22,7 @@ from daemon.files.cdn.purger import Lane
 from daemon.files.cdn.service import COUNTS, Counts
 from daemon.files.cdn.settings import CdnSettings, Settings, check_cdn, plain_host
 from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
-from storage.index.index_rules import wrong_key
+from storage.index.index_rules import key_problem
 
 GATHER_S = 5.0
 NODES_AT_ONCE = 32
@@ -94,7 +94,7 @@ async def purge(call: Call, keys: Sequence[str] | None) -> PurgeResult:
     if keys is not None and not keys:
         raise UsageError("no keys were given", hint="omit the field to purge the whole bucket")
     for key in keys or ():
-        if why := wrong_key(key):
+        if why := key_problem(key):
             raise UsageError("invalid object key", why=plain(why))
     settings = await call.services.cdn.directory().read(call.path("bucket"))
     if settings.cdn is None:

@@ -39,7 +39,7 @@ async def make_share(call: Call) -> Share:
         )
     files = call.services.files
     keys_age_s = await files.indexes.refresh_ledger()  # or a key might prove it that was retired since
-    call.note_age(max(keys_age_s, await files.refresh(wanted["bucket"], or_old=True)))
+    call.note_age(max(keys_age_s, await files.refresh(wanted["bucket"], allow_stale=True)))
     bucket, key, version = wanted["bucket"], wanted["key"], wanted.get("version")
     if version is None:
         query = f"proof={files.share(bucket, key, until_ms)}"
@@ -71,7 +71,7 @@ async def open_share(call: Call) -> Content:
     try:
         files.check_share(bucket, subject, until_ms, proof)
     except (RefusedError, UnavailableError):  # the bucket, or its key, may be newer than this node's copies
-        await files.indexes.refresh_for_stranger(bucket)
+        await files.indexes.refresh_for_anonymous(bucket)
         files.check_share(bucket, subject, until_ms, proof)
     left_ms = until_ms - await call.services.leaders_clock.now_ms()
     if left_ms <= 0:

@@ -37,7 +37,7 @@ async def list_uploads(call: Call) -> UploadPage:
 
     files, name, limit = call.services.files, call.path("bucket"), limit_of(call)
     upload_id, _, key = call.query("after").partition("/")
-    call.note_age(await files.refresh(name, or_old=True))
+    call.note_age(await files.refresh(name, allow_stale=True))
     found = Multipart(files).uploads(files.bucket(name), after=(key, upload_id), limit=limit)
     return {
         "uploads": [
@@ -111,7 +111,7 @@ async def complete_upload(call: Call) -> Lines[UploadProgress]:
         upload, etag = await Resumable(files).complete(
             name, wanted["parts_etag"], lambda count: emit({"read_bytes": count, "object": None}), change_s=CHANGE_S
         )
-        await files.refresh(name.bucket, or_old=True)
+        await files.refresh(name.bucket, allow_stale=True)
         known = files.known(files.bucket(name.bucket), name.key)  # another client may have replaced it already
         at_ms = known.modified_ms if known and known.etag == etag else await call.services.leaders_clock.now_ms()
         stored: StoredObject = {

@@ -21,14 +21,14 @@ from daemon.files.capacity import check_room
 from daemon.web.validation import parse, schema
 from mesh.errors import FreecloudError, UsageError
 from storage.chunks.chunks import Plain
-from storage.index.content import WITHIN_BYTES_MAX
+from storage.index.content import INLINE_OBJECT_BYTES_MAX
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import Content, Fields, ImportVersion, StoredObject, Version
 from storage.index.index_imports import IMPORTED
-from storage.index.index_rules import IMPORT_LEVEL, is_nameless, version_name
+from storage.index.index_rules import IMPORT_LEVEL, is_null_version, version_name
 from storage.objects.bucket_keys import BucketKey
 from storage.objects.metadata import STANDARD_FIELDS, USER_PREFIX, metadata_in
-from storage.objects.objects import Written, written_within
+from storage.objects.objects import Written, encrypt_inline
 from storage.objects.service import Files
 
 INLINE_BYTES_MAX = 64 * 1024
@@ -74,12 +74,12 @@ async def export_page(call: Call) -> ExportPage:
         page.append(_document(version, content))
         inline_bytes += len(content or b"")
         if inline_bytes >= PAGE_BYTES or trio.current_time() >= until:
-            return {"versions": page, "after": f"{version.number}/{version.past.key}"}
+            return {"versions": page, "after": f"{version.number}/{version.record.key}"}
     return {"versions": page, "after": after}
 
 
 async def _small_content(files: Files, bucket: str, version: Version) -> bytes | None:
-    stored, content = version.past, bytearray()
+    stored, content = version.record, bytearray()
     if not isinstance(stored, StoredObject) or stored.content.size_bytes > INLINE_BYTES_MAX:
         return None
 
@@ -95,13 +95,13 @@ async def _small_content(files: Files, bucket: str, version: Version) -> bytes |
 
 
 def _document(version: Version, content: bytes | None) -> ExportedVersion:
-    stored = version.past if isinstance(version.past, StoredObject) else None
+    stored = version.record if isinstance(version.record, StoredObject) else None
     return {
-        "key": version.past.key,
+        "key": version.record.key,
         "version": version_name(version.number),
         "number": version.number,
         "is_newest": version.is_newest,
-        "modified_ms": version.past.modified_ms,
+        "modified_ms": version.record.modified_ms,
         "size_bytes": stored.content.size_bytes if stored else None,
         "etag": stored.etag if stored else "",
         "content_type": stored.content_type if stored else "",
@@ -161,7 +161,7 @@ async def import_version(call: Call) -> VersionImported:
     await files.refresh(name)
     bucket = files.bucket(name)
     with files.index(name) as index:
-        exists = index.find_version(bucket, key, None if is_nameless(number) else number) is not None
+        exists = index.find_version(bucket, key, None if is_null_version(number) else number) is not None
     if exists:
         await body.skip_rest()
         return {"imported": False}
@@ -188,8 +188,8 @@ async def import_version(call: Call) -> VersionImported:
 
 
 async def _write(files: Files, bucket: BucketFacts, seal: BucketKey, body: _Body, size_bytes: int) -> Written:
-    if 0 < size_bytes <= WITHIN_BYTES_MAX and await files.has_room_within(bucket.name):
-        return written_within(await body.read(size_bytes), seal.cipher())
+    if 0 < size_bytes <= INLINE_OBJECT_BYTES_MAX and await files.has_inline_room(bucket.name):
+        return encrypt_inline(await body.read(size_bytes), seal.cipher())
     return await files.write_chunks(body.stream(size_bytes), seal.cipher(), size_bytes)
 
 

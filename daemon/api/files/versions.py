@@ -22,7 +22,7 @@ RESTORE = schema(("key", "version"), key="string", version="string")
 
 async def list_versions(call: Call) -> VersionPage:
     limit = limit_of(call)
-    call.note_age(await call.services.files.refresh(call.path("bucket"), or_old=True))
+    call.note_age(await call.services.files.refresh(call.path("bucket"), allow_stale=True))
     found, after = call.services.versions.page(
         call.path("bucket"), prefix=call.query("prefix"), after=call.query("after"), limit=limit
     )
@@ -30,14 +30,14 @@ async def list_versions(call: Call) -> VersionPage:
 
 
 def _document(version: Version) -> ObjectVersion:
-    stored = version.past if isinstance(version.past, StoredObject) else None
+    stored = version.record if isinstance(version.record, StoredObject) else None
     return {
-        "key": version.past.key,
+        "key": version.record.key,
         "version": version_name(version.number),
         "is_newest": version.is_newest,
         "size_bytes": None if stored is None else stored.content.size_bytes,
         "etag": None if stored is None else stored.etag,
-        "modified_at": when(version.past.modified_ms),
+        "modified_at": when(version.record.modified_ms),
     }
 
 

@@ -42,7 +42,7 @@ class UntrustedApi:
         node_id: NodeId,
         known: MeshFile,
         address: str,
-        shelf: LazyChunkStore,
+        chunk_store: LazyChunkStore,
         headroom: Headroom,
         refusals: Refusals,
         apps: LocalApps,
@@ -54,7 +54,7 @@ class UntrustedApi:
     ) -> None:
         self._node_id = node_id
         self._known = known
-        self._shelf = shelf
+        self._chunk_store = chunk_store
         self._headroom = headroom
         self._refusals = refusals
         self._apps = apps
@@ -97,7 +97,7 @@ class UntrustedApi:
         self._stop()
 
     async def _status(self) -> Status:
-        held, linked = await trio.to_thread.run_sync(self._shelf.count), self._linked()
+        held, linked = await trio.to_thread.run_sync(self._chunk_store.count), self._linked()
         holds = (
             f"it stores only encrypted chunks of files (chunks: {held.chunks}, size: {held.stored_bytes // MIB} MiB)"
         )

@@ -104,8 +104,8 @@ class UntrustedNode:
         server.register(STREAM_PROBE, self._answer_probe)
         server.register(INTRODUCE, self._take_members)
         self._hosting = Hosting(home, server) if config.hosted else None
-        self._shelf = LazyChunkStore(home.chunks)
-        self._store = UntrustedStore(self._shelf, server, self._headroom.check_copy)
+        self._chunk_store = LazyChunkStore(home.chunks)
+        self._store = UntrustedStore(self._chunk_store, server, self._headroom.check_copy)
         self._peers = Peers(
             self.identity,
             self._trust,
@@ -152,7 +152,7 @@ class UntrustedNode:
                 self.identity.node_id,
                 self._known,
                 self._addresses[0],
-                self._shelf,
+                self._chunk_store,
                 self._headroom,
                 self._refusals,
                 self._apps,

@@ -120,7 +120,7 @@ class Directory:
         is_cacheable = True
         if self.named(bucket):  # a made-up name must not wake a Raft group or take memory
             if (freshness := self._bucket_freshness.get(bucket)) is None:
-                refresh = partial(self._files.refresh, bucket, or_old=True)
+                refresh = partial(self._files.refresh, bucket, allow_stale=True)
                 freshness = self._bucket_freshness[bucket] = Freshness(refresh)
             await freshness.confirm()
             is_cacheable = freshness.is_cacheable
@@ -132,7 +132,7 @@ class Directory:
     async def read(self, bucket: str) -> Settings:
         """Return a bucket's settings with every acknowledged change, as long as there is a quorum."""
         await self._files.indexes.refresh_ledger()
-        await self._files.refresh(bucket, or_old=True)
+        await self._files.refresh(bucket, allow_stale=True)
         return self.settings(bucket)
 
     def _follow(self) -> None:

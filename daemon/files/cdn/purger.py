@@ -200,7 +200,7 @@ class Purger:
         """Queue every key, leaving half of the queue to objects that change meanwhile."""
         files, after = self._files, None
         try:
-            await files.refresh(lane.bucket, or_old=True)
+            await files.refresh(lane.bucket, allow_stale=True)
             while after != "":
                 while lane.queue.pending > PATHS_MAX // 2:
                     await lane.wait()

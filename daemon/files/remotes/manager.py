@@ -81,7 +81,7 @@ class _Kept:
 
     def set_keepers(self, running: list[NodeId], me: NodeId) -> None:
         if set(running) - set(self._running) and self.copies.plan.is_listed:
-            self.copies.plan.doubt_inventory()
+            self.copies.plan.invalidate_inventory()
         self._running = running
         if running[0] == me:
             self._activated.set()

@@ -9,7 +9,7 @@ import trio
 from consensus.groups.service import Groups
 from daemon.cluster.core import NodeCore
 from mesh.errors import FreecloudError
-from storage.index.index_entries import WITHIN, StoredObject
+from storage.index.index_entries import INLINE, StoredObject
 from storage.index.index_rules import PART
 from storage.objects.bloom import ReferencedChunks, pages_of
 from storage.objects.service import Files
@@ -46,10 +46,10 @@ class MeshSource:
         for opened in files.indexes.each():
             async for page in pages_of(opened):
                 for bucket, version in page:
-                    if not isinstance(version.past, StoredObject) or version.past.content.depth == WITHIN:
+                    if not isinstance(version.record, StoredObject) or version.record.content.depth == INLINE:
                         continue
                     try:
-                        async for name in files.chunks_of(bucket, version.past.content):
+                        async for name in files.chunks_of(bucket, version.record.content):
                             yield name
                             if not (count := count + 1) % NAMES_PER_TURN:
                                 await trio.lowlevel.checkpoint()

@@ -122,7 +122,7 @@ class Observer:
         if short or gaining:
             indexes = self._sources.files.indexes
             try:
-                has_files = any(bucket.objects or bucket.old_versions for bucket in indexes.buckets_at_hand())
+                has_files = any(bucket.objects or bucket.old_versions for bucket in indexes.available_buckets())
                 is_known = has_files or not indexes.unavailable()
             except FreecloudError:
                 is_known = False

@@ -80,7 +80,7 @@ ReadSample = Callable[[], Awaitable[tuple[str, Values, Histograms]]]
 
 async def read_sample(
     core: NodeCore,
-    census: ReplicaAudit,
+    replica_audit: ReplicaAudit,
     database: Database,
     ingress: Ingress,
     metrics: Recorder,
@@ -88,7 +88,7 @@ async def read_sample(
     postgres: PostgresService,
 ) -> tuple[str, Values, Histograms]:
     """Return this node's name and the current values of its metrics."""
-    values = {**await metrics.source.sample(), **dict(_read_statistics(core, census, database, ingress, runner))}
+    values = {**await metrics.source.sample(), **dict(_read_statistics(core, replica_audit, database, ingress, runner))}
     if (health := postgres.health()) is not None:
         from daemon.monitoring.metrics.postgres import postgres_figures
 
@@ -103,7 +103,7 @@ async def read_sample(
 
 
 def _read_statistics(
-    core: NodeCore, census: ReplicaAudit, database: Database, ingress: Ingress, runner: Runner
+    core: NodeCore, replica_audit: ReplicaAudit, database: Database, ingress: Ingress, runner: Runner
 ) -> Iterator[tuple[Key, float]]:
     """Yield the figures that are exported without being kept in the history."""
     ledger, traffic = core.ledger, ingress.statistics()
@@ -112,7 +112,7 @@ def _read_statistics(
         "requests_in_flight": traffic.in_flight,
         "request_retries": traffic.retries,
         "sql_connections": database.statistics().connections,
-        "unreadable_objects": census.lost,
+        "unreadable_objects": replica_audit.lost,
         "raft_is_leader": int(ledger.is_leader),
         "raft_term": ledger.term,
         "raft_proposals": ledger.proposals.statistics().proposals,

@@ -10,4 +10,4 @@ if "daemon" in sys.orig_argv:
     from storage.objects import uploads
 
     repair.SWEEP_EVERY_S, repair.KEPT_S, repair.KNOWN_S = 1.0, 2.0, 3.0
-    uploads.LATE_S, uploads.AGAIN_S = 1.0, 0.2
+    uploads.LATE_S, uploads.RETRY_S = 1.0, 0.2

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from storage.replication.placement import ENOUGH
+from storage.replication.placement import WRITE_QUORUM
 from tests.sim.checkers.violation import Violation
 
 
@@ -28,7 +28,7 @@ class Pieces:
 
     def called_kept(self, piece: bytes, nodes: int) -> None:
         """By somebody whose mesh has so many nodes that it has not given up."""
-        self.kept[piece] = max(1, min(ENOUGH, nodes))
+        self.kept[piece] = max(1, min(WRITE_QUORUM, nodes))
         self._check(piece, "was called kept")
 
     def drop(self, node: str, piece: bytes) -> None:

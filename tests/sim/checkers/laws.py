@@ -19,7 +19,7 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import MemberStatus, MeshRecord, Session
 from query.store.entries import PART as SQL
 from storage.index.index_entries import FILES, DeleteVersion, Expire
-from storage.index.index_rules import PART, is_nameless
+from storage.index.index_rules import PART, is_null_version
 from tests.sim.checkers.violation import Violation
 from tests.tools.index_model import IndexModel
 from tests.tools.store_model import StoreModel
@@ -206,7 +206,7 @@ def _of_files(before: Picture, after: Picture, proposal: Proposal) -> Iterator[s
             expired = change.versions if isinstance(change, Expire) and change.bucket == name else ()
             for number in gone:
                 is_meant = change == DeleteVersion(name, key, number) or (key, number) in expired
-                if not is_nameless(number) and not is_meant:
+                if not is_null_version(number) and not is_meant:
                     yield f"the version {number} of {key} in {name} is gone"
 
 

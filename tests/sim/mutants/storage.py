@@ -10,7 +10,7 @@ from consensus.ledger.ledger_entries import Result
 from consensus.ledger.ledger_facts import Context
 from query.store.lock_epochs import LockEpochs
 from query.store.rows import Rows, RowTables
-from storage.index.index_entries import DeleteObject, Past
+from storage.index.index_entries import DeleteObject, VersionRecord
 from storage.replication.placement import ChunkPlacement
 from tests.sim.mutants.mutant import Mutant, replacing
 from tests.tools.index_model import Bucket, IndexModel, Pasts
@@ -31,7 +31,7 @@ def _one_will_do(original: Made) -> Made:
 
 
 def _forgetting_the_first(original: Made) -> Made:
-    def kept(self: IndexModel, bucket: Bucket, key: str) -> tuple[Pasts, Past | None]:
+    def kept(self: IndexModel, bucket: Bucket, key: str) -> tuple[Pasts, VersionRecord | None]:
         pasts, gone = original(self, bucket, key)
         return pasts[1:], gone
 

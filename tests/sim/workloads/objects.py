@@ -21,7 +21,7 @@ from consensus.ledger.ledger_entries import Entry, ForPart
 from consensus.ledger.ledger_state import LedgerState
 from storage.index.index_entries import (
     FILES,
-    WITHIN,
+    INLINE,
     Change,
     Content,
     DeleteObject,
@@ -36,7 +36,7 @@ from storage.index.index_entries import (
     SetVersioning,
     Versioning,
 )
-from storage.index.index_rules import PART, is_nameless
+from storage.index.index_rules import PART, is_null_version
 from tests.sim.checkers.witness import ABSENT
 from tests.sim.history import Operation, Outcome
 from tests.sim.workloads.workload import Workload, pick_weighted
@@ -48,7 +48,7 @@ OBJECTS = 2
 OPERATIONS_AN_OBJECT = 30
 KEY = "the/only one"
 BESIDE = "the/one beside it"
-CONTENT = Content(1, WITHIN, bytes(40))
+CONTENT = Content(1, INLINE, bytes(40))
 
 EXPIRY = Expiry(BESIDE, after_s=4, old_after_s=1, old_kept=1)
 
@@ -220,7 +220,7 @@ class Objects(Workload):
                 return for_files(SetExpiry(bucket.name, (EXPIRY,)))
             beside = [number for number, _ in bucket.pasts.get(BESIDE, ())]
             # A nameless one may be the object itself by then, in another bucket of this name.
-            old = [number for number, _ in bucket.pasts.get(KEY, ())[:-1] if not is_nameless(number)]
+            old = [number for number, _ in bucket.pasts.get(KEY, ())[:-1] if not is_null_version(number)]
             if chance < 0.35 and beside:
                 return for_files(Expire(bucket.name, tuple((BESIDE, number) for number in beside), 2**60))
             if chance < 0.5 and beside:

@@ -28,7 +28,7 @@ from mesh.http.asgi import asgi_handler
 from mesh.http.limits import HttpLimits
 from storage.chunks.chunk_store import ChunkStatistics
 from storage.index.index_rules import S3_INDEX_LEVEL
-from storage.index.indexes import STRANGERS_MAX
+from storage.index.indexes import ANONYMOUS_REFRESHES_MAX
 from storage.objects.service import Files
 from storage.objects.versions import Versions
 from tests.unit.api.test_app import some_time
@@ -225,7 +225,7 @@ async def test_what_compresses_leaves_more_room_than_its_size_tells() -> None:
             chunks=SimpleNamespace(statistics=lambda: ChunkStatistics(1, 1 << 40, 0)),
             files=SimpleNamespace(
                 indexes=SimpleNamespace(
-                    refresh_ledger=refresh, buckets_at_hand=lambda: [SimpleNamespace(size_bytes=held_bytes)]
+                    refresh_ledger=refresh, available_buckets=lambda: [SimpleNamespace(size_bytes=held_bytes)]
                 )
             ),
         )
@@ -253,9 +253,9 @@ async def test_links_are_made_and_refused_by_fresh_copies_but_not_without_end(
         for generation in (2, 1):  # at a node that has heard of the new key, and at one that has not
             client.keys.renew(generation)
             assert (await client.ask("GET", link))[0] == 200
-        for _ in range(2 * STRANGERS_MAX):
+        for _ in range(2 * ANONYMOUS_REFRESHES_MAX):
             assert (await client.ask("GET", link + "0"))[0] == 403
-        assert refresh.await_count == 1 + STRANGERS_MAX
+        assert refresh.await_count == 1 + ANONYMOUS_REFRESHES_MAX
 
 
 @pytest.mark.autojump
@@ -410,7 +410,7 @@ async def test_a_change_of_metadata_adds_no_version_and_takes_no_quota(tmp_path:
     async with api(tmp_path) as client:
         client.mesh.feature_level = S3_INDEX_LEVEL
         deadline = trio.current_time() + 10
-        await Versions(client.files).keep("photos", on=True, deadline=deadline)
+        await Versions(client.files).set_versioning("photos", on=True, deadline=deadline)
         for content in (b"first", b"second"):
             await client.ask("PUT", path, content, X_Amz_Meta_Mtime="1")
         before, stored = client.files.bucket("photos"), client.files.find("photos", "b")

@@ -58,7 +58,7 @@ def services_of(
         peers=SimpleNamespace(silent_s=lambda node_id: 0.0, heard_s=lambda node_id: 0.0),
         files=SimpleNamespace(buckets=lambda: [SimpleNamespace(objects=objects, old_versions=old_versions)]),
         groups=SimpleNamespace(hosted={}, wait_change=trio.sleep_until),
-        replica_audit=SimpleNamespace(spare=AsyncMock(return_value=RemovalCheck())),
+        replica_audit=SimpleNamespace(check_removal=AsyncMock(return_value=RemovalCheck())),
         shards=SimpleNamespace(left_on=AsyncMock(return_value=0)),
         change_signal=ChangeSignal(),
     )
@@ -146,7 +146,7 @@ async def test_a_node_is_not_empty_while_a_group_moves_away_from_it() -> None:
 @pytest.mark.autojump
 async def test_pieces_that_others_lack_hold_a_node_back_though_the_layout_does_not() -> None:
     services: Any = services_of(settled(MEMBERS[:4]), [*MEMBERS[:4], replace(MEMBERS[4], status=MemberStatus.DRAINING)])
-    services.replica_audit.spare, emit = (
+    services.replica_audit.check_removal, emit = (
         AsyncMock(side_effect=[RemovalCheck(3), RemovalCheck(3), RemovalCheck()]),
         AsyncMock(),
     )
@@ -159,7 +159,7 @@ async def test_pieces_that_others_lack_hold_a_node_back_though_the_layout_does_n
     async def endless(member: object) -> None:
         await trio.sleep_forever()
 
-    services.replica_audit.spare = endless
+    services.replica_audit.check_removal = endless
     with pytest.raises(RefusedError, match="took longer than"):
         await _check_chunks(services, MEMBERS[4])
 

@@ -29,7 +29,7 @@ async def test_copies_are_counted_once_the_other_nodes_are_heard(monkeypatch, he
         services.change_signal.notify()
 
     ledger = SimpleNamespace(state=SimpleNamespace(active_members=lambda: {"peer": peer}))
-    services = SimpleNamespace(ledger=ledger, change_signal=ChangeSignal(), replica_audit=SimpleNamespace(take=take))
+    services = SimpleNamespace(ledger=ledger, change_signal=ChangeSignal(), replica_audit=SimpleNamespace(audit=take))
     monkeypatch.setattr(audit, "observed", lambda *_: peer)
     monkeypatch.setattr(audit, "_document", lambda *_, done: {})
     began = trio.current_time()

@@ -10,7 +10,7 @@ from consensus.ledger.ledger_facts import SNAPSHOT, Snapshot
 from consensus.ledger.ledger_hosted import HOSTED_LEVEL, AdmitHosted, SetListed, for_hosted
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import HostedNode
-from storage.replication.placement import guests_in
+from storage.replication.placement import untrusted_in
 from tests.unit.consensus.test_leader_duties import MAKER, ME, plan
 from tests.unit.consensus.test_ledger_state import Script, code, member
 
@@ -95,4 +95,4 @@ def test_only_a_hosted_member_with_a_disk_gets_copies_of_files() -> None:
     script = upgraded()
     admit(script)
     admit(script, 3, replace(RECORD, url="https://b.example", diskless=False))
-    assert [holder.node_id for holder in guests_in(script.state)] == [member(3).node_id]
+    assert [holder.node_id for holder in untrusted_in(script.state)] == [member(3).node_id]

@@ -8,11 +8,11 @@ from consensus.proposals.outcomes import Quorum, unanswered_read
 from consensus.proposals.refusal_texts import WORDING, error_of, plain
 from mesh.errors import Kind, UsageError
 from mesh.names import NodeId
-from storage.index.index_rules import not_empty, wrong_bucket_name
+from storage.index.index_rules import invalid_bucket_name, not_empty
 
 
 def test_an_error_is_reworded_and_keeps_its_code_and_kind() -> None:
-    error = error_of(wrong_bucket_name("{Big}"))
+    error = error_of(invalid_bucket_name("{Big}"))
     assert isinstance(error, UsageError)
     assert (error.stable_code, error.what) == ("usage", "invalid bucket name '{Big}'")
     assert error.why.startswith("use 3 to 63 lowercase letters")

@@ -49,7 +49,7 @@ class Mesh:
         assert self.layout.table is not None
         return self.layout.table
 
-    def places(self, node_id: NodeId) -> ChunkPlacement:
+    def placement(self, node_id: NodeId) -> ChunkPlacement:
         table = self.behind.get(node_id, self.layout.table)
         return ChunkPlacement(table, self.others, gone=self.part_time, part_time=self.part_time)
 
@@ -72,9 +72,9 @@ class Keeper:
     """One node with its chunks."""
 
     node: Node
-    shelf: LazyChunkStore
+    chunk_store: LazyChunkStore
     copies: ChunkReplicator
-    upkeep: RepairWorker
+    repair_worker: RepairWorker
     moves: PartitionMover
 
     @property
@@ -86,7 +86,7 @@ class Keeper:
         return Objects(self.copies)
 
     def holds(self, name: bytes) -> bool:
-        return name in self.shelf.has([name])
+        return name in self.chunk_store.has([name])
 
 
 @asynccontextmanager
@@ -105,7 +105,7 @@ async def keepers(folder: Path, count: int, *, holding: int | None = None) -> As
 
 def _keeper(node: Node, chunks: Path, mesh: Mesh) -> Keeper:
     chunks.mkdir()
-    shelf = LazyChunkStore(chunks)
+    chunk_store = LazyChunkStore(chunks)
 
     async def never(until: float) -> None:
         await trio.sleep_forever()
@@ -125,18 +125,20 @@ def _keeper(node: Node, chunks: Path, mesh: Mesh) -> Keeper:
 
     copies = ChunkReplicator(
         node.id,
-        shelf,
+        chunk_store,
         node.peers,
         node.server,
-        places=lambda: mesh.places(node.id),
+        placement=lambda: mesh.placement(node.id),
         refresh=refresh,
-        is_here=is_here,
+        is_alive=is_here,
         check_copy=lambda: None,
     )
     ledger: Any = SimpleNamespace(state=SimpleNamespace(layout=mesh.layout), propose=propose, read_barrier=read_barrier)
     nothing: Any = None  # what refers to chunks is not asked here
     told = {"wait": never, "throttle": mesh.throttle, "jobs": Jobs(), "note": lambda kind, text: None}
     uploads = lone_uploads()
-    upkeep = RepairWorker(node.id, shelf, copies, nothing, uploads, ledger, places=lambda: mesh.places(node.id), **told)
-    moves = PartitionMover(node.id, shelf, copies, ledger, is_here=is_here, **told)
-    return Keeper(node, shelf, copies, upkeep, moves)
+    repair_worker = RepairWorker(
+        node.id, chunk_store, copies, nothing, uploads, ledger, placement=lambda: mesh.placement(node.id), **told
+    )
+    moves = PartitionMover(node.id, chunk_store, copies, ledger, is_alive=is_here, **told)
+    return Keeper(node, chunk_store, copies, repair_worker, moves)

@@ -56,25 +56,25 @@ class MemoryIndex:
     """The index as a dictionary.
 
     Args:
-        earlier: What a killed process left.
+        previous: What a killed process left.
     """
 
-    def __init__(self, earlier: MemoryIndex | None = None) -> None:
+    def __init__(self, previous: MemoryIndex | None = None) -> None:
         self.entries: dict[bytes, ChunkEntry] = {}
         self.is_current = False
-        self._earlier = earlier
+        self._previous = previous
 
-    def earlier(self, prefix: bytes) -> dict[bytes, ChunkEntry]:
-        return self._earlier.starting_with(prefix) if self._earlier else {}
+    def previous(self, prefix: bytes) -> dict[bytes, ChunkEntry]:
+        return self._previous.starting_with(prefix) if self._previous else {}
 
-    def forget_earlier(self) -> None:
-        self._earlier = None
+    def finish_rebuild(self) -> None:
+        self._previous = None
         self.is_current = True
 
     def get(self, name: bytes) -> ChunkEntry | None:
         return self.entries.get(name)
 
-    def get_at_once(self, name: bytes) -> ChunkEntry | None:
+    def get_nowait(self, name: bytes) -> ChunkEntry | None:
         return self.get(name)
 
     def get_many(self, names: Sequence[bytes]) -> dict[bytes, ChunkEntry]:
@@ -93,9 +93,9 @@ class MemoryIndex:
         sizes = [
             entry.stored_bytes
             for entry in self.entries.values()
-            if segment is None or (entry.place is not None and entry.place.segment == segment)
+            if segment is None or (entry.location is not None and entry.location.segment == segment)
         ]
         return ChunkTotals(len(sizes), sum(sizes))
 
-    def close(self, *, is_in_order: bool = True) -> None:
+    def close(self, *, is_clean: bool = True) -> None:
         pass

@@ -39,13 +39,13 @@ class MemoryCopies:
         self.chunks: dict[bytes, bytes] = {}
         self.fetch_s = 0.0
 
-    async def keep(self, name: bytes, sealed: bytes, *, deadline: float) -> None:
-        self.chunks[name] = bytes(sealed)
+    async def replicate(self, name: bytes, encrypted: bytes, *, deadline: float) -> None:
+        self.chunks[name] = bytes(encrypted)
 
-    def opened_at_once(self, name: bytes, opened: Any) -> None:
+    def decrypt_local_nowait(self, name: bytes, opened: Any) -> None:
         """Report that this node has no copy."""
 
-    async def opened_here(self, wanted: Mapping[bytes, Any]) -> dict[bytes, bytes]:
+    async def decrypt_local(self, wanted: Mapping[bytes, Any]) -> dict[bytes, bytes]:
         return {}
 
     async def fetch(self, name: bytes, *, deadline: float) -> bytes:

@@ -16,7 +16,7 @@ from consensus.ledger.ledger_facts import Context
 from mesh.errors import NoQuorumError
 from mesh.names import NodeId
 from storage.chunks.lazy_store import LazyChunkStore
-from storage.replication.capacity import LOOK_EVERY_S, MIB, STEADY_S, CapacityReporter
+from storage.replication.capacity import CHECK_EVERY_S, MIB, STEADY_S, CapacityReporter
 
 ME = NodeId("me")
 
@@ -74,31 +74,31 @@ async def test_a_node_says_what_it_has_until_the_ledger_knows(tmp_path: Path, mo
 @pytest.mark.autojump
 async def test_only_what_lasts_is_news_but_for_a_full_disk(tmp_path: Path) -> None:
     disk = Disk(tmp_path)
-    assert await disk.offering.look()
+    assert await disk.offering.report()
     disk.free_bytes = 720 * MIB
     for _ in range(20):
-        await disk.offering.look()
-        await trio.sleep(LOOK_EVERY_S)
+        await disk.offering.report()
+        await trio.sleep(CHECK_EVERY_S)
     assert len(disk.told) == 1, "a tenth less is none"
     disk.free_bytes = 400 * MIB
-    await disk.offering.look()
+    await disk.offering.report()
     disk.free_bytes = 800 * MIB
     await trio.sleep(STEADY_S)
-    await disk.offering.look()
+    await disk.offering.report()
     disk.free_bytes = 400 * MIB
-    await disk.offering.look()
+    await disk.offering.report()
     assert len(disk.told) == 1, "it was full for a moment only"
     await trio.sleep(STEADY_S)
-    await disk.offering.look()
+    await disk.offering.report()
     assert disk.told[1:] == [Offer(400, True)]
     disk.free_bytes = 0
-    await disk.offering.look()
+    await disk.offering.report()
     assert disk.told[2:] == [Offer(400, False)], "nothing may be moved here; what is here stays for now"
     disk.free_bytes = 400 * MIB
-    await disk.offering.look()
+    await disk.offering.report()
     assert len(disk.told) == 3
     await trio.sleep(STEADY_S)
-    await disk.offering.look()
+    await disk.offering.report()
     assert disk.told[3:] == [Offer(400, True)]
 
 

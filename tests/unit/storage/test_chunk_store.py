@@ -132,17 +132,17 @@ def test_a_small_chunk_is_had_at_once_if_nothing_has_to_be_waited_for(tmp_path: 
     large = bytes(PACKED_BYTES_MAX + 1)
     store.put(NAME, CONTENT)
     store.put(name_of(large), large)
-    assert store.get_at_once(name_of(large)) is None
-    assert store.get_at_once(NAMES[1]) is None
+    assert store.get_nowait(name_of(large)) is None
+    assert store.get_nowait(NAMES[1]) is None
     (segment,) = (tmp_path / PACKED).iterdir()
-    assert store.get_at_once(NAME) == without_waiting(CONTENT)
+    assert store.get_nowait(NAME) == without_waiting(CONTENT)
     with nothing_in_memory():
-        assert store.get_at_once(NAME) is None, "it is on the disk alone"
+        assert store.get_nowait(NAME) is None, "it is on the disk alone"
     assert store.get(NAME) == CONTENT
     with store._index._lock:  # type: ignore[attr-defined]
-        assert store.get_at_once(NAME) is None, "somebody else is in the index"
+        assert store.get_nowait(NAME) is None, "somebody else is in the index"
     segment.write_bytes(segment.read_bytes().replace(CONTENT, CONTENT[:-1] + b"?"))
-    assert store.get_at_once(NAME) is None
+    assert store.get_nowait(NAME) is None
     store.close()
 
 
@@ -150,23 +150,23 @@ def test_a_large_chunk_is_opened_at_once_if_nothing_has_to_be_waited_for(tmp_pat
     store = ChunkStore.open(tmp_path, reserve_bytes=0)
     large = bytes(PACKED_BYTES_MAX + 1)
     name = name_of(large)
-    assert store.get_opened_at_once(name, bytes) is None
+    assert store.get_decrypted_nowait(name, bytes) is None
     store.put(name, large)
     path = tmp_path / name.hex()[:2] / name.hex()
     assert share_in_memory(path) < 0.5, "what was put takes no memory"
     assert store.get(name) == large
     assert share_in_memory(path) == 1
-    assert store.get_opened_at_once(name, bytes) == without_waiting(large)
+    assert store.get_decrypted_nowait(name, bytes) == without_waiting(large)
     with nothing_in_memory():
-        assert store.get_opened_at_once(name, bytes) is None, "it is on the disk alone"
+        assert store.get_decrypted_nowait(name, bytes) is None, "it is on the disk alone"
 
-    def refuse(sealed: bytes | bytearray) -> bytes:
+    def refuse(encrypted: bytes | bytearray) -> bytes:
         raise DamagedError("it does not open")
 
     assert store.get(name) == large
-    assert store.get_opened_at_once(name, refuse) is None, "whoever waits is told"
+    assert store.get_decrypted_nowait(name, refuse) is None, "whoever waits is told"
     path.unlink()
-    assert store.get_opened_at_once(name, bytes) is None
+    assert store.get_decrypted_nowait(name, bytes) is None
     store.close()
 
 
@@ -188,19 +188,19 @@ def test_what_is_opened_is_compared_with_its_name_when_it_does_not_open(tmp_path
     store = store_on(folders, is_packed=is_packed)
     store.put(NAME, CONTENT)
 
-    def opened(sealed: bytes | bytearray) -> bytes:
-        if sealed != CONTENT:
+    def opened(encrypted: bytes | bytearray) -> bytes:
+        if encrypted != CONTENT:
             raise DamagedError("it does not open")
         return b"plain"
 
-    assert store.get_opened(NAME, opened) == b"plain"
+    assert store.get_decrypted(NAME, opened) == b"plain"
     disk = folders.folder(PACKED if is_packed else NAME.hex()[:2])
     disk.flip(disk.list()[0], 100)
     with pytest.raises(DamagedError):
-        store.get_opened(NAME, opened)
+        store.get_decrypted(NAME, opened)
     assert store.has([NAME]) == {}, "it was found to be damaged"
     with pytest.raises(MissingError):
-        store.get_opened(NAME, opened)
+        store.get_decrypted(NAME, opened)
 
 
 def test_a_chunk_whose_length_the_index_has_wrong_is_opened_all_the_same() -> None:
@@ -209,12 +209,12 @@ def test_a_chunk_whose_length_the_index_has_wrong_is_opened_all_the_same() -> No
     store.put(NAME, CONTENT)
     index.change({NAME: ChunkEntry(len(CONTENT) - 1, 0, 0)})
 
-    def opened(sealed: bytes | bytearray) -> bytes:
-        if sealed != CONTENT:
+    def opened(encrypted: bytes | bytearray) -> bytes:
+        if encrypted != CONTENT:
             raise DamagedError("it does not open")
         return b"plain"
 
-    assert store.get_opened(NAME, opened) == b"plain"
+    assert store.get_decrypted(NAME, opened) == b"plain"
     assert store.statistics().damaged == 0
 
 

@@ -9,11 +9,11 @@ import pytest
 import trio
 
 from mesh.errors import DamagedError, DiskError, FreecloudError, UnavailableError
-from storage.chunks.chunk_writer import TOGETHER, ChunkWriter
+from storage.chunks.chunk_writer import BATCH_MAX, ChunkWriter
 from storage.chunks.chunks import name_of
 from storage.chunks.lazy_store import LazyChunkStore
 
-CHUNKS = {name_of(content): content for content in (b"chunk %d" % number for number in range(TOGETHER + 20))}
+CHUNKS = {name_of(content): content for content in (b"chunk %d" % number for number in range(BATCH_MAX + 20))}
 
 
 class CountingShelf(LazyChunkStore):
@@ -35,16 +35,16 @@ async def put_all(writer: ChunkWriter, chunks: dict[bytes, bytes]) -> dict[bytes
     """What each of them was told."""
     told: dict[bytes, type] = {}
 
-    async def put(name: bytes, sealed: bytes) -> None:
+    async def put(name: bytes, encrypted: bytes) -> None:
         try:
-            await writer.put(name, sealed)
+            await writer.put(name, encrypted)
             told[name] = type(None)
         except FreecloudError as error:
             told[name] = type(error)
 
     async with trio.open_nursery() as nursery:
-        for name, sealed in chunks.items():
-            nursery.start_soon(put, name, sealed)
+        for name, encrypted in chunks.items():
+            nursery.start_soon(put, name, encrypted)
     return told
 
 
@@ -56,7 +56,7 @@ async def test_what_comes_while_the_disk_is_busy_is_written_together(tmp_path: P
         nursery.start_soon(writer.run)
         told = await put_all(writer, {**CHUNKS, wrong: b"not this"})
         assert told == {**dict.fromkeys(CHUNKS, type(None)), wrong: DamagedError}
-        assert store.batches == [TOGETHER, 21]
+        assert store.batches == [BATCH_MAX, 21]
         assert all(store.get(name) == content for name, content in CHUNKS.items())
         nursery.cancel_scope.cancel()
     with pytest.raises(UnavailableError):

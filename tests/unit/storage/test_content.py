@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from mesh.errors import DamagedError
 from storage.chunks.chunks import CHUNK_BYTES, ChunkRef
-from storage.index.content import LIST_REFS, pack_refs, reach_bytes, unpack_refs, within
+from storage.index.content import LIST_REFS, pack_refs, refs_in_range, span_bytes, unpack_refs
 
 
 def ref(number: int) -> ChunkRef:
@@ -27,7 +27,7 @@ def test_references_come_back_as_they_were() -> None:
 def test_a_range_is_made_of_its_parts(first: int, end: int) -> None:
     refs = [ref(number) for number in range(10)]
     position = first
-    for found, start, stop in within(refs, 0, first, end):
+    for found, start, stop in refs_in_range(refs, 0, first, end):
         place = int.from_bytes(found.name, "big")
         assert place * CHUNK_BYTES + start == position
         assert start < stop
@@ -36,8 +36,8 @@ def test_a_range_is_made_of_its_parts(first: int, end: int) -> None:
 
 
 def test_a_reference_to_a_list_stands_for_all_that_is_in_it() -> None:
-    assert reach_bytes(0) == CHUNK_BYTES
-    assert reach_bytes(1) == CHUNK_BYTES * LIST_REFS
+    assert span_bytes(0) == CHUNK_BYTES
+    assert span_bytes(1) == CHUNK_BYTES * LIST_REFS
     lists = [ref(0), ref(1)]
-    middle = reach_bytes(1)
-    assert list(within(lists, 1, middle - 1, middle + 1)) == [(lists[0], middle - 1, middle), (lists[1], 0, 1)]
+    middle = span_bytes(1)
+    assert list(refs_in_range(lists, 1, middle - 1, middle + 1)) == [(lists[0], middle - 1, middle), (lists[1], 0, 1)]

@@ -14,9 +14,9 @@ from daemon.cluster.voters_clock import majority_time
 from mesh.errors import UsageError
 from mesh.job import Jobs
 from storage.index.index_entries import DeleteMarker, Expiry, SetExpiry, StoredObject
-from storage.index.index_expiry import EXPIRIES_MAX, SECONDS_MAX, is_due, wrong_expiry
+from storage.index.index_expiry import EXPIRIES_MAX, SECONDS_MAX, expiry_problem, is_due
 from storage.maintenance import expiry as expiry_module
-from storage.maintenance.expiry import BELIEVED_AFTER_S, LOOK_EVERY_S, Expirer, SteadyTime
+from storage.maintenance.expiry import ACCEPTED_AFTER_S, SCAN_EVERY_S, Expirer, SteadyTime
 from storage.objects.service import Files
 from storage.objects.versions import Versions
 from tests.unit.storage.fake_files import FakeLedger, fake_files
@@ -31,26 +31,26 @@ BEGAN_MS = 1_000_000
 
 def test_a_clock_that_is_set_forward_is_believed_when_that_has_lasted() -> None:
     time = SteadyTime()
-    assert time.told(5_000, 1.0) == 5_000
-    assert time.told(8_000, 3.0) == 8_000, "it may go a little faster than it should"
-    assert time.told(8_000 + 30 * DAY_MS, 3.0) == 8_000
-    assert time.told(9_000 + 30 * DAY_MS, 4.0) == 9_000
-    assert time.told(10_000, 5.0) == 10_000, "it was a mistake"
+    assert time.accept(5_000, 1.0) == 5_000
+    assert time.accept(8_000, 3.0) == 8_000, "it may go a little faster than it should"
+    assert time.accept(8_000 + 30 * DAY_MS, 3.0) == 8_000
+    assert time.accept(9_000 + 30 * DAY_MS, 4.0) == 9_000
+    assert time.accept(10_000, 5.0) == 10_000, "it was a mistake"
     jumped = 10_000 + 30 * DAY_MS
-    assert time.told(jumped, 5.0) == 10_000
-    assert time.told(jumped + DAY_MS - 1, 4.999 + BELIEVED_AFTER_S) == 10_000 + DAY_MS - 1
-    assert time.told(jumped + DAY_MS, 5.0 + BELIEVED_AFTER_S) == jumped + DAY_MS
-    assert time.told(3_000, 6.0 + BELIEVED_AFTER_S) == 3_000, "an earlier time harms nothing"
+    assert time.accept(jumped, 5.0) == 10_000
+    assert time.accept(jumped + DAY_MS - 1, 4.999 + ACCEPTED_AFTER_S) == 10_000 + DAY_MS - 1
+    assert time.accept(jumped + DAY_MS, 5.0 + ACCEPTED_AFTER_S) == jumped + DAY_MS
+    assert time.accept(3_000, 6.0 + ACCEPTED_AFTER_S) == 3_000, "an earlier time harms nothing"
 
 
 def test_a_small_jump_does_not_pave_the_way_for_a_large_one() -> None:
-    time, minutes_ms, half_s = SteadyTime(), 5 * 60_000, BELIEVED_AFTER_S / 2
-    assert time.told(0, 0.0) == 0
+    time, minutes_ms, half_s = SteadyTime(), 5 * 60_000, ACCEPTED_AFTER_S / 2
+    assert time.accept(0, 0.0) == 0
     for at_s, ahead_ms in ((0.0, minutes_ms), (half_s, 30 * DAY_MS), (2 * half_s, 30 * DAY_MS), (2.5 * half_s, 0)):
-        assert time.told(int(1000 * at_s) + ahead_ms, at_s) == 1000 * at_s
+        assert time.accept(int(1000 * at_s) + ahead_ms, at_s) == 1000 * at_s
     jumps = (3.0, 30 * DAY_MS), (4.0, minutes_ms), (5.0, 30 * DAY_MS), (6.0, 30 * DAY_MS)
     for halves, ahead_ms in jumps:
-        assert time.told(int(1000 * halves * half_s) + ahead_ms, halves * half_s) == 1000 * halves * half_s
+        assert time.accept(int(1000 * halves * half_s) + ahead_ms, halves * half_s) == 1000 * halves * half_s
 
 
 @pytest.mark.parametrize(
@@ -66,8 +66,10 @@ def test_each_rule_is_for_its_prefix_and_its_kind_of_version() -> None:
     old = Expiry("", None, 10, 1)
     one, marker = stored("logs/a"), DeleteMarker("logs/a", 0)
 
-    def due(expiry: Expiry, past: StoredObject | DeleteMarker, newer: int, now_ms: int, *, alone: bool = False) -> bool:
-        return is_due([expiry], past, one if newer else None, newer, now_ms, is_alone=alone)
+    def due(
+        expiry: Expiry, record: StoredObject | DeleteMarker, newer: int, now_ms: int, *, alone: bool = False
+    ) -> bool:
+        return is_due([expiry], record, one if newer else None, newer, now_ms, is_alone=alone)
 
     assert [due(logs, one, 0, now) for now in (9_999, 10_000)] == [False, True]
     assert not due(logs, stored("log"), 0, DAY_MS)
@@ -78,7 +80,7 @@ def test_each_rule_is_for_its_prefix_and_its_kind_of_version() -> None:
 
 
 def test_what_cannot_be_meant_is_refused() -> None:
-    assert not wrong_expiry([Expiry("a", 1, 0, 100), Expiry("", None, SECONDS_MAX, 0)])
+    assert not expiry_problem([Expiry("a", 1, 0, 100), Expiry("", None, SECONDS_MAX, 0)])
     for wrong in (
         [Expiry("", 0, None, 0)],
         [Expiry("", -1, None, 0)],
@@ -89,7 +91,7 @@ def test_what_cannot_be_meant_is_refused() -> None:
         [Expiry("a", 1, None, 0), Expiry("a", 2, None, 0)],
         [Expiry(f"{number}", 1, None, 0) for number in range(EXPIRIES_MAX + 1)],
     ):
-        assert wrong_expiry(wrong), wrong
+        assert expiry_problem(wrong), wrong
 
 
 class Place:
@@ -124,12 +126,12 @@ class Place:
     def there(self) -> list[tuple[str, bool]]:
         """All versions by their keys, and whether they have contents."""
         page, _ = self.versions.page("photos", prefix="", after="", limit=100)
-        return [(each.past.key, isinstance(each.past, StoredObject)) for each in page]
+        return [(each.record.key, isinstance(each.record, StoredObject)) for each in page]
 
 
 @asynccontextmanager
 async def place_in(folder: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Place]:
-    for name in ("PAGE", "AT_ONCE"):
+    for name in ("PAGE", "BATCH"):
         monkeypatch.setattr(expiry_module, name, 2)
     files, ledger, _ = fake_files(folder)
     await files.make_bucket("photos", deadline=1)
@@ -176,9 +178,9 @@ async def test_whoever_comes_to_lead_knows_which_jump_is_new(tmp_path: Path, mon
         )  # through another node
         place.ledger.is_leader = False
         nursery.start_soon(place.expirer.run)
-        await trio.sleep(LOOK_EVERY_S + 1)
+        await trio.sleep(SCAN_EVERY_S + 1)
         place.now_ms, place.ledger.passed_ms, place.ledger.is_leader = BEGAN_MS + 30 * DAY_MS, 30 * DAY_MS, True
-        await trio.sleep(LOOK_EVERY_S + 1)
+        await trio.sleep(SCAN_EVERY_S + 1)
         assert place.there() == [("a", True)]
         nursery.cancel_scope.cancel()
 
@@ -188,7 +190,7 @@ async def test_what_is_put_under_a_leader_whose_clock_is_behind_is_not_old(
 ) -> None:
     """Such as a machine without a battery that leads before anybody has told it the time."""
     async with place_in(tmp_path, monkeypatch) as place:
-        await place.versions.keep("photos", on=True, deadline=1)
+        await place.versions.set_versioning("photos", on=True, deadline=1)
         place.pass_days(100)
         await place.put("a")
         await place.expirer.set("photos", (Expiry("", 7 * DAY_S, 7 * DAY_S, 0),), deadline=1)
@@ -204,7 +206,7 @@ async def test_a_bucket_that_keeps_versions_is_empty_in_the_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with place_in(tmp_path, monkeypatch) as place:
-        await place.versions.keep("photos", on=True, deadline=1)
+        await place.versions.set_versioning("photos", on=True, deadline=1)
         await place.put("a", "a", "a", "a", "b")
         await place.expirer.set("photos", (Expiry("", 10 * DAY_S, 5 * DAY_S, 1),), deadline=1)
         place.pass_days(6)

@@ -152,7 +152,7 @@ async def test_what_came_while_a_node_was_removed_lies_under_a_key_that_it_does_
         nursery.start_soon(lead)
         stored = await files.put("photos", "meanwhile", meanwhile(), PLAIN, change_s=60)
     assert (stored.content.generation, stored.etag) == (2, "tag2")
-    assert files.bucket("photos").sealed == ((1, 1), (2, 1))
+    assert files.bucket("photos").key_counts == ((1, 1), (2, 1))
     assert (await contents(files, "before"), await contents(files, "meanwhile")) == (b"one", b"two")
 
 

@@ -23,7 +23,7 @@ from mesh.names import NodeId
 from storage.chunks.chunks import ChunkCipher, name_of
 from storage.chunks.lazy_store import LazyChunkStore
 from storage.maintenance import repair as upkeep_module
-from storage.maintenance.repair import AGAIN_S, KEPT_S, KNOWN_S, RETURN_S, SWEEP_EVERY_S, RepairWorker
+from storage.maintenance.repair import KEPT_S, KNOWN_S, RETRY_S, RETURN_S, SWEEP_EVERY_S, RepairWorker
 from storage.replication.chunk_calls import ChunksHeld
 from storage.replication.placement import ChunkPlacement
 from storage.replication.rendezvous import Holder
@@ -32,7 +32,7 @@ from tests.unit.storage.fake_files import lone_uploads
 from tests.unit.storage.keepers import keepers
 
 MINUTE_S = 60.0
-SEALED = ChunkCipher(b"k" * 32).seal(b"content").ciphertext
+SEALED = ChunkCipher(b"k" * 32).encrypt(b"content").ciphertext
 NAME = name_of(SEALED)
 
 
@@ -73,29 +73,29 @@ def upkeep_of(store: LazyChunkStore, files: Needed, others: Any = None, **more: 
 @pytest.mark.autojump
 async def test_what_no_file_needs_for_long_goes(tmp_path: Path) -> None:
     store, files = LazyChunkStore(tmp_path), Needed()
-    upkeep = upkeep_of(store, files)
+    repair_worker = upkeep_of(store, files)
     store.put(NAME, SEALED)
-    assert await upkeep.sweep() == 0
+    assert await repair_worker.sweep() == 0
     await trio.sleep(KEPT_S - 1)
-    assert await upkeep.sweep() == 0
+    assert await repair_worker.sweep() == 0
     store.put(NAME, SEALED)  # somebody uploads the same
     await trio.sleep(1)
-    assert await upkeep.sweep() == 0
+    assert await repair_worker.sweep() == 0
     await trio.sleep(KEPT_S)
-    assert await upkeep.sweep() == 1
+    assert await repair_worker.sweep() == 1
     assert not store.has([NAME])
 
 
 @pytest.mark.autojump
 async def test_an_object_that_was_finished_while_the_index_was_read_keeps_its_chunks(tmp_path: Path) -> None:
     store, files = LazyChunkStore(tmp_path), Needed()
-    upkeep = upkeep_of(store, files)
+    repair_worker = upkeep_of(store, files)
     store.put(NAME, SEALED)
-    assert await upkeep.sweep() == 0
+    assert await repair_worker.sweep() == 0
     await trio.sleep(KEPT_S - MINUTE_S)
     files.takes_s = 2 * MINUTE_S  # many large objects, whose lists come from far away
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(upkeep.sweep)
+        nursery.start_soon(repair_worker.sweep)
         await trio.sleep(1)
         files.names.add(NAME)
     assert store.has([NAME])
@@ -105,16 +105,16 @@ async def test_an_object_that_was_finished_while_the_index_was_read_keeps_its_ch
 async def test_a_file_that_cannot_be_read_is_told_and_keeps_no_other_one_from_having_copies(tmp_path: Path) -> None:
     """What a sweep met on its way to an object is needless for it, and was so for ever if no later one came through."""
     store, files, notes = LazyChunkStore(tmp_path), Needed(), list[str]()
-    upkeep = upkeep_of(store, files, note=lambda kind, text: notes.append(kind))
+    repair_worker = upkeep_of(store, files, note=lambda kind, text: notes.append(kind))
     store.put(NAME, SEALED)
-    await upkeep.sweep()
-    assert upkeep.was_needless(NAME)
+    await repair_worker.sweep()
+    assert repair_worker.was_unreferenced(NAME)
     files.names.add(NAME)
     files.is_readable = False
     for _ in range(int(KNOWN_S / SWEEP_EVERY_S)):
         await trio.sleep(SWEEP_EVERY_S)
-        assert await upkeep.sweep() == 0
-    assert not upkeep.was_needless(NAME)
+        assert await repair_worker.sweep() == 0
+    assert not repair_worker.was_unreferenced(NAME)
     assert set(notes) == {"files.collect"}
 
 
@@ -125,10 +125,10 @@ class Others:
         self.given: list[NodeId] = []
         self.is_rationed = lambda node_id: False
 
-    async def ask(self, node_id: NodeId, names: Sequence[bytes], *, deadline: float) -> ChunksHeld:
+    async def query(self, node_id: NodeId, names: Sequence[bytes], *, deadline: float) -> ChunksHeld:
         return ChunksHeld(tuple([node_id in self.given for _ in names]), agrees=True)
 
-    async def give(self, node_id: NodeId, name: bytes, sealed: bytes, *, deadline: float) -> None:
+    async def store_on(self, node_id: NodeId, name: bytes, encrypted: bytes, *, deadline: float) -> None:
         self.given.append(node_id)
 
 
@@ -138,13 +138,13 @@ async def test_an_object_on_its_way_during_a_sweep_has_its_copies_made_at_the_ne
 ) -> None:
     store, files, others = LazyChunkStore(tmp_path), Needed(), Others()
     holders = tuple([Holder(NodeId(name * 52), "") for name in "ab"])
-    upkeep = upkeep_of(store, files, others, places=lambda: ChunkPlacement(None, holders))
+    repair_worker = upkeep_of(store, files, others, places=lambda: ChunkPlacement(None, holders))
     store.put(NAME, SEALED)
-    await upkeep.repair()
+    await repair_worker.repair()
     assert not others.given, "no object needs it yet"
     files.names.add(NAME)
-    await trio.sleep(AGAIN_S)
-    await upkeep.repair()
+    await trio.sleep(RETRY_S)
+    await repair_worker.repair()
     assert others.given == [holders[1].node_id]
 
 
@@ -155,7 +155,7 @@ async def test_a_full_disk_does_not_end_the_node(tmp_path: Path) -> None:
     def names() -> Iterator[bytes]:
         nonlocal looks
         looks += 1
-        if looks > SWEEP_EVERY_S / upkeep_module.LOOK_EVERY_S + 1:
+        if looks > SWEEP_EVERY_S / upkeep_module.SCAN_EVERY_S + 1:
             trio.from_thread.run_sync(looked.set)
         raise NoSpace("the disk is full")
 
@@ -183,7 +183,7 @@ async def test_once_all_moves_have_ended_all_is_looked_through(tmp_path: Path) -
         tables.pop(0)
 
     looked = trio.Event()
-    upkeep = upkeep_of(
+    repair_worker = upkeep_of(
         LazyChunkStore(tmp_path), Needed(), places=lambda: ChunkPlacement(tables[0], ()), wait=next_table
     )
 
@@ -191,9 +191,9 @@ async def test_once_all_moves_have_ended_all_is_looked_through(tmp_path: Path) -
         rounds.append(len(tables))
         return 0
 
-    upkeep.repair = repair  # type: ignore[method-assign]
+    repair_worker.repair = repair  # type: ignore[method-assign]
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(upkeep.run)
+        nursery.start_soon(repair_worker.run)
         await looked.wait()
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
@@ -211,20 +211,20 @@ async def test_a_node_without_pieces_does_not_open_the_index(tmp_path: Path) -> 
 async def test_repair_goes_on_with_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """To let go of a chunk takes room, too."""
     async with keepers(tmp_path, 4) as ((full, *others), mesh):
-        sealed = [ChunkCipher(b"k" * 32).seal(b"%d" % number).ciphertext for number in range(100)]
-        chunks, places = {name_of(each): each for each in sealed}, mesh.places(full.id)
-        surplus, lone, *_ = sorted(name for name in chunks if full.id not in places.holders(name))
-        full.shelf.put(lone, chunks[lone])
+        encrypted = [ChunkCipher(b"k" * 32).encrypt(b"%d" % number).ciphertext for number in range(100)]
+        chunks, placement = {name_of(each): each for each in encrypted}, mesh.placement(full.id)
+        surplus, lone, *_ = sorted(name for name in chunks if full.id not in placement.holders(name))
+        full.chunk_store.put(lone, chunks[lone])
         for keeper in (full, *others):
-            keeper.shelf.put(surplus, chunks[surplus])
+            keeper.chunk_store.put(surplus, chunks[surplus])
         tried = []
 
         def delete(name: bytes, *, generation: int) -> bool:
             tried.append(name)
             raise NoSpace("the disk is full")
 
-        monkeypatch.setattr(full.shelf, "delete", delete)
-        assert await full.upkeep.repair() == 0
+        monkeypatch.setattr(full.chunk_store, "delete", delete)
+        assert await full.repair_worker.repair() == 0
         assert tried == [surplus]
         assert all(keeper.holds(lone) for keeper in others)
 
@@ -232,12 +232,12 @@ async def test_repair_goes_on_with_a_full_disk(tmp_path: Path, monkeypatch: pyte
 @pytest.mark.autojump
 async def test_it_is_looked_at_once_what_a_node_lacks_that_has_returned(tmp_path: Path) -> None:
     change_signal, present = ChangeSignal(), {(NodeId("other"), b"first start")}
-    upkeep = upkeep_of(
+    repair_worker = upkeep_of(
         LazyChunkStore(tmp_path), Needed(), wait=change_signal.reader(), present=lambda: frozenset(present)
     )
-    upkeep.repair = repair = AsyncMock()  # type: ignore[method-assign]
+    repair_worker.repair = repair = AsyncMock()  # type: ignore[method-assign]
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(upkeep.run)
+        nursery.start_soon(repair_worker.run)
         await trio.sleep(1000)
         for now, rounds in ((set(), 0), ({(NodeId("other"), b"second start")}, 1)):
             repair.reset_mock()

@@ -21,7 +21,7 @@ from storage.index.index_entries import (
     Version,
     Versioning,
 )
-from storage.index.index_rules import IMPORTED_NUMBER_MAX, is_nameless
+from storage.index.index_rules import IMPORTED_NUMBER_MAX, is_null_version
 from tests.unit.storage.test_index_model import code_of, put
 from tests.unit.storage.test_index_uploads import Index
 
@@ -34,13 +34,15 @@ def versions(index: Index) -> list[Version]:
 
 def totals(index: Index) -> tuple[object, ...]:
     bucket = index.bucket
-    return bucket.objects, bucket.old_versions, bucket.size_bytes, bucket.weight, bucket.sealed
+    return bucket.objects, bucket.old_versions, bucket.size_bytes, bucket.weight, bucket.key_counts
 
 
 def entry_of(version: Version) -> ImportVersion:
-    past = version.past
-    rest = (past.etag, past.content_type, past.fields, past.content) if isinstance(past, StoredObject) else None
-    return ImportVersion("photos", "1", past.key, version.number, past.modified_ms, *(rest or ("", "", (), None)))
+    record = version.record
+    rest = (
+        (record.etag, record.content_type, record.fields, record.content) if isinstance(record, StoredObject) else None
+    )
+    return ImportVersion("photos", "1", record.key, version.number, record.modified_ms, *(rest or ("", "", (), None)))
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -68,7 +70,7 @@ def test_later_versions_sort_after_the_imported_ones(tmp_path: Path) -> None:
     index.run(put("a", "newer"))
     index.run(DeleteObject("photos", "a", ()))
     marker, newer, imported = versions(index)
-    assert imported.number == ONE.version < newer.number < marker.number and not is_nameless(newer.number)
+    assert imported.number == ONE.version < newer.number < marker.number and not is_null_version(newer.number)
     for version in (marker, newer):
         index.run(DeleteVersion("photos", "a", version.number))
     assert versions(index) == [replace(imported, is_newest=True)]

@@ -50,7 +50,7 @@ async def keys(member: LedgerNode) -> list[str]:
     """Once it is as new as any finished write."""
     await member.ledger.read_barrier(deadline=soon(60))
     with index_of(member).reading() as index:
-        return [version.past.key for _, version in index.all_versions(limit=10_000)]
+        return [version.record.key for _, version in index.all_versions(limit=10_000)]
 
 
 async def test_who_watches_the_ledger_hears_nothing_of_objects(tmp_path: Path) -> None:

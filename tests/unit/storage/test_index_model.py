@@ -22,11 +22,11 @@ from storage.index.index_entries import (
     DeleteObject,
     MakeBucket,
     PutObject,
+    ReencryptObject,
     RemoveBucket,
-    ResealObject,
     SetQuota,
 )
-from storage.index.index_rules import wrong_key
+from storage.index.index_rules import key_problem
 from tests.tools.index_model import IndexModel
 
 NOBODY = NodeId("nobody")
@@ -138,7 +138,7 @@ def test_names_that_cannot_be_are_refused_alike_everywhere() -> None:
     change(state, MakeBucket("photos", "1"))
     for key in ("", "a\0b", "a\nb", "k" * 1025, "ü" * 513):
         assert code_of(change(state, put(key, "1"))) == "usage", key
-        assert wrong_key(key)
+        assert key_problem(key)
     for key in ("k" * 1024, "ü" * 512, "../../etc/passwd", "//", ".", "👩‍👩‍👧", "\U0010fffd"):
         assert code_of(change(state, put(key, "1"))) == "", key
 
@@ -197,7 +197,7 @@ def test_an_object_is_sealed_anew_only_where_it_still_is() -> None:
         change(state, put("a", etag, generation=generation))
     (_, stored), *_ = state.objects()
     newer = replace(stored.content, generation=3)
-    past = replace(stored.content, generation=1)
-    assert code_of(change(state, ResealObject("photos", "1", "a", past, newer), at=9)) == "conflict"
-    assert code_of(change(state, ResealObject("photos", "1", "a", stored.content, newer), at=9)) == ""
+    record = replace(stored.content, generation=1)
+    assert code_of(change(state, ReencryptObject("photos", "1", "a", record, newer), at=9)) == "conflict"
+    assert code_of(change(state, ReencryptObject("photos", "1", "a", stored.content, newer), at=9)) == ""
     assert [each for _, each in state.objects()] == [replace(stored, content=newer)], "all else stays, its date too"

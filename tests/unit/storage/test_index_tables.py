@@ -20,7 +20,7 @@ from consensus.ledger.ledger_entries import Refused, Result
 from consensus.ledger.ledger_facts import Context
 from storage.index.index_entries import (
     FILES,
-    WITHIN,
+    INLINE,
     BucketSettings,
     Change,
     Content,
@@ -31,9 +31,9 @@ from storage.index.index_entries import (
     ImportedSettings,
     ImportVersion,
     MakeBucket,
+    ReencryptObject,
+    ReencryptVersion,
     RemoveBucket,
-    ResealObject,
-    ResealVersion,
     RestoreVersion,
     SetExpiry,
     SetQuota,
@@ -59,7 +59,7 @@ QUOTAS = st.sampled_from([0, 0, 12, 30, -1, 2**63])
 GENERATIONS = st.integers(0, 2)
 TIMES = st.none() | st.integers(0, 15)
 EXPIRIES = st.builds(Expiry, st.sampled_from(["", "a", "a/"]), TIMES, TIMES, st.integers(0, 2))
-DEPTHS = st.sampled_from([0, WITHIN])
+DEPTHS = st.sampled_from([0, INLINE])
 SOUGHT = st.text(LETTERS + "\ud800", max_size=3)
 """Half of a surrogate pair is in no entry, but anybody may look for it."""
 
@@ -68,7 +68,7 @@ DELIMITERS = st.sampled_from(["", "/", "a", "-/", "\ud7ff"])
 
 def as_listed(stored: StoredObject) -> StoredObject:
     """Without the bytes of a small one."""
-    is_within = stored.content.depth == WITHIN
+    is_within = stored.content.depth == INLINE
     return replace(stored, content=replace(stored.content, refs=b"")) if is_within else stored
 
 
@@ -107,9 +107,9 @@ class Both:
             common, offset = (bucket.versioning, bucket.expiry, bucket.reached_ms), bucket.version_offset
             assert found.settings == (BucketSettings(*common) if offset is None else ImportedSettings(*common, offset))
             assert found.old_versions == bucket.old_versions
-            pasts = [each.past for each in bucket.versions()]
-            generations = Counter(past.content.generation for past in pasts if isinstance(past, StoredObject))
-            assert dict(found.sealed) == generations
+            pasts = [each.record for each in bucket.versions()]
+            generations = Counter(record.content.generation for record in pasts if isinstance(record, StoredObject))
+            assert dict(found.key_counts) == generations
             assert all(self.tables.find(found, key) == stored for key, stored in bucket.objects.items())
             listed = self.tables.list_page(found, limit=10_000)
             assert listed.objects == tuple(map(as_listed, bucket.objects.values()))
@@ -160,12 +160,12 @@ class SideBySide(RuleBasedStateMachine):
         self.both.run(FILES.encode(wanted))
 
     @rule(name=BUCKETS, bucket_id=IDS, before=GENERATIONS, generation=GENERATIONS, data=st.data())
-    def reseal(self, name: str, bucket_id: str, before: int, generation: int, data: st.DataObject) -> None:
+    def reencrypt(self, name: str, bucket_id: str, before: int, generation: int, data: st.DataObject) -> None:
         there = self.both.memory.buckets.get(name)
         known = dict(there.objects) if there else {}
         key = data.draw(st.sampled_from([*known, "a"]))
         content = known[key].content if key in known else put(key, "1").content
-        wanted = ResealObject(
+        wanted = ReencryptObject(
             name, bucket_id, key, replace(content, generation=before), replace(content, generation=generation)
         )
         self.both.run(FILES.encode(wanted))
@@ -186,7 +186,7 @@ class SideBySide(RuleBasedStateMachine):
     def a_version(self, name: str, data: st.DataObject) -> tuple[str, int]:
         """One that there is, as a rule."""
         there = self.both.memory.buckets.get(name)
-        known = [(each.past.key, each.number) for each in there.versions()] if there else []
+        known = [(each.record.key, each.number) for each in there.versions()] if there else []
         return data.draw(st.sampled_from([*known, ("a", 0), ("a", 3)]))
 
     @rule(name=BUCKETS, data=st.data())
@@ -208,10 +208,10 @@ class SideBySide(RuleBasedStateMachine):
     def reseal_version(self, name: str, bucket_id: str, generation: int, data: st.DataObject) -> None:
         key, number = self.a_version(name, data)
         there = self.both.memory.buckets.get(name)
-        past = dict(there.pasts.get(key, ())).get(number) if there else None
-        before = past.content if isinstance(past, StoredObject) else put(key, "1").content
+        record = dict(there.pasts.get(key, ())).get(number) if there else None
+        before = record.content if isinstance(record, StoredObject) else put(key, "1").content
         now = replace(before, generation=generation)
-        self.both.run(FILES.encode(ResealVersion(name, bucket_id, key, number, before, now)))
+        self.both.run(FILES.encode(ReencryptVersion(name, bucket_id, key, number, before, now)))
 
     @rule(name=BUCKETS, data=st.data())
     def look_for_a_version(self, name: str, data: st.DataObject) -> None:
@@ -220,10 +220,10 @@ class SideBySide(RuleBasedStateMachine):
         key, number = self.a_version(name, data)
         pasts = self.both.memory.buckets[name].pasts.get(key, ())
         assert self.both.tables.find_version(bucket, key, number) == next(
-            ((past, known) for known, past in pasts if known == number), None
+            ((record, known) for known, record in pasts if known == number), None
         )
         assert self.both.tables.find_version(bucket, key, None) == next(
-            ((past, known) for known, past in pasts if known % 2 == 0), None
+            ((record, known) for known, record in pasts if known % 2 == 0), None
         )
 
     @rule(prefix=SOUGHT, limit=st.integers(1, 3))
@@ -235,8 +235,8 @@ class SideBySide(RuleBasedStateMachine):
             behind = "", 0
             while page := self.both.tables.versions(found, prefix=prefix, after=behind, limit=limit):
                 told += page
-                behind = page[-1].past.key, page[-1].number
-            assert told == [each for each in bucket.versions() if each.past.key.startswith(prefix)]
+                behind = page[-1].record.key, page[-1].number
+            assert told == [each for each in bucket.versions() if each.record.key.startswith(prefix)]
 
     @rule(name=BUCKETS, key=KEYS, match=CONDITIONS)
     def delete(self, name: str, key: str, match: tuple[str, ...]) -> None:
@@ -257,8 +257,8 @@ class SideBySide(RuleBasedStateMachine):
     def go_through_all(self, limit: int) -> None:
         told: list[tuple[str, str, int]] = []
         while page := self.both.tables.all_versions(after=told[-1] if told else ("", "", 0), limit=limit):
-            told += [(bucket.name, each.past.key, each.number) for bucket, each in page]
-        assert told == [(bucket.name, each.past.key, each.number) for bucket, each in self.both.memory.versions()]
+            told += [(bucket.name, each.record.key, each.number) for bucket, each in page]
+        assert told == [(bucket.name, each.record.key, each.number) for bucket, each in self.both.memory.versions()]
 
     @rule(name=BUCKETS, key=KEYS)
     def lose_a_batch(self, name: str, key: str) -> None:

@@ -19,7 +19,7 @@ from storage.index import index_uploads
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import (
     FILES,
-    WITHIN,
+    INLINE,
     Change,
     ChangeUpload,
     Content,
@@ -36,7 +36,7 @@ from storage.index.index_uploads import (
     AbortUpload,
     CompleteUpload,
     PutPart,
-    ResealPart,
+    ReencryptPart,
     StartUpload,
     UploadEntry,
     entry_for,
@@ -124,11 +124,11 @@ class AgainstDictionaries(RuleBasedStateMachine):
 
     @precondition(lambda self: self.names)
     @rule(data=st.data(), number=NUMBERS, is_stale=st.booleans())
-    def reseal(self, data: st.DataObject, number: int, is_stale: bool) -> None:
+    def reencrypt(self, data: st.DataObject, number: int, is_stale: bool) -> None:
         name = self.pick(data)
         old = None if is_stale else self.uploads.get(name, {}).get(number)
         before = old or Content(100, 0, b"", 1)
-        code = code_of(self.index.run(ResealPart(*name, number, before, replace(before, generation=3))))
+        code = code_of(self.index.run(ReencryptPart(*name, number, before, replace(before, generation=3))))
         assert code == ("upload.missing" if name not in self.uploads else "" if old else "upload.changed")
         if not code:
             self.uploads[name][number] = replace(before, generation=3)
@@ -201,7 +201,7 @@ class AgainstDictionaries(RuleBasedStateMachine):
         assert {stored.key: stored.content for stored in listed} == self.objects
         assert (bucket.objects, bucket.old_versions) == (len(self.objects), 0)
         assert bucket.size_bytes == sum(content.size_bytes for content in contents)
-        assert dict(bucket.sealed) == Counter(content.generation for content in contents)
+        assert dict(bucket.key_counts) == Counter(content.generation for content in contents)
         texts = [*self.objects, *(key for key, _ in self.uploads), *(content.refs for content in contents)]
         weight = OBJECT_OVERHEAD_BYTES * (len(contents) + len(self.uploads)) + sum(map(len, texts))
         assert self.index.tables.weight == bucket.weight == weight
@@ -253,7 +253,7 @@ def test_uploads_and_parts_are_limited(tmp_path: Path, monkeypatch: pytest.Monke
     assert code_of(index.run(StartUpload("b", "n", "", (), "", ""))) == "limit.uploads"
     assert [index.put_part(first, number) for number in (0, 1, 10_000, 10_001)] == ["usage", "", "", "usage"]
     assert [index.put_part(second, number) for number in (1, 2, 1)] == ["", "limit.uploads", ""]
-    assert code_of(index.run(PutPart("a", first, 1, "", (), Content(1, WITHIN, b"x", 1)))) == "usage"
+    assert code_of(index.run(PutPart("a", first, 1, "", (), Content(1, INLINE, b"x", 1)))) == "usage"
     index.run(AbortUpload("a", first))
     assert index.put_part(index.start(), 1) == ""
 

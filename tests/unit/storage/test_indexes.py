@@ -72,7 +72,7 @@ class Filer:
     async def keys(self) -> list[str]:
         await self.indexes.refresh("photos")
         with self.indexes.of("photos") as index:
-            return [version.past.key for _, version in index.all_versions(limit=100)]
+            return [version.record.key for _, version in index.all_versions(limit=100)]
 
 
 async def allow_groups(mesh: Mesh) -> None:
@@ -199,7 +199,7 @@ async def test_a_copy_is_left_old_for_lost_voters_not_for_an_election(
             monkeypatch.setattr(hosted, "quorum", partial(Quorum, me, reached, False, False))
             monkeypatch.setattr(hosted, "read_barrier", AsyncMock(side_effect=[failure, 1, failure, 1]))
             assert await one.indexes.refresh("photos") == 0, "a change never goes by an old copy"
-            assert await one.indexes.refresh("photos", or_old=True) == age_s
+            assert await one.indexes.refresh("photos", allow_stale=True) == age_s
 
 
 async def test_an_index_that_is_being_fetched_holds_up_nothing_in_other_groups(tmp_path: Path) -> None:
@@ -208,10 +208,13 @@ async def test_an_index_that_is_being_fetched_holds_up_nothing_in_other_groups(t
         for name in ("books", "photos"):
             await one.indexes.change(name, MakeBucket(name, name), deadline=soon())
         one.groups.hosted[SLOT].part = Mock(SqlitePart, applied=0, wanted=object())
-        assert ([each.name for each in one.indexes.buckets_at_hand()], one.indexes.unavailable()) == (["books"], [SLOT])
+        assert ([each.name for each in one.indexes.available_buckets()], one.indexes.unavailable()) == (
+            ["books"],
+            [SLOT],
+        )
         await Expirer(one.files, one.member.ledger, AsyncMock(), Jobs(), Mock(), boottime=trio.current_time).round()
-        assert await one.rekey._has_done("books")
-        assert not await one.rekey._has_done("photos"), "it must not be taken for removed"
+        assert await one.rekey._finish_bucket("books")
+        assert not await one.rekey._finish_bucket("photos"), "it must not be taken for removed"
         with pytest.raises(UnavailableError):
             await one.files.needed_chunks()
 
@@ -240,10 +243,10 @@ async def test_an_observer_that_slept_throws_away_no_chunk_and_no_key_of_what_it
             await writer.member.ledger.propose(RotateKey(key), deadline=soon())
         assert await observer.keys() == []
         hosted = observer.groups.hosted[SLOT]
-        await observer.rekey.tidy()
+        await observer.rekey.delete_unused_keys()
         assert observer.bucket_keys.forget.await_count == 1, "the first key opens nothing so far"
         await put_unheard(b"a")
-        await observer.rekey.tidy()
+        await observer.rekey.delete_unused_keys()
         assert observer.bucket_keys.forget.await_count == 1
         await put_unheard(b"b")
         assert b"b" * 32 in await observer.files.needed_chunks()

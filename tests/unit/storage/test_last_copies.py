@@ -19,7 +19,7 @@ from storage.chunks.chunks import name_of
 from storage.chunks.lazy_store import LazyChunkStore
 from storage.replication import latency
 from storage.replication import replicator as copies_module
-from storage.replication.chunk_calls import LEAVE
+from storage.replication.chunk_calls import STORE_UNSYNCED
 from tests.unit.storage.keepers import Keeper, keepers
 from tests.unit.storage.memory_folders import MemoryFolders, MemoryIndex
 from tests.unit.storage.test_chunk_store import CHUNKS, CONTENT, NAME, NAMES, store_on
@@ -37,16 +37,16 @@ def survives(folders: MemoryFolders) -> set[bool]:
 def test_it_is_read_and_named_at_once_and_a_power_cut_takes_all_of_it_or_nothing() -> None:
     folders = MemoryFolders()
     store = store_on(folders)
-    store.put(NAME, CONTENT, may_wait=True)
+    store.put(NAME, CONTENT, defer_sync=True)
     assert (store.get(NAME), list(store.names()), store.unsynced()) == (CONTENT, [NAME], [NAME])
-    assert store.get_opened_at_once(NAME, bytes) == CONTENT
+    assert store.get_decrypted_nowait(NAME, bytes) == CONTENT
     assert survives(folders) == {False, True}
 
 
 @pytest.mark.parametrize(
     "then",
     [
-        lambda store, folders: store.settle(NAME),
+        lambda store, folders: store.sync(NAME),
         lambda store, folders: store.put(NAME, CONTENT),
         lambda store, folders: store.put(NAME, CONTENT, generation=1),
         lambda store, folders: store.close(),
@@ -57,7 +57,7 @@ def test_it_is_read_and_named_at_once_and_a_power_cut_takes_all_of_it_or_nothing
 def test_it_is_durable_once_it_is(then: Callable[[ChunkStore, MemoryFolders], object]) -> None:
     folders = MemoryFolders()
     store = store_on(folders)
-    store.put(NAME, CONTENT, may_wait=True)
+    store.put(NAME, CONTENT, defer_sync=True)
     then(store, folders)
     assert survives(folders) == {True}
 
@@ -66,7 +66,7 @@ def test_one_that_is_deleted_or_rots_before_that_is_not_waited_for() -> None:
     folders = MemoryFolders()
     store = store_on(folders)
     for name in NAMES[:2]:
-        store.put(name, CHUNKS[name], may_wait=True)
+        store.put(name, CHUNKS[name], defer_sync=True)
     assert store.delete(NAMES[1])
     folders.folder(NAME.hex()[:2]).names[f"{NAME.hex()}.new"].content[7] ^= 1
     with pytest.raises(DamagedError):
@@ -79,35 +79,40 @@ def test_bytes_of_another_name_leave_nothing(may_wait: bool) -> None:
     folders = MemoryFolders()
     store = store_on(folders)
     with pytest.raises(DamagedError, match="checksum does not match"):
-        store.put(NAME, CHUNKS[NAMES[1]], may_wait=may_wait)
+        store.put(NAME, CHUNKS[NAMES[1]], defer_sync=may_wait)
     assert (folders.files(), store.unsynced(), store.has([NAME])) == ([], [], {})
     store.put(NAME, CONTENT)
     with pytest.raises(DamagedError, match="checksum does not match"):
-        store.put(NAME, CHUNKS[NAMES[1]], may_wait=may_wait)
+        store.put(NAME, CHUNKS[NAMES[1]], defer_sync=may_wait)
 
 
 @pytest.mark.parametrize("is_settled", [False, True])
 def test_one_that_was_taken_on_trust_never_counts_if_it_is_wrong(tmp_path: Path, is_settled: bool) -> None:
-    shelf, right = LazyChunkStore(tmp_path), bytes(200_000)
+    chunk_store, right = LazyChunkStore(tmp_path), bytes(200_000)
     name, wrong = name_of(right), b"!" + right[1:]
-    for counted_on in (shelf.get, shelf.renew, shelf.check, lambda name: shelf.put(name, wrong)):
-        shelf.put(name, wrong, is_compared=True, may_wait=True)
+    for counted_on in (
+        chunk_store.get,
+        chunk_store.renew,
+        chunk_store.check,
+        lambda name: chunk_store.put(name, wrong),
+    ):
+        chunk_store.put(name, wrong, is_verified=True, defer_sync=True)
         if is_settled:
-            shelf.settle(name)
+            chunk_store.sync(name)
         with pytest.raises(DamagedError):
             counted_on(name)
-        assert not shelf.has([name])
-    shelf.put(name, wrong, is_compared=True, may_wait=True)
-    shelf.put(name, right)
-    assert shelf.get(name) == right
-    shelf.close()
+        assert not chunk_store.has([name])
+    chunk_store.put(name, wrong, is_verified=True, defer_sync=True)
+    chunk_store.put(name, right)
+    assert chunk_store.get(name) == right
+    chunk_store.close()
 
 
 def test_only_so_many_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(plain_chunks, "UNSYNCED_MAX", 2)
     store = store_on(MemoryFolders())
     for name, content in CHUNKS.items():
-        store.put(name, content, may_wait=True)
+        store.put(name, content, defer_sync=True)
     assert store.unsynced() == list(NAMES[:2])
 
 
@@ -117,8 +122,8 @@ def test_a_store_that_could_not_settle_is_looked_through_at_the_next_start(
     def fail(disk: object, file: str) -> None:
         raise DiskError("cannot make a write durable")
 
-    store, (name, sealed) = ChunkStore.open(tmp_path, reserve_bytes=0), large()
-    store.put(name, sealed, may_wait=True)
+    store, (name, encrypted) = ChunkStore.open(tmp_path, reserve_bytes=0), large()
+    store.put(name, encrypted, defer_sync=True)
     with monkeypatch.context() as patched:
         patched.setattr(plain_chunks, "_sync", fail)
         store.close()
@@ -131,12 +136,12 @@ def test_a_store_that_could_not_settle_is_looked_through_at_the_next_start(
 
 
 def large() -> tuple[bytes, bytes]:
-    sealed = os.urandom(PACKED_BYTES_MAX + 1)
-    return name_of(sealed), sealed
+    encrypted = os.urandom(PACKED_BYTES_MAX + 1)
+    return name_of(encrypted), encrypted
 
 
 def durable_on(made: list[Keeper], name: bytes) -> int:
-    return sum(keeper.holds(name) and name not in keeper.shelf.unsynced() for keeper in made)
+    return sum(keeper.holds(name) and name not in keeper.chunk_store.unsynced() for keeper in made)
 
 
 async def until(reached: Callable[[], bool]) -> None:
@@ -147,29 +152,29 @@ async def until(reached: Callable[[], bool]) -> None:
 
 async def acquaint(made: list[Keeper]) -> None:
     """The first node learns how long each of the others takes: until then all copies are durable ones."""
-    name, sealed = large()
-    await made[0].copies.keep(name, sealed, deadline=trio.current_time() + 20)
+    name, encrypted = large()
+    await made[0].copies.replicate(name, encrypted, deadline=trio.current_time() + 20)
     await until(lambda: durable_on(made, name) == 3 and not made[0].copies.late_bytes)
 
 
 async def test_two_copies_are_durable_at_the_answer_and_the_third_one_by_itself(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(latency, "SOONER_S", 1000.0)
+    monkeypatch.setattr(latency, "HEDGE_S_MIN", 1000.0)
     async with keepers(tmp_path, 3) as (made, _):
         await acquaint(made)
         monkeypatch.setattr(last_copies, "UNSYNCED_S", 0.5)
         left: list[bytes] = []
         for keeper in made:
 
-            def settle(name: bytes, settle: Callable[[bytes], None] = keeper.shelf.settle) -> None:
+            def settle(name: bytes, settle: Callable[[bytes], None] = keeper.chunk_store.sync) -> None:
                 left.append(name)
                 settle(name)
 
-            keeper.shelf.settle = settle  # type: ignore[method-assign]
+            keeper.chunk_store.sync = settle  # type: ignore[method-assign]
         chunks = dict(large() for _ in range(5))
-        for name, sealed in chunks.items():
-            await made[0].copies.keep(name, sealed, deadline=trio.current_time() + 20)
+        for name, encrypted in chunks.items():
+            await made[0].copies.replicate(name, encrypted, deadline=trio.current_time() + 20)
             assert durable_on(made, name) >= 2
         await until(lambda: all(durable_on(made, name) == 3 for name in chunks))
         assert sorted(left) == sorted(chunks)
@@ -184,10 +189,10 @@ async def test_it_is_made_durable_before_the_answer_if_another_one_does_not_come
     async with keepers(tmp_path, 3) as (made, _):
         await acquaint(made)
         rest = threading.Event()
-        made[stuck].shelf.put = lambda *told, **how: rest.wait(20)  # type: ignore[method-assign,assignment]
+        made[stuck].chunk_store.put = lambda *told, **how: rest.wait(20)  # type: ignore[method-assign,assignment]
         try:
-            for name, sealed in (large() for _ in range(3)):
-                await made[0].copies.keep(name, sealed, deadline=trio.current_time() + 15)
+            for name, encrypted in (large() for _ in range(3)):
+                await made[0].copies.replicate(name, encrypted, deadline=trio.current_time() + 15)
                 assert durable_on(made, name) == 2
         finally:
             rest.set()
@@ -199,22 +204,22 @@ async def test_it_does_not_make_a_chunk_safe(tmp_path: Path) -> None:
         for keeper in made[1:]:
 
             def put(
-                *told: bytes, may_wait: bool = False, put: Callable[..., None] = keeper.shelf.put, **how: bool
+                *told: bytes, may_wait: bool = False, put: Callable[..., None] = keeper.chunk_store.put, **how: bool
             ) -> None:
                 if not may_wait:
                     raise DamagedError("nothing becomes durable here")
                 put(*told, may_wait=True)
 
-            keeper.shelf.put = put  # type: ignore[method-assign,assignment]
-        name, sealed = large()
+            keeper.chunk_store.put = put  # type: ignore[method-assign,assignment]
+        name, encrypted = large()
         with pytest.raises(UnavailableError, match="only 1 of 2"):
-            await made[0].copies.keep(name, sealed, deadline=trio.current_time() + 15)
+            await made[0].copies.replicate(name, encrypted, deadline=trio.current_time() + 15)
 
 
 async def test_an_older_program_is_given_it_as_any_other(tmp_path: Path) -> None:
     async with keepers(tmp_path, 3) as (made, _):
         for keeper in made:
-            del keeper.node.server._methods[LEAVE.name]
+            del keeper.node.server._methods[STORE_UNSYNCED.name]
         for _ in range(8):
             await acquaint(made)
         assert 1 <= sum(keeper.node.server._refused for keeper in made) <= 3, "each says so once"

@@ -15,7 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from consensus.log.disk import NoSpace
-from storage.chunks.chunk_index import ChunkEntry, ChunkTotals, Place
+from storage.chunks.chunk_index import ChunkEntry, ChunkTotals, Location
 from storage.chunks.chunk_store import PACKED_BYTES_MAX, ChunkStore
 from storage.chunks.chunks import name_of
 from storage.chunks.lmdb_index import FILE, MAP_BYTES_MIN, MARK, LmdbIndex
@@ -114,12 +114,12 @@ def test_an_index_that_ended_the_process_is_not_read_again(tmp_path: Path, monke
         raise KilledError
 
     with monkeypatch.context() as patched:
-        patched.setattr(LmdbIndex, "earlier", earlier)
+        patched.setattr(LmdbIndex, "previous", earlier)
         with pytest.raises(KilledError):
             ChunkStore.open(left, reserve_bytes=0)
     again = tmp_path / "again"
     shutil.copytree(left, again)
-    monkeypatch.setattr(LmdbIndex, "_opened_earlier", earlier)
+    monkeypatch.setattr(LmdbIndex, "_open_previous", earlier)
     store = ChunkStore.open(again, reserve_bytes=0)
     assert_knows_all(store)
     store.close()
@@ -179,8 +179,8 @@ def test_an_altered_value_counts_as_not_known(tmp_path: Path) -> None:
     assert not LmdbIndex(tmp_path).is_current
 
 
-places = st.none() | st.builds(Place, st.sampled_from([0, 1, 2**32 - 1]), st.integers(0, 2**32 - 1))
-entries = st.builds(ChunkEntry, st.integers(0, 2**32 - 1), st.integers(0, 2**64 - 1), st.integers(0, 2**40), places)
+placement = st.none() | st.builds(Location, st.sampled_from([0, 1, 2**32 - 1]), st.integers(0, 2**32 - 1))
+entries = st.builds(ChunkEntry, st.integers(0, 2**32 - 1), st.integers(0, 2**64 - 1), st.integers(0, 2**40), placement)
 names = st.sampled_from([bytes((first,)) * 32 for first in (0, 1, 0x74, 0x75, 0xFF)])  # "totals" begins with 0x74
 
 
@@ -201,7 +201,7 @@ def test_it_knows_what_a_dictionary_would(batches: list[dict[bytes, ChunkEntry |
 @pytest.mark.nightly
 def test_the_map_grows_before_it_is_full(tmp_path: Path) -> None:
     index = LmdbIndex(tmp_path)
-    index.forget_earlier()
+    index.finish_rebuild()
     count = 150_000
     for start in range(0, count, 15_000):
         index.change({name_of(b"%d" % number): ChunkEntry(10, 0, 0) for number in range(start, start + 15_000)})

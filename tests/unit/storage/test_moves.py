@@ -17,18 +17,18 @@ from storage.chunks.chunks import ChunkCipher, name_of
 from storage.maintenance import rebalance as moves_module
 from storage.replication.chunk_calls import OUTDATED
 from storage.replication.placement import partition_of_chunk
-from storage.replication.throttle import SAVED_S, Throttle
+from storage.replication.throttle import BURST_S, Throttle
 from tests.unit.mesh.nodes import soon
 from tests.unit.storage.keepers import Keeper, Mesh, keepers
 from tests.unit.storage.test_between_nodes import last_copies_arrived
 
 CIPHER = ChunkCipher(b"k" * 32)
-CHUNKS = {name_of(sealed): sealed for sealed in (CIPHER.seal(b"%d" % number).ciphertext for number in range(60))}
+CHUNKS = {name_of(sealed): sealed for sealed in (CIPHER.encrypt(b"%d" % number).ciphertext for number in range(60))}
 
 
 async def keep_all(keeper: Keeper) -> None:
-    for name, sealed in CHUNKS.items():
-        await keeper.copies.keep(name, sealed, deadline=soon())
+    for name, encrypted in CHUNKS.items():
+        await keeper.copies.replicate(name, encrypted, deadline=soon())
 
 
 async def settle(made: list[Keeper], mesh: Mesh) -> None:
@@ -38,7 +38,7 @@ async def settle(made: list[Keeper], mesh: Mesh) -> None:
             assert await keeper.moves.take_over(awaited)
     assert not mesh.table.moving()
     for keeper in (*made, *made):
-        assert await keeper.upkeep.repair() == 0
+        assert await keeper.repair_worker.repair() == 0
 
 
 def misplaced(made: list[Keeper], mesh: Mesh) -> list[bytes]:
@@ -46,7 +46,7 @@ def misplaced(made: list[Keeper], mesh: Mesh) -> list[bytes]:
     return [
         name
         for name in CHUNKS
-        if {keeper.id for keeper in made if keeper.holds(name)} != set(mesh.places(made[0].id).holders(name))
+        if {keeper.id for keeper in made if keeper.holds(name)} != set(mesh.placement(made[0].id).holders(name))
     ]
 
 
@@ -70,13 +70,13 @@ async def test_rationed_nodes_move_and_delete_nothing_but_serve_reads(tmp_path: 
         await last_copies_arrived(made[0])
         for keeper in made:
             keeper.copies.is_rationed = lambda node_id, me=keeper.id: node_id != me
-        made[1].shelf.delete(lost := next(iter(CHUNKS)))
-        before = [set(keeper.shelf.names()) for keeper in made]
+        made[1].chunk_store.delete(lost := next(iter(CHUNKS)))
+        before = [set(keeper.chunk_store.names()) for keeper in made]
         mesh.give_to([keeper.id for keeper in made], draining=[made[0].id])
         assert not await made[3].moves.take_over(mesh.layout.awaited(made[3].id))
         for keeper in made:
-            await keeper.upkeep.repair()
-        assert [set(keeper.shelf.names()) for keeper in made] == before
+            await keeper.repair_worker.repair()
+        assert [set(keeper.chunk_store.names()) for keeper in made] == before
         assert await made[3].copies.fetch(lost, deadline=soon()) == CHUNKS[lost]
         for keeper in made:
             keeper.copies.is_rationed = lambda node_id: False
@@ -101,11 +101,11 @@ async def test_who_writes_by_an_older_table_reads_the_new_one_and_writes_again(t
     async with keepers(tmp_path, 4, holding=3) as (made, mesh):
         mesh.behind[made[0].id] = mesh.table
         mesh.give_to([keeper.id for keeper in made])
-        (moving,) = [name for name in CHUNKS if mesh.places(made[1].id).is_moving(name)][:1]
-        (staying,) = [name for name in CHUNKS if not mesh.places(made[1].id).is_moving(name)][:1]
-        await made[0].copies.keep(staying, CHUNKS[staying], deadline=soon())
+        (moving,) = [name for name in CHUNKS if mesh.placement(made[1].id).is_moving(name)][:1]
+        (staying,) = [name for name in CHUNKS if not mesh.placement(made[1].id).is_moving(name)][:1]
+        await made[0].copies.replicate(staying, CHUNKS[staying], deadline=soon())
         assert mesh.refreshed == 0, "a change of the members costs nobody anything who writes to what stays"
-        await made[0].copies.keep(moving, CHUNKS[moving], deadline=soon())
+        await made[0].copies.replicate(moving, CHUNKS[moving], deadline=soon())
         assert mesh.refreshed == 1
 
 
@@ -117,38 +117,38 @@ async def test_a_write_by_an_older_table_does_not_count_if_the_newer_one_came_wh
         old, (writer, holder, *_) = mesh.table, made
         mesh.give_to([keeper.id for keeper in made])
         mesh.behind = {writer.id: old, holder.id: old}
-        name = next(name for name in CHUNKS if mesh.places(made[3].id).is_moving(name))
-        put = holder.shelf.put
+        name = next(name for name in CHUNKS if mesh.placement(made[3].id).is_moving(name))
+        put = holder.chunk_store.put
 
-        def hear_of_it(chunk: bytes, sealed: bytes) -> None:
-            put(chunk, sealed)
+        def hear_of_it(chunk: bytes, encrypted: bytes) -> None:
+            put(chunk, encrypted)
             del mesh.behind[holder.id]
 
-        holder.shelf.put = hear_of_it  # type: ignore[method-assign]
+        holder.chunk_store.put = hear_of_it  # type: ignore[method-assign]
         with pytest.raises(ConflictError) as refused:
-            await writer.copies.give(holder.id, name, CHUNKS[name], deadline=soon())
+            await writer.copies.store_on(holder.id, name, CHUNKS[name], deadline=soon())
         assert refused.value.stable_code == OUTDATED
 
 
 async def test_what_is_vouched_for_while_it_is_about_to_go_stays(tmp_path: Path) -> None:
     """Somebody else may throw his copy away because of it."""
     async with keepers(tmp_path, 4) as (made, mesh):
-        name, sealed = next(iter(CHUNKS.items()))
+        name, encrypted = next(iter(CHUNKS.items()))
         for keeper in made:
-            keeper.shelf.put(name, sealed)
-        holders = mesh.places(made[0].id).holders(name)
+            keeper.chunk_store.put(name, encrypted)
+        holders = mesh.placement(made[0].id).holders(name)
         stray = next(keeper for keeper in made if keeper.id not in holders)
-        delete = stray.shelf.delete
+        delete = stray.chunk_store.delete
 
         def vouch_first(chunk: bytes, *, generation: int | None = None) -> bool:
-            stray.shelf.renew(chunk)
+            stray.chunk_store.renew(chunk)
             return delete(chunk, generation=generation)
 
-        stray.shelf.delete = vouch_first  # type: ignore[method-assign]
-        await stray.upkeep.repair()
+        stray.chunk_store.delete = vouch_first  # type: ignore[method-assign]
+        await stray.repair_worker.repair()
         assert stray.holds(name)
-        stray.shelf.delete = delete  # type: ignore[method-assign]
-        await stray.upkeep.repair()
+        stray.chunk_store.delete = delete  # type: ignore[method-assign]
+        await stray.repair_worker.repair()
         assert not stray.holds(name)
 
 
@@ -159,10 +159,10 @@ async def test_what_has_come_stays_until_the_move_has_ended(tmp_path: Path) -> N
         await keep_all(made[0])
         mesh.give_to([keeper.id for keeper in made])
         heir = made[3]
-        coming = [name for name in CHUNKS if mesh.places(heir.id).is_moving(name)]
+        coming = [name for name in CHUNKS if mesh.placement(heir.id).is_moving(name)]
         for name in coming:
-            heir.shelf.put(name, CHUNKS[name])
-        await heir.upkeep.repair()
+            heir.chunk_store.put(name, CHUNKS[name])
+        await heir.repair_worker.repair()
         assert all(heir.holds(name) for name in coming) and coming
 
 
@@ -179,14 +179,14 @@ async def test_a_partition_has_not_moved_while_too_few_holders_say_what_they_hav
 
 
 async def test_what_is_in_the_greatest_danger_comes_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(moves_module, "TELL_S", 0.0)
+    monkeypatch.setattr(moves_module, "REPORT_EVERY_S", 0.0)
     async with keepers(tmp_path, 5, holding=4) as (made, mesh):
         mesh.give_to([keeper.id for keeper in made])
         heir, lost = made[4], made[0]
         mesh.away.add(lost.id)
         awaited = mesh.layout.awaited(heir.id)
         in_danger = {at for at in awaited if lost.id in mesh.table.holders(at)}
-        assert 0 < len(in_danger) < len(awaited) - moves_module.TOGETHER
+        assert 0 < len(in_danger) < len(awaited) - moves_module.BATCH
         left: list[int] = []  # of those in danger, at each word of what has arrived
         say = mesh.say
 
@@ -196,7 +196,7 @@ async def test_what_is_in_the_greatest_danger_comes_first(tmp_path: Path, monkey
 
         mesh.say = listen  # type: ignore[method-assign]
         assert await heir.moves.take_over(awaited)
-        together = moves_module.TOGETHER
+        together = moves_module.BATCH
         assert left == [max(0, len(in_danger) - together * (turn + 1)) for turn in range(len(left))]
         assert left.count(0) > 1, "the others came later"
 
@@ -204,36 +204,42 @@ async def test_what_is_in_the_greatest_danger_comes_first(tmp_path: Path, monkey
 async def test_a_piece_without_another_copy_is_given_before_those_that_have_one(tmp_path: Path) -> None:
     async with keepers(tmp_path, 3) as (made, mesh):
         giver, second, third = made
-        mine = sorted(name for name in CHUNKS if mesh.places(giver.id).holders(name)[0] == giver.id)
+        mine = sorted(name for name in CHUNKS if mesh.placement(giver.id).holders(name)[0] == giver.id)
         for name in mine:
-            giver.shelf.put(name, CHUNKS[name])
+            giver.chunk_store.put(name, CHUNKS[name])
         for name in mine[:-1]:
-            second.shelf.put(name, CHUNKS[name])
+            second.chunk_store.put(name, CHUNKS[name])
         seen: list[tuple[int, int, bool]] = []
 
         async def pay(size_bytes: int) -> None:
-            seen.append((giver.upkeep.owed()[third.id], len(third.shelf.has(mine)), third.holds(mine[-1])))
+            seen.append(
+                (
+                    giver.repair_worker.missing_copies()[third.id],
+                    len(third.chunk_store.has(mine)),
+                    third.holds(mine[-1]),
+                )
+            )
 
         mesh.throttle.pay = pay  # type: ignore[method-assign]
-        assert await giver.upkeep.repair() == 0
+        assert await giver.repair_worker.repair() == 0
         assert seen[1] == (len(mine) - 1, 1, True), "the last name has both its copies, and all others are owed"
         assert [owed for owed, _, _ in seen[2:]] == list(range(len(mine) - 1, 0, -1)), "each copy was paid for"
-        assert (giver.upkeep.owed(), giver.upkeep.left_s()) == (Counter(), 0)
+        assert (giver.repair_worker.missing_copies(), giver.repair_worker.left_s()) == (Counter(), 0)
 
 
 async def test_who_still_finds_copies_missing_does_not_say_that_he_is_done(tmp_path: Path) -> None:
     async with keepers(tmp_path, 3) as ((giver, _, _), mesh):
-        for name, sealed in CHUNKS.items():
-            giver.shelf.put(name, sealed)
+        for name, encrypted in CHUNKS.items():
+            giver.chunk_store.put(name, encrypted)
         told: list[float | None] = []
 
         async def pay(size_bytes: int) -> None:
-            told.append(giver.upkeep.left_s())
+            told.append(giver.repair_worker.left_s())
 
         mesh.throttle.pay = pay  # type: ignore[method-assign]
-        assert await giver.upkeep.repair() == 0
+        assert await giver.repair_worker.repair() == 0
         assert set(told[2:]) == {None}, "from the second piece on"
-        assert giver.upkeep.left_s() == 0
+        assert giver.repair_worker.left_s() == 0
 
 
 async def test_a_move_pays_for_each_piece_and_tells_how_long_it_will_take(tmp_path: Path) -> None:
@@ -266,23 +272,23 @@ async def test_all_who_share_a_throttle_get_its_rate_together_and_save_up_little
         async with trio.open_nursery() as nursery:
             for _ in range(4):
                 nursery.start_soon(copy)
-        assert trio.current_time() - began == pytest.approx(20 - SAVED_S)
+        assert trio.current_time() - began == pytest.approx(20 - BURST_S)
         await trio.sleep(3600)
 
 
 async def test_others_stand_in_for_holders_that_are_away(tmp_path: Path) -> None:
     async with keepers(tmp_path, 5) as (made, mesh):
-        name, sealed = next(iter(CHUNKS.items()))
-        holders = mesh.places(made[0].id).holders(name)
+        name, encrypted = next(iter(CHUNKS.items()))
+        holders = mesh.placement(made[0].id).holders(name)
         away = [keeper for keeper in made if keeper.id in holders][:2]
         mesh.away.update(keeper.id for keeper in away)
         writer = next(keeper for keeper in made if keeper not in away)
-        await writer.copies.keep(name, sealed, deadline=soon())
+        await writer.copies.replicate(name, encrypted, deadline=soon())
         assert sum(keeper.holds(name) for keeper in made if keeper not in away) >= 2
         await last_copies_arrived(writer)  # or a stand-in would get one after its repairs
         mesh.away.clear()
         for keeper in (*made, *made):
-            assert await keeper.upkeep.repair() == 0
+            assert await keeper.repair_worker.repair() == 0
         assert {keeper.id for keeper in made if keeper.holds(name)} == set(holders)
 
 
@@ -296,8 +302,8 @@ async def test_one_of_three_may_die_whatever_the_table_knows_of_the_third(tmp_pa
         lost.node.stop()
         mesh.away.add(lost.id)
         writer = next(keeper for keeper in made if keeper is not lost)
-        name, sealed = next(iter(CHUNKS.items()))
-        await writer.copies.keep(name, sealed, deadline=soon())
+        name, encrypted = next(iter(CHUNKS.items()))
+        await writer.copies.replicate(name, encrypted, deadline=soon())
         assert [keeper.holds(name) for keeper in made] == [keeper is not lost for keeper in made]
 
 
@@ -317,13 +323,13 @@ async def test_a_reader_with_an_older_table_finds_what_has_moved(tmp_path: Path)
         mesh.behind[reader.id] = mesh.table
         mesh.give_to(nodes, draining=nodes[:2])
         mesh.layout.table = mesh.table.finished(mesh.table.moving())
-        name, sealed = next(iter(CHUNKS.items()))
+        name, encrypted = next(iter(CHUNKS.items()))
         newcomer = made[3]
         for keeper in made:
-            keeper.shelf.delete(name)
-        newcomer.shelf.put(name, sealed)
-        assert await reader.copies.fetch(name, deadline=soon()) == sealed
-        newcomer.shelf.delete(name)
+            keeper.chunk_store.delete(name)
+        newcomer.chunk_store.put(name, encrypted)
+        assert await reader.copies.fetch(name, deadline=soon()) == encrypted
+        newcomer.chunk_store.delete(name)
         with pytest.raises(UnavailableError):
             await reader.copies.fetch(name, deadline=soon())
 
@@ -331,14 +337,14 @@ async def test_a_reader_with_an_older_table_finds_what_has_moved(tmp_path: Path)
 async def test_a_full_disk_ends_no_move_and_no_node(tmp_path: Path) -> None:
     async with keepers(tmp_path, 3, holding=2) as (made, mesh):
         mesh.others = mesh.others[:0]
-        await made[0].copies.keep(*next(iter(CHUNKS.items())), deadline=soon())
+        await made[0].copies.replicate(*next(iter(CHUNKS.items())), deadline=soon())
         heir = made[2]
         mesh.give_to([keeper.id for keeper in made])
 
-        def refuse(name: bytes, sealed: bytes) -> None:
+        def refuse(name: bytes, encrypted: bytes) -> None:
             raise NoSpace("the disk is full")
 
-        heir.shelf.put = refuse  # type: ignore[method-assign]
+        heir.chunk_store.put = refuse  # type: ignore[method-assign]
         assert not await heir.moves.take_over(mesh.layout.awaited(heir.id))
         assert len(mesh.layout.awaited(heir.id)) == 1, "the one that is not empty"
         assert len(mesh.table.moving()) == 1

@@ -141,7 +141,7 @@ async def test_parts_with_lists_of_chunks_are_joined(tmp_path: Path, monkeypatch
 async def test_no_moment_of_completion_hides_a_chunk_from_the_scan(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pages: int
 ) -> None:
-    monkeypatch.setattr(bloom, "OBJECTS_AT_ONCE", 1)
+    monkeypatch.setattr(bloom, "PAGE", 1)
     store, parts = await store_in(tmp_path), (WHOLE, OTHER, b"end")
     for key in ("a", "y", "z"):
         await store.files.put("photos", key, streamed(b""), Upload(""), change_s=9)
@@ -149,7 +149,7 @@ async def test_no_moment_of_completion_hides_a_chunk_from_the_scan(
     if not pages:
         await store.complete(name, *parts)
     async for page in bloom.pages_of(lambda: store.files.index("photos")):
-        seen += [chunk for bucket, each in page async for chunk in store.files.chunks_of(bucket, each.past.content)]
+        seen += [chunk for bucket, each in page async for chunk in store.files.chunks_of(bucket, each.record.content)]
         pages -= 1
         if not pages:
             await store.complete(name, *parts)
@@ -189,7 +189,7 @@ async def test_a_rewrite_that_cannot_read_a_part_stores_nothing(tmp_path: Path) 
 
 async def test_a_repeated_completion_succeeds_and_changes_nothing(tmp_path: Path) -> None:
     store = await store_in(tmp_path)
-    await Versions(store.files).keep("photos", on=True, deadline=inf)
+    await Versions(store.files).set_versioning("photos", on=True, deadline=inf)
     name = await store.start(b"one")
     store.ledger.fails = OutcomeUnknown("the answer was lost")
     first = await store.complete(name, b"one", if_none_match=("*",))
@@ -204,7 +204,7 @@ async def test_a_repeated_completion_succeeds_and_changes_nothing(tmp_path: Path
 
 async def test_two_completions_at_once_make_one_object(tmp_path: Path) -> None:
     store = await store_in(tmp_path)
-    await Versions(store.files).keep("photos", on=True, deadline=inf)
+    await Versions(store.files).set_versioning("photos", on=True, deadline=inf)
     name = await store.start(b"one", b"two")
     store.before_next_entry(lambda: store.complete(name, b"one", b"two"))
     assert (await store.complete(name, b"one", b"two")).version_id
@@ -229,12 +229,12 @@ async def test_a_key_rotation_leaves_nothing_under_the_old_key(tmp_path: Path, w
     name = await store.start(WHOLE)
     if when != "before the commit":
         store.rotate()
-        await rekey.tidy()
+        await rekey.delete_unused_keys()
         assert list(store.keys.known.values()) == [[2, 1]], "the part needs the old key"
     await store.put(name, 2, b"end")
     if when == "with rekey":
-        assert await rekey.reseal("photos") == 1
-        await rekey.tidy()
+        assert await rekey.reencrypt("photos") == 1
+        await rekey.delete_unused_keys()
         assert list(store.keys.known.values()) == [[2]]
     elif when == "before the commit":
 
@@ -244,18 +244,18 @@ async def test_a_key_rotation_leaves_nothing_under_the_old_key(tmp_path: Path, w
         store.before_next_entry(rotate)
     await store.collect()
     await store.complete(name, WHOLE, b"end")
-    await rekey.tidy()
+    await rekey.delete_unused_keys()
     await store.collect()
     assert list(store.keys.known.values()) == [[2]]
     assert await store.read() == WHOLE + b"end"
-    assert await rekey.reseal("photos") == 0
+    assert await rekey.reencrypt("photos") == 0
 
 
 async def test_rekey_keeps_the_etag_of_a_completed_upload(tmp_path: Path) -> None:
     store = await store_in(tmp_path)
     etag = (await store.complete(await store.start(b"one", b"two"), b"one", b"two")).etag
     store.rotate()
-    assert await store.files.reseal("photos", store.files.find("photos", "film"), change_s=9)
+    assert await store.files.reencrypt("photos", store.files.find("photos", "film"), change_s=9)
     assert (store.files.find("photos", "film").etag, await store.read()) == (etag, b"onetwo")
 
 
@@ -315,7 +315,7 @@ async def test_no_upload_starts_while_a_node_is_too_old(tmp_path: Path) -> None:
 
 async def test_the_census_counts_and_hands_over_parts(tmp_path: Path) -> None:
     async with kept_by(tmp_path, 3) as kept:
-        files = kept.census._files
+        files = kept.replica_audit._files
         files._ledger.state.mesh.feature_level = S3_INDEX_LEVEL
         uploads = Multipart(files)
         name = UploadName("books", "sequel", await uploads.start("books", "sequel", Upload(""), deadline=inf))
@@ -327,8 +327,8 @@ async def test_the_census_counts_and_hands_over_parts(tmp_path: Path) -> None:
             while kept.nodes[0].copies.late_bytes or not all(node.holds(kept.names[0]) for node in kept.nodes):
                 await trio.testing.wait_all_tasks_blocked(0.01)
         kept.lose(0)
-        assert (await kept.census.spare(kept.nodes[1].id)).left == 0
+        assert (await kept.replica_audit.check_removal(kept.nodes[1].id)).left == 0
         assert kept.nodes[0].holds(kept.names[0])
         kept.lose(0, 1, 2)
-        count = await kept.census.take()
+        count = await kept.replica_audit.audit()
         assert (count.objects, count.chunks, count.named) == (1, 3, [("books", "sequel", bloom.PART)])

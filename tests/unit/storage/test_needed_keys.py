@@ -28,14 +28,14 @@ from storage.index.index_entries import (
     Change,
     DeleteVersion,
     MakeBucket,
-    ResealVersion,
+    ReencryptVersion,
     RestoreVersion,
     SetVersioning,
     StoredObject,
     Versioning,
 )
 from storage.index.index_rules import PART
-from storage.index.key_usage import SealCounts, counted
+from storage.index.key_usage import KeyCounts, counted
 from storage.maintenance.rekey import Rekey
 from tests.tiers import sized
 from tests.tools.index_model import IndexModel
@@ -80,10 +80,10 @@ class Late(RuleBasedStateMachine):
         self.proposed.append(ForPart(PART, FILES.encode(change), generation))
 
     @property
-    def sealed(self) -> SealCounts:
-        counts: SealCounts = ()
+    def key_counts(self) -> KeyCounts:
+        counts: KeyCounts = ()
         for _, version in self.index.versions():
-            counts = counted(counts, None, version.past)
+            counts = counted(counts, None, version.record)
         return counts
 
     @rule(key=KEYS)
@@ -97,11 +97,11 @@ class Late(RuleBasedStateMachine):
         if newest is not None and (found := self.a_version(data)) is not None:
             stored, number = found
             now = replace(stored.content, generation=newest.generation)
-            self.seal(ResealVersion("photos", ID, stored.key, number, stored.content, now), newest.generation)
+            self.seal(ReencryptVersion("photos", ID, stored.key, number, stored.content, now), newest.generation)
 
     def a_version(self, data: st.DataObject) -> tuple[StoredObject, int] | None:
         versions = [version for _, version in self.index.versions()]
-        stored = [(each.past, each.number) for each in versions if isinstance(each.past, StoredObject)]
+        stored = [(each.record, each.number) for each in versions if isinstance(each.record, StoredObject)]
         return data.draw(st.sampled_from(stored)) if stored else None
 
     @rule(data=st.data(), restores=st.booleans())
@@ -114,8 +114,8 @@ class Late(RuleBasedStateMachine):
 
     @rule()
     def forget(self) -> None:
-        facts: Any = SimpleNamespace(bucket_id=ID, sealed=self.sealed)
-        if needless := self.rekey._needless(facts):
+        facts: Any = SimpleNamespace(bucket_id=ID, key_counts=self.key_counts)
+        if needless := self.rekey._unused_generations(facts):
             trio.run(lambda: self.keys.forget(ID, needless, deadline=inf))
 
     @rule()
@@ -139,7 +139,7 @@ class Late(RuleBasedStateMachine):
 
     @invariant()
     def every_object_opens(self) -> None:
-        assert {generation for generation, _ in self.sealed} <= set(self.keys.generations(ID))
+        assert {generation for generation, _ in self.key_counts} <= set(self.keys.generations(ID))
 
 
 TestLate = Late.TestCase

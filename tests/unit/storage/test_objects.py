@@ -10,13 +10,13 @@ import trio
 import trio.testing
 
 from mesh.errors import UnavailableError
-from storage.chunks.chunk_store import Opened
+from storage.chunks.chunk_store import Decrypt
 from storage.chunks.chunks import CHUNK_BYTES, ChunkCipher, Plain
 from storage.index import content as content_module
 from storage.index.index_entries import Content
 from storage.objects import cache
 from storage.objects import objects as objects_module
-from storage.objects.objects import AHEAD, READ_AHEAD, TOGETHER, Objects
+from storage.objects.objects import IN_FLIGHT_MAX, READ_AHEAD, WINDOW_MAX, Objects
 
 CIPHER = ChunkCipher(b"k" * 32)
 
@@ -32,14 +32,14 @@ class Kept:
         self.came = trio.Event()
         self.go_on = trio.Event()
 
-    async def keep(self, name: bytes, sealed: bytes, *, deadline: float) -> None:
-        self.chunks[name] = sealed
+    async def replicate(self, name: bytes, encrypted: bytes, *, deadline: float) -> None:
+        self.chunks[name] = encrypted
         await self._wait()
 
-    def opened_at_once(self, name: bytes, opened: Opened) -> None:
+    def decrypt_local_nowait(self, name: bytes, opened: Decrypt) -> None:
         """Others have it."""
 
-    async def opened_here(self, wanted: Mapping[bytes, Opened]) -> dict[bytes, Plain]:
+    async def decrypt_local(self, wanted: Mapping[bytes, Decrypt]) -> dict[bytes, Plain]:
         self.ways.append(len(wanted))
         return {name: opened(self.chunks[name]) for name, opened in wanted.items() if name in self.here}
 
@@ -80,7 +80,7 @@ async def test_many_clients_get_by_with_a_chunk_each(clients: int, monkeypatch: 
     async def write(number: int) -> None:
         written.append(await objects.write(stream(number), CIPHER))
 
-    most = AHEAD if clients == 1 else clients + 2 * TOGETHER  # who came first had more
+    most = WINDOW_MAX if clients == 1 else clients + 2 * IN_FLIGHT_MAX  # who came first had more
     async with trio.open_nursery() as nursery:
         for number in range(clients):
             nursery.start_soon(write, number)
@@ -101,7 +101,7 @@ async def test_who_came_first_makes_do_with_less_when_others_have_come(monkeypat
     copies: Any = kept
     objects = Objects(copies)
     monkeypatch.setattr(objects_module, "_cut", lambda pieces: pieces)
-    monkeypatch.setattr(objects_module, "AHEAD_MIN", AHEAD)  # as if the windows had already grown
+    monkeypatch.setattr(objects_module, "WINDOW_MIN", WINDOW_MAX)  # as if the windows had already grown
 
     async def stream(number: int) -> AsyncIterator[bytes]:
         for place in range(100):
@@ -110,11 +110,11 @@ async def test_who_came_first_makes_do_with_less_when_others_have_come(monkeypat
     async with trio.open_nursery() as nursery:
         for number in range(16):
             nursery.start_soon(objects.write, stream(number), CIPHER)
-        await kept.wait_for(TOGETHER + 1)
+        await kept.wait_for(IN_FLIGHT_MAX + 1)
         waiting, kept.go_on = kept.go_on, trio.Event()
         waiting.set()
         await trio.testing.wait_all_tasks_blocked(0.05)
-        assert kept.under_way == TOGETHER
+        assert kept.under_way == IN_FLIGHT_MAX
         kept.go_on.set()
 
 
@@ -143,9 +143,9 @@ async def test_an_object_is_written_anew_under_another_key_with_a_few_chunks_in_
         return await fetch(name, deadline=deadline)
 
     monkeypatch.setattr(kept, "fetch", count)
-    again = await objects.rewrite(written.content, CIPHER, other, rest=1.0)
+    again = await objects.rewrite(written.content, CIPHER, other, pause_factor=1.0)
     assert (again.etag, again.content.size_bytes) == (written.etag, written.content.size_bytes)
-    assert len(kept.chunks) == 40 and most <= READ_AHEAD + AHEAD + 2
+    assert len(kept.chunks) == 40 and most <= READ_AHEAD + WINDOW_MAX + 2
     came = bytearray()
 
     async def emit(piece: bytes) -> None:
@@ -279,7 +279,7 @@ async def test_chunks_that_lie_here_are_opened_some_at_a_time_and_the_others_fet
             yield piece
 
     written = await objects.write(stream(), CIPHER)
-    kept.here = {CIPHER.seal(piece).ref.name for piece in pieces if int(piece) % 3}
+    kept.here = {CIPHER.encrypt(piece).ref.name for piece in pieces if int(piece) % 3}
     found = bytearray()
 
     async def emit(piece: Plain) -> None:

@@ -14,7 +14,7 @@ from mesh.errors import DamagedError, DiskError, MissingError, UpgradeNeeded
 from mesh.job import Jobs
 from storage.chunks.chunk_index import NewChunk
 from storage.chunks.chunk_store import PACKED, ChunkStore
-from storage.chunks.chunks import SEALED_BYTES_MAX, name_of
+from storage.chunks.chunks import CIPHERTEXT_BYTES_MAX, name_of
 from storage.chunks.compaction import Compaction
 from storage.chunks.packed_records import HEADER_BYTES, Record, State, find_record, pack_header, parse_header
 from storage.chunks.packed_segments import PackedSegments
@@ -109,7 +109,7 @@ def test_room_is_not_given_back_at_the_cost_of_what_a_header_or_the_index_has_lo
     for number in range(10):
         store.put(name_of(bytes(1000 + number)), bytes(1000 + number))
     headless, forgotten, deleted = NAMES[2], NAMES[3], NAMES[4]
-    place = index.entries[headless].place
+    place = index.entries[headless].location
     assert place is not None
     folders.folder(PACKED).flip("00000000.chunks", place.offset + 20)
     del index.entries[forgotten]
@@ -137,7 +137,7 @@ def test_ten_thousand_flipped_bits_never_give_a_wrong_byte_nor_hide_a_neighbour(
             hit |= {
                 name
                 for name, entry in index.entries.items()
-                if entry.place and 0 <= offset - entry.place.offset < HEADER_BYTES + entry.stored_bytes
+                if entry.location and 0 <= offset - entry.location.offset < HEADER_BYTES + entry.stored_bytes
             }
         for known in (index, MemoryIndex()):
             store = store_on(folders, known)
@@ -188,9 +188,9 @@ def test_bad_sectors_cost_what_lies_in_them(monkeypatch: pytest.MonkeyPatch) -> 
         return read(disk, file, offset, size_bytes)
 
     monkeypatch.setattr(MemoryDisk, "read", reading)
-    places = {name: entry.place for name, entry in index.entries.items() if entry.place is not None}
-    whole = {name for name in NAMES if places[name].offset + HEADER_BYTES + len(CHUNKS[name]) <= bad.start}
-    whole |= {name for name in NAMES if places[name].offset >= bad.stop}
+    placement = {name: entry.location for name, entry in index.entries.items() if entry.location is not None}
+    whole = {name for name in NAMES if placement[name].offset + HEADER_BYTES + len(CHUNKS[name]) <= bad.start}
+    whole |= {name for name in NAMES if placement[name].offset >= bad.stop}
     assert 2 < len(whole) < len(NAMES)
     store = store_on(folders)
     for name in NAMES:
@@ -210,7 +210,7 @@ records = st.builds(
     st.integers(0, 2**20).map(lambda number: number * 64),
     st.just(0),
     st.binary(min_size=32, max_size=32),
-    st.integers(0, SEALED_BYTES_MAX),
+    st.integers(0, CIPHERTEXT_BYTES_MAX),
     st.integers(0, 2**64 - 1),
     st.sampled_from(State),
 )

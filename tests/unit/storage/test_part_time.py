@@ -33,7 +33,7 @@ from storage.maintenance.mirror import Mirror
 from storage.objects.incoming import Upload, streamed
 from storage.objects.multipart import Multipart, UploadName
 from storage.objects.service import Files
-from storage.objects.uploads import ASK_PART_TIME_S, PART_TIME_S, Uploads
+from storage.objects.uploads import PART_TIME_S, REQUEST_PART_TIME_S, Uploads
 from storage.objects.versions import Versions
 from storage.replication.placement import ChunkPlacement
 from storage.replication.read_order import read_order
@@ -104,10 +104,10 @@ def test_a_report_keeps_the_time_of_the_last_complete_one_and_survives_a_snapsho
 
 def test_a_part_time_node_takes_no_write_and_is_read_last_while_it_is_awake() -> None:
     server, laptop, reader = member(1).node_id, member(2).node_id, member(3).node_id
-    places = replace(ChunkPlacement.of(ledger(replace(member(2), may_vote=False))), table=table(server))
-    assert (places.seats(NAME), places.stand_ins(NAME), places.enough(NAME)) == ((server,), (), 1)
-    assert read_order(reader, NAME, places, is_here=lambda _: True, rtt_s=lambda _: 0.0) == [server, laptop]
-    assert read_order(reader, NAME, places, is_here=lambda each: each == server, rtt_s=lambda _: 0.0) == [server]
+    placement = replace(ChunkPlacement.of(ledger(replace(member(2), may_vote=False))), table=table(server))
+    assert (placement.slots(NAME), placement.handoff_nodes(NAME), placement.quorum_size(NAME)) == ((server,), (), 1)
+    assert read_order(reader, NAME, placement, is_alive=lambda _: True, rtt_s=lambda _: 0.0) == [server, laptop]
+    assert read_order(reader, NAME, placement, is_alive=lambda each: each == server, rtt_s=lambda _: 0.0) == [server]
 
 
 async def test_a_part_time_node_does_not_count_as_a_second_copy_of_the_index(tmp_path: Path) -> None:
@@ -117,7 +117,7 @@ async def test_a_part_time_node_does_not_count_as_a_second_copy_of_the_index(tmp
         for filer in (one, two, laptop):
             node, own = filer.member.node, filer.member.ledger
             await own.propose(for_layout(Offer(1, True)), deadline=soon())
-            filer.indexes.redundancy = Redundancy(node.id, own, node.peers, is_here=lambda each: each not in down)
+            filer.indexes.redundancy = Redundancy(node.id, own, node.peers, is_alive=lambda each: each not in down)
 
         async def make_part_time(node_id: NodeId) -> None:
             await one.member.ledger.propose(
@@ -140,10 +140,12 @@ async def test_a_read_does_not_wait_for_a_quorum_that_is_known_to_be_lost(tmp_pa
         await one.change(MakeBucket("photos", "1"))
         own, other = one.member.ledger, two.member.node.id
         indexes = Indexes(own, one.groups, is_down=lambda each: each == other)
-        assert await indexes.refresh("photos", or_old=True) == 0, "gossip is wrong, because the other voter answers"
+        assert await indexes.refresh("photos", allow_stale=True) == 0, (
+            "gossip is wrong, because the other voter answers"
+        )
         own.quorum = lambda: SimpleNamespace(reached=(one.member.node.id,))  # a double of a silent link
         own.has_lease, own.read_barrier = bool, AsyncMock()
-        assert await indexes.refresh("photos", or_old=True) > 0
+        assert await indexes.refresh("photos", allow_stale=True) > 0
         own.read_barrier.assert_not_awaited()
 
 
@@ -157,7 +159,7 @@ def test_a_leader_wakes_part_time_observers_only_when_it_applies_entries() -> No
 
 
 @pytest.mark.autojump
-@pytest.mark.parametrize(("seems_awake", "waited_s"), [(False, 0.0), (True, ASK_PART_TIME_S)])
+@pytest.mark.parametrize(("seems_awake", "waited_s"), [(False, 0.0), (True, REQUEST_PART_TIME_S)])
 async def test_garbage_collection_does_not_wait_for_a_sleeping_node(seems_awake: bool, waited_s: float) -> None:
     async def call(*_: object, deadline: float) -> None:
         await trio.sleep_until(deadline)
@@ -215,9 +217,9 @@ async def pair_in(folder: Path) -> AsyncIterator[Pair]:
 
         state, has_room = SimpleNamespace(layout=mesh.layout), Mock(return_value=True)
         own: Any = SimpleNamespace(state=state, leader=server.id, propose=propose, read_barrier=shared.read_barrier)
-        laptop.upkeep._files, laptop.upkeep._ledger = files, own
+        laptop.repair_worker._files, laptop.repair_worker._ledger = files, own
         rest: Any = {"has_room": has_room, "now_ms": AsyncMock(return_value=1000), "throttle": Throttle()}
-        mirror = Mirror(laptop.id, laptop.shelf, laptop.copies, files, own, jobs=Jobs(), **rest)
+        mirror = Mirror(laptop.id, laptop.chunk_store, laptop.copies, files, own, jobs=Jobs(), **rest)
         yield Pair(server, laptop, mesh, files, shared, mirror, has_room)
 
 
@@ -236,7 +238,7 @@ async def test_one_scan_is_followed_by_the_changes_alone(tmp_path: Path, monkeyp
         await pair.put("replaced")
         names += await pair.put("replaced")
         assert await pair.report() == Mirrored(4, 1000, 0, False)
-        assert (sorted(pair.laptop.shelf.names()), scans.call_count) == (sorted(names), 0)
+        assert (sorted(pair.laptop.chunk_store.names()), scans.call_count) == (sorted(names), 0)
         pair.mirror._ledger.read_barrier = idle = pair.mirror._ledger.propose = AsyncMock()
         await pair.mirror.round()
         idle.assert_not_awaited()
@@ -247,20 +249,20 @@ async def test_parts_old_versions_and_new_encryptions_are_followed(tmp_path: Pat
     async with pair_in(tmp_path) as pair:
         await pair.report()
         pair.ledger.state.mesh.feature_level = S3_INDEX_LEVEL
-        await Versions(pair.files).keep("books", on=True, deadline=inf)
+        await Versions(pair.files).set_versioning("books", on=True, deadline=inf)
         for _ in range(2):
             await pair.put("versioned")
         keys: Any = pair.files._keys
         keys.renew(keys.remove_a_node())
         with pair.files.index("books") as index:
             _, old = index.versions(pair.files.bucket("books"), limit=2)
-        assert await pair.files.reseal("books", old.past, old.number, change_s=30)
+        assert await pair.files.reencrypt("books", old.record, old.number, change_s=30)
         multipart = Multipart(pair.files)
         name = UploadName("books", "film", await multipart.start("books", "film", Upload("video/mp4"), deadline=inf))
         await multipart.put_part(*await multipart.find(name), 1, streamed(bytes(20_000)), Upload(""), change_s=30)
         assert (await pair.report()).missing == 0
-        assert sorted(pair.laptop.shelf.names()) == sorted(pair.server.shelf.names())
-        assert pair.laptop.shelf.statistics().chunks == 4
+        assert sorted(pair.laptop.chunk_store.names()) == sorted(pair.server.chunk_store.names())
+        assert pair.laptop.chunk_store.statistics().chunks == 4
 
 
 @pytest.mark.usefixtures("eager")
@@ -296,7 +298,7 @@ async def test_a_full_disk_and_a_lost_chunk_are_reported_and_tried_again(tmp_pat
         (kept,), (lost,) = await pair.put("kept"), await pair.put("lost")
         assert await pair.report() == Mirrored(3, 1000, 2, True)
         pair.has_room.return_value = True
-        pair.server.shelf.delete(lost)
+        pair.server.chunk_store.delete(lost)
         pair.mirror.retry()
         await pair.files.set_quota("books", 0, deadline=inf)
         assert await pair.report() == Mirrored(4, 1000, 1, False)
@@ -321,12 +323,12 @@ async def test_repair_returns_only_what_the_index_needs_and_keeps_the_copies(tmp
     async with pair_in(tmp_path) as pair:
         (needed,), (collected,) = await pair.put("needed"), await pair.put("collected")
         await pair.mirror.round()
-        await pair.laptop.upkeep.sweep()
+        await pair.laptop.repair_worker.sweep()
         await pair.files.delete("books", "collected", deadline=inf)
         for name in (needed, collected):
-            pair.server.shelf.delete(name)
-        await pair.laptop.upkeep.repair()
-        assert list(pair.server.shelf.names()) == [needed]
+            pair.server.chunk_store.delete(name)
+        await pair.laptop.repair_worker.repair()
+        assert list(pair.server.chunk_store.names()) == [needed]
         assert pair.laptop.holds(needed)
 
 
@@ -336,16 +338,16 @@ async def test_an_audit_takes_a_last_copy_back_from_a_node_that_is_awake(tmp_pat
         (name,) = await pair.put("novel")
         await pair.mirror.round()
         nodes: Any = {"members": lambda: {server.id: 1}, "here": lambda: [server.id], "part_time": lambda: awake}
-        places, peers = lambda: pair.mesh.places(server.id), server.node.peers
-        census = ReplicaAudit(
-            pair.files, server.copies, peers, places=places, guests=tuple, jobs=Jobs(), note=Mock(), **nodes
+        placement, peers = lambda: pair.mesh.placement(server.id), server.node.peers
+        replica_audit = ReplicaAudit(
+            pair.files, server.copies, peers, placement=placement, untrusted=tuple, jobs=Jobs(), note=Mock(), **nodes
         )
-        assert (await census.take()).short == 0
-        server.shelf.delete(name)
-        assert (await census.spare(pair.laptop.id)).left == 1
+        assert (await replica_audit.audit()).short == 0
+        server.chunk_store.delete(name)
+        assert (await replica_audit.check_removal(pair.laptop.id)).left == 1
         awake.append(pair.laptop.id)
-        assert (await census.spare(pair.laptop.id)).left == 0
-        assert (server.holds(name), census.lost) == (True, 0)
+        assert (await replica_audit.check_removal(pair.laptop.id)).left == 0
+        assert (server.holds(name), replica_audit.lost) == (True, 0)
 
 
 @pytest.mark.parametrize("is_committed", [False, True], ids=["before the commit", "during the commit"])
@@ -362,12 +364,12 @@ async def test_an_upload_that_slept_is_acknowledged_only_with_its_chunks_on_the_
             result = await original(*arguments, **keywords)
             pair.ledger.slept_s += 3600
             for node in (pair.server,) if has_own_copy else (pair.server, pair.laptop):
-                assert [node.shelf.delete(name) for name in list(node.shelf.names())] == [True]
+                assert [node.chunk_store.delete(name) for name in list(node.chunk_store.names())] == [True]
             return result
 
         monkeypatch.setattr(owner, step, then_sleep)
         if has_own_copy:
-            assert await pair.put("novel", files=files) == list(pair.server.shelf.names())
+            assert await pair.put("novel", files=files) == list(pair.server.chunk_store.names())
         else:
             with pytest.raises(OutcomeUnknown if is_committed else UnavailableError):
                 await pair.put("novel", files=files)

@@ -34,72 +34,72 @@ def test_a_partition_is_one_piece_of_all_names() -> None:
 
 
 def test_a_chunk_is_kept_once_a_quorum_has_it() -> None:
-    places = ChunkPlacement(table(A, B, C), ALL[:3])
-    assert places.seats(NAME) == (A, B, C)
-    assert not places.is_safe(NAME, {A}, 1)
-    assert places.is_safe(NAME, {A, C}, 2)
+    placement = ChunkPlacement(table(A, B, C), ALL[:3])
+    assert placement.slots(NAME) == (A, B, C)
+    assert not placement.is_safe(NAME, {A}, 1)
+    assert placement.is_safe(NAME, {A, C}, 2)
 
 
 def test_while_its_partition_moves_the_heirs_need_a_quorum_too() -> None:
     moving = table(A, B, C, D, E, draining="ab", previous=table(A, B, C))
-    places = ChunkPlacement(moving, ALL)
-    assert set(places.seats(NAME)) == set(NODES)
-    assert places.holders(NAME) == (A, B, C)
+    placement = ChunkPlacement(moving, ALL)
+    assert set(placement.slots(NAME)) == set(NODES)
+    assert placement.holders(NAME) == (A, B, C)
     assert set(moving.incoming(partition_of_chunk(NAME))) == {C, D, E}
-    assert not places.is_safe(NAME, {A, B}, 2), "if the move ended now, none of its holders would have it"
-    assert not places.is_safe(NAME, {D, E}, 2)
-    assert places.is_safe(NAME, {A, C, D}, 3)
+    assert not placement.is_safe(NAME, {A, B}, 2), "if the move ended now, none of its holders would have it"
+    assert not placement.is_safe(NAME, {D, E}, 2)
+    assert placement.is_safe(NAME, {A, C, D}, 3)
 
 
 def test_who_is_not_trusted_is_counted_for_nothing() -> None:
     for layout in (table(A), None):
-        places, without = ChunkPlacement(layout, ALL[:2], guests=ALL[2:]), ChunkPlacement(layout, ALL[:2])
+        placement, without = ChunkPlacement(layout, ALL[:2], untrusted=ALL[2:]), ChunkPlacement(layout, ALL[:2])
         for ask in (
-            ChunkPlacement.seats,
-            ChunkPlacement.stand_ins,
+            ChunkPlacement.slots,
+            ChunkPlacement.handoff_nodes,
             ChunkPlacement.order,
             ChunkPlacement.holders,
-            ChunkPlacement.enough,
+            ChunkPlacement.quorum_size,
         ):
-            assert ask(places, NAME) == ask(without, NAME)
+            assert ask(placement, NAME) == ask(without, NAME)
 
 
 def test_as_long_as_the_table_knows_too_few_others_get_copies_as_well() -> None:
-    places = ChunkPlacement(table(A), ALL[:2])
-    assert places.seats(NAME) == (A, None)
-    assert places.stand_ins(NAME) == (B,)
-    assert not places.is_safe(NAME, {A}, 1), "there are two nodes, and any one of them may die"
-    assert places.is_safe(NAME, {A, None}, 2)
-    assert not places.is_safe(NAME, {None}, 2), "who looks for it asks its holder first"
+    placement = ChunkPlacement(table(A), ALL[:2])
+    assert placement.slots(NAME) == (A, None)
+    assert placement.handoff_nodes(NAME) == (B,)
+    assert not placement.is_safe(NAME, {A}, 1), "there are two nodes, and any one of them may die"
+    assert placement.is_safe(NAME, {A, None}, 2)
+    assert not placement.is_safe(NAME, {None}, 2), "who looks for it asks its holder first"
     alone = ChunkPlacement(table(A), ALL[:1])
-    assert alone.seats(NAME) == (A,)
+    assert alone.slots(NAME) == (A,)
     assert alone.is_safe(NAME, {A}, 1)
 
 
 def test_without_a_table_the_best_lots_hold_a_chunk() -> None:
-    places = ChunkPlacement(None, ALL)
+    placement = ChunkPlacement(None, ALL)
     lots = ranked(NAME, ALL)
-    assert places.holders(NAME) == places.seats(NAME) == lots[:COPIES]
-    assert places.order(NAME) == lots
-    assert not places.is_safe(NAME, set(lots[:1]), 1)
-    assert places.is_safe(NAME, set(lots[:2]), 2)
-    assert ChunkPlacement(None, ()).seats(NAME) == ()
+    assert placement.holders(NAME) == placement.slots(NAME) == lots[:COPIES]
+    assert placement.order(NAME) == lots
+    assert not placement.is_safe(NAME, set(lots[:1]), 1)
+    assert placement.is_safe(NAME, set(lots[:2]), 2)
+    assert ChunkPlacement(None, ()).slots(NAME) == ()
     assert not ChunkPlacement(None, ()).is_safe(NAME, set(), 0)
 
 
 def test_readers_ask_holders_first_and_then_everybody() -> None:
-    places = ChunkPlacement(table(A, B, C, D, draining="a", previous=table(A, B, C)), ALL)
-    assert places.order(NAME)[:3] == (A, B, C)
-    assert sorted(places.order(NAME)) == sorted(NODES)
+    placement = ChunkPlacement(table(A, B, C, D, draining="a", previous=table(A, B, C)), ALL)
+    assert placement.order(NAME)[:3] == (A, B, C)
+    assert sorted(placement.order(NAME)) == sorted(NODES)
 
 
 def test_who_knows_an_older_table_is_in_step_as_long_as_the_place_is_the_same() -> None:
     old = table(A, B, C)
     new = table(A, B, C, D, previous=old)
-    places = ChunkPlacement(new, ALL)
+    placement = ChunkPlacement(new, ALL)
     for number in range(50):
         name = blake3(b"%d" % number).digest()
-        assert places.accepts(name, old.version) != places.is_moving(name)
-        assert places.accepts(name, new.version)
-        assert not places.accepts(name, 0), "who knows none knows no place"
-    assert replace(places, table=None).accepts(NAME, 0)
+        assert placement.accepts(name, old.version) != placement.is_moving(name)
+        assert placement.accepts(name, new.version)
+        assert not placement.accepts(name, 0), "who knows none knows no place"
+    assert replace(placement, table=None).accepts(NAME, 0)

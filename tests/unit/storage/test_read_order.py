@@ -14,13 +14,15 @@ ME = NODES[0]
 
 def order(zones, rtts, *, down=(), chunk=0):
     """Return the holders of a chunk that ME does not hold, and the order in which ME asks for it."""
-    places = ChunkPlacement(None, tuple(Holder(node, zone) for node, zone in zip(NODES, zones, strict=True)))
+    placement = ChunkPlacement(None, tuple(Holder(node, zone) for node, zone in zip(NODES, zones, strict=True)))
     names = (name_of(b"%d" % number) for number in range(100 * chunk, 100 * chunk + 100))
-    name = next(name for name in names if ME not in places.holders(name))
-    holders = places.holders(name)
+    name = next(name for name in names if ME not in placement.holders(name))
+    holders = placement.holders(name)
     rtt = dict(zip(holders, rtts, strict=True))
     away = {holders[place] for place in down}
-    asked = read_order(ME, name, places, is_here=lambda node: node not in away, rtt_s=lambda node: rtt.get(node, 0.0))
+    asked = read_order(
+        ME, name, placement, is_alive=lambda node: node not in away, rtt_s=lambda node: rtt.get(node, 0.0)
+    )
     return holders, asked
 
 

@@ -31,7 +31,7 @@ class Index(Needed):
 
     def __init__(self):
         super().__init__()
-        self.indexes = SimpleNamespace(buckets_at_hand=lambda: sorted(self.names))
+        self.indexes = SimpleNamespace(available_buckets=lambda: sorted(self.names))
         self.scans = 0
 
     async def needed_chunks(self, *, is_fresh=True):
@@ -45,11 +45,11 @@ async def node(folder, room_bytes):
     store, index = LazyChunkStore(folder), Index()
     store.put(NAME, SEALED)
     index.names.add(NAME)
-    upkeep = upkeep_of(store, index)
-    reclaim = Reclaim(store, index, upkeep, Compaction(store, Jobs()), lambda: room_bytes)
+    repair_worker = upkeep_of(store, index)
+    reclaim = Reclaim(store, index, repair_worker, Compaction(store, Jobs()), lambda: room_bytes)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reclaim.run)
-        yield SimpleNamespace(store=store, index=index, reclaim=reclaim, uploads=upkeep._uploads)
+        yield SimpleNamespace(store=store, index=index, reclaim=reclaim, uploads=repair_worker._uploads)
         nursery.cancel_scope.cancel()
 
 

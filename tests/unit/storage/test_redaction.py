@@ -30,7 +30,7 @@ async def test_events_and_jobs_call_a_bucket_by_its_id(
     await expirer.set("photos", (Expiry("", 1, None, 0),), deadline=1)
     if fails:
         monkeypatch.setattr(ledger, "propose", AsyncMock(side_effect=UsageError("not in photos")))
-    await Rekey(place.files, ledger, place.keys, jobs, note, MagicMock()).reseal("photos")
+    await Rekey(place.files, ledger, place.keys, jobs, note, MagicMock()).reencrypt("photos")
     with trio.move_on_after(60):
         await expirer.run()
     for told in (jobs.running.call_args_list, note.call_args_list):

@@ -24,7 +24,7 @@ from storage.index.content import unpack_refs
 from storage.index.index_entries import MakeBucket
 from storage.objects.incoming import Upload
 from storage.replication import redundancy as redundancy_module
-from storage.replication.placement import ChunkPlacement, others_in, reserves_in
+from storage.replication.placement import ChunkPlacement, handoff_candidates_in, reserves_in
 from storage.replication.redundancy import Redundancy
 from tests.unit.consensus.test_leader_duties import ledger
 from tests.unit.consensus.test_ledger import soon
@@ -48,7 +48,7 @@ async def voter_and_observer(folder: Path, down: set[NodeId]) -> AsyncIterator[t
         for filer in (one, two):
             node, own = filer.member.node, filer.member.ledger
             await own.propose(for_layout(Offer(1, True)), deadline=soon())
-            filer.indexes.redundancy = Redundancy(node.id, own, node.peers, is_here=lambda each: each not in down)
+            filer.indexes.redundancy = Redundancy(node.id, own, node.peers, is_alive=lambda each: each not in down)
         await one.change(MakeBucket("photos", "1"))
         yield one, two
 
@@ -89,7 +89,7 @@ async def test_a_node_that_never_becomes_a_voter_delays_one_upload_only(
     monkeypatch.setattr(redundancy_module, "JOIN_S", 0.3)
     async with filers(tmp_path, 2, voters=1) as (_, (one, _)):
         node, own = one.member.node, one.member.ledger
-        redundancy = Redundancy(node.id, own, node.peers, is_here=lambda each: True)
+        redundancy = Redundancy(node.id, own, node.peers, is_alive=lambda each: True)
         with trio.testing.assert_checkpoints():
             assert not await redundancy.prepare(own)
         with trio.testing.assert_no_checkpoints():
@@ -127,19 +127,19 @@ def test_which_second_node_makes_a_chunk_need_two_copies(changes: dict[str, Any]
     state = ledger(second)
     if is_out:
         state._facts.outs[second.node_id] = Mock(Out)
-    places = ChunkPlacement(table(member(1).node_id), others_in(state), reserves=reserves_in(state))
-    assert places.enough(NAME) == copies
-    assert places.stand_ins(NAME) == (second.node_id,) * (copies - 1)
+    placement = ChunkPlacement(table(member(1).node_id), handoff_candidates_in(state), reserves=reserves_in(state))
+    assert placement.quorum_size(NAME) == copies
+    assert placement.handoff_nodes(NAME) == (second.node_id,) * (copies - 1)
 
 
 async def test_a_chunk_waits_for_a_node_that_is_still_starting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with keepers(tmp_path, 2, holding=1) as ((one, two), mesh):
         joining = ChunkPlacement(mesh.table, mesh.others[:1], reserves=mesh.others[1:], has_newcomers=True)
-        monkeypatch.setattr(mesh, "places", lambda node_id: joining)
+        monkeypatch.setattr(mesh, "placement", lambda node_id: joining)
         monkeypatch.setattr(two.copies, "_check_copy", Mock(side_effect=[UnavailableError("starting")] * 2 + [None]))
-        sealed = CIPHER.seal(b"content").ciphertext
-        await one.copies.keep(name_of(sealed), sealed, deadline=soon())
-        assert two.holds(name_of(sealed))
+        encrypted = CIPHER.encrypt(b"content").ciphertext
+        await one.copies.replicate(name_of(encrypted), encrypted, deadline=soon())
+        assert two.holds(name_of(encrypted))
 
 
 async def test_an_upload_that_spans_a_join_copies_its_first_chunks_too(tmp_path: Path) -> None:
@@ -153,7 +153,7 @@ async def test_an_upload_that_spans_a_join_copies_its_first_chunks_too(tmp_path:
             for _ in range(3):
                 yield os.urandom(CHUNK_BYTES)
             with trio.fail_at(soon()):
-                while not one.shelf.statistics().stored_bytes:  # noqa: ASYNC110 (the store has no event)
+                while not one.chunk_store.statistics().stored_bytes:  # noqa: ASYNC110 (the store has no event)
                     await trio.sleep(0.01)
             mesh.others = both
             yield b"end"
@@ -168,7 +168,7 @@ async def test_a_full_node_with_an_old_layout_refuses_a_chunk_without_catching_u
     async with keepers(tmp_path, 2) as ((one, full), mesh):
         mesh.behind[full.id] = None
         monkeypatch.setattr(full.copies, "_check_copy", Mock(side_effect=UnavailableError("the disk is full")))
-        sealed = CIPHER.seal(b"content").ciphertext
+        encrypted = CIPHER.encrypt(b"content").ciphertext
         with pytest.raises(UnavailableError, match="the disk is full"):
-            await one.copies.give(full.id, name_of(sealed), sealed, deadline=soon())
+            await one.copies.store_on(full.id, name_of(encrypted), encrypted, deadline=soon())
         assert mesh.refreshed == 0, "it cannot apply the newer layout, so the sender would wait for its deadline"

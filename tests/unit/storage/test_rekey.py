@@ -37,8 +37,8 @@ class Place:
         return Rekey(self.files, ledger, self.keys, self.jobs, lambda kind, text: self.notes.append(kind), kept)
 
     @property
-    def sealed(self) -> tuple[tuple[int, int], ...]:
-        return self.files.bucket("photos").sealed
+    def key_counts(self) -> tuple[tuple[int, int], ...]:
+        return self.files.bucket("photos").key_counts
 
 
 @pytest.fixture(autouse=True)
@@ -58,35 +58,35 @@ async def made_in(folder: Path) -> Place:
 async def test_all_is_sealed_anew_and_the_old_key_forgotten(tmp_path: Path) -> None:
     place = await made_in(tmp_path)
     before = [place.files.find("photos", key) for key in "abc"]
-    assert place.rekey.old(place.files.buckets()) == 3
-    assert await place.rekey.reseal("photos") == 3
-    assert (place.sealed, place.rekey.old(place.files.buckets())) == (((2, 3),), 0)
-    await place.rekey.tidy()
+    assert place.rekey.count_outdated(place.files.buckets()) == 3
+    assert await place.rekey.reencrypt("photos") == 3
+    assert (place.key_counts, place.rekey.count_outdated(place.files.buckets())) == (((2, 3),), 0)
+    await place.rekey.delete_unused_keys()
     (generations,) = place.keys.known.values()
     assert generations == [2]
     for was in before:
         now = place.files.find("photos", was.key)
         assert (now.etag, now.modified_ms) == (was.etag, was.modified_ms)
         assert await contents(place.files, was.key) == was.key.encode()
-    assert await place.rekey.reseal("photos") == 0
+    assert await place.rekey.reencrypt("photos") == 0
     assert place.notes == ["files.rekeyed"]
 
 
 async def test_old_versions_are_sealed_anew_and_keep_their_places(tmp_path: Path) -> None:
     place = await made_in(tmp_path)
     versions = Versions(place.files)
-    await versions.keep("photos", on=True, deadline=1)
+    await versions.set_versioning("photos", on=True, deadline=1)
     await place.files.put("photos", "a", stream(b"newer"), PLAIN, change_s=1)
     await place.files.delete("photos", "b", deadline=1)
     before, _ = versions.page("photos", prefix="", after="", limit=10)
-    assert place.sealed == ((1, 3), (2, 1))
-    assert await place.rekey.reseal("photos") == 3
+    assert place.key_counts == ((1, 3), (2, 1))
+    assert await place.rekey.reencrypt("photos") == 3
     after, _ = versions.page("photos", prefix="", after="", limit=10)
-    assert [(each.number, each.past.modified_ms) for each in after] == [
-        (each.number, each.past.modified_ms) for each in before
+    assert [(each.number, each.record.modified_ms) for each in after] == [
+        (each.number, each.record.modified_ms) for each in before
     ]
-    assert place.sealed == ((2, 4),)
-    await place.rekey.tidy()
+    assert place.key_counts == ((2, 4),)
+    await place.rekey.delete_unused_keys()
     await versions.restore("photos", "a", "null", deadline=1)
     assert await contents(place.files, "a") == b"a"
 
@@ -94,18 +94,21 @@ async def test_old_versions_are_sealed_anew_and_keep_their_places(tmp_path: Path
 async def test_the_oldest_key_stays_for_what_does_not_say_which_opens_it(tmp_path: Path) -> None:
     place = await made_in(tmp_path)
     place.keys.renew(place.keys.remove_a_node())
-    bucket = replace(place.files.bucket("photos"), sealed=((FIRST_KEY, 3),))
-    assert (place.keys.generations(bucket.bucket_id), place.rekey._needless(bucket)) == ((3, 2, 1), frozenset({2}))
+    bucket = replace(place.files.bucket("photos"), key_counts=((FIRST_KEY, 3),))
+    assert (place.keys.generations(bucket.bucket_id), place.rekey._unused_generations(bucket)) == (
+        (3, 2, 1),
+        frozenset({2}),
+    )
 
 
 async def test_a_key_that_opens_something_stays(tmp_path: Path) -> None:
     place = await made_in(tmp_path)
     await place.files.delete("photos", "a", deadline=1)
-    await place.rekey.tidy()
+    await place.rekey.delete_unused_keys()
     assert list(place.keys.known.values()) == [[2, 1]]
     for key in "bc":
         await place.files.put("photos", key, stream(b"new"), PLAIN, change_s=1)
-    await place.rekey.tidy()
+    await place.rekey.delete_unused_keys()
     assert list(place.keys.known.values()) == [[2]]
 
 
@@ -122,9 +125,9 @@ async def test_what_somebody_changes_or_removes_meanwhile_is_his(
         return await rewrite(*args, **options)
 
     monkeypatch.setattr(place.files.objects, "rewrite", meanwhile)
-    assert await place.rekey.reseal("photos") == 1
+    assert await place.rekey.reencrypt("photos") == 1
     assert await contents(place.files, "a") == b"newer"
-    assert place.sealed == ((2, 2),)
+    assert place.key_counts == ((2, 2),)
 
 
 async def test_what_cannot_be_read_now_stays_as_it_is_and_the_next_time_goes_on_there(
@@ -139,29 +142,29 @@ async def test_what_cannot_be_read_now_stays_as_it_is_and_the_next_time_goes_on_
         return await rewrite(content, *args, **options)
 
     monkeypatch.setattr(place.files.objects, "rewrite", without_one)
-    assert await place.rekey.reseal("photos") == 2
-    assert place.sealed == ((1, 1), (2, 2))
+    assert await place.rekey.reencrypt("photos") == 2
+    assert place.key_counts == ((1, 1), (2, 2))
     assert place.notes == ["files.rekey", "files.rekeyed"]
     monkeypatch.setattr(place.files.objects, "rewrite", rewrite)
-    assert await place.rekey.reseal("photos") == 1
-    assert place.sealed == ((2, 3),)
+    assert await place.rekey.reencrypt("photos") == 1
+    assert place.key_counts == ((2, 3),)
 
 
 async def test_it_does_what_it_was_asked_for_in_the_background(tmp_path: Path) -> None:
     place = await made_in(tmp_path)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(place.rekey.run)
-        await place.rekey.ask(place.files.buckets())
+        await place.rekey.request(place.files.buckets())
         with trio.fail_after(60):
             while list(place.keys.known.values()) != [[2]]:
                 await trio.lowlevel.checkpoint()
-        assert place.sealed == ((2, 3),)
+        assert place.key_counts == ((2, 3),)
         nursery.cancel_scope.cancel()
 
 
 async def test_what_was_asked_for_is_done_after_the_next_start(tmp_path: Path) -> None:
     place = await made_in(tmp_path)
-    await place.rekey.ask(place.files.buckets())
+    await place.rekey.request(place.files.buckets())
     assert "photos" not in (tmp_path / "rekey").read_text()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(place.start().run)
@@ -169,7 +172,7 @@ async def test_what_was_asked_for_is_done_after_the_next_start(tmp_path: Path) -
             while (tmp_path / "rekey").read_text():
                 await trio.lowlevel.checkpoint()
         nursery.cancel_scope.cancel()
-    assert place.sealed == ((2, 3),)
+    assert place.key_counts == ((2, 3),)
 
 
 async def test_a_bucket_never_needs_more_keys_than_have_room(tmp_path: Path) -> None:
@@ -177,11 +180,11 @@ async def test_a_bucket_never_needs_more_keys_than_have_room(tmp_path: Path) -> 
     for _ in range(KEYS_MAX):
         place.keys.renew(place.keys.remove_a_node())
         await place.files.put("photos", f"{place.ledger.seals}", stream(b"new"), PLAIN, change_s=1)
-    assert len(place.sealed) == KEYS_MAX + 1
-    await place.rekey.tidy()
+    assert len(place.key_counts) == KEYS_MAX + 1
+    await place.rekey.delete_unused_keys()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(place.rekey.run)
         with trio.fail_after(60):
-            while len(place.sealed) > 1:
+            while len(place.key_counts) > 1:
                 await trio.lowlevel.checkpoint()
         nursery.cancel_scope.cancel()

@@ -38,9 +38,9 @@ class Remote:
         if error := self.errors.get(method) or self.errors.get(""):
             raise error
 
-    async def put(self, name: bytes, sealed: bytes) -> None:
+    async def put(self, name: bytes, encrypted: bytes) -> None:
         await self._request("put")
-        self.objects[name] = sealed
+        self.objects[name] = encrypted
 
     async def get(self, name: bytes) -> bytes | None:
         await self._request("get")
@@ -245,7 +245,7 @@ async def test_a_node_that_hangs_does_not_keep_a_reader_from_the_remote() -> Non
 async def test_a_remote_is_read_last_and_its_chunks_return_to_the_nodes(tmp_path: Path) -> None:
     async with kept_by(tmp_path, 3) as kept:
         me, asked = kept.nodes[0], []
-        remote = {name: me.shelf.get(name) for name in kept.names}
+        remote = {name: me.chunk_store.get(name) for name in kept.names}
 
         async def outside(name: bytes, deadline: float, failed: set[str]) -> bytes:
             asked.append(name)
@@ -262,6 +262,6 @@ async def test_a_remote_is_read_last_and_its_chunks_return_to_the_nodes(tmp_path
             assert await me.copies.fetch(first, deadline=soon()) == remote[first]
             while not all(node.holds(first) for node in kept.nodes):
                 await trio.testing.wait_all_tasks_blocked(0.01)
-        count = await kept.census.take()
+        count = await kept.replica_audit.audit()
         assert (count.restored, count.lost, asked) == (1, 0, [first, second])
         assert sum(node.holds(second) for node in kept.nodes) >= 2

@@ -44,7 +44,7 @@ class Store:
     async def fill(self, *keys: str, versioned: bool = False) -> None:
         await self.files.make_bucket("photos", deadline=1)
         if versioned:
-            await self.context.versions.keep("photos", on=True, deadline=1)
+            await self.context.versions.set_versioning("photos", on=True, deadline=1)
         for key in keys:
             await self.files.put("photos", key, stream(b"x"), PLAIN, change_s=1)
 
@@ -155,7 +155,7 @@ async def test_a_bad_parameter_is_refused(tmp_path: Path, query: dict[str, str])
 async def test_deleting_each_page_of_versions_misses_none(tmp_path: Path) -> None:
     store = Store(tmp_path)
     await store.fill("a", "a", versioned=True)
-    await store.context.versions.keep("photos", on=False, deadline=1)
+    await store.context.versions.set_versioning("photos", on=False, deadline=1)
     await store.files.put("photos", "a", stream(b"the null version"), PLAIN, change_s=1)
     query = {"max-keys": "1"}
     for _ in range(3):

@@ -62,7 +62,7 @@ async def started(server: Server, *parts: bytes, key: str = "film", **headers: A
 
 async def test_an_upload_becomes_an_object_with_its_metadata_and_the_etag_of_s3(tmp_path: Path) -> None:
     server = await s3_server(tmp_path)
-    await server.versions.keep("photos", on=True, deadline=inf)
+    await server.versions.set_versioning("photos", on=True, deadline=inf)
     target = await started(server, *PARTS, content_type="video/mp4", x_amz_meta_author="me")
     assert server.stored() == []
     etag = hashlib.md5(b"".join(digest("md5", part) for part in PARTS), usedforsecurity=False).hexdigest()

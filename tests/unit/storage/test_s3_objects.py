@@ -249,7 +249,7 @@ async def test_deleting_a_missing_key_succeeds_but_not_in_a_missing_bucket(tmp_p
 
 async def test_versions_and_delete_markers(tmp_path: Path) -> None:
     server = await with_one_object(tmp_path)
-    await server.versions.keep("photos", on=True, deadline=trio.current_time() + 10)
+    await server.versions.set_versioning("photos", on=True, deadline=trio.current_time() + 10)
     version = (await server.ask("PUT", "/photos/a", b"new")).headers["x-amz-version-id"]
     assert (await server.ask("HEAD", "/photos/a")).headers["x-amz-version-id"] == version
     assert (await server.ask("GET", "/photos/a?versionId=null")).body == b"0123456789"

@@ -16,11 +16,11 @@ from tests.unit.storage.keepers import keepers
 
 
 async def test_a_copy_gets_more_time_without_a_tcp_link(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replicator, "KEEP_S", 0.0)
+    monkeypatch.setattr(replicator, "STORE_S", 0.0)
     chunk = b"sealed"
     async with keepers(tmp_path, 3) as (made, _):
         with pytest.raises(UnavailableError, match="stored a copy"):
-            await made[0].copies.keep(name_of(chunk), chunk, deadline=soon())
+            await made[0].copies.replicate(name_of(chunk), chunk, deadline=soon())
         monkeypatch.setattr(Peers, "transport_of", lambda peers, node_id: Transport.WEBRTC)
-        await made[0].copies.keep(name_of(chunk), chunk, deadline=soon())
+        await made[0].copies.replicate(name_of(chunk), chunk, deadline=soon())
         assert sum(keeper.holds(name_of(chunk)) for keeper in made) >= 2

@@ -10,12 +10,12 @@ import pytest
 
 from mesh.errors import ConflictError, DamagedError, ExhaustedError, MissingError
 from storage.chunks.chunks import ChunkCipher
-from storage.index.content import WITHIN_BYTES_MAX, unpack_chunk
-from storage.index.index_entries import WITHIN, Content, StoredObject
+from storage.index.content import INLINE_OBJECT_BYTES_MAX, unpack_chunk
+from storage.index.index_entries import INLINE, Content, StoredObject
 from storage.objects import service as files_module
 from storage.objects.incoming import Upload
-from storage.objects.objects import Objects, written_within
-from storage.objects.service import WITHIN_LEVEL, Files
+from storage.objects.objects import Objects, encrypt_inline
+from storage.objects.service import INLINE_LEVEL, Files
 from tests.unit.storage.fake_files import FakeKeys, FakeLedger, FakeObjects, fake_files
 
 NO_COPIES: Any = None
@@ -27,7 +27,7 @@ TEXT = b"the heron stands in the reeds. " * 40
 async def made(folder: Path, objects: Any = None, quota_bytes: int = 0) -> tuple[Files, FakeLedger, FakeKeys]:
     """Files of a mesh whose nodes all know small objects, with an empty bucket."""
     files, ledger, keys = fake_files(folder, objects or Objects(NO_COPIES))
-    ledger.state.mesh.feature_level = WITHIN_LEVEL
+    ledger.state.mesh.feature_level = INLINE_LEVEL
     await files.make_bucket("photos", quota_bytes, deadline=1)
     return files, ledger, keys
 
@@ -55,7 +55,7 @@ async def contents(files: Files, key: str, first: int = 0, end: int | None = Non
 async def test_it_lies_in_the_index_sealed_and_comes_back_in_parts(tmp_path: Path) -> None:
     files, _, _ = await made(tmp_path)
     stored = await put(files, "a", TEXT)
-    assert (stored.content.depth, stored.content.size_bytes) == (WITHIN, len(TEXT))
+    assert (stored.content.depth, stored.content.size_bytes) == (INLINE, len(TEXT))
     assert stored == files.find("photos", "a")
     assert b"heron" not in stored.content.refs and len(stored.content.refs) < len(TEXT)
     assert [await contents(files, "a"), await contents(files, "a", 4, 9)] == [TEXT, b"heron"]
@@ -84,7 +84,7 @@ async def test_a_bucket_that_was_just_made_elsewhere_is_found(tmp_path: Path) ->
         return await barrier(deadline=deadline)
 
     ledger.read_barrier = catch_up  # type: ignore[method-assign]
-    assert (await put(files, "a", b"one")).content.depth == WITHIN
+    assert (await put(files, "a", b"one")).content.depth == INLINE
     await files.delete("photos", "a", deadline=1)
     await files.remove_bucket("photos", deadline=1)
     with pytest.raises(MissingError):
@@ -95,9 +95,9 @@ async def test_it_is_sealed_anew_when_a_node_was_removed(tmp_path: Path) -> None
     files, _, keys = await made(tmp_path)
     stored = await put(files, "a", TEXT)
     keys.renew(keys.remove_a_node())
-    assert await files.reseal("photos", stored, change_s=1)
+    assert await files.reencrypt("photos", stored, change_s=1)
     again = files.find("photos", "a").content
-    assert (again.depth, again.generation) == (WITHIN, 2)
+    assert (again.depth, again.generation) == (INLINE, 2)
     assert again.refs != stored.content.refs
     assert await contents(files, "a") == TEXT
 
@@ -106,21 +106,21 @@ async def test_what_is_larger_or_comes_too_early_or_when_the_index_is_full_has_c
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     files, ledger, _ = await made(tmp_path, FakeObjects())
-    assert (await put(files, "large", bytes(WITHIN_BYTES_MAX + 1))).content.depth == 0
-    assert await contents(files, "large") == bytes(WITHIN_BYTES_MAX + 1)
+    assert (await put(files, "large", bytes(INLINE_OBJECT_BYTES_MAX + 1))).content.depth == 0
+    assert await contents(files, "large") == bytes(INLINE_OBJECT_BYTES_MAX + 1)
     assert (await put(files, "empty", b"")).content.depth == 0
-    assert (await put(files, "small", bytes(WITHIN_BYTES_MAX))).content.depth == WITHIN
-    ledger.state.mesh.feature_level = WITHIN_LEVEL - 1
+    assert (await put(files, "small", bytes(INLINE_OBJECT_BYTES_MAX))).content.depth == INLINE
+    ledger.state.mesh.feature_level = INLINE_LEVEL - 1
     assert (await put(files, "early", b"one")).content.depth == 0
-    ledger.state.mesh.feature_level = WITHIN_LEVEL
-    monkeypatch.setattr(files_module, "WITHIN_WEIGHT_MAX", 500)
+    ledger.state.mesh.feature_level = INLINE_LEVEL
+    monkeypatch.setattr(files_module, "INLINE_WEIGHT_MAX", 500)
     assert (await put(files, "late", b"one")).content.depth == 0
 
 
 @pytest.mark.parametrize("cut", [0, 1, 71, 72, 73, -1])
 async def test_a_damaged_one_is_never_taken_for_what_it_was(cut: int) -> None:
     cipher = ChunkCipher(bytes(32))
-    content = written_within(TEXT, cipher).content
-    damaged = Content(content.size_bytes, WITHIN, content.refs[:cut])
+    content = encrypt_inline(TEXT, cipher).content
+    damaged = Content(content.size_bytes, INLINE, content.refs[:cut])
     with pytest.raises(DamagedError):
         await Objects(NO_COPIES).read(damaged, cipher, NO_COPIES)

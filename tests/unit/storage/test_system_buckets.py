@@ -64,8 +64,8 @@ async def test_its_chunks_are_kept_and_re_encrypted(tmp_path):
     assert name in await files.needed_chunks()
     keys.renew(keys.remove_a_node())
     rekey = Rekey(files, ledger, keys, Jobs(), lambda kind, text: None, NameListFile(tmp_path / "rekey"))
-    assert await rekey.reseal("_volumes") == 1
-    await rekey.tidy()
+    assert await rekey.reencrypt("_volumes") == 1
+    await rekey.delete_unused_keys()
     assert list(keys.known.values()) == [[2]]
 
 

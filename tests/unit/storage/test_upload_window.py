@@ -5,8 +5,8 @@ from unittest.mock import Mock
 import pytest
 import trio
 
-from storage.objects.objects import AHEAD, Objects
-from storage.replication.replicator import KEEP_S
+from storage.objects.objects import WINDOW_MAX, Objects
+from storage.replication.replicator import STORE_S
 
 pytestmark = pytest.mark.autojump
 
@@ -17,8 +17,8 @@ class Link:
     def __init__(self, seconds):
         self.seconds, self.in_flight, self._busy = list(seconds), [], trio.Lock()
 
-    async def keep(self, name, sealed, *, deadline):
-        with trio.fail_after(KEEP_S):
+    async def replicate(self, name, encrypted, *, deadline):
+        with trio.fail_after(STORE_S):
             async with self._busy:
                 await trio.sleep(self.seconds.pop(0))
                 self.in_flight.append(1 + self._busy.statistics().tasks_waiting)
@@ -29,12 +29,12 @@ async def upload(link):
         for _ in range(len(link.seconds)):
             yield b"chunk"
 
-    return await Objects(link)._keep_all(chunks(), Mock())
+    return await Objects(link)._store_all(chunks(), Mock())
 
 
 async def test_a_fast_link_gets_the_whole_window():
     await upload(link := Link([0.01] * 30))
-    assert max(link.in_flight) == AHEAD
+    assert max(link.in_flight) == WINDOW_MAX
 
 
 @pytest.mark.parametrize("seconds", [[4] * 40, [number / 20 for number in range(80)]], ids=["slow", "slowing"])

@@ -23,7 +23,7 @@ async def test_a_mesh_with_an_older_node_keeps_none(tmp_path: Path) -> None:
     ledger.state.mesh.feature_level = FEATURE_LEVEL
     applied = ledger.applied
     with pytest.raises(RefusedError, match="too old to use this feature"):
-        await versions.keep("photos", on=True, deadline=1)
+        await versions.set_versioning("photos", on=True, deadline=1)
     for change in (versions.restore, versions.remove):
         with pytest.raises(RefusedError):
             await change("photos", "a", "null", deadline=1)
@@ -34,13 +34,13 @@ async def test_pages_go_on_within_a_key_whatever_it_is_called(tmp_path: Path) ->
     files, _, _ = fake_files(tmp_path)
     versions = Versions(files)
     await files.make_bucket("photos", deadline=1)
-    await versions.keep("photos", on=True, deadline=1)
+    await versions.set_versioning("photos", on=True, deadline=1)
     for key in ("7/a", "7/a", "7/a", "/", "ü/1"):
         await files.put("photos", key, stream(b"one"), PLAIN, change_s=1)
     told, after = [], ""
     while True:
         page, after = versions.page("photos", prefix="", after=after, limit=2)
-        told += [(each.past.key, each.is_newest) for each in page]
+        told += [(each.record.key, each.is_newest) for each in page]
         if not after:
             break
     assert told == [("/", True), ("7/a", True), ("7/a", False), ("7/a", False), ("ü/1", True)]
@@ -55,12 +55,12 @@ async def test_old_versions_count_for_the_quota_and_only_those_that_stay(tmp_pat
     await files.make_bucket("photos", 10, deadline=1)
     await files.put("photos", "a", stream(b"12345678"), PLAIN, change_s=1)
     await files.put("photos", "a", stream(b"87654321"), PLAIN, change_s=1)
-    await versions.keep("photos", on=True, deadline=1)
+    await versions.set_versioning("photos", on=True, deadline=1)
     with pytest.raises(ExhaustedError, match="its quota is 10 bytes"):
         await files.put("photos", "a", stream(b"123"), PLAIN, change_s=1)
     with pytest.raises(ExhaustedError):
         await versions.restore("photos", "a", "null", deadline=1)
-    await versions.keep("photos", on=False, deadline=1)
+    await versions.set_versioning("photos", on=False, deadline=1)
     await files.put("photos", "a", stream(b"1234567890"), PLAIN, change_s=1)
     assert (files.bucket("photos").size_bytes, files.bucket("photos").old_versions) == (10, 0)
 
@@ -71,7 +71,7 @@ async def test_what_is_not_there_is_missing_and_a_removal_has_no_contents(tmp_pa
     with pytest.raises(MissingError):
         versions.find("photos", "a", "null")
     await files.make_bucket("photos", deadline=1)
-    await versions.keep("photos", on=True, deadline=1)
+    await versions.set_versioning("photos", on=True, deadline=1)
     await files.put("photos", "a", stream(b"one"), PLAIN, change_s=1)
     await files.delete("photos", "a", deadline=1)
     (marker, _), _ = versions.page("photos", prefix="", after="", limit=2)

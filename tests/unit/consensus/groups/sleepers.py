@@ -9,7 +9,7 @@ from typing import Any
 from consensus.groups.directory import GroupRecord
 from consensus.groups.liveness import LIVENESS, Liveness, Notice
 from consensus.groups.sleeping import SleepingGroup
-from consensus.groups.state import GroupState, Seals, for_group
+from consensus.groups.state import GroupState, KeyFloor, for_group
 from consensus.ledger.ledger_entries import LEDGER, Proposal
 from consensus.log.log_store import LogStore
 from consensus.log.snapshot_store import SnapshotStore
@@ -22,7 +22,7 @@ STEP_S = 0.02
 
 
 class NoPart:
-    """Nothing is said to it: these groups agree on `Seals` alone."""
+    """Nothing is said to it: these groups agree on `KeyFloor` alone."""
 
     name, required_entry, applied = "none", None, 0
 
@@ -111,7 +111,7 @@ class Sleepers:
 
     def write(self, generation: int) -> None:
         """Have the leader of the first group append this; it is to be found in `GroupState.key_floor`."""
-        proposal = Proposal(NodeId(self.leader()), b"", 0, 0, for_group(Seals(1, generation)))
+        proposal = Proposal(NodeId(self.leader()), b"", 0, 0, for_group(KeyFloor(1, generation)))
         assert not self.group(self.leader()).propose(self.now, {generation: LEDGER.encode(proposal)})
 
     def run(self, seconds: float, until: Callable[[], bool] = lambda: False) -> bool:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from consensus.groups.directory import GroupRecord
-from consensus.groups.state import SESSIONS_PER_NODE_MAX, Enrol, GroupState, Seals, enrolled, for_group, genesis
+from consensus.groups.state import SESSIONS_PER_NODE_MAX, Enrol, GroupState, KeyFloor, enrolled, for_group, genesis
 from consensus.ledger.ledger_entries import LEDGER, Done, Entry, ForPart, OpenSession, Proposal, RemoveApp, Result
 from mesh.errors import DamagedError, UpgradeNeeded
 from mesh.names import NodeId
@@ -86,7 +86,7 @@ def test_old_keys_stay_refused_until_a_later_epoch_of_the_ledger_says_otherwise(
         assert code in ("", "key.old")
         return not code
 
-    for said, oldest in ((Seals(1, 3), 3), (Seals(1, 2), 3), (Seals(2, 2), 2), (Seals(1, 4), 2)):
+    for said, oldest in ((KeyFloor(1, 3), 3), (KeyFloor(1, 2), 3), (KeyFloor(2, 2), 2), (KeyFloor(1, 4), 2)):
         assert script.say(for_group(said)) == ""
         assert [generation for generation in range(5) if takes(generation)] == [0, *range(oldest, 5)]
 
@@ -100,7 +100,7 @@ def test_what_is_not_for_it_is_refused_or_stops_the_node(script: Script) -> None
 def test_a_snapshot_has_all_but_the_file(script: Script, tmp_path: Path) -> None:
     session, copy = script.session(), Script(tmp_path / "copy")
     script.say(for_group(Enrol(B, b"other")))
-    script.say(for_group(Seals(1, 3)))
+    script.say(for_group(KeyFloor(1, 3)))
     assert script.say(RemoveApp("web"), session, 1) == "unreadable"
     copy.state.restore(script.state.snapshot())
     assert copy.state.snapshot() == script.state.snapshot()

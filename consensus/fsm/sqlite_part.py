@@ -70,7 +70,7 @@ _PRUNE = "DELETE FROM answers WHERE entry <= (SELECT entry FROM answers ORDER BY
 
 
 TablesT = TypeVar("TablesT", bound=PartTables)
-ValueT = TypeVar("GivenT")
+ValueT = TypeVar("ValueT")
 
 
 class SqlitePart(Generic[TablesT]):

@@ -28,7 +28,7 @@ from daemon.config.home import Home
 from mesh.link import unary
 from mesh.link.framing import PAYLOAD_BYTES_MAX, FrameDecoder, FrameKind, encode_frame
 from mesh.link.hello import LINK
-from mesh.link.methods import ANSWER, Caller
+from mesh.link.methods import SUCCESS, Caller
 from mesh.names import MeshId
 from mesh.security.identity import load_identity
 from mesh.security.tls import TlsContexts
@@ -42,7 +42,7 @@ RECEIVE_BYTES = 64 * 1024
 
 _ASK_HEAD = struct.Struct(">BBIiB")
 _ANSWER_HEAD = struct.Struct(">BBI")
-_ANSWERED = bytes([0, unary.ANSWER])
+_ANSWERED = bytes([0, unary.RESPONSE])
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,11 +74,11 @@ class Wire:
     def question(self, requests: Sequence[ProposeRequest]) -> Question:
         """A call that has these applied, to be sent now or later."""
         self._asked += 1
-        name = PROPOSE.name_on_the_wire
-        question = _ASK_HEAD.pack(0, unary.ASK, self._asked, CALL_MS, name[0]) + name[1:]
+        name = PROPOSE.wire_name
+        question = _ASK_HEAD.pack(0, unary.REQUEST, self._asked, CALL_MS, name[0]) + name[1:]
         question += PROPOSE.codec.encode(ProposeRequests(tuple(requests)))
         assert len(question) <= PAYLOAD_BYTES_MAX, "more than one frame"
-        return Question(self._asked, encode_frame(FrameKind.NOTICE, question, flags=PROPOSE.lane))
+        return Question(self._asked, encode_frame(FrameKind.NOTICE, question, flags=PROPOSE.priority))
 
     def ask(self, *asked: Question) -> None:
         self._tls.sendall(b"".join([question.frame for question in asked]))
@@ -100,7 +100,7 @@ class Wire:
 
 def read(reply: bytes) -> tuple[Answer, ...]:
     """What a call was answered, one for each request."""
-    assert reply[:1] == ANSWER, reply
+    assert reply[:1] == SUCCESS, reply
     return PROPOSE.decode_response(reply[1:]).answers
 
 
@@ -200,7 +200,7 @@ async def serve_null(home: Path, mesh_id: str, port: int, client: Path) -> None:
     """A node that answers at once."""
     node = in_place_of(home, mesh_id)
     node.knows(node.member(), peer_at(client))
-    node.server.register_prompt(PROPOSE, answer_at_once)
+    node.server.register_inline(PROPOSE, answer_at_once)
     await node.peers.run(await trio.open_tcp_listeners(port, host="127.0.0.1"))
 
 

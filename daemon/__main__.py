@@ -20,7 +20,7 @@ from daemon.container import container_lifetime
 from daemon.edge.hosted import IDENTITY, MEMBERS, STANDALONE
 from daemon.local.ready import say
 from daemon.web.problems import problem
-from mesh.dataclass import write_when_asked
+from mesh.dataclass import enable_lazy_methods
 from mesh.errors import EXIT_STATUS, FreecloudError, UsageError
 from mesh.loop.descriptors import raise_limit
 
@@ -123,6 +123,6 @@ if __name__ == "__main__":
     if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         # Until the node handles signals itself, as during a slow join, let Ctrl-C end the process as SIGTERM does.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
-    write_when_asked()
+    enable_lazy_methods()
     with container_lifetime():
         sys.exit(main(sys.argv[1:]))

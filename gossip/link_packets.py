@@ -12,7 +12,7 @@ LINK_PACKETS_LEVEL = 15
 """The first feature level whose nodes accept `LINK_PACKET`."""
 
 LINK_PACKET: Method[LinkPacket, None] = Method(
-    "gossip.packet", LinkPacket, None, GOSSIP, Role.TRUSTED, Priority.CONTROL, CallType.NOTICE, early=True
+    "gossip.packet", LinkPacket, None, GOSSIP, Role.TRUSTED, Priority.CONTROL, CallType.ONE_WAY, early=True
 )
 
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from mesh.dataclass import dataclass
-from mesh.machine import PATIENCE_S
+from mesh.machine import TIMER_SLACK_S
 
 DATAGRAM_BYTES_MAX = 1200
 """Maximum size after encryption: QUIC's minimum (RFC 9000 §14), which fits tunnels. memberlist: 1,400 unencrypted."""
@@ -53,7 +53,7 @@ class Profile:
     unknown_down_s: float  # a member not heard from within this time is marked down, locally only
     slow_facts_s: float  # minimum time between records that differ only in load and similar gauges
     awareness_start: int  # initial local health score; falls by one with each ack
-    lag_s: float = 0.5 + PATIENCE_S  # a timer that fires later than this means that this node was paused
+    lag_s: float = 0.5 + TIMER_SLACK_S  # a timer that fires later than this means that this node was paused
 
 
 LAN = Profile(

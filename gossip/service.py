@@ -30,7 +30,7 @@ from gossip.watchers import Watchers
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, FreecloudError, ProtocolError, UpgradeNeeded
 from mesh.loop.driver import Driver
-from mesh.loop.sleep import beat
+from mesh.loop.sleep import sleep_on_grid
 from mesh.names import NodeId, Role
 from mesh.peers.peers import LinkClosed, LinkOpened, LinksLagged, Peers
 from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
@@ -135,7 +135,7 @@ class Gossip:
             verify=verify_signature,
             rng=rng,
             now=trio.current_time(),
-            silent_s=peers.straight_silent_s,
+            silent_s=peers.direct_silent_s,
             transport_of=lambda node_id: gossip_transport(peers, node_id),
             is_metered=peers.is_metered_relay,
         )
@@ -146,7 +146,7 @@ class Gossip:
             boot_nonce=boot_nonce,
             is_member=self._swim.is_member,
         )
-        self._driver: Driver[Output] = Driver(_WallClockedSwim(self._swim, clock), self._perform, patient=True)
+        self._driver: Driver[Output] = Driver(_WallClockedSwim(self._swim, clock), self._perform, allow_slack=True)
         self._history = History()
         self._watchers = Watchers()
         self._view: Mapping[NodeId, MemberView] | None = None
@@ -301,9 +301,9 @@ class Gossip:
                     self._sources[sender] = source
                     self._watchers.tell(HeardAt(sender, source))
                 self._swim.receive(now, sender, packet, source=source)
-                if self._peers.straight_silent_s(sender) == inf:
+                if self._peers.direct_silent_s(sender) == inf:
                     self._peers.peer_seen(sender)  # a partial partition heals without a MemberAlive event
-            self._driver.look()
+            self._driver.step()
 
     def _receive_on_link(self, caller: Caller, message: LinkPacket) -> None:
         if self._nursery is None:
@@ -339,7 +339,7 @@ class Gossip:
     def _dial(self, node_id: NodeId) -> None:
         """In a small cluster, connect to a member if not yet connected, because it may be unable to dial this node."""
         if self._swim.is_member(node_id) and self._swim.statistics().members <= LINKED_UP_TO:
-            self._peers.reach(node_id)
+            self._peers.connect_soon(node_id)
 
     async def _answer_stream_probe(self, caller: Caller, probe: StreamProbe) -> StreamAnswer:
         return StreamAnswer(probe.sequence, self._swim.incarnation)
@@ -428,6 +428,6 @@ class Gossip:
         while True:
             for node_id in self.view():
                 self._dial(node_id)
-            await beat(LINK_CHECK_S * (0.5 + self._rng.random()))
+            await sleep_on_grid(LINK_CHECK_S * (0.5 + self._rng.random()))
             self._swim.want_links(trio.current_time(), self._peers.linked())
-            self._driver.look()
+            self._driver.step()

@@ -15,5 +15,5 @@ STREAM_PROBE = Method(
     Priority.CONTROL,
     CallType.UNARY,
     early=True,
-    for_guests=True,
+    allow_untrusted=True,
 )

@@ -61,8 +61,8 @@ def at_level(value: T, level: int) -> T:
             for each in dataclasses.fields(record)
         }
         record = dataclasses.replace(record, **changes)
-    fitted: T = record
-    return fitted
+    result: T = record
+    return result
 
 
 def _is_same(value: Any, default: Any) -> bool:

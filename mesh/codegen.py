@@ -39,41 +39,41 @@ class Kind:
     decode: Convert  # raw list to message
 
 
-def taker(cls: type, kinds: Mapping[type, Kind]) -> Convert:
+def build_encoder(cls: type, kinds: Mapping[type, Kind]) -> Convert:
     """Generate the encoder that takes a message of this class apart into `[kind, version, fields]`."""
     source = _EncoderSource(kinds)
-    kind, version = source.know(kinds[cls].kind), source.know(kinds[cls].version)
+    kind, version = source.bind(kinds[cls].kind), source.bind(kinds[cls].version)
     source.line(f"return [{kind}, {version}, {source.fields(cls, 'record')}]")
     return source.function("record")
 
 
-def _fields_taker(cls: type, kinds: Mapping[type, Kind]) -> Convert:
+def _build_fields_encoder(cls: type, kinds: Mapping[type, Kind]) -> Convert:
     source = _EncoderSource(kinds)
     source.line(f"return {source.fields(cls, 'record')}")
     return source.function("record")
 
 
-def maker(cls: type, kinds: Mapping[type, Kind], other: Convert) -> Convert:
+def build_decoder(cls: type, kinds: Mapping[type, Kind], fallback: Convert) -> Convert:
     """Generate the decoder that builds a message from `[kind, version, fields]`, or raises ProtocolError.
 
     Args:
         cls: The message class.
         kinds: The registry entries of this class and of the messages that may be nested in it.
-        other: The fallback decoder, for another class or another version than the current one.
+        fallback: The fallback decoder, for another class or another version than the current one.
     """
-    source = _DecoderSource(kinds, other)
-    kind, version = source.know(kinds[cls].kind), source.know(kinds[cls].version)
-    with source.refusing(cls):
+    source = _DecoderSource(kinds, fallback)
+    kind, version = source.bind(kinds[cls].kind), source.bind(kinds[cls].version)
+    with source.catch_malformed(cls):
         source.line("[kind, version, fields] = raw")
         with source.block(f"if kind != {kind} or type(version) is not int or version != {version}:"):
-            source.line(f"return {source.know(other)}(raw)")
+            source.line(f"return {source.bind(fallback)}(raw)")
         source.line(f"return {source.record(cls, 'fields')}")
     return source.function("raw")
 
 
-def _fields_maker(cls: type, kinds: Mapping[type, Kind], other: Convert) -> Convert:
-    source = _DecoderSource(kinds, other)
-    with source.refusing(cls):
+def _build_fields_decoder(cls: type, kinds: Mapping[type, Kind], fallback: Convert) -> Convert:
+    source = _DecoderSource(kinds, fallback)
+    with source.catch_malformed(cls):
         source.line(f"return {source.record(cls, 'raw')}")
     return source.function("raw")
 
@@ -84,21 +84,21 @@ class _Source:
     Only field names and numbers are written into the source. Other values are passed in as generated global names.
     """
 
-    def __init__(self, known: Mapping[str, Any]) -> None:
-        self.known: dict[str, Any] = dict(known)
+    def __init__(self, namespace: Mapping[str, Any]) -> None:
+        self.namespace: dict[str, Any] = dict(namespace)
         self._lines: list[str] = []
         self._depth = 1
         self._variables = 0
-        self.inside: list[type] = []  # the dataclasses being inlined, outermost first
+        self.inlining: list[type] = []  # the dataclasses being inlined, outermost first
 
-    def know(self, value: Any) -> str:
-        name = f"k{len(self.known)}"
-        self.known[name] = value
+    def bind(self, value: Any) -> str:
+        name = f"k{len(self.namespace)}"
+        self.namespace[name] = value
         return name
 
     def variables(self, count: int) -> list[str]:
         self._variables += count
-        return [f"v{self._variables - place}" for place in range(count)]
+        return [f"v{self._variables - index}" for index in range(count)]
 
     def line(self, text: str) -> None:
         self._lines.append("    " * self._depth + text)
@@ -111,20 +111,20 @@ class _Source:
         self._depth -= 1
 
     def function(self, argument: str) -> Convert:
-        exec("\n".join([f"def convert({argument}):", *self._lines]), self.known)  # noqa: S102
-        function: Convert = self.known["convert"]
+        exec("\n".join([f"def convert({argument}):", *self._lines]), self.namespace)  # noqa: S102
+        function: Convert = self.namespace["convert"]
         return function
 
     @contextmanager
-    def writing(self, cls: type) -> Iterator[list[tuple[str, Any]]]:
+    def inline(self, cls: type) -> Iterator[list[tuple[str, Any]]]:
         """Yield a dataclass's field names and types, for a block that writes its encoding or decoding code.
 
         The class is marked as in progress meanwhile, so that a class that contains itself is not inlined forever.
         """
-        self.inside.append(cls)
+        self.inlining.append(cls)
         hints = typing.get_type_hints(cls)
         yield [(field.name, hints[field.name]) for field in dataclasses.fields(cls)]
-        self.inside.pop()
+        self.inlining.pop()
 
 
 class _EncoderSource(_Source):
@@ -135,10 +135,10 @@ class _EncoderSource(_Source):
         self._kinds = kinds
 
     def fields(self, cls: type, record: str) -> str:
-        with self.writing(cls) as fields:
+        with self.inline(cls) as fields:
             values = f"[{', '.join([self._value(hint, f'{record}.{name}') for name, hint in fields])}]"
         defaults = _raw_defaults(cls, self._kinds)
-        return f"{self.know(_without_defaults)}({values}, {self.know(defaults)})" if defaults else values
+        return f"{self.bind(_without_defaults)}({values}, {self.bind(defaults)})" if defaults else values
 
     def default(self, hint: Any, value: Any) -> Any:
         """Return a field's default as msgpack would read it back."""
@@ -146,22 +146,24 @@ class _EncoderSource(_Source):
         return _as_lists(self.function("value")(value))
 
     def _value(self, hint: Any, value: str) -> str:
-        hint, origin, arguments = _parts_of(hint)
+        hint, origin, arguments = _split_hint(hint)
         if origin is typing.Union:
-            others = [argument for argument in arguments if argument is not types.NoneType]
-            one = self._value(others[0], value) if len(others) == 1 else f"kinds[type({value})].encode({value})"
-            return value if one == value else f"(None if {value} is None else {one})"
+            non_null = [argument for argument in arguments if argument is not types.NoneType]
+            converted = (
+                self._value(non_null[0], value) if len(non_null) == 1 else f"kinds[type({value})].encode({value})"
+            )
+            return value if converted == value else f"(None if {value} is None else {converted})"
         if origin is tuple and arguments[-1] is not Ellipsis:
-            return f"[{', '.join([self._value(each, f'{value}[{place}]') for place, each in enumerate(arguments)])}]"
+            return f"[{', '.join([self._value(each, f'{value}[{index}]') for index, each in enumerate(arguments)])}]"
         if origin in (tuple, frozenset):
             [item] = self.variables(1)
-            one = self._value(arguments[0], item)
-            many = value if one == item else f"[{one} for {item} in {value}]"
-            return many if origin is tuple else f"sorted({many})"
+            converted = self._value(arguments[0], item)
+            items = value if converted == item else f"[{converted} for {item} in {value}]"
+            return items if origin is tuple else f"sorted({items})"
         if issubclass(hint, Enum):
             return f"{value}._value_"  # `.value` would cost two calls
-        if hint in self.inside:
-            return f"{self.know(_made_later(lambda: _fields_taker(hint, self._kinds)))}({value})"
+        if hint in self.inlining:
+            return f"{self.bind(_lazy_converter(lambda: _build_fields_encoder(hint, self._kinds)))}({value})"
         if _is_record(hint):
             return self.fields(hint, value)
         return f"float({value})" if hint is float else value
@@ -170,104 +172,106 @@ class _EncoderSource(_Source):
 class _DecoderSource(_Source):
     """Generates a message decoder's source, which type-checks each value from msgpack and builds the dataclass."""
 
-    def __init__(self, kinds: Mapping[type, Kind], other: Convert) -> None:
-        super().__init__({"other_than": _other_than, "too_few": _too_few, "damaged": _damaged})
+    def __init__(self, kinds: Mapping[type, Kind], fallback: Convert) -> None:
+        super().__init__({"wrong_type": _wrong_type, "wrong_length": _wrong_length, "malformed": _malformed})
         self._kinds = kinds
-        self._other = other
+        self._fallback = fallback
 
     @contextmanager
-    def refusing(self, cls: type) -> Iterator[None]:
+    def catch_malformed(self, cls: type) -> Iterator[None]:
         """Wrap the generated code so that a ValueError or TypeError is reported as a malformed message."""
         with self.block("try:"):
             yield
         with self.block("except (ValueError, TypeError) as error:"):
-            self.line(f"raise damaged({self.know(cls)}, error) from error")
+            self.line(f"raise malformed({self.bind(cls)}, error) from error")
 
     def record(self, cls: type, raw: str) -> str:
-        with self.writing(cls) as fields:
+        with self.inline(cls) as fields:
             if defaults := _raw_defaults(cls, self._kinds):
-                self.line(f"{raw} = {self.know(_with_defaults)}({raw}, {len(fields)}, {self.know(defaults)})")
-            parts = self._parts(len(fields), raw)
+                self.line(f"{raw} = {self.bind(_with_defaults)}({raw}, {len(fields)}, {self.bind(defaults)})")
+            parts = self._unpack(len(fields), raw)
             values = [self._value(hint, part) for part, (_, hint) in zip(parts, fields, strict=True)]
-        if not _has_slots_alone(cls, [name for name, _ in fields]):
-            return f"{self.know(cls)}({', '.join(values)})"
-        [made] = self.variables(1)
-        self.line(f"{made} = {self.know(_thawed(cls))}()")
+        if not _only_assigns_slots(cls, [name for name, _ in fields]):
+            return f"{self.bind(cls)}({', '.join(values)})"
+        [result] = self.variables(1)
+        self.line(f"{result} = {self.bind(_mutable_subclass(cls))}()")
         for value, (name, _) in zip(values, fields, strict=True):
-            self.line(f"{made}.{name} = {value}")
-        self.line(f"{made}.__class__ = {self.know(cls)}")
-        return made
+            self.line(f"{result}.{name} = {value}")
+        self.line(f"{result}.__class__ = {self.bind(cls)}")
+        return result
 
-    def _parts(self, count: int, raw: str) -> list[str]:
-        self.line(f"if type({raw}) is not list or len({raw}) != {count}: raise too_few({count})")
+    def _unpack(self, count: int, raw: str) -> list[str]:
+        self.line(f"if type({raw}) is not list or len({raw}) != {count}: raise wrong_length({count})")
         parts = self.variables(count)
         self.line(f"[{', '.join(parts)}] = {raw}")
         return parts
 
     def _value(self, hint: Any, raw: str) -> str:
-        hint, origin, arguments = _parts_of(hint)
+        hint, origin, arguments = _split_hint(hint)
         if origin is typing.Union:
             return self._union(arguments, raw)
         if origin is tuple and arguments[-1] is not Ellipsis:
-            parts = self._parts(len(arguments), raw)
+            parts = self._unpack(len(arguments), raw)
             return f"({', '.join([self._value(each, part) for each, part in zip(arguments, parts, strict=True)])},)"
         if origin in (tuple, frozenset):
             return f"{origin.__name__}({self._sequence(arguments[0], raw)})"
         if issubclass(hint, Enum):
             [member] = self.variables(1)
             members = {member.value: member for member in hint}  # four times as fast as calling the class
-            self.line(f"{member} = {self.know(members)}.get({raw})")
-            self.line(f"if {member} is None: raise damaged({self.know(hint)}, repr({raw}))")
+            self.line(f"{member} = {self.bind(members)}.get({raw})")
+            self.line(f"if {member} is None: raise malformed({self.bind(hint)}, repr({raw}))")
             return member
-        if hint in self.inside:
-            return f"{self.know(_made_later(lambda: _fields_maker(hint, self._kinds, self._other)))}({raw})"
+        if hint in self.inlining:
+            return (
+                f"{self.bind(_lazy_converter(lambda: _build_fields_decoder(hint, self._kinds, self._fallback)))}({raw})"
+            )
         if _is_record(hint):
             return self.record(hint, raw)
-        self.line(f"if type({raw}) is not {hint.__name__}: raise other_than({hint.__name__}, {raw})")
+        self.line(f"if type({raw}) is not {hint.__name__}: raise wrong_type({hint.__name__}, {raw})")
         return raw
 
     def _sequence(self, hint: Any, raw: str) -> str:
-        self.line(f"if type({raw}) is not list: raise other_than(list, {raw})")
-        is_plain = _parts_of(hint)[0] in PLAIN
-        many, item = self.variables(2)
+        self.line(f"if type({raw}) is not list: raise wrong_type(list, {raw})")
+        is_plain = _split_hint(hint)[0] in PLAIN
+        items, item = self.variables(2)
         if not is_plain:
-            self.line(f"{many} = []")
+            self.line(f"{items} = []")
         with self.block(f"for {item} in {raw}:"):
             value = self._value(hint, item)
             if not is_plain:
-                self.line(f"{many}.append({value})")
-        return raw if is_plain else many
+                self.line(f"{items}.append({value})")
+        return raw if is_plain else items
 
     def _union(self, arguments: Sequence[Any], raw: str) -> str:
-        others = [argument for argument in arguments if argument is not types.NoneType]
-        if len(others) == len(arguments):
-            return self._nested(others, raw)
-        [made] = self.variables(1)
+        non_null = [argument for argument in arguments if argument is not types.NoneType]
+        if len(non_null) == len(arguments):
+            return self._nested(non_null, raw)
+        [result] = self.variables(1)
         with self.block(f"if {raw} is None:"):
-            self.line(f"{made} = None")
+            self.line(f"{result} = None")
         with self.block("else:"):
-            value = self._value(others[0], raw) if len(others) == 1 else self._nested(others, raw)
-            self.line(f"{made} = {value}")
-        return made
+            value = self._value(non_null[0], raw) if len(non_null) == 1 else self._nested(non_null, raw)
+            self.line(f"{result} = {value}")
+        return result
 
     def _nested(self, classes: Sequence[type], raw: str) -> str:
         """Generate code that decodes a nested message of one of these classes, dispatching directly on its kind."""
 
-        def other(raw: Any) -> Any:
+        def fallback(raw: Any) -> Any:
             for entry in self._kinds.values():  # check before decoding, or messages could nest without limit
                 if entry.kind == raw[0] and entry.cls not in classes:
                     raise ProtocolError(f"unexpected {entry.cls.__name__} message")
-            return self._other(raw)
+            return self._fallback(raw)
 
-        known = {self._kinds[cls].kind: self._kinds[cls] for cls in classes if cls in self._kinds}
-        kind, found, made = self.variables(3)
+        by_kind = {self._kinds[cls].kind: self._kinds[cls] for cls in classes if cls in self._kinds}
+        kind, found, result = self.variables(3)
         self.line(f"[{kind}, _, _] = {raw}")
-        self.line(f"{found} = {self.know(known)}.get({kind})")
-        self.line(f"{made} = {self.know(other)}({raw}) if {found} is None else {found}.decode({raw})")
-        return made
+        self.line(f"{found} = {self.bind(by_kind)}.get({kind})")
+        self.line(f"{result} = {self.bind(fallback)}({raw}) if {found} is None else {found}.decode({raw})")
+        return result
 
 
-def _parts_of(hint: Any) -> tuple[Any, Any, tuple[Any, ...]]:
+def _split_hint(hint: Any) -> tuple[Any, Any, tuple[Any, ...]]:
     """Return a type hint without `NewType` wrappers, its origin and its arguments. Reject unserializable types."""
     while isinstance(hint, typing.NewType):
         hint = hint.__supertype__
@@ -314,23 +318,23 @@ def _is_record(cls: type) -> bool:
     return dataclasses.is_dataclass(cls)
 
 
-def _made_later(make: Callable[[], Convert]) -> Convert:
+def _lazy_converter(make: Callable[[], Convert]) -> Convert:
     """Return an encoder or decoder that is generated on its first call.
 
     Recursive dataclasses need this, because inlining their fields would never end.
     """
-    made: list[Convert] = []
+    cached: list[Convert] = []
 
     def convert(value: Any) -> Any:
-        if not made:
-            made.append(make())
-        return made[0](value)
+        if not cached:
+            cached.append(make())
+        return cached[0](value)
 
     return convert
 
 
 @cache
-def _thawed(cls: type) -> type:
+def _mutable_subclass(cls: type) -> type:
     """Return a mutable subclass of a frozen dataclass, with which the decoder builds messages faster.
 
     The decoder fills in an empty instance and then sets its `__class__` to the frozen class. That takes half as long as
@@ -340,20 +344,20 @@ def _thawed(cls: type) -> type:
     return type(cls.__name__, (cls,), {"__slots__": (), **plain})
 
 
-def _has_slots_alone(cls: type, names: Sequence[str]) -> bool:
+def _only_assigns_slots(cls: type, names: Sequence[str]) -> bool:
     """Return whether the class's `__init__` only assigns slots, so that the decoder may bypass it."""
     slots = [getattr(cls, name, None) for name in names]
     return not hasattr(cls, "__post_init__") and all(isinstance(slot, MemberDescriptorType) for slot in slots)
 
 
-def _other_than(hint: type, raw: Any) -> ProtocolError:
+def _wrong_type(hint: type, raw: Any) -> ProtocolError:
     """Build the error for a value of the wrong type."""
     return ProtocolError(f"expected {hint.__name__} and got {type(raw).__name__}")
 
 
-def _too_few(count: int) -> ProtocolError:
+def _wrong_length(count: int) -> ProtocolError:
     return ProtocolError(f"expected a list of {count} items")
 
 
-def _damaged(cls: type, why: object) -> ProtocolError:
+def _malformed(cls: type, why: object) -> ProtocolError:
     return ProtocolError(f"malformed {cls.__name__}", why=str(why))

@@ -22,7 +22,7 @@ FROZEN = {"frozen": True, "slots": True}
 _is_lazy = False
 
 
-def write_when_asked() -> None:
+def enable_lazy_methods() -> None:
     """Make all frozen dataclasses defined after this call generate their methods lazily, on first use.
 
     This saves memory, because an idle daemon never calls most of them. The process that runs SQL must not use this,
@@ -35,18 +35,18 @@ def write_when_asked() -> None:
 def frozen(cls: type[T]) -> type[T]:
     """Build the equivalent of `dataclass(frozen=True, slots=True)(cls)` at a lower cost."""
     text = cls.__doc__
-    cls.__doc__ = text or "without one the library would work out the signature, and write it there"
-    made: type[T] = dataclasses.dataclass(init=False, repr=False, eq=False, slots=True)(cls)
-    made.__doc__ = text
-    if "__weakref__" in vars(made):
+    cls.__doc__ = text or "a placeholder, so that `dataclasses` does not compute a signature for it"
+    slotted: type[T] = dataclasses.dataclass(init=False, repr=False, eq=False, slots=True)(cls)
+    slotted.__doc__ = text
+    if "__weakref__" in vars(slotted):
         # Early Python 3.11 releases leave this attribute (gh-102069), which keeps the original class alive.
-        delattr(made, "__weakref__")
-    write = _LazyMethod if _is_lazy else _written
-    functions = _SHARED | {name: write(made, name) for name in ("__init__", "__eq__", "__hash__")}
+        delattr(slotted, "__weakref__")
+    generate = _LazyMethod if _is_lazy else _generate_method
+    functions = _SHARED | {name: generate(slotted, name) for name in ("__init__", "__eq__", "__hash__")}
     for name, function in functions.items():
         if name not in vars(cls):
-            setattr(made, name, function)
-    return made
+            setattr(slotted, name, function)
+    return slotted
 
 
 class _LazyMethod:
@@ -58,12 +58,12 @@ class _LazyMethod:
         self._cls, self._name = cls, name
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
-        function = _written(self._cls, self._name)
+        function = _generate_method(self._cls, self._name)
         setattr(self._cls, self._name, function)
         return function.__get__(instance, owner)
 
 
-def _written(cls: type, name: str) -> Callable[..., Any]:
+def _generate_method(cls: type, name: str) -> Callable[..., Any]:
     fields = dataclasses.fields(cls)
     if name == "__init__":
         return _init(cls, fields)
@@ -72,26 +72,26 @@ def _written(cls: type, name: str) -> Callable[..., Any]:
 
 def _init(cls: type, fields: Sequence[Field[Any]]) -> Callable[..., None]:
     """Generate an `__init__` that has the standard dataclass signature and writes the slots directly."""
-    known: dict[str, Any] = {"MISSING": MISSING}
+    namespace: dict[str, Any] = {"MISSING": MISSING}
     parameters, lines = ["self"], []
-    for place, field in enumerate(fields):
+    for index, field in enumerate(fields):
         value, default = field.name, ""
         if field.default_factory is not MISSING:
-            known[f"make{place}"], default = field.default_factory, "=MISSING"
-            value = f"make{place}() if {value} is MISSING else {value}" if field.init else f"make{place}()"
+            namespace[f"make{index}"], default = field.default_factory, "=MISSING"
+            value = f"make{index}() if {value} is MISSING else {value}" if field.init else f"make{index}()"
         elif field.default is not MISSING:
-            known[f"default{place}"], default = field.default, f"=default{place}"
-            value = value if field.init else f"default{place}"
+            namespace[f"default{index}"], default = field.default, f"=default{index}"
+            value = value if field.init else f"default{index}"
         elif not field.init:
             continue  # `__post_init__` sets it
         if field.init:
             parameters.append(field.name + default)
-        known[f"set{place}"] = getattr(cls, field.name).__set__
-        lines.append(f"    set{place}(self, {value})")
+        namespace[f"set{index}"] = getattr(cls, field.name).__set__
+        lines.append(f"    set{index}(self, {value})")
     if hasattr(cls, "__post_init__"):
         lines.append("    self.__post_init__()")
-    exec("\n".join([f"def __init__({', '.join(parameters)}):", *(lines or ["    pass"])]), known)  # noqa: S102
-    init: Callable[..., None] = known["__init__"]
+    exec("\n".join([f"def __init__({', '.join(parameters)}):", *(lines or ["    pass"])]), namespace)  # noqa: S102
+    init: Callable[..., None] = namespace["__init__"]
     init.__qualname__ = f"{cls.__qualname__}.__init__"  # shown in the error for a missing argument
     return init
 
@@ -113,7 +113,7 @@ def _repr(self: Any) -> str:
     return f"{self.__class__.__qualname__}({', '.join(shown)})"
 
 
-def _refuse(self: object, name: str, value: object = None) -> NoReturn:
+def _raise_frozen(self: object, name: str, value: object = None) -> NoReturn:
     raise FrozenInstanceError(f"{name!r} cannot be changed: a {type(self).__name__} is frozen")
 
 
@@ -129,8 +129,8 @@ def _restore(self: Any, state: list[Any]) -> None:
 
 _SHARED = {
     "__repr__": _repr,
-    "__setattr__": _refuse,
-    "__delattr__": _refuse,
+    "__setattr__": _raise_frozen,
+    "__delattr__": _raise_frozen,
     "__getstate__": _state,
     "__setstate__": _restore,
 }

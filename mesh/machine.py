@@ -14,20 +14,20 @@ from typing import Protocol, TypeVar
 
 OutputT_co = TypeVar("OutputT_co", covariant=True)
 
-ASLEEP = inf
+NO_DEADLINE = inf
 """The value of `next_deadline()` when no timer is pending, so that only an input can make the state machine act."""
 
-BEAT_S = 1.0
+TIMER_GRID_S = 1.0
 
-PATIENCE_S = 0.2
+TIMER_SLACK_S = 0.2
 """How late a driver may fire a distant timer in order to share a wake-up. It exceeds the leader's heartbeat
 interval, at which every voter of an idle mesh wakes anyway.
 """
 
 
-def on_beat(due: float) -> float:
-    """Round a time up to a multiple of `BEAT_S`, so that an idle node wakes once for all non-urgent timers."""
-    return ceil(due / BEAT_S) * BEAT_S
+def align_to_grid(due: float) -> float:
+    """Round a time up to a multiple of `TIMER_GRID_S`, so that an idle node wakes once for all non-urgent timers."""
+    return ceil(due / TIMER_GRID_S) * TIMER_GRID_S
 
 
 class Machine(Protocol[OutputT_co]):
@@ -37,7 +37,7 @@ class Machine(Protocol[OutputT_co]):
         """Advance the time and fire every timer that is due. Calling this early or twice is harmless."""
 
     def next_deadline(self) -> float:
-        """Return the time at which `tick` must next be called, or `ASLEEP` (infinity) if no timer is pending.
+        """Return the time at which `tick` must next be called, or `NO_DEADLINE` (infinity) if no timer is pending.
 
         The time is in the past only if a timer is overdue.
         """

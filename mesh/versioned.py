@@ -21,7 +21,7 @@ from typing import Any, NoReturn, TypeVar
 
 import msgpack
 
-from mesh.codegen import Convert, Kind, Upgrade, maker, taker
+from mesh.codegen import Convert, Kind, Upgrade, build_decoder, build_encoder
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError, UpgradeNeeded
 
@@ -179,12 +179,14 @@ class Codec:
                 max_array_len=limits.items_max,
                 max_map_len=0,
                 max_ext_len=0,
-                object_hook=_never,  # empty maps and extensions pass the limits above
-                ext_hook=_never,
-                list_hook=_counting(limits.lists_max) if limits.lists_max and len(payload) > limits.lists_max else None,
+                object_hook=_reject_map_or_extension,  # empty maps and extensions pass the limits above
+                ext_hook=_reject_map_or_extension,
+                list_hook=_list_limiter(limits.lists_max)
+                if limits.lists_max and len(payload) > limits.lists_max
+                else None,
             )
         except (ValueError, msgpack.exceptions.UnpackException, RecursionError) as error:
-            raise _unreadable(error) from error
+            raise _decode_error(error) from error
         try:
             message: T = self._message_of(raw) if expected is None else self._by_class[expected].decode(raw)
         except RecursionError:  # msgpack allows deeper nesting than Python's stack
@@ -228,20 +230,20 @@ class Codec:
     def _decode_first(self, cls: type) -> Convert:
         def decode(raw: Any) -> Any:
             entry = self._by_class[cls]
-            entry.decode = maker(cls, self._by_class, self._message_of)
+            entry.decode = build_decoder(cls, self._by_class, self._message_of)
             return entry.decode(raw)
 
         return decode
 
     def _build_encoder(self, cls: type) -> Convert:
-        return taker(cls, self._by_class)
+        return build_encoder(cls, self._by_class)
 
 
-def _never(*_: object) -> NoReturn:
+def _reject_map_or_extension(*_: object) -> NoReturn:
     raise ValueError("it contains a map or an extension type")
 
 
-def _counting(lists_max: int) -> Callable[[list[Any]], list[Any]]:
+def _list_limiter(lists_max: int) -> Callable[[list[Any]], list[Any]]:
     """Return a msgpack list hook that rejects a message with more than `lists_max` lists."""
     numbers = itertools.count(1)
 
@@ -253,7 +255,7 @@ def _counting(lists_max: int) -> Callable[[list[Any]], list[Any]]:
     return count
 
 
-def _unreadable(error: Exception) -> ProtocolError:
+def _decode_error(error: Exception) -> ProtocolError:
     """Convert a msgpack error to a ProtocolError.
 
     Only the error's text distinguishes an exceeded limit from corruption. Maps and extensions count as corruption.
@@ -261,8 +263,8 @@ def _unreadable(error: Exception) -> ProtocolError:
     if isinstance(error, msgpack.exceptions.StackError | RecursionError):
         return ProtocolError("malformed message", why="it is nested too deeply", code=DECODER)
     why = str(error) or type(error).__name__
-    is_bound = any(f"exceeds max_{what}_len" in why for what in ("str", "bin", "array"))
-    return ProtocolError("malformed message", why=why, code=DECODER if is_bound else None)
+    is_over_limit = any(f"exceeds max_{what}_len" in why for what in ("str", "bin", "array"))
+    return ProtocolError("malformed message", why=why, code=DECODER if is_over_limit else None)
 
 
 def _not_a_message() -> ProtocolError:

@@ -161,7 +161,7 @@ async def _hear(
             ends.tick()
             now = trio.current_time()
             server.end_idle_transactions(now)
-            tidier.look(now - looked_at)  # what a large statement took is given back soon after it
+            tidier.maybe_trim(now - looked_at)  # what a large statement took is given back soon after it
             looked_at = now
         else:
             raise ProtocolError(f"unexpected message from the daemon: {type(message).__name__}")
@@ -189,7 +189,7 @@ async def _end_when_idle(server: PgServer, ends: TunnelEnds, routes: HolderRoute
         if arrivals == before and not (seen.connections or ends.keeps_any or routes.is_busy):
             break
         before = arrivals
-        await Sleep(patient=True).until(trio.current_time() + idle_s)
+        await Sleep(allow_slack=True).until(trio.current_time() + idle_s)
     await server.drain(trio.current_time())
 
 

@@ -36,7 +36,7 @@ LOOK_EVERY_S = 0.1
 PIECE_BYTES_MAX = 64 * 1024
 
 APP_EXEC = Method(
-    "app.exec", ExecRequest, ExecOutput, RUNTIME, Role.TRUSTED, Priority.BULK, CallType.STREAM, for_guests=True
+    "app.exec", ExecRequest, ExecOutput, RUNTIME, Role.TRUSTED, Priority.BULK, CallType.STREAM, allow_untrusted=True
 )
 EXEC_TUNNEL = "app.exec-session"
 
@@ -71,7 +71,7 @@ class AppExec:
 
     async def connect(self, node_id: NodeId, *, deadline: float) -> Tunnel:
         """Open the tunnel of a session (`exec_messages.py`) to a replica's node; closing it ends the command."""
-        return await self._peers.open_tunnel(node_id, EXEC_TUNNEL, b"", deadline=deadline, for_guests=True)
+        return await self._peers.open_tunnel(node_id, EXEC_TUNNEL, b"", deadline=deadline, allow_untrusted=True)
 
     async def _serve_session(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         from scheduler.exec_session import serve_session  # most nodes never need it

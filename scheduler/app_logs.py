@@ -59,7 +59,7 @@ END_OF_TAIL = LogLines("", (), False)
 """Sent to a follower between the existing lines and the new ones. Nodes below feature level 14 do not send it."""
 
 APP_LOGS = Method(
-    "app.logs", LogsRequest, LogLines, RUNTIME, Role.TRUSTED, Priority.BULK, CallType.STREAM, for_guests=True
+    "app.logs", LogsRequest, LogLines, RUNTIME, Role.TRUSTED, Priority.BULK, CallType.STREAM, allow_untrusted=True
 )
 
 

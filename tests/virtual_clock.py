@@ -31,19 +31,19 @@ class VirtualClock(NodeClock):
         return self._virtual
 
     def deadline_to_sleep_time(self, deadline):
-        arrivals = self.arrivals
+        arrivals = self.poller
         if arrivals is None or arrivals.trio_waits_for_idleness or self._failure is not None:
             return super().deadline_to_sleep_time(deadline)
         was_idle = False
-        while (left_s := self._left_s(deadline)) > 0:
+        while (left_s := self._remaining_s(deadline)) > 0:
             began = boottime()
             if arrivals.wait(min(left_s, QUIET_S)):
-                self._has_looked = True
+                self._has_polled = True
                 return 0.0
             deadline = arrivals.trio_deadline()
             is_quiet = boottime() - began >= QUIET_S
             if was_idle and is_quiet:  # checked before the wait, so that a thread's last message has arrived
-                skip_s = max(0.0, min(self._left_s(deadline), STEP_S))
+                skip_s = max(0.0, min(self._remaining_s(deadline), STEP_S))
                 self._virtual += skip_s
             was_idle = is_quiet and not _is_a_thread_working() and _children() <= self._children
         return left_s

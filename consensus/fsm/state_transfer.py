@@ -86,7 +86,7 @@ COPY = Method(
     Priority.BULK,
     CallType.UNARY,
     early=True,
-    answers_at_length=True,
+    has_large_response=True,
 )
 
 

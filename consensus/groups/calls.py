@@ -34,7 +34,7 @@ class GroupAnswer:
 _SHAPE = GroupRequest, GroupAnswer, CALLS, Role.TRUSTED
 CALL = Method("group.call", *_SHAPE, Priority.CONTROL, CallType.UNARY, early=True)
 PROMPT = Method("group.prompt", *_SHAPE, Priority.CONTROL, CallType.UNARY, early=True)
-BULK = Method("group.bulk", *_SHAPE, Priority.BULK, CallType.UNARY, early=True, answers_at_length=True)
+BULK = Method("group.bulk", *_SHAPE, Priority.BULK, CallType.UNARY, early=True, has_large_response=True)
 
 
 class GroupCalls:
@@ -60,9 +60,9 @@ class GroupCalls:
     def register(
         self, method: Method[RequestT, ResponseT], handler: Callable[[Caller, RequestT], Awaitable[ResponseT]]
     ) -> None:
-        self._register(BULK if method.lane is Priority.BULK else CALL, method, handler)
+        self._register(BULK if method.priority is Priority.BULK else CALL, method, handler)
 
-    def register_prompt(
+    def register_inline(
         self,
         method: Method[RequestT, ResponseT],
         handler: Callable[[Caller, RequestT, Callable[[ResponseT], None]], None],
@@ -108,7 +108,7 @@ class GroupRouter:
         self._calls_of = calls_of
         server.register(CALL, lambda caller, wrapped: self._serve(CALL.name, caller, wrapped))
         server.register(BULK, lambda caller, wrapped: self._serve(BULK.name, caller, wrapped))
-        server.register_prompt(PROMPT, self._serve_prompt)
+        server.register_inline(PROMPT, self._serve_prompt)
 
     def _find(self, envelope: str, wrapped: GroupRequest) -> tuple[GroupCalls, Method[Any, Any], Callable[..., Any]]:
         calls = self._calls_of(wrapped.group)

@@ -21,7 +21,7 @@ from consensus.proposals.proposals import Proposals
 from consensus.proposals.read_indexes import ReadIndexes
 from consensus.replica.group_effects import Fenced, GroupOutput, Mode, ProposalOutcome
 from consensus.replica.host import GroupRegistration
-from mesh.link.mux_events import ANSWERING_S
+from mesh.link.mux_events import UNRESPONSIVE_S
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
 
@@ -120,7 +120,7 @@ class HostedGroup:
     def quorum(self) -> Quorum:
         """Return the group's voters, and which of them this node can reach."""
         voters = self.group.configuration.all_voters()
-        reached = tuple(each for each in voters if each == self._me or self._peers.silent_s(each) < ANSWERING_S)
+        reached = tuple(each for each in voters if each == self._me or self._peers.silent_s(each) < UNRESPONSIVE_S)
         return Quorum(voters, reached, self.group.leader is not None, self.group.is_leader_indirect)
 
     def _quorum_text(self) -> str:
@@ -188,7 +188,7 @@ class HostedGroup:
         if output.outcomes:
             self._complete_proposals(output.outcomes)
         self._reads.take_output(output)
-        self._peers.batch.last(self._publish_changes)
+        self._peers.batch.run_at_end(self._publish_changes)
 
     def _publish_changes(self) -> None:
         group, state = self.group, self.state

@@ -18,7 +18,7 @@ from math import floor
 from consensus.groups.sleeping import SleepingGroup
 from consensus.replica.group_effects import STALL_S, Mode
 from mesh.dataclass import dataclass
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import NodeId
 from mesh.versioned import Codec, Limits
 
@@ -111,7 +111,7 @@ class Liveness:
         self._heartbeats: dict[NodeId, Notice] = {}
         self._heard: dict[NodeId, float] = {}  # last heartbeat from each leader of a locally sleeping group
         self._unchanged: dict[NodeId, Notice] = {}  # each leader's last message, while all its groups still sleep
-        self._heartbeat_at = self._compare_at = ASLEEP
+        self._heartbeat_at = self._compare_at = NO_DEADLINE
         self._send: list[tuple[NodeId, Notice]] = []
         self._ready: dict[int, None] = {}
 
@@ -143,8 +143,8 @@ class Liveness:
         notices = {listed: Notice(Asleep(listed)) for listed in map(tuple, idle_groups.values())}
         self._heartbeats = {to: notices[tuple(listed)] for to, listed in idle_groups.items() if to != self._me}
         self._send += [(to, notice) for to, notice in self._heartbeats.items() if notice != before.get(to)]
-        self._heartbeat_at = min(self._heartbeat_at, _next(now, HEARTBEAT_EVERY_S)) if self._heartbeats else ASLEEP
-        self._compare_at = min(self._compare_at, _next(now, COMPARE_EVERY_S)) if self._copies() else ASLEEP
+        self._heartbeat_at = min(self._heartbeat_at, _next(now, HEARTBEAT_EVERY_S)) if self._heartbeats else NO_DEADLINE
+        self._compare_at = min(self._compare_at, _next(now, COMPARE_EVERY_S)) if self._copies() else NO_DEADLINE
         leaders = {group.sleeping_leader for group in self._groups.values()}
         self._heard = {node_id: at for node_id, at in self._heard.items() if node_id in leaders}
         self._unchanged.clear()
@@ -218,7 +218,9 @@ class Liveness:
         return (ASLEEP_TOPIC, HEARTBEAT_EVERY_S) if isinstance(notice.body, Asleep) else None
 
     def next_deadline(self) -> float:
-        return min(self._heartbeat_at, self._compare_at, min(self._heard.values(), default=ASLEEP) + self._silent_s)
+        return min(
+            self._heartbeat_at, self._compare_at, min(self._heard.values(), default=NO_DEADLINE) + self._silent_s
+        )
 
     def tick(self, now: float) -> None:
         if now >= self._heartbeat_at:

@@ -26,7 +26,7 @@ from consensus.raft.messages import Configuration
 from consensus.raft.outputs import RaftStatus
 from consensus.replica.group_core import HAND_OVER_S, HAND_OVER_S_MAX
 from mesh.dataclass import dataclass
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import NodeId
 
 TOKEN = 0
@@ -123,7 +123,7 @@ class MembershipReconciler:
         self._appended = (0, 0)  # term and index of the last entry that it proposed
         self._pause_s = POLL_S_MIN
         self._hand_over_at, self._hand_over_s = -inf, HAND_OVER_S
-        self.again_at = ASLEEP
+        self.again_at = NO_DEADLINE
 
     def reconcile(self, now: float, ledger: LedgerState, wall_ms: int) -> bool:
         """Take the next step towards the desired voters; return whether the Raft group may now have I/O to do.
@@ -135,7 +135,7 @@ class MembershipReconciler:
             self._hand_over_at, self._hand_over_s = -inf, HAND_OVER_S
         step = None if raft is None else self._step(raft, ledger)
         if raft is None or step is None or (step == Wait() and self._group.is_asleep):  # a returning node wakes it
-            self.again_at, self._pause_s = ASLEEP, POLL_S_MIN
+            self.again_at, self._pause_s = NO_DEADLINE, POLL_S_MIN
             return False
         is_taken = self._execute(now, step, raft, wall_ms)
         self._pause_s = POLL_S_MIN if is_taken else min(1.5 * self._pause_s, POLL_S_MAX)

@@ -33,15 +33,15 @@ from consensus.replica.epochs import LEDGER_GROUP
 from consensus.replica.group_core import FULL_RETRY_S
 from consensus.replica.group_effects import Fenced, GroupConfig
 from mesh.errors import DeadlineError, FreecloudError
-from mesh.loop.allocator import give_back
+from mesh.loop.allocator import trim_heap
 from mesh.loop.sleep import Sleep
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 
 NOTICE: Method[Notice, None] = Method(
-    "groups.notice", Notice, None, LIVENESS, Role.TRUSTED, Priority.CONSENSUS, CallType.NOTICE
+    "groups.notice", Notice, None, LIVENESS, Role.TRUSTED, Priority.CONSENSUS, CallType.ONE_WAY
 )
 
 CLOSE_AFTER_S = 10.0
@@ -89,9 +89,9 @@ class Groups:
         self._parts: dict[int, ClosablePart] = {}
         self._unopened: dict[int, Recovered] = {}  # by number, while the disk has no room to open them
         self._liveness = Liveness(me.node_id, config.stall_s)
-        self._sleep = Sleep(patient=True)
+        self._sleep = Sleep(allow_slack=True)
         self._unreconciled: dict[int, HostedGroup] = {}  # groups with changes that their reconcilers have not seen
-        self._reconcile_at = self._close_at = ASLEEP
+        self._reconcile_at = self._close_at = NO_DEADLINE
         self._used: set[int] = set()  # slots used since the last sweep for idle files
         self._open_slots: set[int] = set()
         self._change_event = trio.Event()
@@ -107,7 +107,7 @@ class Groups:
             all_opened = await self._follow_ledger(nursery)
             task_status.started()
             while True:
-                with trio.move_on_after(ASLEEP if all_opened else FULL_RETRY_S):
+                with trio.move_on_after(NO_DEADLINE if all_opened else FULL_RETRY_S):
                     await changes.receive()
                 all_opened = await self._follow_ledger(nursery)
 
@@ -152,7 +152,7 @@ class Groups:
         if slot not in self._used:
             self._used.add(slot)
             self._open_slots.add(slot)
-            if self._close_at == ASLEEP:
+            if self._close_at == NO_DEADLINE:
                 self._close_at = trio.current_time() + CLOSE_AFTER_S
                 self._sleep.wake()
 
@@ -220,7 +220,7 @@ class Groups:
     async def wait_for_handovers(self, *, deadline: float) -> None:
         """Wait until this draining node has handed over the group leaderships that it can, or until the deadline."""
         with suppress(DeadlineError):
-            while any(each.is_leader and each.reconciler.again_at < ASLEEP for each in self._hosted.values()):
+            while any(each.is_leader and each.reconciler.again_at < NO_DEADLINE for each in self._hosted.values()):
                 await self.wait_change(deadline)
 
     async def wait_change(self, deadline: float, what: str = "timed out waiting for a change") -> None:
@@ -343,7 +343,7 @@ class Groups:
                     hosted.wake_up()
                 if hosted.reconciler.reconcile(now, ledger, self._wall_ms()) or is_changed:
                     hosted.wake_host()
-        self._reconcile_at = min((hosted.reconciler.again_at for hosted in self._hosted.values()), default=ASLEEP)
+        self._reconcile_at = min((hosted.reconciler.again_at for hosted in self._hosted.values()), default=NO_DEADLINE)
         self._liveness.refresh(now)
 
     def _handle_notice(self, caller: Caller, notice: Notice) -> None:
@@ -380,6 +380,6 @@ class Groups:
                 self._parts[slot].close_file()
                 self._open_slots.remove(slot)
         self._used.clear()
-        self._close_at = now + CLOSE_AFTER_S if self._open_slots else ASLEEP
+        self._close_at = now + CLOSE_AFTER_S if self._open_slots else NO_DEADLINE
         if not self._open_slots:
-            give_back()  # return the idle groups' freed pages and entries to the OS
+            trim_heap()  # return the idle groups' freed pages and entries to the OS

@@ -22,7 +22,7 @@ from consensus.replica.group import Group
 from consensus.replica.group_effects import GroupConfig, GroupOutput
 from consensus.replica.pull import NEVER_MS, PullAnswer, PullRequest
 from mesh.errors import UnavailableError
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import MeshId, NodeId
 
 IDLE_ELECTIONS = 2
@@ -72,7 +72,7 @@ class SleepingGroup(Group):
         self._is_admitted = False
         self._used_at, self._used_to = now, 0  # time and applied index at its last use
         self._campaigns_left = FIRST_CAMPAIGNS if record.founder == me.node_id else 0
-        self._campaign_at = ASLEEP
+        self._campaign_at = NO_DEADLINE
         super().__init__(
             config,
             me,
@@ -130,7 +130,7 @@ class SleepingGroup(Group):
         """Stand for election in a new Raft group without waiting a full timeout. The usual voting rules apply."""
         self._campaigns_left -= 1
         if self._replica is None or self._replica.raft.term or not self._campaigns_left:
-            self._campaign_at = ASLEEP
+            self._campaign_at = NO_DEADLINE
         else:
             self._replica.raft.sleep.end(now, grace_s=None)
             self._campaign_at = now + FIRST_CAMPAIGN_S
@@ -174,7 +174,7 @@ class SleepingGroup(Group):
             self.wake_up(now)
             return False
         self._observer.puller.stop()
-        self._core.heard_at, self._campaign_at = now, ASLEEP
+        self._core.heard_at, self._campaign_at = now, NO_DEADLINE
         self.is_asleep, self.sleeping_leader = True, leader
         return True
 
@@ -200,12 +200,12 @@ class SleepingGroup(Group):
     def _sleep_at(self) -> float:
         if self._replica is None:
             return self._used_at + OBSERVER_IDLE_S
-        return self._used_at + IDLE_ELECTIONS * self._core.config.raft.election_max_s if self.is_leader else ASLEEP
+        return self._used_at + IDLE_ELECTIONS * self._core.config.raft.election_max_s if self.is_leader else NO_DEADLINE
 
     def _try_to_sleep(self, now: float) -> None:
         if self._replica is not None:
             self.is_asleep = self._is_admitted and self.lease_until < now and self._replica.raft.sleep.may_begin()
-        elif self._core.retry_at < ASLEEP:
+        elif self._core.retry_at < NO_DEADLINE:
             pass  # entries wait for disk space, and a sleeping group would not retry them
         elif self._core.log.is_flushed and self.state.is_in_sync and not self._observer.puller.is_fetching:
             self._observer.puller.pause()

@@ -39,7 +39,7 @@ from consensus.replica.group import Group
 from consensus.replica.group_effects import Fenced, GroupConfig, GroupOutput, GroupStatus, Mode
 from consensus.replica.host import GroupRegistration, Host, HostStatistics
 from mesh.errors import ConflictError, DeadlineError, FreecloudError, MissingError, RefusedError
-from mesh.link.mux_events import ANSWERING_S
+from mesh.link.mux_events import UNRESPONSIVE_S
 from mesh.link.repeats import REPEATS_LEVEL, REPLAYED_S_MAX
 from mesh.names import MeshId, NodeId
 from mesh.peers.peers import Peers
@@ -209,7 +209,7 @@ class Ledger:
     def quorum(self) -> Quorum:
         """Return the voters, and which of them this node can reach."""
         voters = self._group.configuration.all_voters()
-        reached = tuple(each for each in voters if each == self._me or self._peers.silent_s(each) < ANSWERING_S)
+        reached = tuple(each for each in voters if each == self._me or self._peers.silent_s(each) < UNRESPONSIVE_S)
         return Quorum(voters, reached, self._group.leader is not None, self._group.is_leader_indirect)
 
     def _quorum_text(self) -> str:
@@ -434,7 +434,7 @@ class Ledger:
                 raise fenced_error(event)
         self.proposals.complete(output.outcomes)
         self.read_indexes.take_output(output)
-        self._peers.batch.last(self._publish_changes)
+        self._peers.batch.run_at_end(self._publish_changes)
 
     def _publish_changes(self) -> None:
         if self.state.needs_maintenance:

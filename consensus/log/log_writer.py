@@ -99,7 +99,7 @@ class LogWriter:
             self._is_idle = False
             self._begin()
             return ()
-        if not self._thread.do_within(BLOCKING_WAIT_S, self._next()):
+        if not self._thread.run_blocking(BLOCKING_WAIT_S, self._next()):
             self._is_idle = False
             self._backoff_until = max(self._backoff_until, now - BACKOFF_CREDIT_S) + BLOCKING_BACKOFF_S
             return ()
@@ -152,14 +152,14 @@ class LogWriter:
         await trio.lowlevel.checkpoint_if_cancelled()  # writes may follow each other indefinitely
         self._start_next()
         if not self.read_only:
-            await self._thread.pass_on(self._is_routine, self._ended)
+            await self._thread.forward_completions(self._is_routine, self._ended)
         try:
             if self.read_only:
                 with trio.move_on_after(FULL_RETRY_S):
-                    await self._thread.finished()
+                    await self._thread.wait_result()
                 self._is_idle = False
             else:
-                await self._thread.finished()
+                await self._thread.wait_result()
         except NoSpace:
             await self._retry_until_written()
         if self._batch:

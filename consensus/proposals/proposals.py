@@ -38,7 +38,7 @@ from mesh.errors import (
     UnreachableError,
     UpgradeNeeded,
 )
-from mesh.link.mux_events import ANSWERING_S
+from mesh.link.mux_events import UNRESPONSIVE_S
 from mesh.loop.clock import reader
 from mesh.loop.driver import Driver
 from mesh.loop.future import OneShotFuture
@@ -129,7 +129,7 @@ class Proposals:
         self._wake = wake
         self._now = reader()
         self._proposer = Proposer(rng, waiting_max=waiting_max)
-        self._relays = RelaySelector(group, sources=sources, is_alive=lambda to: peers.silent_s(to) < ANSWERING_S)
+        self._relays = RelaySelector(group, sources=sources, is_alive=lambda to: peers.silent_s(to) < UNRESPONSIVE_S)
         self._driver = Driver(self._proposer, self._perform)
         self._nursery: trio.Nursery | None = None
         self._tokens = itertools.count(1)
@@ -139,7 +139,7 @@ class Proposals:
         self._waiting: dict[NodeId, None] = {}  # their proposers, which wait to apply them locally
         self._finished: dict[int, Callable[[Outcome], None]] = {}
         self._is_alone = False  # no other request was pending when the last one was submitted
-        server.register_prompt(PROPOSE, self._serve)
+        server.register_inline(PROPOSE, self._serve)
         server.register(RELAY, self._serve_relayed)
 
     async def run(self) -> None:
@@ -159,12 +159,12 @@ class Proposals:
         token = next(self._tokens)
         waiting = OneShotFuture[Outcome]()
         was_alone, self._is_alone = self._is_alone, not self._finished
-        self._finished[token] = waiting.give
+        self._finished[token] = waiting.set_result
         try:
             self._proposer.submit(trio.current_time(), token, entry, deadline)
             if was_alone and self._is_alone:  # send now: no other request is likely to share the batch
                 with self._peers.batch:
-                    self._driver.hurry()
+                    self._driver.flush()
             else:
                 self._driver.wake()
             return await waiting.wait()
@@ -182,7 +182,7 @@ class Proposals:
         with self._peers.batch:
             self._proposer.submit(self._now(), token, entry, deadline)
             self._finished[token] = finish
-            self._driver.hurry()
+            self._driver.flush()
 
     def statistics(self) -> ProposalStatistics:
         return ProposalStatistics(self._proposer.proposals, self._proposer.retries)
@@ -224,7 +224,7 @@ class Proposals:
         now = self._now()
         for number, answer in zip(numbers, answers, strict=True):
             self._proposer.answered(now, number, answer)
-        self._driver.hurry()
+        self._driver.flush()
 
     async def _send(self, to: NodeId, attempts: Sequence[Attempt]) -> None:
         """Send a batch of proposals to another node in one RPC, through a relay if necessary."""
@@ -255,7 +255,7 @@ class Proposals:
         onward = self._relays.onward(relayed.proposer, caller.node_id)
         if onward is None or onward == self._me:
             waiting = OneShotFuture[Sequence[Answer]]()
-            self._accept(relayed.proposer, relayed.requests, waiting.give)
+            self._accept(relayed.proposer, relayed.requests, waiting.set_result)
             return ProposeAnswers(tuple(await waiting.wait()))
         answered = ProposeAnswers(())
         try:
@@ -295,7 +295,7 @@ class Proposals:
             self._arrived[token] = payload
             self._decoded[payload] = proposal
             self._pending[token] = batch, position
-        self._peers.batch.last(self._append)
+        self._peers.batch.run_at_end(self._append)
 
     def _append(self) -> None:
         """Propose all requests from one network read to Raft as one batch, even if they came in several RPCs."""

@@ -19,7 +19,7 @@ from consensus.proposals.messages import NO_SESSION, Answer, Applied, Lost, NotT
 from consensus.proposals.request_queue import OwnSession, Request, RequestQueue
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import NodeId
 
 SESSIONS_MAX = 64
@@ -250,7 +250,7 @@ class Proposer:
     def _send(self, now: float, job: Request) -> None:
         until = min(job.deadline - MARGIN_S, now + ATTEMPT_S)
         if until <= now:
-            job.next_at = ASLEEP  # too late for another attempt
+            job.next_at = NO_DEADLINE  # too late for another attempt
             return
         to = self._leader
         if to is None and self._candidates:
@@ -273,7 +273,7 @@ class Proposer:
     def _abandon_attempt(self, job: Request, *, arrived: bool) -> None:
         job.may_have_arrived = job.may_have_arrived or arrived
         job.attempt, job.target = None, None
-        job.attempt_until = ASLEEP
+        job.attempt_until = NO_DEADLINE
 
     def _retry_later(self, now: float, job: Request) -> None:
         pause_s = min(RETRY_S_MAX, RETRY_S_MIN * 2.0 ** min(job.tries, 10))

@@ -16,7 +16,7 @@ from consensus.replica.group_effects import GroupOutput, Mode
 from consensus.replica.transport import RpcCaller, RpcRegistry
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, NoQuorumError
-from mesh.link.mux_events import ANSWERING_S
+from mesh.link.mux_events import UNRESPONSIVE_S
 from mesh.loop.future import OneShotFuture
 from mesh.names import NodeId, Role
 from mesh.rpc.server import Caller, CallType, Method, Priority
@@ -128,10 +128,10 @@ class ReadIndexes:
         others = [each for each in self._sources() if each != leader]
         if self._group.mode is Mode.OBSERVER:  # its connected peers may all be observers too
             others += [each for each in self._group.configuration.all_voters() if each not in (leader, *others)]
-        others.sort(key=lambda each: self._peers.silent_s(each) >= ANSWERING_S)
+        others.sort(key=lambda each: self._peers.silent_s(each) >= UNRESPONSIVE_S)
         if leader is None or self._group.is_leader_indirect:
             return others
-        if self._unreachable == leader and self._peers.silent_s(leader) >= ANSWERING_S:
+        if self._unreachable == leader and self._peers.silent_s(leader) >= UNRESPONSIVE_S:
             return [*others, leader]
         return [leader, *others]
 
@@ -181,10 +181,10 @@ class ReadIndexes:
                 await self._in_progress.wait()
             self._next, self._in_progress = None, answer
             index = await self._read_from_raft_now()
-            answer.give(index)
+            answer.set_result(index)
             return index
         finally:
-            answer.give(ABANDONED)
+            answer.set_result(ABANDONED)
             if self._next is answer:
                 self._next = None
             if self._in_progress is answer:
@@ -193,7 +193,7 @@ class ReadIndexes:
     async def _read_from_raft_now(self) -> int | None:
         token = next(self._tokens)
         waiting = OneShotFuture[int | None]()
-        self._reads[token] = waiting.give
+        self._reads[token] = waiting.set_result
         try:
             self._group.read(trio.current_time(), token)
             self._wake()

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Iterator
 
 from mesh.dataclass import dataclass
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import NodeId
 
 
@@ -28,7 +28,7 @@ class Request:
     session: OwnSession | None = None
     attempt: int | None = None
     target: NodeId | None = None
-    attempt_until: float = ASLEEP
+    attempt_until: float = NO_DEADLINE
     next_at: float = 0.0
     tries: int = 0
     may_have_arrived: bool = False
@@ -75,4 +75,4 @@ class RequestQueue:
         return request
 
     def first_deadline(self) -> float:
-        return self._by_deadline[0].deadline if self._by_deadline else ASLEEP
+        return self._by_deadline[0].deadline if self._by_deadline else NO_DEADLINE

@@ -41,7 +41,7 @@ from consensus.raft.outputs import (
 )
 from consensus.raft.roles import Roles
 from consensus.raft.sleep import Sleep
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import NodeId
 
 ROUND_TRIPS_PER_ELECTION = 10
@@ -101,7 +101,7 @@ class Raft:
         if self._idle_heartbeat is not None:
             return self._idle_heartbeat.next_deadline()
         if self._writes.failed:
-            return ASLEEP
+            return NO_DEADLINE
         if self.can_apply:
             return self._core.now
         return self._roles.next_deadline()

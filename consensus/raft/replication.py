@@ -17,7 +17,7 @@ from consensus.raft.messages import NO_REPLY, Append, Appended, AppendRefused, E
 from consensus.raft.progress import Progress, ProgressState, Window
 from consensus.raft.quorum_first import CommitCadence, QuorumFirst
 from mesh.dataclass import dataclass
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import NodeId
 
 
@@ -38,9 +38,9 @@ class Replication:
         self._core = core
         self.peers: dict[NodeId, Progress] = {}
         self.uncommitted_bytes = core.log.size_bytes(core.log.commit + 1, core.log.last_index)
-        self.deferred_send_at = ASLEEP  # when deferred entries and commit indexes are sent
-        self._deferred_send_limit = ASLEEP  # the latest time to which `deferred_send_at` may be postponed
-        self._waiting_since = ASLEEP  # when the deferral began
+        self.deferred_send_at = NO_DEADLINE  # when deferred entries and commit indexes are sent
+        self._deferred_send_limit = NO_DEADLINE  # the latest time to which `deferred_send_at` may be postponed
+        self._waiting_since = NO_DEADLINE  # when the deferral began
         self._commit_then = 0  # the commit index at that time
         self._flushed_to = core.log.last_index
         self._observers: dict[NodeId, int] = {}  # the last index that each non-member waits to pull from a follower
@@ -90,7 +90,7 @@ class Replication:
             self._send_entries(peer, read_round, is_deferred_due=is_deferred_due)
             is_waiting = is_waiting or peer.transfer is not None
         if is_deferred_due:
-            self.deferred_send_at = ASLEEP
+            self.deferred_send_at = NO_DEADLINE
             self._observers = {node_id: index for node_id, index in self._observers.items() if index > log.commit}
         return is_waiting
 
@@ -125,7 +125,7 @@ class Replication:
             self._defer_send()
 
     def _defer_send(self) -> None:
-        if self.deferred_send_at == ASLEEP:
+        if self.deferred_send_at == NO_DEADLINE:
             self.deferred_send_at = self._core.now + self._core.config.commit_wait_s
             self._deferred_send_limit = self._core.now + self._core.config.catch_up_s
             self._waiting_since, self._commit_then = self._core.now, self._core.log.commit
@@ -141,7 +141,7 @@ class Replication:
 
     def _shorten_deferral(self) -> None:
         """Shorten the batching delay for slower followers to `commit_wait_s`, because they may be needed now."""
-        if self.deferred_send_at < ASLEEP:
+        if self.deferred_send_at < NO_DEADLINE:
             self.deferred_send_at = min(self.deferred_send_at, self._core.now + self._core.config.commit_wait_s)
 
     def _extend_deferral(self, commit_before: int) -> None:
@@ -151,7 +151,7 @@ class Replication:
         until it fetches the entry, and it may fetch from any follower.
         """
         core = self._core
-        is_progressing = core.now < self.deferred_send_at < ASLEEP and commit_before > self._commit_then
+        is_progressing = core.now < self.deferred_send_at < NO_DEADLINE and commit_before > self._commit_then
         if is_progressing and min(self._observers.values(), default=inf) > commit_before:
             self.deferred_send_at = min(core.now + core.config.commit_wait_s, self._deferred_send_limit)
 
@@ -216,11 +216,13 @@ class Replication:
         """Return whether the follower needs no message until the next proposal or the next delayed batch is due."""
         commit_lag = self._commit_lag(peer)
         is_awaited = peer.commit_sent < peer.awaited
-        is_sent = commit_lag <= 0 or (self.deferred_send_at < ASLEEP and not is_awaited)
+        is_sent = commit_lag <= 0 or (self.deferred_send_at < NO_DEADLINE and not is_awaited)
         if not is_sent or self.is_deferred_due or not self.is_replicating_to_all:
             return False
         has_all = peer.next_index > self._core.log.last_index
-        return has_all or (self.deferred_send_at < ASLEEP and self._quorum_first.can_wait(peer, self.uncommitted_bytes))
+        return has_all or (
+            self.deferred_send_at < NO_DEADLINE and self._quorum_first.can_wait(peer, self.uncommitted_bytes)
+        )
 
     @property
     def is_deferred_due(self) -> bool:

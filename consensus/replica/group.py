@@ -43,7 +43,7 @@ from consensus.replica.group_effects import (
 from consensus.replica.group_observer import Observer
 from consensus.replica.group_replica import Replica
 from consensus.replica.pull import PullAnswer, PulledChunk, PullRequest, SnapshotChunkRequest
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import MeshId, NodeId
 
 if TYPE_CHECKING:
@@ -100,7 +100,7 @@ class Group:
         self._observer = Observer(self._core, rng)
         self._direct: DirectReads | None = None  # loaded on first use
         self._left_behind_at = -1  # the applied index when the replica learned that it was left behind; else -1
-        self._lost_since = ASLEEP  # when the replica, hearing no leader, started polling its peers
+        self._lost_since = NO_DEADLINE  # when the replica, hearing no leader, started polling its peers
         self._newest_epoch = 0  # the newest epoch seen in any message
         self._choose_mode()
 
@@ -142,7 +142,7 @@ class Group:
             self._direct.tick(self._raft)
 
     def _lost_at(self) -> float:
-        return ASLEEP if self._replica is None or self._observer.puller.is_running else self._replica.lost_at()
+        return NO_DEADLINE if self._replica is None or self._observer.puller.is_running else self._replica.lost_at()
 
     # --- requests ---------------------------------------------------------------------------------------------
 
@@ -468,7 +468,7 @@ class Group:
             # The mesh was recovered without this replica, even if it still hears a leader of the old epoch.
             self._observer.puller.start(core.now, long_poll=False)
         elif (follows or core.heard_at > self._lost_since) and not core.is_unregistered():
-            self._lost_since = ASLEEP
+            self._lost_since = NO_DEADLINE
             self._observer.puller.stop()
 
     # --- modes ------------------------------------------------------------------------------------------------

@@ -38,7 +38,7 @@ from consensus.replica.group_log import GroupLog
 from consensus.replica.group_serving import OutgoingSnapshot, check_request, pull_answer
 from consensus.replica.pull import STALE_S, Pull, PullAnswer, PulledChunk, PullRequest, SnapshotChunkRequest
 from mesh.errors import DamagedError
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import MeshId, NodeId
 
 HAND_OVER_S = 2.0
@@ -120,7 +120,7 @@ class GroupCore:
         self._saved_at, self._saved_index = now, 0 if meta is None else meta.index
         self._unapplied: Sequence[LogEntry] = ()  # committed, but waiting for disk space or for a long entry
         self._is_partly_applied = False  # the first entry of `_unapplied` is partly applied
-        self.retry_at = ASLEEP
+        self.retry_at = NO_DEADLINE
         """When to retry the committed entries that could not be applied yet."""
         self.compact_early_to = 0
         """Compact the log up to this index soon, ignoring retention, to free log segments shared with other groups."""
@@ -170,7 +170,7 @@ class GroupCore:
 
     def drop_unapplied(self) -> None:
         """Drop the entries waiting to be applied when Raft restarts on this node, because Raft delivers them again."""
-        self._unapplied, self.retry_at = (), ASLEEP
+        self._unapplied, self.retry_at = (), NO_DEADLINE
 
     def _apply_each(self, entries: Sequence[LogEntry]) -> list[tuple[LogEntry, bytes]]:
         """Apply committed entries until one hits a full disk or needs more time, and keep the rest for a retry.
@@ -180,7 +180,7 @@ class GroupCore:
         dropped.
         """
         results: list[tuple[LogEntry, bytes]] = []
-        self._unapplied, self.retry_at = (), ASLEEP
+        self._unapplied, self.retry_at = (), NO_DEADLINE
         machine, normal = self.machine, EntryKind.NORMAL
         for position, entry in enumerate(entries):
             if entry.index <= machine.applied:

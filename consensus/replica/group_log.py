@@ -19,7 +19,7 @@ from consensus.raft.outputs import Outgoing, PersistTicket
 from consensus.replica.epochs import epoch_of
 from consensus.replica.group_effects import SaveSnapshot
 from mesh.errors import DamagedError
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 
 SNAPSHOT_RETRY_S = 60.0
 """Delay before retrying a snapshot that failed on a full disk."""
@@ -63,7 +63,7 @@ class GroupLog:
         self.reserved_epoch = recovered.reserved_epoch  # the highest epoch number reserved for a recovery
         self._noted_commit = recovered.commit
         self._commit = recovered.commit
-        self.note_at = ASLEEP
+        self.note_at = NO_DEADLINE
         self._noted_from = -inf  # earliest time to piggyback the commit index on entries again
         self._commit_at = -inf  # time of the last `note_commit`
         self._queue: deque[PendingWrite] = deque()
@@ -100,7 +100,7 @@ class GroupLog:
         """Queue a log write, and piggyback the newest commit index on it unless one was written very recently."""
         if self._commit > self._noted_commit and (self._commit_at >= self._noted_from or not write.entries):
             write = write.with_commit(self._commit)
-            self._noted_commit, self.note_at = self._commit, ASLEEP
+            self._noted_commit, self.note_at = self._commit, NO_DEADLINE
             self._noted_from = self._commit_at + NOTED_AFTER * self._commit_note_s
         self._queue.append(PendingWrite(write, ticket, then_send))
 
@@ -129,7 +129,7 @@ class GroupLog:
     def note_commit(self, index: int, now: float) -> None:
         """Record that the durable log is committed up to `index`, and schedule persisting that index."""
         self._commit, self._commit_at = max(self._commit, index), now
-        if self._commit > self._noted_commit and self.note_at == ASLEEP:
+        if self._commit > self._noted_commit and self.note_at == NO_DEADLINE:
             self.note_at = now + self._commit_note_s
 
     def tick(self, now: float) -> None:

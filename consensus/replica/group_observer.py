@@ -20,7 +20,7 @@ from consensus.replica.epochs import LEDGER_GROUP, epoch_number, epoch_of, new_e
 from consensus.replica.group_core import GroupCore
 from consensus.replica.group_effects import Fenced
 from consensus.replica.pull import GAP, NEVER_MS, PullAnswer, PulledChunk, PulledSnapshot, Puller
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 
 UNWRITTEN_BYTES_MAX = 512 * 1024
 """Limit of the entries that came with read indexes and wait for the log."""
@@ -76,7 +76,7 @@ class Observer:
     def advance(self) -> None:
         """Apply the pulled entries that are now durable, then request more."""
         core = self._core
-        if not core.machine.is_complete or core.retry_at < ASLEEP:
+        if not core.machine.is_complete or core.retry_at < NO_DEADLINE:
             return  # nothing can be applied, or some entries wait for room on the disk
         log = core.log.mirror
         if self._committed > core.machine.applied:

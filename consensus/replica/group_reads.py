@@ -18,7 +18,7 @@ from consensus.raft.outputs import Outgoing, ReadReady, ReadRefused
 from consensus.raft.raft import Raft
 from consensus.replica.group_core import GroupCore
 from mesh.dataclass import dataclass
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import NodeId
 
 RACE_EVERY_S = 1.0
@@ -70,7 +70,7 @@ class DirectReads:
             self._queued.append(token)
 
     def next_deadline(self) -> float:
-        return min(self._expires_at(), self._late_at()) if self._rounds or self._confirmed else ASLEEP
+        return min(self._expires_at(), self._late_at()) if self._rounds or self._confirmed else NO_DEADLINE
 
     def _expires_at(self) -> float:
         oldest = self._confirmed[0][1] if self._confirmed else self._rounds[0]
@@ -78,7 +78,7 @@ class DirectReads:
 
     def _late_at(self) -> float:
         if not (self._works and self._rounds) or self._rounds[0].number <= self._repeated:
-            return ASLEEP
+            return NO_DEADLINE
         return self._rounds[0].began_at + 2 * self._took_s + LATE_S
 
     def tick(self, raft: Raft | None) -> None:

@@ -30,7 +30,7 @@ from consensus.raft.raft import Raft
 from consensus.replica.group_core import GroupCore
 from consensus.replica.group_effects import ProposalOutcome
 from consensus.replica.pull import POLL_PEERS_S, STALE_S
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import NodeId
 
 
@@ -92,7 +92,7 @@ class Replica:
         """Return the time at which this replica stops waiting for a silent leader and asks peers for missed entries."""
         core = self._core
         if core.is_leader:
-            return ASLEEP
+            return NO_DEADLINE
         is_known = self._synced_at == core.machine.members_at
         heard_at = core.heard_at if is_known or not core.is_unregistered() else -inf
         timeout_s = core.config.lost_s if core.reported_leader is None else POLL_PEERS_S

@@ -9,7 +9,7 @@ from consensus.raft.messages import LogEntry, SnapshotMeta
 from consensus.replica.epochs import epoch_number, epoch_of
 from consensus.replica.pull import GAP, NEVER_MS, PullAnswer, PulledChunk, PullRequest, SnapshotChunkRequest
 from mesh.errors import RefusedError
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import MeshId, NodeId
 
 KEEP_S = 60.0
@@ -34,7 +34,7 @@ class OutgoingSnapshot:
         self._take = take
         self._chunk_bytes = chunk_bytes
         self._kept: tuple[SnapshotMeta, bytes] | None = None
-        self.drop_at = ASLEEP
+        self.drop_at = NO_DEADLINE
 
     @property
     def index(self) -> int | None:
@@ -66,11 +66,11 @@ class OutgoingSnapshot:
     def drop_before(self, term: int) -> None:
         """Drop the cached snapshot if its term is older than `term`."""
         if self._kept is not None and self._kept[0].term < term:
-            self._kept, self.drop_at = None, ASLEEP
+            self._kept, self.drop_at = None, NO_DEADLINE
 
     def tick(self, now: float) -> None:
         if now >= self.drop_at:
-            self._kept, self.drop_at = None, ASLEEP
+            self._kept, self.drop_at = None, NO_DEADLINE
 
 
 def check_request(request: PullRequest | SnapshotChunkRequest, mesh_id: MeshId, epoch: int) -> None:

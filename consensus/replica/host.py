@@ -28,13 +28,13 @@ from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, MissingError
 from mesh.loop.clock import reader
 from mesh.loop.sleep import Sleep
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import NodeId, Role
 from mesh.peers.peers import LinkClosed, Peers
 from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 
 MESSAGE: Method[Envelope, None] = Method(
-    "consensus.message", Envelope, None, RAFT, Role.TRUSTED, Priority.CONSENSUS, CallType.NOTICE
+    "consensus.message", Envelope, None, RAFT, Role.TRUSTED, Priority.CONSENSUS, CallType.ONE_WAY
 )
 
 ROUND_TRIP_S_MAX = 0.5
@@ -145,7 +145,7 @@ class Host:
         self._process_soon()
 
     def _process_soon(self) -> None:
-        if not self._peers.batch.later(self._process):
+        if not self._peers.batch.defer(self._process):
             self._sleep.wake()
 
     def refresh_sources(self, number: int = LEDGER_GROUP) -> None:
@@ -211,12 +211,12 @@ class Host:
                 self._perform_outputs()
 
     def _due(self) -> float:
-        first = ASLEEP
+        first = NO_DEADLINE
         for number, registration in tuple(self._timed.items()):
             due = registration.group.next_deadline()
             if due < first:
                 first = due
-            elif due == ASLEEP and number != LEDGER_GROUP and number not in self._ready:
+            elif due == NO_DEADLINE and number != LEDGER_GROUP and number not in self._ready:
                 del self._timed[number]
         return first
 
@@ -257,7 +257,7 @@ class Host:
         except Exception as error:  # even a bug: else the proposer returns 500 and the node runs on half-updated
             self.fail(error)
         else:
-            self._peers.batch.last(self._reset_timer)
+            self._peers.batch.run_at_end(self._reset_timer)
 
     def _reset_timer(self) -> None:
         self._sleep.move(self._due())
@@ -369,7 +369,7 @@ class Host:
         with self._peers.batch:
             self._note_written(groups)
             if self._ready:
-                self._peers.batch.later(self._process_urgent)
+                self._peers.batch.defer(self._process_urgent)
 
     def _note_written(self, groups: Iterable[int]) -> None:
         for number in groups:
@@ -434,7 +434,7 @@ class Host:
                 self._measure(now)
             if has_output:
                 self._ready[registration.number] = self._timed[registration.number] = registration
-                if not self._peers.batch.later(self._process_urgent):
+                if not self._peers.batch.defer(self._process_urgent):
                     self._sleep.wake()
             elif not registration.group.is_leader and self._sleep.ends_soon:
                 # A heartbeat draws a new election timeout; a reply moves no timer. If the new timeout ends before the

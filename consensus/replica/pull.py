@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 
 from consensus.raft.messages import Configuration, LogEntry, SnapshotMeta
 from mesh.dataclass import dataclass
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import MeshId, NodeId
 from mesh.versioned import Codec, Limits
 
@@ -152,8 +152,8 @@ class Puller:
         self._sources: list[NodeId] = []
         self._number = 0
         self._in_flight: Pull | None = None
-        self._answer_until = ASLEEP
-        self._next_at = ASLEEP
+        self._answer_until = NO_DEADLINE
+        self._next_at = NO_DEADLINE
         self._backoff_s = BACKOFF_S_MIN
         self._running = False
         self._long_poll = True
@@ -183,7 +183,7 @@ class Puller:
         self._sources = [node for node in self._sources if node in sources] + fresh
         if self._in_flight is not None and self._in_flight.to not in self._sources:
             self._abandon(now)
-        elif fresh and self._next_at != ASLEEP and self._in_flight is None:
+        elif fresh and self._next_at != NO_DEADLINE and self._in_flight is None:
             self._next_at = now
 
     def start(self, now: float, *, long_poll: bool = True) -> None:
@@ -202,7 +202,7 @@ class Puller:
         """Stop fetching committed entries from peers, and ignore any response that is in flight."""
         self._running = False
         self._in_flight = self._due = None
-        self._answer_until = self._next_at = ASLEEP
+        self._answer_until = self._next_at = NO_DEADLINE
         self._drop_chunks()
 
     def pause(self) -> None:
@@ -238,7 +238,7 @@ class Puller:
             self._abandon(now)
             return PulledSnapshot(answer.meta, b"")
         request, self._in_flight = self._in_flight, None
-        self._answer_until = ASLEEP
+        self._answer_until = NO_DEADLINE
         self._backoff_s = BACKOFF_S_MIN
         if isinstance(answer, PullAnswer):
             self._drop_chunks()
@@ -251,7 +251,7 @@ class Puller:
 
     def schedule_next(self, now: float) -> None:
         """Schedule the next request for committed entries, now that the last ones received are on disk."""
-        if self._running and self._in_flight is None and self._next_at == ASLEEP:
+        if self._running and self._in_flight is None and self._next_at == NO_DEADLINE:
             all_stale = self._stale_answers >= max(1, len(self._sources))
             self._next_at = now if self._long_poll and not all_stale else now + POLL_PEERS_S
             if not self._long_poll and self._last is not None:
@@ -309,7 +309,7 @@ class Puller:
             self._next_at = now + BACKOFF_S_MAX
             return
         self._number += 1
-        self._next_at = ASLEEP
+        self._next_at = NO_DEADLINE
         index, term = (0, 0) if from_start else self._position()
         # Do not long-poll a possibly stale peer until all the others have been tried.
         is_rotating = 0 < self._stale_answers < len(self._sources)
@@ -331,7 +331,7 @@ class Puller:
         request, self._in_flight = self._in_flight, None
         self._note_failure()
         self._due = None
-        self._answer_until = ASLEEP
+        self._answer_until = NO_DEADLINE
         self._drop_chunks()
         self._put_last(request.to)
         self._next_at = now + self._backoff_s * (0.5 + self._rng.random())

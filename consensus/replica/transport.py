@@ -32,7 +32,7 @@ class RpcRegistry(Protocol):
         self, method: Method[RequestT, ResponseT], handler: Callable[[Caller, RequestT], Awaitable[ResponseT]]
     ) -> None: ...
 
-    def register_prompt(
+    def register_inline(
         self,
         method: Method[RequestT, ResponseT],
         handler: Callable[[Caller, RequestT, Callable[[ResponseT], None]], None],

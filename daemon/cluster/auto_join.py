@@ -25,9 +25,9 @@ from daemon.local.ready import Ready
 from daemon.web import health
 from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError, UnreachableError, UsageError
 from mesh.http.asgi import Receive, Scope, Send, serve_asgi
-from mesh.loop.accepting import accept_chosen
+from mesh.loop.accepting import accept_filtered
 from mesh.peers.join import serve_join
-from mesh.peers.join_secret import NoMesh, answer_secret, ask_with_secret
+from mesh.peers.join_secret import NoMesh, handle_secret_request, request_invite
 from mesh.security.handshake_limits import HandshakeSlot, UnauthenticatedBudget
 from mesh.security.identity import Identity
 from mesh.security.invite import InviteToken
@@ -107,7 +107,7 @@ class AutoJoin:
 
         async def ask(peer: str) -> None:
             try:
-                answer = await ask_with_secret(self._config.join_key, peer)
+                answer = await request_invite(self._config.join_key, peer)
             except FreecloudError as error:
                 answers[peer] = error
                 return
@@ -124,13 +124,13 @@ class AutoJoin:
 
     async def _serve_peers(self, nursery: trio.Nursery) -> None:
         listener = _duplicate_listener(self._listeners.mesh)
-        await accept_chosen(
-            listener, self._budget.enter, lambda sock, slot: nursery.start_soon(self._serve_peer, sock, slot)
+        await accept_filtered(
+            listener, self._budget.acquire, lambda sock, slot: nursery.start_soon(self._serve_peer, sock, slot)
         )
 
     async def _serve_peer(self, sock: trio.socket.SocketType, slot: HandshakeSlot) -> None:
         stream = TcpStream(sock)
-        handler = partial(answer_secret, self._config.join_key, self._identity.certificate, self._reply_no_mesh)
+        handler = partial(handle_secret_request, self._config.join_key, self._identity.certificate, self._reply_no_mesh)
         try:
             # A handshake fails whenever a member dials the node that had this address before.
             with slot.scope, suppress(FreecloudError):
@@ -139,7 +139,7 @@ class AutoJoin:
                 if tls.protocol() == ALPN_JOIN:
                     await serve_join(tls, None, self._identity, lambda: None, handler)
         finally:
-            self._budget.leave(slot)
+            self._budget.release(slot)
             with trio.move_on_after(1.0, shield=True):
                 await stream.aclose()
 

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from consensus.ledger.ledger import Ledger
 from daemon.cluster.fencing import FencingCheck, clone_running_error, removed_error, replaced_error
 from mesh.errors import FreecloudError
-from mesh.link.close_reason import LastWord, Reason
+from mesh.link.close_reason import CloseReason, Reason
 from mesh.names import NodeId
 from mesh.security.trust import TrustStore
 
@@ -34,7 +34,7 @@ class EvictionReports:
         self._stop_with = stop_with
         self._reported_removed: set[NodeId] = set()
 
-    def handle_close(self, node_id: NodeId, word: LastWord) -> None:
+    def handle_close(self, node_id: NodeId, word: CloseReason) -> None:
         """Handle a peer's reason for closing its link permanently, and stop this node if that proves its eviction."""
         peer = self._trust.get(node_id)
         mesh = self._ledger.state.mesh
@@ -47,13 +47,13 @@ class EvictionReports:
                 voters = self._ledger.quorum().voters or self._trust.members()
                 if len(self._reported_removed.intersection(voters)) >= max(1, len(voters) // 2):
                     self._stop_with(removed_error())
-            case Reason.TWIN | Reason.REPLACED if (
+            case Reason.CLONED | Reason.REPLACED if (
                 self._fencing.is_registered and not self._fencing.boot_applied.is_set()
             ):
                 # The peer has not applied our registration yet. The clone will stop when it sees that entry, so
                 # stopping here would end both.
                 pass
-            case Reason.TWIN | Reason.REPLACED if not self._fencing.boot_applied.is_set():
+            case Reason.CLONED | Reason.REPLACED if not self._fencing.boot_applied.is_set():
                 if (error := self._fencing.report_clone(clone_running_error(peer.name))) is not None:
                     self._stop_with(error)
             case Reason.REPLACED if word.index > self._ledger.state.applied:

@@ -17,7 +17,7 @@ from daemon.config.addresses import addresses_at_level
 from daemon.secrets.keys import KeyHolder
 from mesh.errors import RefusedError, UnavailableError
 from mesh.names import MeshId, NodeId
-from mesh.peers.join import ANSWER_S, JoinProfile, SecretHandler, SecretRequest, VerifiedJoin
+from mesh.peers.join import RESPONSE_S, JoinProfile, SecretHandler, SecretRequest, VerifiedJoin
 from mesh.security.identity import Identity
 
 if TYPE_CHECKING:
@@ -117,16 +117,16 @@ def secret_handler(ledger: Ledger, identity: Identity, key: bytes) -> SecretHand
 
         if (mesh := ledger.state.mesh) is None:
             raise UnavailableError("the node has not loaded the cluster state yet")
-        deadline = trio.current_time() + ANSWER_S - 1  # leaves time to send the joining node an error
+        deadline = trio.current_time() + RESPONSE_S - 1  # leaves time to send the joining node an error
         secret, invite = new_invite(identity.node_id, uses=1, labels=(), trusted=True)
         committed = await ledger.propose(AddInvite(invite, life_ms=SECRET_INVITE_MS), deadline=deadline)
         await ledger.wait_index(committed.index, deadline=deadline)
         return InviteOffer(mesh.mesh_id, invite.token_id, secret)
 
     async def handle(request: SecretRequest, nonce: bytes, proved: Callable[[], None]) -> bytes:
-        from mesh.peers.join_secret import answer_secret
+        from mesh.peers.join_secret import handle_secret_request
 
-        return await answer_secret(key, identity.certificate, offer, request, nonce, proved)
+        return await handle_secret_request(key, identity.certificate, offer, request, nonce, proved)
 
     return handle if key else None
 

@@ -170,7 +170,7 @@ class LedgerSync:
         is_new = self._peers.transport_of(node_id) is not Transport.TCP and self.addresses.add_hint(node_id, address)
         if is_new:
             self._peers.peer_seen(node_id)
-            self._peers.reach(node_id)
+            self._peers.connect_soon(node_id)
         return is_new
 
     def _handle_gossip(self, event: GossipEvent) -> None:

@@ -36,14 +36,14 @@ def observed(core: NodeCore, node_id: NodeId) -> Observed:
     member = core.ledger.state.members.get(node_id)
     is_untrusted = member is not None and not member.trusted
     if view is None or (is_untrusted and view.record is None):  # an untrusted node that has not reported
-        silent_s = core.peers.heard_s(node_id)
+        silent_s = core.peers.since_last_frame_s(node_id)
         heard_s = None if silent_s == inf else round(silent_s, 3)
         return Observed(core.untrusted_state(node_id), None, None, heard_s, True)
     now = trio.current_time()
     # A sleeping node's record may come from the cluster state, and then has no receive time.
     is_dated = view.record is not None and view.record_heard_at != -inf
     age_s = round(max(0.0, now - view.record_heard_at), 3) if is_dated else None
-    heard_s = min(max(0.0, now - view.heard_at), core.peers.heard_s(node_id))
+    heard_s = min(max(0.0, now - view.heard_at), core.peers.since_last_frame_s(node_id))
     known_s = None if heard_s == inf else round(heard_s, 3)
     if is_untrusted and view.state is MemberState.ALIVE:  # it would have sent a change at once
         age_s = known_s

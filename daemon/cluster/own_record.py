@@ -30,7 +30,7 @@ from gossip.record import (
 )
 from mesh.added_fields import at_level
 from mesh.errors import ExhaustedError
-from mesh.loop.sleep import Sleep, next_beat
+from mesh.loop.sleep import Sleep, next_grid_time
 from mesh.names import NodeId
 from scheduler.builds.programs import path_fingerprint, visible_programs
 from scheduler.bundles.bundles import BundleStore
@@ -113,7 +113,7 @@ class OwnRecord:
         self._programs: tuple[str, ...] = ()
         self._path_seen: tuple[int, ...] | None = None
         self._cpu = CpuUse()
-        self._sleep = Sleep(patient=True)
+        self._sleep = Sleep(allow_slack=True)
 
     def changed(self) -> None:
         """Schedule a rebuild of the gossip record. This is cheap, and any task may call it."""
@@ -136,7 +136,7 @@ class OwnRecord:
             if record != self._last:
                 self._last = record
                 self._publish(record)
-            await self._sleep.until(next_beat(REFRESH_S))
+            await self._sleep.until(next_grid_time(REFRESH_S))
 
     async def _find_programs(self) -> None:
         """Refresh the list of interpreters available to apps if a system program was installed or removed."""

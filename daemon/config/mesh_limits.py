@@ -12,4 +12,4 @@ def for_handshakes(limits: NodeLimits) -> HandshakeLimits:
 
 
 def for_links(limits: NodeLimits) -> MuxConfig:
-    return MuxConfig(notices_max=limits.link_queue, notice_bytes_max=limits.link_queue_mib << 20)
+    return MuxConfig(oneways_max=limits.link_queue, oneway_bytes_max=limits.link_queue_mib << 20)

@@ -24,8 +24,8 @@ from daemon.config.limits import NodeLimits
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FreecloudError, UnavailableError
 from mesh.http.messages import HttpRefused
-from mesh.loop.allocator import HeapTrimmer, give_back
-from mesh.loop.sleep import beat
+from mesh.loop.allocator import HeapTrimmer, trim_heap
+from mesh.loop.sleep import sleep_on_grid
 from scheduler.runtimes.capacity import Quota, node_quota
 
 if TYPE_CHECKING:
@@ -134,13 +134,13 @@ class Headroom:
         while True:
             self._tell()
             self.on_look()
-            tidier.look(WATCH_S)
+            tidier.maybe_trim(WATCH_S)
             if not self._is_past(self.limits.disk_lead_percent):
                 handed_over = False
             elif ledger.is_leader and not handed_over:
                 handed_over = True
                 await self._hand_over(ledger)
-            await beat(WATCH_S)
+            await sleep_on_grid(WATCH_S)
 
     # --- admission checks ---------------------------------------------------------------------------------------
 
@@ -192,7 +192,7 @@ class Headroom:
             self._memory = (now, self._memory_now())
             if self._memory[1] >= self._memory_limit_mib() * MIB and now - self._trimmed_at >= TRIM_EVERY_S:
                 self._trimmed_at = now
-                give_back()
+                trim_heap()
                 self._memory = (now, self._memory_now())
         return self._memory[1]
 

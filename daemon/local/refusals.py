@@ -16,7 +16,7 @@ import trio
 
 from daemon.documents.status import RefusalKind
 from mesh.errors import LIMIT, FreecloudError
-from mesh.loop.sleep import beat
+from mesh.loop.sleep import sleep_on_grid
 from mesh.peers.peer_statistics import PeersStatistics
 from mesh.peers.peers import Peers
 from mesh.rpc.server import RpcServer
@@ -147,7 +147,9 @@ class Refusals:
         self.ask(lambda: _by_links(peers.statistics(), server))
         self.ask_limits(lambda: _limits_of_links(peers.statistics()))
         self.ask_limits(lambda: dict(server.statistics().by_limit))
-        self.ask_reached(lambda: {"call_time": server.statistics().late, "dial_pause": peers.statistics().dials_failed})
+        self.ask_reached(
+            lambda: {"call_time": server.statistics().timed_out, "dial_pause": peers.statistics().dials_failed}
+        )
 
     def limits_hit(self) -> dict[str, int]:
         """Return how often each limit has rejected a request, by error code. Zero counts are omitted."""
@@ -161,7 +163,7 @@ class Refusals:
         """Report new rejections as events periodically, until cancelled."""
         while True:
             self.tell()
-            await beat(WATCH_S)
+            await sleep_on_grid(WATCH_S)
 
     def tell(self) -> None:
         """Add an event for each kind or limit that has new rejections, at most once a minute for each."""
@@ -196,7 +198,7 @@ def _sums(counts: Iterable[Mapping[str, int]]) -> dict[str, int]:
 def _by_links(links: PeersStatistics, server: RpcServer) -> Mapping[RefusalKind, int]:
     calls = server.statistics()
     return {
-        "stranger": links.strangers.refused + links.strangers_refused,
+        "stranger": links.unauthenticated.refused + links.unknown_peers_refused,
         "joiner": links.joins_refused,
         "method": calls.refused,
         "frame": sum(count for _, count in links.faults) + calls.malformed,
@@ -204,8 +206,8 @@ def _by_links(links: PeersStatistics, server: RpcServer) -> Mapping[RefusalKind,
 
 
 def _limits_of_links(links: PeersStatistics) -> Mapping[str, int]:
-    found = {code: count for code, count in (*links.strangers.by_limit, *links.faults) if code.startswith(LIMIT)}
-    return found | {"limit.link-queue": links.notices_dropped, "limit.calls": links.calls_refused}
+    found = {code: count for code, count in (*links.unauthenticated.by_limit, *links.faults) if code.startswith(LIMIT)}
+    return found | {"limit.link-queue": links.oneways_dropped, "limit.calls": links.calls_refused}
 
 
 def by_gossip(gossip: Gossip) -> Mapping[RefusalKind, int]:

@@ -13,7 +13,7 @@ from consensus.ledger.records import KeyGeneration, KeyShare, Member
 from mesh.errors import DamagedError, FailedError
 from mesh.names import NodeId
 from mesh.security import aes
-from mesh.security.identity import Identity, seal_to
+from mesh.security.identity import Identity, encrypt_to
 
 KEY_BYTES = 32
 GOSSIP = "gossip"
@@ -52,14 +52,14 @@ class KeyHolder:
     ) -> tuple[KeyShare, ...]:
         """Every key that this node can open, sealed for a joiner's public key."""
         return tuple(
-            KeyShare(purpose, generation, joiner_id, seal_to(joiner, key))
+            KeyShare(purpose, generation, joiner_id, encrypt_to(joiner, key))
             for purpose in (GOSSIP, DATA)
             for generation, key in self.ring(keys, purpose)
         )
 
     def _open(self, sealed: bytes) -> bytes:
         if sealed not in self._opened:
-            self._opened[sealed] = self._identity.open_sealed(sealed)
+            self._opened[sealed] = self._identity.decrypt(sealed)
         return self._opened[sealed]
 
 
@@ -85,7 +85,7 @@ def new_generation(purpose: str, generation: int, members: Mapping[NodeId, Membe
     """A fresh key, sealed to each of these members that is trusted."""
     key = secrets.token_bytes(KEY_BYTES)
     shares = tuple(
-        KeyShare(purpose, generation, member.node_id, seal_to(member.public_key, key))
+        KeyShare(purpose, generation, member.node_id, encrypt_to(member.public_key, key))
         for member in sorted(members.values(), key=lambda member: member.node_id)
         if member.trusted
     )

@@ -381,7 +381,7 @@ class Database:
     async def _watch(self, line: NodeChannel, path: str) -> str:
         """Ask whether it is awake; returns why it has to be ended. Questions are counted, not seconds: a machine may
         sleep."""
-        sleep = Sleep(patient=True)
+        sleep = Sleep(allow_slack=True)
         while self._unanswered < PINGS_MAX:
             self._unanswered += 1
             line.say(Ping())

@@ -133,7 +133,7 @@ class UntrustedTunnel:
             while not self._peers.linked():
                 await links.receive()
         while left := self._peers.linked() - tried:
-            node_id = min(self._peers.dependable(left), key=self._preference)
+            node_id = min(self._peers.prefer_always_on(left), key=self._preference)
             tried.add(node_id)
             try:
                 deadline = trio.current_time() + OPEN_S

@@ -191,15 +191,15 @@ class Node:
         self._trust = TrustStore()
         if mesh_file is not None:
             self._trust.update(trusted_peers({member.node_id: member for member in mesh_file.members}, frozenset()))
-        self._server = RpcServer(complete=False, keep_up=self._catch_up_with)
+        self._server = RpcServer(complete=False, catch_up=self._catch_up_with)
         self._peers = Peers(
             self.identity,
             self._trust,
             self._server,
             self._hello,
             rng=self._rng,
-            on_stranger=self._on_unknown_peer,
-            on_last_word=lambda node_id, reason: self._eviction_reports.handle_close(node_id, reason),
+            on_unknown_peer=self._on_unknown_peer,
+            on_close_reason=lambda node_id, reason: self._eviction_reports.handle_close(node_id, reason),
             config=for_links(self._config.limits),
             handshakes=for_handshakes(self._config.limits),
         )
@@ -281,8 +281,8 @@ class Node:
         )
         self._refusals.ask_limits(lambda: {"limit.loop-lag": self._ledger.statistics().stalls})
         self._refusals.ask_reached(lambda: self._ledger.status().limit_hits)
-        self._peers.desk = JoinHandler(self._ledger, self.identity, self._keys)
-        self._peers.by_secret = secret_handler(self._ledger, self.identity, self._config.join_key)
+        self._peers.join_handler = JoinHandler(self._ledger, self.identity, self._keys)
+        self._peers.secret_handler = secret_handler(self._ledger, self.identity, self._config.join_key)
         self._eviction_reports = EvictionReports(self._ledger, self._trust, self._registration.fencing, self._stop_with)
         self._secrets = SealedSecrets(self._ledger, self._keys)
         self._ledger_sync = LedgerSync(
@@ -375,7 +375,7 @@ class Node:
         self._ledger_sync.addresses.resume(self._mesh_file.members if self._mesh_file else ())
         voters = () if self._registration.may_have_clone else self._ledger.quorum().voters
         for node_id in voters or self._trust.members():
-            self._peers.reach(node_id)
+            self._peers.connect_soon(node_id)
 
     # --- apps and the API -----------------------------------------------------------------------------------
 

@@ -81,7 +81,7 @@ class Throttle:
     """
 
     def __init__(self, failures_max: int) -> None:
-        self._guesses = AuthThrottle(failures_max, pause_s_max=PAUSE_S_MAX, remembered_max=ADDRESSES_REMEMBERED_MAX)
+        self._guesses = AuthThrottle(failures_max, pause_s_max=PAUSE_S_MAX, clients_max=ADDRESSES_REMEMBERED_MAX)
 
     def failed(self, address: str, now: float, what: str = "API tokens") -> None:
         """A wrong token came from there; raises ExhaustedError while this address has to wait."""

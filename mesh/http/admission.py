@@ -21,7 +21,7 @@ import trio
 
 from mesh.http.connection import HttpConnection
 from mesh.http.limits import HttpLimits
-from mesh.loop.descriptors import is_for_outsiders
+from mesh.loop.descriptors import is_unreserved
 
 LOOKED_AT_MAX = 32
 """Maximum number of connections examined to find one to evict."""
@@ -193,7 +193,7 @@ class _Descriptors:
     def allow(self, descriptor: int, kept: int, newcomer_has: int) -> bool:
         """Return whether a new connection may keep its descriptor. In a shortage, evict others to make room."""
         now = trio.current_time()
-        is_high = not is_for_outsiders(descriptor + SPARE, kept)
+        is_high = not is_unreserved(descriptor + SPARE, kept)
         if not is_high and now >= self._scarce_until:
             return True
         if is_high:
@@ -203,7 +203,7 @@ class _Descriptors:
         for _ in range(sum(len(door.staying) for door in self.doors) + 1 - self._room):
             if not any(door.make_room("limit.descriptors", newcomer_has) for door in fullest_first):
                 break
-        return is_for_outsiders(descriptor, kept)
+        return is_unreserved(descriptor, kept)
 
 
 _DESCRIPTORS: trio.lowlevel.RunVar[_Descriptors | None] = trio.lowlevel.RunVar("descriptors")

@@ -49,7 +49,7 @@ class Backlog:
         self._until = -inf
         self._first_at = self._last_at = 0.0  # when the first and the latest abandoned connection were shed
 
-    def sheds(self, sock: socket.socket) -> bool:
+    def should_shed(self, sock: socket.socket) -> bool:
         """Return whether to close this connection unread."""
         waited_s, has_left = wait_of(sock)
         if is_stale := self.is_stale(trio.current_time(), waited_s, has_left=has_left):

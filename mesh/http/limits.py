@@ -5,7 +5,7 @@ from __future__ import annotations
 from ipaddress import IPv4Network, IPv6Network
 
 from mesh.dataclass import dataclass
-from mesh.loop.descriptors import KEPT
+from mesh.loop.descriptors import RESERVED_DESCRIPTORS
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -76,7 +76,7 @@ class HttpLimits:
     visitor_wait_s: float = 30.0  # on a gateway, a proxied request's wait while its visitor has that many open
     trusted_proxies: tuple[IPv4Network | IPv6Network, ...] = ()  # their X-Forwarded-* headers are trusted
     gateway: GatewayMode | None = None
-    descriptors_kept: int = KEPT  # reserved file descriptors, which this server's connections never use
+    descriptors_kept: int = RESERVED_DESCRIPTORS  # reserved file descriptors, which this server's connections never use
 
     websocket_message_bytes_max: int = MIB
     websocket_queue_max: int = 64

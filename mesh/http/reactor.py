@@ -22,7 +22,7 @@ import trio
 
 from mesh.http.batch_sizing import ROW_S, BatchSizer
 from mesh.http.limits import SOON_BYTES_MAX
-from mesh.loop.clock import reader, whenever_readable
+from mesh.loop.clock import reader, watch_readable
 from mesh.transports.tcp import TCP_NOTSENT_LOWAT
 
 EPOLL = hasattr(select, "epoll")
@@ -73,7 +73,7 @@ class Reactor:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._flush)
                 nursery.start_soon(self._expire)
-                await whenever_readable(self._epoll.fileno(), self._take)
+                await watch_readable(self._epoll.fileno(), self._take)
         finally:
             trio.lowlevel.notify_closing(self._epoll.fileno())
             self._epoll.close()

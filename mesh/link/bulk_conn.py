@@ -26,7 +26,7 @@ import struct
 import trio
 
 from mesh.errors import ProtocolError, UnreachableError
-from mesh.link.bulk_work import bulk_turn, shared_rooms
+from mesh.link.bulk_work import pace_bulk_work, shared_buffer_pool
 from mesh.link.mux_events import MESSAGE_BYTES_MAX
 from mesh.link.unary import REMAINING_MS_MAX
 from mesh.security import aes
@@ -37,18 +37,18 @@ LARGE_BYTES = 64 * 1024
 """Smaller messages are encrypted and decrypted immediately, without pacing or pooled buffers."""
 
 _LENGTH = struct.Struct(">I")
-_HEAD = struct.Struct(">iB")
+_HEADER = struct.Struct(">iB")
 
-CALL_BYTES_MAX = _HEAD.size + 255 + MESSAGE_BYTES_MAX
+CALL_BYTES_MAX = _HEADER.size + 255 + MESSAGE_BYTES_MAX
 NONCE_BYTES_MAX = 64
 
 KEY_BYTES = 32
 TAG_BYTES = 16
 _SPARE_BYTES = 16  # `update_into` needs one more block than it writes
-SERVED = b"\1"
+ACCEPTED = b"\1"
 
 
-class AlteredError(trio.BrokenResourceError):
+class DecryptionError(trio.BrokenResourceError):
     """A received message failed authentication, so it was corrupted or tampered with."""
 
 
@@ -57,53 +57,53 @@ class BulkConnection:
 
     Args:
         stream: The underlying byte stream.
-        sealing: The key for outgoing messages. It must be unique to this direction of this connection.
-        opening: The key for incoming messages.
+        send_key: The key for outgoing messages. It must be unique to this direction of this connection.
+        receive_key: The key for incoming messages.
     """
 
-    def __init__(self, stream: BulkStream, sealing: bytes, opening: bytes) -> None:
+    def __init__(self, stream: BulkStream, send_key: bytes, receive_key: bytes) -> None:
         self._stream = stream
-        self._sealing, self._sealing_key = aes.gcm(sealing), sealing
-        self._opening = aes.gcm(opening)
+        self._send_cipher, self._send_key = aes.gcm(send_key), send_key
+        self._receive_cipher = aes.gcm(receive_key)
         self._sent = self._received = 0
-        self._rooms = shared_rooms()
+        self._buffers = shared_buffer_pool()
 
-    async def send(self, head: bytes, *parts: bytes) -> None:
-        """Encrypt and send the concatenation of `head` and `parts` as one message.
+    async def send(self, header: bytes, *parts: bytes) -> None:
+        """Encrypt and send the concatenation of `header` and `parts` as one message.
 
         Raises:
             BrokenResourceError, ClosedResourceError: The message was not fully sent, so the peer will not act on it.
         """
-        size = len(head) + sum(map(len, parts))
+        size = len(header) + sum(map(len, parts))
         if size < LARGE_BYTES:
-            await self._stream.send_all(self._sealed(head, *parts))
+            await self._stream.send_all(self._encrypt(header, *parts))
             return
-        await bulk_turn()
-        room = self._rooms.take(_LENGTH.size + size + TAG_BYTES + _SPARE_BYTES)
-        await self._stream.send_all(self._sealed_into(room, size, head, *parts))
-        self._rooms.give_back(room)
+        await pace_bulk_work()
+        buffer = self._buffers.acquire(_LENGTH.size + size + TAG_BYTES + _SPARE_BYTES)
+        await self._stream.send_all(self._encrypt_into(buffer, size, header, *parts))
+        self._buffers.release(buffer)
 
-    def _sealed(self, *parts: bytes) -> bytes:
+    def _encrypt(self, *parts: bytes) -> bytes:
         self._sent += 1
         message = b"".join(parts)
         length = _LENGTH.pack(len(message))
-        return length + self._sealing.encrypt(_nonce(self._sent), message, length)
+        return length + self._send_cipher.encrypt(_nonce(self._sent), message, length)
 
-    def _sealed_into(self, room: memoryview, size: int, *parts: bytes) -> memoryview:
-        """Encrypt `parts` as one length-prefixed message into the buffer `room`, without concatenating them first.
+    def _encrypt_into(self, buffer: memoryview, size: int, *parts: bytes) -> memoryview:
+        """Encrypt `parts` as one length-prefixed message into the buffer `buffer`, without concatenating them first.
 
         This pays off only for large messages, because setting up the cipher costs as much as encrypting 100 KiB.
         """
         self._sent += 1
-        _LENGTH.pack_into(room, 0, size)
-        cipher = aes.gcm_encryptor(self._sealing_key, _nonce(self._sent))
-        cipher.authenticate_additional_data(room[: _LENGTH.size])
+        _LENGTH.pack_into(buffer, 0, size)
+        cipher = aes.gcm_encryptor(self._send_key, _nonce(self._sent))
+        cipher.authenticate_additional_data(buffer[: _LENGTH.size])
         end = _LENGTH.size
         for part in parts:
-            end += cipher.update_into(part, room[end:])
+            end += cipher.update_into(part, buffer[end:])
         cipher.finalize()
-        room[end : end + TAG_BYTES] = cipher.tag
-        return room[: end + TAG_BYTES]
+        buffer[end : end + TAG_BYTES] = cipher.tag
+        return buffer[: end + TAG_BYTES]
 
     async def next_length(self) -> int | None:
         """Wait for the next message and return its length, or None on EOF."""
@@ -117,32 +117,32 @@ class BulkConnection:
             AlteredError: The message failed authentication.
         """
         if length < LARGE_BYTES:
-            sealed = memoryview(bytearray(length + TAG_BYTES))
-            return self._opened(sealed, length) if await self._fill(sealed) else None
-        sealed = self._rooms.take(length + TAG_BYTES)
-        if not await self._fill(sealed):
+            ciphertext = memoryview(bytearray(length + TAG_BYTES))
+            return self._decrypt(ciphertext, length) if await self._fill(ciphertext) else None
+        ciphertext = self._buffers.acquire(length + TAG_BYTES)
+        if not await self._fill(ciphertext):
             return None
-        await bulk_turn()
-        message = self._opened(sealed, length)
-        self._rooms.give_back(sealed)
+        await pace_bulk_work()
+        message = self._decrypt(ciphertext, length)
+        self._buffers.release(ciphertext)
         return message
 
-    def _opened(self, sealed: memoryview, length: int) -> memoryview:
+    def _decrypt(self, ciphertext: memoryview, length: int) -> memoryview:
         self._received += 1
         message = bytearray(length)
         try:
-            self._opening.decrypt_into(_nonce(self._received), sealed, _LENGTH.pack(length), message)
+            self._receive_cipher.decrypt_into(_nonce(self._received), ciphertext, _LENGTH.pack(length), message)
         except aes.invalid_tag() as error:
-            raise AlteredError("cannot decrypt a message") from error
+            raise DecryptionError("cannot decrypt a message") from error
         return memoryview(message).toreadonly()
 
-    async def _fill(self, room: memoryview) -> bool:
-        have = 0
-        while have < len(room):
-            received = await self._stream.receive_into(room[have:])
+    async def _fill(self, buffer: memoryview) -> bool:
+        filled = 0
+        while filled < len(buffer):
+            received = await self._stream.receive_into(buffer[filled:])
             if not received:
                 return False
-            have += received
+            filled += received
         return True
 
     async def aclose(self) -> None:
@@ -153,7 +153,7 @@ def _nonce(number: int) -> bytes:
     return number.to_bytes(12, "big")
 
 
-async def begin_line(tls: TlsStream, certificate: bytes, boot_nonce: bytes) -> BulkConnection:
+async def start_bulk(tls: TlsStream, certificate: bytes, boot_nonce: bytes) -> BulkConnection:
     """Run the client's handshake on an extra connection to a peer for large RPCs. The caller sets the timeout.
 
     Args:
@@ -166,20 +166,20 @@ async def begin_line(tls: TlsStream, certificate: bytes, boot_nonce: bytes) -> B
         RefusedError, ProtocolError: See `TlsStream.handshake`.
     """
     await tls.handshake()
-    stream = tls.carry_bulk()
+    stream = tls.as_bulk_stream()
     if tls.protocol() != ALPN_BULK or tls.peer_certificate() != certificate or stream is None:
         raise UnreachableError("this connection does not support bulk transfers")
-    mine, theirs = secrets.token_bytes(KEY_BYTES), secrets.token_bytes(KEY_BYTES)
+    own_key, peer_key = secrets.token_bytes(KEY_BYTES), secrets.token_bytes(KEY_BYTES)
     try:
-        await tls.send_all(bytes((len(boot_nonce),)) + boot_nonce + mine + theirs)
-        if await tls.receive_some(1) == SERVED:
-            return BulkConnection(stream, mine, theirs)
+        await tls.send_all(bytes((len(boot_nonce),)) + boot_nonce + own_key + peer_key)
+        if await tls.receive_some(1) == ACCEPTED:
+            return BulkConnection(stream, own_key, peer_key)
     except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
         raise UnreachableError("the peer refused the bulk connection", why=str(error)) from error
     raise UnreachableError("the peer refused the bulk connection")
 
 
-async def read_opening(tls: TlsStream) -> tuple[bytes, bytes, bytes]:
+async def read_handshake(tls: TlsStream) -> tuple[bytes, bytes, bytes]:
     """Read the client's handshake on a connection for large RPCs.
 
     Return the random id of the client node's current run, and the keys with which the client and the server encrypt.
@@ -188,34 +188,34 @@ async def read_opening(tls: TlsStream) -> tuple[bytes, bytes, bytes]:
         ProtocolError: The handshake is malformed.
         UnreachableError: The connection ended.
     """
-    opening = await _exactly(tls, 1)
-    if not 0 < opening[0] <= NONCE_BYTES_MAX:
-        raise ProtocolError("invalid nonce on a bulk connection", why=f"got {opening[0]} bytes")
-    opening = await _exactly(tls, opening[0] + 2 * KEY_BYTES)
-    return opening[: -2 * KEY_BYTES], opening[-2 * KEY_BYTES : -KEY_BYTES], opening[-KEY_BYTES:]
+    handshake = await _read_exactly(tls, 1)
+    if not 0 < handshake[0] <= NONCE_BYTES_MAX:
+        raise ProtocolError("invalid nonce on a bulk connection", why=f"got {handshake[0]} bytes")
+    handshake = await _read_exactly(tls, handshake[0] + 2 * KEY_BYTES)
+    return handshake[: -2 * KEY_BYTES], handshake[-2 * KEY_BYTES : -KEY_BYTES], handshake[-KEY_BYTES:]
 
 
-async def _exactly(tls: TlsStream, count: int) -> bytes:
-    found = b""
+async def _read_exactly(tls: TlsStream, count: int) -> bytes:
+    received = b""
     try:
-        while len(found) < count:
-            piece = await tls.receive_some(count - len(found))
-            if not piece:
+        while len(received) < count:
+            data = await tls.receive_some(count - len(received))
+            if not data:
                 raise UnreachableError("the peer closed the bulk connection during the handshake")
-            found += piece
+            received += data
     except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
         raise UnreachableError("the bulk connection failed during the handshake", why=str(error)) from error
-    return found
+    return received
 
 
-def call_head(method_name: bytes, remaining_ms: int) -> bytes:
+def call_header(method_name: bytes, remaining_ms: int) -> bytes:
     """Encode the header (timeout and method name) that precedes a request on a connection for large RPCs.
 
     Args:
         method_name: The name with its one-byte length prefix.
         remaining_ms: The time until the call's deadline, or -1 for none.
     """
-    return _HEAD.pack(min(remaining_ms, REMAINING_MS_MAX), method_name[0]) + method_name[1:]
+    return _HEADER.pack(min(remaining_ms, REMAINING_MS_MAX), method_name[0]) + method_name[1:]
 
 
 def read_call(message: memoryview) -> tuple[int, str, memoryview]:
@@ -225,9 +225,9 @@ def read_call(message: memoryview) -> tuple[int, str, memoryview]:
         ProtocolError: The message is malformed.
     """
     try:
-        remaining_ms, length = _HEAD.unpack_from(message)
-        end = _HEAD.size + length
-        name = bytes(message[_HEAD.size : end]).decode()
+        remaining_ms, length = _HEADER.unpack_from(message)
+        end = _HEADER.size + length
+        name = bytes(message[_HEADER.size : end]).decode()
     except (struct.error, UnicodeDecodeError) as error:
         raise ProtocolError("malformed request", why=str(error)) from error
     if len(message) < end:

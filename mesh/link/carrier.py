@@ -25,10 +25,10 @@ class Carrier(Protocol):
     def flush(self) -> None:
         """Send the queued frames now, as far as that does not block."""
 
-    def notify(self, lane: Priority, payload: bytes) -> bool:
+    def notify(self, priority: Priority, payload: bytes) -> bool:
         """Queue a one-way message. Return False if the connection is closing or the queue is full."""
 
-    def forget(self, number: int) -> None:
+    def forget(self, stream_id: int) -> None:
         """Stop delivering events to a closed stream."""
 
     def spawn(self, run: Callable[..., Awaitable[Any]], *arguments: Any) -> None:

@@ -10,23 +10,23 @@ from __future__ import annotations
 from mesh.errors import ProtocolError
 
 SMALL_BYTES = 1024
-AT_ONCE_MAX = 2000
-A_SECOND_MAX = 10_000
+BURST_MAX = 2000
+PER_SECOND_MAX = 10_000
 
 
 class FrameRate:
     """The token bucket that limits the rate of small frames on one link."""
 
     def __init__(self, now: float) -> None:
-        self._left = float(AT_ONCE_MAX)
-        self._at = now
+        self._tokens = float(BURST_MAX)
+        self._refilled_at = now
 
-    def take(self, now: float, size_bytes: int) -> None:
+    def consume(self, now: float, size_bytes: int) -> None:
         """Count a received frame, and raise ProtocolError if it exceeds the rate limit."""
         if size_bytes >= SMALL_BYTES:
             return
-        self._left = min(AT_ONCE_MAX, self._left + (now - self._at) * A_SECOND_MAX) - 1
-        self._at = now
-        if self._left < 0:
-            why = f"the limit is {A_SECOND_MAX} per second, with bursts of {AT_ONCE_MAX}"
+        self._tokens = min(BURST_MAX, self._tokens + (now - self._refilled_at) * PER_SECOND_MAX) - 1
+        self._refilled_at = now
+        if self._tokens < 0:
+            why = f"the limit is {PER_SECOND_MAX} per second, with bursts of {BURST_MAX}"
             raise ProtocolError("the peer sent too many small frames", why=why, code="limit.frame-rate")

@@ -34,7 +34,7 @@ PAYLOAD_BYTES_MAX = FRAME_BYTES_MAX - HEADER_BYTES
 
 HELLO_BYTES_MAX = 4096
 OPEN_BYTES_MAX = 4096
-LAST_WORD_BYTES_MAX = 256
+CLOSE_REASON_BYTES_MAX = 256
 
 _HEADER = struct.Struct(">BBIH")
 
@@ -53,27 +53,33 @@ class FrameKind(IntEnum):
     REPEAT = 11
 
 
-LANE_BITS = 0x03
+PRIORITY_BITS = 0x03
 MORE = 0x10
 END = 0x20
 
 _NO_FLAGS = frozenset({0})
-_LANES = frozenset({0, 1, 2})
-_LANES_MORE = _LANES | {lane | MORE for lane in _LANES}
+_PRIORITY_FLAGS = frozenset({0, 1, 2})
+_PRIORITY_MORE_FLAGS = _PRIORITY_FLAGS | {priority | MORE for priority in _PRIORITY_FLAGS}
 _STREAM_MAX = 2**32 - 1
 
 # For each kind: (allowed flags, minimum payload, maximum payload, lowest stream id, highest stream id).
-_SHAPE: dict[int, tuple[frozenset[int], int, int, int, int]] = {
+_FRAME_RULES: dict[int, tuple[frozenset[int], int, int, int, int]] = {
     FrameKind.HELLO: (_NO_FLAGS, 1, HELLO_BYTES_MAX, 0, 0),
-    FrameKind.OPEN: (_LANES, 0, OPEN_BYTES_MAX, 1, _STREAM_MAX),
-    FrameKind.DATA: (_LANES_MORE | {flags | END for flags in _LANES_MORE}, 0, PAYLOAD_BYTES_MAX, 1, _STREAM_MAX),
+    FrameKind.OPEN: (_PRIORITY_FLAGS, 0, OPEN_BYTES_MAX, 1, _STREAM_MAX),
+    FrameKind.DATA: (
+        _PRIORITY_MORE_FLAGS | {flags | END for flags in _PRIORITY_MORE_FLAGS},
+        0,
+        PAYLOAD_BYTES_MAX,
+        1,
+        _STREAM_MAX,
+    ),
     FrameKind.RESET: (_NO_FLAGS, 1, 1, 1, _STREAM_MAX),
-    FrameKind.WINDOW: (_LANES, 4, 4, 0, _STREAM_MAX),
-    FrameKind.NOTICE: (_LANES_MORE, 1, PAYLOAD_BYTES_MAX, 0, 0),
+    FrameKind.WINDOW: (_PRIORITY_FLAGS, 4, 4, 0, _STREAM_MAX),
+    FrameKind.NOTICE: (_PRIORITY_MORE_FLAGS, 1, PAYLOAD_BYTES_MAX, 0, 0),
     FrameKind.PING: (_NO_FLAGS, 8, 8, 0, 0),
     FrameKind.PONG: (_NO_FLAGS, 8, 8, 0, 0),
     FrameKind.GOAWAY: (_NO_FLAGS, 0, 0, 0, 0),
-    FrameKind.LAST_WORD: (_NO_FLAGS, 1, LAST_WORD_BYTES_MAX, 0, 0),
+    FrameKind.LAST_WORD: (_NO_FLAGS, 1, CLOSE_REASON_BYTES_MAX, 0, 0),
     FrameKind.REPEAT: (_NO_FLAGS, 6, PAYLOAD_BYTES_MAX, 0, 0),
 }
 _UNKNOWN: tuple[frozenset[int], int, int, int, int] = (frozenset(), 0, 0, 0, 0)
@@ -114,9 +120,9 @@ class FrameDecoder:
         try:
             while size - position >= HEADER_BYTES:
                 kind, flags, stream, length = _HEADER.unpack_from(received, position)
-                allowed, shortest, longest, first, last = _SHAPE.get(kind, _UNKNOWN)
+                allowed, shortest, longest, first, last = _FRAME_RULES.get(kind, _UNKNOWN)
                 if flags not in allowed or not (shortest <= length <= longest and first <= stream <= last):
-                    raise _no_frame(kind, flags, stream, length)
+                    raise _invalid_frame(kind, flags, stream, length)
                 start, end = position + HEADER_BYTES, position + HEADER_BYTES + length
                 if end > size:
                     break
@@ -130,8 +136,8 @@ class FrameDecoder:
         return self._pending
 
 
-def _no_frame(kind: int, flags: int, stream: int, length: int) -> ProtocolError:
-    name = f"a {FrameKind(kind).name}" if kind in _SHAPE else f"unknown kind {kind}"
+def _invalid_frame(kind: int, flags: int, stream: int, length: int) -> ProtocolError:
+    name = f"a {FrameKind(kind).name}" if kind in _FRAME_RULES else f"unknown kind {kind}"
     why = f"{name} with flags {flags:#x} and {length} bytes on stream {stream}"
     if length > PAYLOAD_BYTES_MAX:
         return ProtocolError("invalid frame", why=f"{why}; the limit is {PAYLOAD_BYTES_MAX}", code="limit.frame")

@@ -11,10 +11,10 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError, RefusedError, UnreachableError
-from mesh.link.close_reason import RejectedByPeer, read_last_word
+from mesh.link.close_reason import RejectedByPeer, read_close_reason
 from mesh.link.framing import HELLO_BYTES_MAX, Frame, FrameDecoder, FrameKind, encode_frame
 from mesh.names import MeshId, NodeId
-from mesh.security.tls import STRANGER, TlsStream
+from mesh.security.tls import UNKNOWN_PEER, TlsStream
 from mesh.versioned import Codec, Limits
 
 LINK = Codec(Limits(total_bytes_max=HELLO_BYTES_MAX, text_bytes_max=256, bytes_max=64, items_max=16))
@@ -51,7 +51,7 @@ class HelloResult:
 
     hello: Hello
     decoder: FrameDecoder
-    early: list[Frame]
+    early_frames: list[Frame]
 
 
 async def exchange_hellos(tls: TlsStream, own: Hello, expected: NodeId) -> HelloResult:
@@ -64,7 +64,7 @@ async def exchange_hellos(tls: TlsStream, own: Hello, expected: NodeId) -> Hello
 
     Raises:
         RejectedByPeer: The peer knows this node and has rejected it permanently.
-        RefusedError: The peer does not know this node (`STRANGER`), or belongs to another mesh (`link.foreign`).
+        RefusedError: The peer does not know this node (`UNKNOWN_PEER`), or belongs to another mesh (`link.foreign`).
         UnreachableError: The connection ended.
         ProtocolError: The first frame is not a valid hello, or names another node.
     """
@@ -79,10 +79,10 @@ async def exchange_hellos(tls: TlsStream, own: Hello, expected: NodeId) -> Hello
             frames.extend(decoder.feed(received))
     except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
         if tls.refused:
-            raise RefusedError("the peer does not recognize this node as a member", code=STRANGER) from error
+            raise RefusedError("the peer does not recognize this node as a member", code=UNKNOWN_PEER) from error
         raise UnreachableError("the connection failed before the peer identified itself", why=str(error)) from error
     if frames[0].kind == FrameKind.LAST_WORD:
-        raise RejectedByPeer(read_last_word(frames[0].payload))
+        raise RejectedByPeer(read_close_reason(frames[0].payload))
     if frames[0].kind != FrameKind.HELLO:
         raise ProtocolError("expected a HELLO frame", why=f"got {FrameKind(frames[0].kind).name}")
     hello = LINK.decode(frames[0].payload, Hello)

@@ -18,7 +18,7 @@ import trio
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError, UpgradeNeeded
 from mesh.link.bulk_pool import BulkPool
-from mesh.link.close_reason import LastWord, read_last_word
+from mesh.link.close_reason import CloseReason, read_close_reason
 from mesh.link.frame_rate import FrameRate
 from mesh.link.framing import PAYLOAD_BYTES_MAX, Frame, FrameKind, encode_frame
 from mesh.link.hello import Hello, HelloResult
@@ -27,12 +27,12 @@ from mesh.link.methods import Caller
 from mesh.link.mux import Mux
 from mesh.link.mux_events import (
     CloseWanted,
+    GoawayReceived,
     LinkEnd,
     MuxConfig,
     MuxEvent,
     MuxStatistics,
     OneWayReceived,
-    PeerRetired,
     StreamData,
     StreamOpened,
     StreamReset,
@@ -45,7 +45,7 @@ from mesh.link.unary import UnaryCalls, UnaryRequest
 from mesh.loop.batch import Batch
 from mesh.loop.clock import reader
 from mesh.loop.sleep import Sleep
-from mesh.machine import on_beat
+from mesh.machine import align_to_grid
 from mesh.transports.kinds import Transport
 from mesh.transports.stream import Stream
 
@@ -60,11 +60,11 @@ _PROBE = encode_frame(FrameKind.PONG, bytes(8))  # the peer ignores an unsolicit
 
 # The most concurrent outgoing calls on a link, in total half of the stream limit. Each priority has its own quota, so
 # that bulk calls cannot starve the others.
-STREAMS_OF_LANE = {Priority.CONSENSUS: 32, Priority.CONTROL: 96, Priority.BULK: 512}
+STREAMS_PER_PRIORITY = {Priority.CONSENSUS: 32, Priority.CONTROL: 96, Priority.BULK: 512}
 
 
 @dataclass(frozen=True, slots=True)
-class LinkOver:
+class LinkResult:
     """Why a connection to another node ended.
 
     `by_kernel` means that the peer's kernel closed it (FIN or RST), so the peer's process is likely gone.
@@ -75,9 +75,9 @@ class LinkOver:
     fault: str = ""  # the error's code, if the peer broke the protocol
 
 
-def _refused(error: ProtocolError | UpgradeNeeded) -> LinkOver:
+def _protocol_failure(error: ProtocolError | UpgradeNeeded) -> LinkResult:
     """Describe the end of a connection whose peer sent unreadable data. A newer version does not count as a fault."""
-    return LinkOver(False, str(error), "" if isinstance(error, UpgradeNeeded) else error.stable_code)
+    return LinkResult(False, str(error), "" if isinstance(error, UpgradeNeeded) else error.stable_code)
 
 
 class LinkHandler(Protocol):
@@ -86,16 +86,16 @@ class LinkHandler(Protocol):
     async def serve_stream(self, link: Link, stream: MuxStream) -> None:
         """Serve a stream that the peer opened. Cancelled when the link ends."""
 
-    def take_notice(self, peer: Caller, lane: Priority, payload: bytes) -> None:
-        """Handle a notice (a one-way message) from the peer, without blocking."""
+    def handle_oneway(self, peer: Caller, priority: Priority, payload: bytes) -> None:
+        """Handle a one-way message from the peer, without blocking."""
 
-    def take_question(self, peer: Caller, questions: UnaryCalls, question: UnaryRequest) -> None:
-        """Handle a question (an RPC request that fits in one frame). Reply with `questions.answer`, now or later."""
+    def handle_unary(self, peer: Caller, unary_calls: UnaryCalls, call: UnaryRequest) -> None:
+        """Handle a unary RPC request that fits in one frame. Reply with `unary_calls.respond`, now or later."""
 
-    def take_last_word(self, link: Link, word: LastWord) -> None:
+    def handle_close_reason(self, link: Link, close_reason: CloseReason) -> None:
         """Handle the peer's last message before it disconnects, which says why it rejects this node permanently."""
 
-    def link_retired(self, link: Link) -> None:
+    def link_draining(self, link: Link) -> None:
         """Handle the peer's GOAWAY, after which neither side may open streams on this link."""
 
     def link_silent(self, link: Link) -> None:
@@ -108,7 +108,7 @@ class Link:
     Args:
         stream: The established TLS stream.
         certificate: The peer's certificate, which is in the trust store.
-        greeted: The result of the hello exchange.
+        hello_result: The result of the hello exchange.
         dialled: Whether this side opened the connection.
         batch: Defers sending until all events of one read are handled. All links of a node share it.
     """
@@ -118,12 +118,12 @@ class Link:
         stream: Stream,
         *,
         certificate: bytes,
-        greeted: HelloResult,
+        hello_result: HelloResult,
         dialled: bool,
         config: MuxConfig,
         batch: Batch,
     ) -> None:
-        self.hello: Hello = greeted.hello
+        self.hello: Hello = hello_result.hello
         self._peer = Caller(self.hello.node_id, inf)  # passed to the handlers of one-way messages
         self.certificate = certificate
         self.dialled = dialled
@@ -135,104 +135,104 @@ class Link:
         self.mux = Mux(config, dialled=dialled, now=self.opened_at)
         self.assembled_bytes = 0
         self.sent_bytes = 0  # with `WRITE_OVERHEAD_BYTES` for each write
-        self._slots = {lane: trio.Semaphore(count) for lane, count in STREAMS_OF_LANE.items()}
-        self.long_calls = LargeCallLimiter()
+        self._slots = {priority: trio.Semaphore(count) for priority, count in STREAMS_PER_PRIORITY.items()}
+        self.large_calls = LargeCallLimiter()
         self._stream = stream
         self._batch = batch
-        self._greeted = greeted
+        self._hello_result = hello_result
         self._keepalive_s = config.keepalive_s
         self.is_metered = config.idle_s > 0
         """Whether a hosting provider counts this link's bytes, because a hosted node is one end or the relay."""
-        self._time_sleep = Sleep(patient=True)
+        self._timer_sleep = Sleep(allow_slack=True)
         self._repeat_sleep = Sleep()
         self._streams: dict[int, MuxStream] = {}
-        self.questions = UnaryCalls(self)
-        self.lines = BulkPool(self)
-        self.lines_served = 0  # the number of bulk connections that the peer has open
+        self.unary_calls = UnaryCalls(self)
+        self.bulk_pool = BulkPool(self)
+        self.bulk_connections_served = 0  # the number of bulk connections that the peer has open
         self._woken = trio.Event()
         self._parked = False  # the writer task is idle and has not been woken
-        self._is_due = False  # a flush is scheduled for the end of the batch
-        self._owes = False  # `try_send` left bytes in the stream that the writer must flush
+        self._flush_scheduled = False  # a flush is scheduled for the end of the batch
+        self._has_unsent = False  # `try_send` left bytes in the stream that the writer must flush
         self._scope = trio.CancelScope()
-        self._over: LinkOver | None = None
-        self._user: LinkHandler  # set by `run`
+        self._result: LinkResult | None = None
+        self._handler: LinkHandler  # set by `run`
         self._nursery: trio.Nursery | None = None
         self._closing = False
-        self._last_word = b""  # the close reason to send as the last frame
-        self._pings: list[bytes] = []  # unsent pings of `prove`
-        self._proofs: dict[bytes, trio.Event] = {}
+        self._close_frame = b""  # the close reason to send as the last frame
+        self._pings: list[bytes] = []  # unsent pings of `ping`
+        self._pong_events: dict[bytes, trio.Event] = {}
         self._tail = TailProbe()
         self._tail_sleep: Sleep | None = None  # the timer of the tail-probe task, which starts at the first packet loss
 
     @property
     def open(self) -> bool:
         """Whether the link accepts new calls."""
-        return self._over is None and not self.mux.retiring
+        return self._result is None and not self.mux.draining
 
     def is_silent(self) -> bool:
         """Return whether a ping has gone unanswered for so long that the path may be cut."""
-        return self._now() >= self.mux.time.doubtful_at()
+        return self._now() >= self.mux.keepalive.overdue_at()
 
-    async def run(self, user: LinkHandler) -> LinkOver:
+    async def run(self, handler: LinkHandler) -> LinkResult:
         """Run the link until it ends, and return why. Unexpected exceptions of handlers propagate."""
-        self._user = user
+        self._handler = handler
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:
                     self._nursery = nursery
                     nursery.start_soon(self._read)
                     nursery.start_soon(self._write)
-                    nursery.start_soon(self._keep_time)
+                    nursery.start_soon(self._run_timers)
                     if self.mux.repeats is not None:
-                        nursery.start_soon(self._keep_repeats, self.mux.repeats)
+                        nursery.start_soon(self._run_repeats, self.mux.repeats)
         finally:
-            if self._over is None:
-                self._over = LinkOver(by_kernel=False, why="this node is stopping")
+            if self._result is None:
+                self._result = LinkResult(by_kernel=False, why="this node is stopping")
             await self._clean_up()
-        return self._over
+        return self._result
 
-    async def acquire(self, lane: Priority) -> None:
+    async def acquire(self, priority: Priority) -> None:
         """Wait for one of the slots that limit concurrent RPCs to this peer at this priority. `release` frees it."""
         await trio.lowlevel.checkpoint_if_cancelled()  # a cancelled caller must send nothing
         try:
-            self._slots[lane].acquire_nowait()
+            self._slots[priority].acquire_nowait()
         except trio.WouldBlock:
-            await self._slots[lane].acquire()
+            await self._slots[priority].acquire()
 
-    def release(self, lane: Priority) -> None:
-        self._slots[lane].release()
+    def release(self, priority: Priority) -> None:
+        self._slots[priority].release()
 
-    def open_stream(self, lane: Priority, header: bytes) -> MuxStream:
+    def open_stream(self, priority: Priority, header: bytes) -> MuxStream:
         """Open an outgoing stream. The link must be `open`."""
-        number = self.mux.open_stream(lane, header)
-        stream = MuxStream(self, number, lane, header)
-        self._streams[number] = stream
+        stream_id = self.mux.open_stream(priority, header)
+        stream = MuxStream(self, stream_id, priority, header)
+        self._streams[stream_id] = stream
         self.wake()
         return stream
 
-    def notify(self, lane: Priority, payload: bytes) -> bool:
+    def notify(self, priority: Priority, payload: bytes) -> bool:
         """Send or queue a one-way message. Return False if the link is closing or the priority's queue is full."""
-        if self._over is not None or self.mux.retiring:
+        if self._result is not None or self.mux.draining:
             return False
         if self.is_metered:
             self._note_send()
-        if self._parked and not self._is_due and len(payload) <= PAYLOAD_BYTES_MAX:
+        if self._parked and not self._flush_scheduled and len(payload) <= PAYLOAD_BYTES_MAX:
             # Nothing is queued ahead, so send directly. This saves a heartbeat two event-loop iterations.
             self.sent_bytes += len(payload) + WRITE_OVERHEAD_BYTES
-            if not self._stream.try_send(encode_frame(FrameKind.NOTICE, payload, flags=lane)):
-                self._owe()
+            if not self._stream.try_send(encode_frame(FrameKind.NOTICE, payload, flags=priority)):
+                self._flush_later()
             elif self._tail.is_lossy:
                 self._note_tail()
             return True
-        if not self.mux.notice(lane, payload):
+        if not self.mux.send_oneway(priority, payload):
             return False
         self.wake()
         return True
 
-    def repeat(self, lane: Priority, payload: bytes, *, topic: int, every_s: float) -> bool:
+    def repeat(self, priority: Priority, payload: bytes, *, topic: int, every_s: float) -> bool:
         """Send a one-way message that the caller sends every `every_s`, like `notify`. See `mesh.link.repeats`."""
         if self.mux.repeats is None or not self.open or not self.mux.repeat(self._now(), topic, payload, every_s):
-            return self.notify(lane, payload)
+            return self.notify(priority, payload)
         self._repeat_sleep.shorten(self.mux.repeats.next_deadline())
         if self.mux.has_frames():
             self.wake()
@@ -240,36 +240,36 @@ class Link:
 
     def close(self, why: str) -> None:
         """Close the link immediately, failing its streams and cancelling its handlers."""
-        self._end(LinkOver(by_kernel=False, why=why))
+        self._end(LinkResult(by_kernel=False, why=why))
 
-    def dismiss(self, frame: bytes, why: str) -> None:
+    def reject(self, frame: bytes, why: str) -> None:
         """Close the connection to a rejected peer, and try to send the encoded reason as the last frame."""
-        if self._over is None:
-            self._last_word = frame
+        if self._result is None:
+            self._close_frame = frame
         self.close(why)
 
-    async def prove(self, within_s: float) -> bool:
+    async def ping(self, within_s: float) -> bool:
         """Ping the peer and return whether it responds. Frames that it sent before the ping do not count.
 
         The timeout is `within_s` plus an allowance for the link's round-trip time.
         """
-        if self._over is not None:
+        if self._result is not None:
             return False
-        question = secrets.token_bytes(8)
-        answered = self._proofs[question] = trio.Event()
-        with trio.move_on_after(within_s + self.mux.time.allowance_s()):
+        ping_payload = secrets.token_bytes(8)
+        answered = self._pong_events[ping_payload] = trio.Event()
+        with trio.move_on_after(within_s + self.mux.keepalive.allowance_s()):
             while not answered.is_set():  # of pings that arrive together, the peer answers only the last
-                self._pings.append(question)
+                self._pings.append(ping_payload)
                 self.wake()
                 with trio.move_on_after(within_s / 4):
                     await answered.wait()
-        del self._proofs[question]
-        return answered.is_set() and self._over is None
+        del self._pong_events[ping_payload]
+        return answered.is_set() and self._result is None
 
-    def retire(self) -> None:
+    def drain(self) -> None:
         """Drain a link that another has replaced: let running calls finish, then close it."""
-        self.mux.retire()
-        self._hand_out()
+        self.mux.drain()
+        self._dispatch_events()
         self.wake()
 
     def spawn(self, run: Callable[..., Awaitable[Any]], *arguments: Any) -> None:
@@ -282,67 +282,67 @@ class Link:
         """Schedule sending of the queued frames."""
         if self.is_metered and self.mux.has_frames():
             self._note_send()
-        if self._batch.later(self._answer):
-            self._is_due = True
+        if self._batch.defer(self._try_flush):
+            self._flush_scheduled = True
         else:
-            self._rouse()
+            self._wake_writer()
 
     def flush(self) -> None:
         """Send the queued frames now, as far as that does not block."""
         if self.is_metered and self.mux.has_frames():
             self._note_send()
-        self._answer()
+        self._try_flush()
 
     def _note_send(self) -> None:
-        if self.mux.time.sending(self._now()):
-            self._time_sleep.shorten(self.mux.next_deadline())
+        if self.mux.keepalive.note_send(self._now()):
+            self._timer_sleep.shorten(self.mux.next_deadline())
 
-    def _rouse(self) -> None:
+    def _wake_writer(self) -> None:
         """Wake the task that writes queued frames to the connection."""
         self._parked = False
         self._woken.set()
 
-    def forget(self, number: int) -> None:
+    def forget(self, stream_id: int) -> None:
         """Stop delivering events to a closed stream."""
-        self._streams.pop(number, None)
+        self._streams.pop(stream_id, None)
 
     def statistics(self) -> MuxStatistics:
         return self.mux.statistics()
 
     async def _read(self) -> None:
         try:
-            for frame in self._greeted.early:
-                self._take_frame(trio.current_time(), frame)
-            self._greeted.early.clear()
-            self._hand_out()
-            await self._stream.receive_each(self._arrived)
-            self._end(LinkOver(by_kernel=not self.mux.retiring, why="the peer closed the connection"))
+            for frame in self._hello_result.early_frames:
+                self._handle_frame(trio.current_time(), frame)
+            self._hello_result.early_frames.clear()
+            self._dispatch_events()
+            await self._stream.receive_each(self._on_data)
+            self._end(LinkResult(by_kernel=not self.mux.draining, why="the peer closed the connection"))
         except trio.BrokenResourceError as error:
-            self._end(LinkOver(by_kernel=True, why=str(error)))
+            self._end(LinkResult(by_kernel=True, why=str(error)))
         except (ProtocolError, UpgradeNeeded) as error:
-            self._end(_refused(error))
+            self._end(_protocol_failure(error))
 
-    def _arrived(self, received: bytes) -> None:
-        now, are_notices = self._now(), True
-        for frame in self._greeted.decoder.feed(received):
+    def _on_data(self, received: bytes) -> None:
+        now, only_oneways = self._now(), True
+        for frame in self._hello_result.decoder.feed(received):
             if self.frame_rate is not None:
-                self.frame_rate.take(now, len(frame.payload))
+                self.frame_rate.consume(now, len(frame.payload))
             if frame.kind == FrameKind.NOTICE:
                 self.mux.receive(now, frame)
             else:
-                self._take_frame(now, frame)
-                are_notices = False
-        self._hand_out()
-        if not are_notices:  # other frames may make the mux queue a reply, such as a pong
-            self._answer()
+                self._handle_frame(now, frame)
+                only_oneways = False
+        self._dispatch_events()
+        if not only_oneways:  # other frames may make the mux queue a reply, such as a pong
+            self._try_flush()
 
-    def _take_frame(self, now: float, frame: Frame) -> None:
+    def _handle_frame(self, now: float, frame: Frame) -> None:
         if frame.kind == FrameKind.LAST_WORD:
-            self._user.take_last_word(self, read_last_word(frame.payload))
-            self._end(LinkOver(by_kernel=False, why="the peer rejected this node"))
+            self._handler.handle_close_reason(self, read_close_reason(frame.payload))
+            self._end(LinkResult(by_kernel=False, why="the peer rejected this node"))
             return
-        if frame.kind == FrameKind.PONG and frame.payload in self._proofs:
-            self._proofs[frame.payload].set()
+        if frame.kind == FrameKind.PONG and frame.payload in self._pong_events:
+            self._pong_events[frame.payload].set()
         self.mux.receive(now, frame)
         if frame.kind == FrameKind.REPEAT and self.mux.repeats is not None:
             self._repeat_sleep.shorten(self.mux.repeats.next_deadline())
@@ -351,21 +351,21 @@ class Link:
         try:
             while True:
                 self._woken = trio.Event()
-                if self.mux.retiring:
-                    self._hand_out()  # the last call may just have ended
+                if self.mux.draining:
+                    self._dispatch_events()  # the last call may just have ended
                 frames = self.mux.take_frames(WRITE_BYTES)
                 if self._pings:
                     frames += b"".join(encode_frame(FrameKind.PING, ping) for ping in self._pings)
                     self._pings.clear()
-                if frames or self._owes:
-                    self._owes = False
+                if frames or self._has_unsent:
+                    self._has_unsent = False
                     self.sent_bytes += len(frames) + WRITE_OVERHEAD_BYTES if frames else 0
                     await self._stream.send_all(frames)
                     if frames and self._tail.is_lossy:
                         self._note_tail()
-                    self._hand_out()
+                    self._dispatch_events()
                 elif self._closing:
-                    self._end(LinkOver(by_kernel=False, why="replaced by another connection"))
+                    self._end(LinkResult(by_kernel=False, why="replaced by another connection"))
                     return
                 else:
                     self._parked = True
@@ -375,25 +375,25 @@ class Link:
             # else the keepalive timeout does.
             return
 
-    def _answer(self) -> None:
+    def _try_flush(self) -> None:
         """Send queued frames without blocking, and leave any remainder to the writer task."""
-        self._is_due = False
-        if self._over is not None or not self._parked:
+        self._flush_scheduled = False
+        if self._result is not None or not self._parked:
             return  # an active writer checks the mux again before it goes idle
         if frames := self.mux.take_frames(WRITE_BYTES):
             self.sent_bytes += len(frames) + WRITE_OVERHEAD_BYTES
             if not self._stream.try_send(frames):
-                self._owe()
+                self._flush_later()
             elif self._tail.is_lossy:
                 self._note_tail()
-            self._hand_out()
-        if len(frames) >= WRITE_BYTES or self._pings or self._closing or self.mux.retiring:
-            self._rouse()
+            self._dispatch_events()
+        if len(frames) >= WRITE_BYTES or self._pings or self._closing or self.mux.draining:
+            self._wake_writer()
 
-    def _owe(self) -> None:
+    def _flush_later(self) -> None:
         """Wake the connection's writer task to send the bytes that a non-blocking write left unsent."""
-        self._owes = True
-        self._rouse()
+        self._has_unsent = True
+        self._wake_writer()
 
     def _note_tail(self) -> None:
         self._tail.sent(self._now())
@@ -404,25 +404,25 @@ class Link:
         while True:
             await sleep.until(self._tail.next_deadline())
             if self._tail.tick(self._now()) and self._parked and not self._stream.try_send(_PROBE):
-                self._owe()
+                self._flush_later()
 
-    async def _keep_repeats(self, repeats: Repeats) -> None:
+    async def _run_repeats(self, repeats: Repeats) -> None:
         while True:
             await self._repeat_sleep.until(repeats.next_deadline())
             self.mux.tick_repeats(self._now())
-            self._hand_out()
+            self._dispatch_events()
             if self.mux.has_frames():
                 self.wake()
 
-    async def _keep_time(self) -> None:
-        sleep = self._time_sleep
+    async def _run_timers(self) -> None:
+        sleep = self._timer_sleep
         while True:
             # Sleep for at most one interval, because a pong may move the next ping earlier in the meantime.
             now = trio.current_time()
-            later = on_beat(now + self._keepalive_s)
-            doubtful_at = self.mux.time.doubtful_at()
-            if now < doubtful_at < inf:
-                later = min(later, on_beat(doubtful_at))
+            later = align_to_grid(now + self._keepalive_s)
+            overdue_at = self.mux.keepalive.overdue_at()
+            if now < overdue_at < inf:
+                later = min(later, align_to_grid(overdue_at))
             await sleep.until(min(self.mux.next_deadline(), later))
             now = trio.current_time()
             self.mux.tick(now)
@@ -430,74 +430,74 @@ class Link:
             if self._tail.is_lossy and self._tail_sleep is None:
                 self._tail_sleep = Sleep()
                 self.spawn(self._probe_tails, self._tail_sleep)
-            if self.open and now >= self.mux.time.doubtful_at():
-                self._user.link_silent(self)
-            self._hand_out()
-            self._answer()
+            if self.open and now >= self.mux.keepalive.overdue_at():
+                self._handler.link_silent(self)
+            self._dispatch_events()
+            self._try_flush()
 
-    def _hand_out(self) -> None:
+    def _dispatch_events(self) -> None:
         mux = self.mux
-        while (mux.events or mux.retiring) and (events := mux.take_events()):
+        while (mux.events or mux.draining) and (events := mux.take_events()):
             with self._batch:
                 if len(events) > 1:
                     self.wake()  # so that immediate responses share one write
                 try:
                     for event in events:
                         if not isinstance(event, OneWayReceived):
-                            self._hand_on(event)
+                            self._dispatch(event)
                         elif event.payload[0]:
-                            self._user.take_notice(self._peer, event.lane, event.payload)
-                        elif (question := self.questions.take(event.lane, event.payload)) is not None:
-                            self._user.take_question(self._peer, self.questions, question)
+                            self._handler.handle_oneway(self._peer, event.priority, event.payload)
+                        elif (call := self.unary_calls.receive(event.priority, event.payload)) is not None:
+                            self._handler.handle_unary(self._peer, self.unary_calls, call)
                 except (ProtocolError, UpgradeNeeded) as error:  # end this link, even in another link's task
-                    self._end(_refused(error))
+                    self._end(_protocol_failure(error))
 
-    def _hand_on(self, event: MuxEvent) -> None:
+    def _dispatch(self, event: MuxEvent) -> None:
         match event:
             case StreamData():
                 if (stream := self._streams.get(event.stream)) is not None:
-                    stream.arrived(event)
+                    stream.feed(event)
             case StreamOpened():
                 self._serve(event)
             case StreamWritable():
                 if (stream := self._streams.get(event.stream)) is not None:
-                    stream.writable()
+                    stream.notify_writable()
             case StreamReset():
                 if (stream := self._streams.pop(event.stream, None)) is not None:
-                    stream.broke(event.reason, f"the peer reset the stream (reason {event.reason})")
-            case PeerRetired():
-                self._user.link_retired(self)
+                    stream.fail(event.reason, f"the peer reset the stream (reason {event.reason})")
+            case GoawayReceived():
+                self._handler.link_draining(self)
             case CloseWanted(reason=LinkEnd.DRAINED):
                 self._closing = True
                 self.wake()
             case CloseWanted():
                 fault = "limit.unread-frames" if event.reason is LinkEnd.FLOODED else ""
                 why = "the peer is not reading what it requested" if fault else "the peer stopped responding"
-                self._end(LinkOver(by_kernel=False, why=why, fault=fault))
+                self._end(LinkResult(by_kernel=False, why=why, fault=fault))
 
     def _serve(self, event: StreamOpened) -> None:
-        stream = MuxStream(self, event.stream, event.lane, event.header)
+        stream = MuxStream(self, event.stream, event.priority, event.header)
         self._streams[event.stream] = stream
         if event.header[:1] == b"\0":
-            self.questions.take_stream(stream)
+            self.unary_calls.receive_stream(stream)
         else:
-            self.spawn(self._user.serve_stream, self, stream)
+            self.spawn(self._handler.serve_stream, self, stream)
 
-    def _end(self, over: LinkOver) -> None:
-        if self._over is None:
-            self._over = over
-            for proof in self._proofs.values():
-                proof.set()  # wake the callers of `prove`
+    def _end(self, result: LinkResult) -> None:
+        if self._result is None:
+            self._result = result
+            for event in self._pong_events.values():
+                event.set()  # wake the callers of `ping`
             self._scope.cancel()
 
     async def _clean_up(self) -> None:
-        why = self._over.why if self._over is not None else ""
+        why = self._result.why if self._result is not None else ""
         streams, self._streams = self._streams, {}
         for stream in streams.values():
-            stream.broke(None, f"connection lost: {why}")
-        self.questions.broke(f"connection lost: {why}")
+            stream.fail(None, f"connection lost: {why}")
+        self.unary_calls.fail_all(f"connection lost: {why}")
         with trio.move_on_after(_CLOSE_S, shield=True):
-            if self._last_word:
+            if self._close_frame:
                 with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
-                    await self._stream.send_all(self._last_word)
+                    await self._stream.send_all(self._close_frame)
             await self._stream.aclose()

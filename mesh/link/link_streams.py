@@ -15,13 +15,13 @@ from mesh.link.priorities import Priority
 STREAM_QUEUE_BYTES = 128 * 1024
 """A sender blocks while more than this many bytes are queued on its stream."""
 
-SPARING_QUEUE_BYTES = 0
+MINIMAL_QUEUE_BYTES = 0
 """The queue limit of a stream that carries a relayed link: one write at a time, so that urgent frames wait little."""
 
 ASSEMBLED_BYTES_MAX = 16 * 1024 * 1024
 """The most bytes of partially received messages that a link may hold, over all its streams."""
 
-LONG_BYTES = 256 * 1024
+LARGE_BYTES = 256 * 1024
 
 
 class LargeCallLimiter:
@@ -32,13 +32,15 @@ class LargeCallLimiter:
     """
 
     def __init__(self) -> None:
-        self._answers, self._bulk, self._urgent = trio.Semaphore(6), trio.Semaphore(6), trio.Semaphore(2)
+        self._responses, self._bulk, self._urgent = trio.Semaphore(6), trio.Semaphore(6), trio.Semaphore(2)
 
-    def place_for(self, lane: Priority, request_bytes: int, *, answers_at_length: bool) -> trio.Semaphore | None:
+    def semaphore_for(
+        self, priority: Priority, request_bytes: int, *, has_large_response: bool
+    ) -> trio.Semaphore | None:
         """Return the semaphore that limits how many large RPCs like this one run at once, or None for a small RPC."""
-        if request_bytes > LONG_BYTES:
-            return self._bulk if lane is Priority.BULK else self._urgent
-        return self._answers if answers_at_length else None
+        if request_bytes > LARGE_BYTES:
+            return self._bulk if priority is Priority.BULK else self._urgent
+        return self._responses if has_large_response else None
 
 
 class StreamBroken(trio.BrokenResourceError):
@@ -53,13 +55,13 @@ class StreamBroken(trio.BrokenResourceError):
 class MuxStream:
     """One multiplexed stream of a link, for messages or raw bytes. It allows one reader and one writer at a time."""
 
-    def __init__(self, link: Carrier, number: int, lane: Priority, header: bytes) -> None:
+    def __init__(self, link: Carrier, stream_id: int, priority: Priority, header: bytes) -> None:
         self._link = link
-        self._number = number
-        self.lane = lane
+        self._id = stream_id
+        self.priority = priority
         self.header = header
-        self._arrived: deque[tuple[bytes, bool]] = deque()  # (payload, more)
-        self._end_arrived = False
+        self._received: deque[tuple[bytes, bool]] = deque()  # (payload, more)
+        self._end_received = False
         self._end_sent = False
         self._broken: tuple[int | None, str] | None = None
         self._closed = False
@@ -67,23 +69,23 @@ class MuxStream:
         self._readable = trio.lowlevel.ParkingLot()
         self._writable = trio.lowlevel.ParkingLot()
         self.on_data: Callable[[bytes], bool] | None = None
-        """Is offered each piece that no earlier one waits in front of. If it returns True, the reader never sees it."""
+        """Gets each payload that arrives while none is buffered. If it returns True, the reader never sees it."""
         self.on_broken: Callable[[], None] | None = None  # called once, when the stream breaks
         self.on_closed: Callable[[], None] | None = None  # called once, when the stream is closed locally
 
     async def send(self, payload: bytes, *, end: bool = False) -> None:
         """Queue one message, first waiting while the stream's send queue is over its limit."""
         await self._wait_writable()
-        self._link.mux.send(self._number, payload, end=end)
+        self._link.mux.send(self._id, payload, end=end)
         self._end_sent = end
         self._link.wake()
 
     def queue(self, payload: bytes) -> Carrier | None:
         """Queue one message and return the link, which the caller must flush. Return None if `send` is needed."""
         link = self._link
-        if self._broken is not None or self._closed or link.mux.queued_bytes(self._number) > self._queue_bytes:
+        if self._broken is not None or self._closed or link.mux.queued_bytes(self._id) > self._queue_bytes:
             return None
-        link.mux.send(self._number, payload)
+        link.mux.send(self._id, payload)
         return link
 
     async def receive(self, bytes_max: int) -> bytes | None:
@@ -96,21 +98,21 @@ class MuxStream:
         size = 0
         try:
             while True:
-                piece = await self._next_piece()
-                if piece is None:
+                fragment = await self._next_fragment()
+                if fragment is None:
                     if parts:
-                        self._refuse(ResetReason.PROTOCOL)
+                        self._abort(ResetReason.PROTOCOL)
                     return None
-                payload, more = piece
+                payload, more = fragment
                 if not parts and not more:
                     if len(payload) > bytes_max:
-                        self._refuse(ResetReason.LIMIT)
+                        self._abort(ResetReason.LIMIT)
                     return payload
                 parts.append(payload)
                 size += len(payload)
                 self._link.assembled_bytes += len(payload)
                 if size > bytes_max or self._link.assembled_bytes > ASSEMBLED_BYTES_MAX:
-                    self._refuse(ResetReason.LIMIT)
+                    self._abort(ResetReason.LIMIT)
                 if not more:
                     return b"".join(parts)
         finally:
@@ -119,24 +121,24 @@ class MuxStream:
     async def receive_some(self, bytes_max: int) -> bytes:
         """Return up to `bytes_max` bytes, ignoring message boundaries, or b"" at the end of the stream."""
         while True:
-            piece = await self._next_piece(bytes_max)
-            if piece is None:
+            fragment = await self._next_fragment(bytes_max)
+            if fragment is None:
                 return b""
-            if piece[0]:
-                return piece[0]
+            if fragment[0]:
+                return fragment[0]
 
     def end(self) -> None:
         """Close the sending direction. The peer may continue to send."""
         if not self._end_sent and not self._closed and self._broken is None:
             self._end_sent = True
-            self._link.mux.send(self._number, b"", end=True)
+            self._link.mux.send(self._id, b"", end=True)
             self._link.wake()
 
     def reset(self, reason: ResetReason) -> None:
         """Abort the stream in both directions, unless it is already closed."""
         if not self._closed:
             self._close()
-            self._link.mux.reset(self._number, reason)
+            self._link.mux.reset(self._id, reason)
             self._link.wake()
 
     def close(self) -> None:
@@ -144,22 +146,22 @@ class MuxStream:
         if self._closed:
             return
         self._close()
-        if not (self._end_sent and self._end_arrived):
-            self._link.mux.finish(self._number)
+        if not (self._end_sent and self._end_received):
+            self._link.mux.finish(self._id)
             self._link.wake()
 
-    def spare(self) -> None:
+    def minimize_buffering(self) -> None:
         """Make this stream buffer as little as possible in both directions.
 
         Use this when the stream relays a connection between two nodes, because buffered data would delay that
         connection's urgent frames.
         """
-        self._queue_bytes = SPARING_QUEUE_BYTES
-        self._link.mux.spare(self._number)
+        self._queue_bytes = MINIMAL_QUEUE_BYTES
+        self._link.mux.minimize_buffering(self._id)
 
     def was_sent(self) -> bool:
         """Return whether any frame of this stream may have reached the peer."""
-        return self._link.mux.was_sent(self._number)
+        return self._link.mux.was_sent(self._id)
 
     @property
     def broken(self) -> bool:
@@ -168,21 +170,21 @@ class MuxStream:
 
     # Called by the link.
 
-    def arrived(self, event: StreamData) -> None:
-        if self.on_data is not None and not (self._arrived or event.end) and self.on_data(event.payload):
-            self._link.mux.consumed(self._number, len(event.payload))
+    def feed(self, event: StreamData) -> None:
+        if self.on_data is not None and not (self._received or event.end) and self.on_data(event.payload):
+            self._link.mux.consumed(self._id, len(event.payload))
             if self._link.mux.has_frames():
                 self._link.wake()
             return
         if event.payload or not event.end:
-            self._arrived.append((event.payload, event.more))
-        self._end_arrived = event.end
+            self._received.append((event.payload, event.more))
+        self._end_received = event.end
         self._readable.unpark_all()
 
-    def writable(self) -> None:
+    def notify_writable(self) -> None:
         self._writable.unpark_all()
 
-    def broke(self, reason: int | None, why: str) -> None:
+    def fail(self, reason: int | None, why: str) -> None:
         if self._broken is None:
             self._broken = (reason, why)
             self._unpark()
@@ -191,7 +193,7 @@ class MuxStream:
 
     def _close(self) -> None:
         self._closed = True
-        self._link.forget(self._number)
+        self._link.forget(self._id)
         self._unpark()
         if self.on_closed is not None:
             self.on_closed()
@@ -200,35 +202,35 @@ class MuxStream:
         self._readable.unpark_all()
         self._writable.unpark_all()
 
-    async def _next_piece(self, bytes_max: int = MESSAGE_BYTES_MAX) -> tuple[bytes, bool] | None:
-        while not self._arrived:
+    async def _next_fragment(self, bytes_max: int = MESSAGE_BYTES_MAX) -> tuple[bytes, bool] | None:
+        while not self._received:
             if self._closed:
                 raise trio.ClosedResourceError("the stream was closed locally")
-            if self._end_arrived:
+            if self._end_received:
                 await trio.lowlevel.checkpoint()
                 return None
             if self._broken is not None:
                 raise StreamBroken(*self._broken)
             await self._readable.park()
-        payload, more = self._arrived.popleft()
+        payload, more = self._received.popleft()
         if len(payload) > bytes_max:
-            self._arrived.appendleft((payload[bytes_max:], more))
+            self._received.appendleft((payload[bytes_max:], more))
             payload, more = payload[:bytes_max], True
-        self._link.mux.consumed(self._number, len(payload))
+        self._link.mux.consumed(self._id, len(payload))
         if self._link.mux.has_frames():
             self._link.wake()
         return payload, more
 
     async def _wait_writable(self) -> None:
         while self._broken is None and not self._closed:
-            if self._link.mux.queued_bytes(self._number) <= self._queue_bytes:
+            if self._link.mux.queued_bytes(self._id) <= self._queue_bytes:
                 return
-            self._link.mux.watch_writable(self._number)
+            self._link.mux.watch_writable(self._id)
             await self._writable.park()
         if self._closed:
             raise trio.ClosedResourceError("the stream was closed locally")
         raise StreamBroken(*(self._broken or (None, "the stream failed")))
 
-    def _refuse(self, reason: ResetReason) -> NoReturn:
+    def _abort(self, reason: ResetReason) -> NoReturn:
         self.reset(reason)
         raise StreamBroken(reason, f"stream reset locally (reason {reason})")

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 import trio
 
 from mesh.dataclass import dataclass
-from mesh.link.clones import same_start
+from mesh.link.clones import same_boot
 from mesh.link.hello import Hello
 from mesh.link.link import Link
 from mesh.names import NodeId
@@ -53,18 +53,20 @@ class LinksLagged:
 LinkEvent = LinkOpened | LinkClosed | LinksLagged
 
 
-def newer_wins(*, old: Transport, new: Transport, old_dialled: bool, new_dialled: bool, smaller_here: bool) -> bool:
+def newer_wins(
+    *, old: Transport, new: Transport, old_dialled: bool, new_dialled: bool, own_id_is_smaller: bool
+) -> bool:
     """Return whether a second connection to the same peer process replaces a first one that still works.
 
     Args:
         old, new: The transports of the two links.
         old_dialled: This node dialled the old link.
         new_dialled: This node dialled the new link.
-        smaller_here: This node's id is smaller than the peer's.
+        own_id_is_smaller: This node's id is smaller than the peer's.
     """
     if old is not new:
         return new.is_better_than(old)
-    return old_dialled == new_dialled or new_dialled is smaller_here  # the smaller id's link is kept
+    return old_dialled == new_dialled or new_dialled is own_id_is_smaller  # the smaller id's link is kept
 
 
 class LinkTable:
@@ -85,7 +87,7 @@ class LinkTable:
     def linked(self) -> frozenset[NodeId]:
         return frozenset(node_id for node_id, link in self.current.items() if link.open)
 
-    def everyone(self) -> tuple[Link, ...]:
+    def all_links(self) -> tuple[Link, ...]:
         """Return all links, including those that are draining."""
         return tuple(self._all)
 
@@ -96,7 +98,7 @@ class LinkTable:
             new=transport,
             old_dialled=old.dialled,
             new_dialled=dialled,
-            smaller_here=self._own < old.hello.node_id,
+            own_id_is_smaller=self._own < old.hello.node_id,
         )
 
     def add(self, link: Link) -> bool:
@@ -106,32 +108,32 @@ class LinkTable:
         old = self.current.get(node_id)
         if old is None or not old.open:
             self.current[node_id] = link
-            self._tell(LinkOpened(node_id, link.hello))
+            self._publish(LinkOpened(node_id, link.hello))
             return True
-        same_boot = same_start(old.hello, link.hello)
-        if same_boot and not self.prefers(old, link.transport, link.dialled):
+        is_same_boot = same_boot(old.hello, link.hello)
+        if is_same_boot and not self.prefers(old, link.transport, link.dialled):
             return False
         self.current[node_id] = link
-        if same_boot:
-            old.retire()
+        if is_same_boot:
+            old.drain()
         else:
-            self._tell(LinkClosed(node_id, by_kernel=True))
+            self._publish(LinkClosed(node_id, by_kernel=True))
             old.close("the peer restarted")
-        self._tell(LinkOpened(node_id, link.hello))
+        self._publish(LinkOpened(node_id, link.hello))
         return True
 
-    def retired(self, link: Link) -> None:
+    def mark_draining(self, link: Link) -> None:
         """Stop using a link for new calls, because the peer has sent GOAWAY."""
         if self.current.get(link.hello.node_id) is link:
             del self.current[link.hello.node_id]
-            self._tell(LinkClosed(link.hello.node_id, by_kernel=False))
+            self._publish(LinkClosed(link.hello.node_id, by_kernel=False))
 
     def remove(self, link: Link, *, by_kernel: bool) -> None:
         """Remove a link that has ended, and notify the watchers if it was the peer's current link."""
         self._all.discard(link)
         if self.current.get(link.hello.node_id) is link:
             del self.current[link.hello.node_id]
-            self._tell(LinkClosed(link.hello.node_id, by_kernel))
+            self._publish(LinkClosed(link.hello.node_id, by_kernel))
 
     @contextmanager
     def watch(self) -> Iterator[trio.MemoryReceiveChannel[LinkEvent]]:
@@ -150,7 +152,7 @@ class LinkTable:
             send.close()
             receive.close()
 
-    def _tell(self, event: LinkEvent) -> None:
+    def _publish(self, event: LinkEvent) -> None:
         for send, lagged in self._watchers.items():
             try:
                 if lagged:

@@ -22,23 +22,23 @@ ResponseT = TypeVar("ResponseT")
 
 RPC = Codec(Limits(total_bytes_max=4096, text_bytes_max=2048, bytes_max=2048, items_max=16))
 
-FOREVER = -1  # remaining milliseconds of a call without a deadline
+NO_TIMEOUT = -1  # remaining milliseconds of a call without a deadline
 
-ANSWER = b"\0"
+SUCCESS = b"\0"
 FAILURE = b"\1"
 FAILURE_BYTES_MAX = 4096
 
-MAYBE = "the operation may or may not have taken effect"
+OUTCOME_UNKNOWN = "the operation may or may not have taken effect"
 
 SHORT_BYTES = 256
-HEARD_MAX = 32
+DECODE_CACHE_MAX = 32
 """The size of each method's cache of decoded short one-way messages: a few per voter, which covers an idle mesh."""
 
 
 class CallType(Enum):
     UNARY = "unary"  # one request, one response
     STREAM = "stream"  # one request, many responses
-    NOTICE = "notice"  # a one-way message, which may be lost
+    ONE_WAY = "notice"  # a one-way message, which may be lost
 
 
 @dataclass(frozen=True)
@@ -50,18 +50,18 @@ class Method(Generic[RequestT, ResponseT]):
     response: type[ResponseT] | None
     codec: Codec  # encodes the request and the response, and limits their size
     role: Role
-    lane: Priority
-    shape: CallType
+    priority: Priority
+    call_type: CallType
     early: bool = (
         False  # served even if the local cluster state lags the caller's, because catching up may depend on it
     )
-    for_guests: bool = False  # may be called on untrusted nodes, because the caller verifies the response
-    answers_at_length: bool = False  # responses are usually large, so calls prefer a bulk connection
-    heard: dict[bytes, RequestT] = field(default_factory=dict, init=False, repr=False, compare=False)
+    allow_untrusted: bool = False  # may be called on untrusted nodes, because the caller verifies the response
+    has_large_response: bool = False  # responses are usually large, so calls prefer a bulk connection
+    decode_cache: dict[bytes, RequestT] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
-        if (self.response is None) is not (self.shape is CallType.NOTICE):
-            raise AssertionError(f"{self.name}: a notice has no answer, and everything else has one")
+        if (self.response is None) is not (self.call_type is CallType.ONE_WAY):
+            raise AssertionError(f"{self.name}: every method except a one-way message needs a response type")
         if not 0 < len(self.name.encode()) < 256:
             raise AssertionError("a method's name has 1 to 255 bytes")
 
@@ -70,27 +70,27 @@ class Method(Generic[RequestT, ResponseT]):
 
     def decode_response(self, payload: bytes | memoryview) -> ResponseT:
         if self.response is None:
-            raise AssertionError(f"{self.name} has no answer")
+            raise AssertionError(f"{self.name} has no response")
         return self.codec.decode(payload, self.response)
 
-    def encode_notice(self, request: RequestT) -> bytes:
-        """Encode a notice (an RPC that gets no response), prefixed with the method name."""
-        return self.name_on_the_wire + self.codec.encode(request)
+    def encode_oneway(self, request: RequestT) -> bytes:
+        """Encode a one-way message, prefixed with the method name."""
+        return self.wire_name + self.codec.encode(request)
 
-    def decode_notice(self, payload: bytes) -> RequestT:
-        """Decode a notice (an RPC that gets no response). Short ones are cached, because heartbeats repeat exactly."""
+    def decode_oneway(self, payload: bytes) -> RequestT:
+        """Decode a one-way message. Short ones are cached, because heartbeats repeat exactly."""
         is_short = len(payload) <= SHORT_BYTES
-        if is_short and (message := self.heard.get(payload)) is not None:
+        if is_short and (message := self.decode_cache.get(payload)) is not None:
             return message
-        message = self.codec.decode(payload[len(self.name_on_the_wire) :], self.request)
+        message = self.codec.decode(payload[len(self.wire_name) :], self.request)
         if is_short:
-            if len(self.heard) >= HEARD_MAX:
-                self.heard.clear()
-            self.heard[payload] = message
+            if len(self.decode_cache) >= DECODE_CACHE_MAX:
+                self.decode_cache.clear()
+            self.decode_cache[payload] = message
         return message
 
     @cached_property
-    def name_on_the_wire(self) -> bytes:
+    def wire_name(self) -> bytes:
         """The method name with a one-byte length prefix."""
         name = self.name.encode()
         return bytes([len(name)]) + name
@@ -153,9 +153,9 @@ def rebuilt(payload: bytes | memoryview) -> FreecloudError:
 
 
 def remaining_ms(deadline: float) -> int:
-    """Return the milliseconds until a trio deadline, or `FOREVER` if the deadline is infinite."""
+    """Return the milliseconds until a trio deadline, or `NO_TIMEOUT` if the deadline is infinite."""
     if deadline == math.inf:
-        return FOREVER
+        return NO_TIMEOUT
     return max(0, math.ceil((deadline - trio.current_time()) * 1000))
 
 

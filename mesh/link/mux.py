@@ -21,10 +21,10 @@ from collections import deque
 from mesh.errors import ExhaustedError, ProtocolError
 from mesh.link.framing import (
     END,
-    LANE_BITS,
     MORE,
     OPEN_BYTES_MAX,
     PAYLOAD_BYTES_MAX,
+    PRIORITY_BITS,
     Frame,
     FrameKind,
     encode_frame,
@@ -32,12 +32,12 @@ from mesh.link.framing import (
 from mesh.link.keepalive import KeepAlive
 from mesh.link.mux_events import (
     CloseWanted,
+    GoawayReceived,
     LinkEnd,
     MuxConfig,
     MuxEvent,
     MuxStatistics,
     OneWayReceived,
-    PeerRetired,
     ResetReason,
     StreamData,
     StreamOpened,
@@ -47,9 +47,9 @@ from mesh.link.mux_events import (
 )
 from mesh.link.mux_state import OPEN_MARK, RESET_MARK, PriorityState, StreamState
 from mesh.link.oneway import OneWayQueue
-from mesh.link.priorities import LANES, Priority
+from mesh.link.priorities import PRIORITIES, Priority
 from mesh.link.repeats import REPLAYED_S_MAX, Repeats
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 
 
 class Mux:
@@ -67,50 +67,50 @@ class Mux:
         self._next_stream = 1 if dialled else 2
         self._streams: dict[int, StreamState] = {}
         self._opened_by_peer = 0
-        self._lanes = tuple(PriorityState(lane, config) for lane in Priority)
+        self._priorities = tuple(PriorityState(priority, config) for priority in Priority)
         self._urgent: deque[bytes] = deque()
         self._pong: bytes | None = None
         self.events: list[MuxEvent] = []
         """The pending events. `take_events` may add a `CloseWanted` to them if the link has finished draining."""
-        self.time = KeepAlive(config, now, first=dialled)
+        self.keepalive = KeepAlive(config, now, pings_first=dialled)
         self.repeats = Repeats() if config.may_repeat else None
         self._unsent_opens = 0
-        self.over_limit = 0  # streams and unary calls that were refused by the concurrency limit
-        self._retired_here = False
+        self.refused_calls = 0  # streams and unary calls that were refused by the concurrency limit
+        self._draining_locally = False
         self._goaway_sent = False
-        self._retired_there = False
-        self.retiring = False
+        self._goaway_received = False
+        self.draining = False
         """Whether either side has begun a graceful shutdown with GOAWAY."""
-        self._close_wanted = False
+        self._close_requested = False
         self.calls = 0  # running calls without a stream, in both directions; draining waits for them
-        self.beside = 0  # outgoing calls on bulk connections, which GOAWAY must not overtake
+        self.bulk_calls = 0  # outgoing calls on bulk connections, which GOAWAY must not overtake
 
     # Local operations.
 
-    def open_stream(self, lane: Priority, header: bytes, *, answers: bool = False) -> int:
+    def open_stream(self, priority: Priority, header: bytes, *, is_response: bool = False) -> int:
         """Open an outgoing stream and return its id. The header is sent before any data.
 
-        Set `answers` if the stream carries the response to a peer's call, which is allowed even on a draining link.
+        Set `is_response` if the stream carries the response to a peer's call, which is allowed even on a draining link.
         """
         if len(header) > OPEN_BYTES_MAX:
             raise ExhaustedError(f"stream header too large ({len(header)} bytes)", why=f"the limit is {OPEN_BYTES_MAX}")
-        if self.retiring and not answers:
-            raise AssertionError("no stream may be opened on a retired link")
+        if self.draining and not is_response:
+            raise AssertionError("no stream may be opened on a draining link")
         if len(self._streams) - self._opened_by_peer >= self._config.streams_max:
-            self.over_limit += 1
+            self.refused_calls += 1
             raise too_many_calls(self._config.streams_max)
-        number = self._free_number()
-        stream = self._streams[number] = StreamState(lane, self._config.first_window_bytes)
+        stream_id = self._next_free_id()
+        stream = self._streams[stream_id] = StreamState(priority, self._config.initial_window_bytes)
         # The header is queued at the stream's priority, so opening a bulk stream never overtakes an urgent message. It
         # needs no flow control, because the number of streams is limited.
         stream.queue.append((memoryview(header), OPEN_MARK))
         self._unsent_opens += 1
-        self._schedule(number, stream)
-        return number
+        self._schedule(stream_id, stream)
+        return stream_id
 
-    def send(self, number: int, payload: bytes, *, more: bool = False, end: bool = False) -> None:
+    def send(self, stream_id: int, payload: bytes, *, more: bool = False, end: bool = False) -> None:
         """Queue a message, or part of one if `more` is set. Callers check `queued_bytes` for backpressure."""
-        stream = self._streams.get(number)
+        stream = self._streams.get(stream_id)
         if stream is None:
             return  # the stream was just reset, and the caller has yet to see that event
         if stream.send_ended:
@@ -122,105 +122,105 @@ class Mux:
         stream.queue.append((view[position:], (MORE if more else 0) | (END if end else 0)))
         stream.queued_bytes += len(payload)
         stream.send_ended = end
-        self._schedule(number, stream)
+        self._schedule(stream_id, stream)
 
-    def queued_bytes(self, number: int) -> int:
+    def queued_bytes(self, stream_id: int) -> int:
         """Return the number of bytes in the stream's send queue."""
-        return stream.queued_bytes if (stream := self._streams.get(number)) else 0
+        return stream.queued_bytes if (stream := self._streams.get(stream_id)) else 0
 
-    def watch_writable(self, number: int) -> None:
+    def watch_writable(self, stream_id: int) -> None:
         """Request one `StreamWritable` event for the next time that the stream's send queue empties."""
-        if (stream := self._streams.get(number)) is not None:
+        if (stream := self._streams.get(stream_id)) is not None:
             stream.watched = True
 
-    def consumed(self, number: int, count: int) -> None:
+    def consumed(self, stream_id: int, count: int) -> None:
         """Record that the reader has consumed `count` bytes, and return flow-control credit to the peer when due."""
-        stream = self._streams.get(number)
+        stream = self._streams.get(stream_id)
         if stream is None or count == 0:
             return
         stream.unread_bytes -= count
         if stream.unread_bytes < 0:
             raise AssertionError("more was consumed than had arrived")
-        self._give_back(stream.lane, count)
+        self._return_credit(stream.priority, count)
         if stream.end_received:
             return
-        stream.owed_bytes += count
-        if credit := self._lanes[stream.lane].credit_of(stream):
-            self._urge(encode_frame(FrameKind.WINDOW, credit.to_bytes(4, "big"), stream=number))
+        stream.uncredited_bytes += count
+        if credit := self._priorities[stream.priority].take_credit(stream):
+            self._queue_urgent(encode_frame(FrameKind.WINDOW, credit.to_bytes(4, "big"), stream=stream_id))
 
-    def spare(self, number: int) -> None:
-        """Make a stream buffer sparingly: keep its receive window just large enough that its reader stays busy."""
-        if (stream := self._streams.get(number)) is not None:
-            stream.sparing = True
+    def minimize_buffering(self, stream_id: int) -> None:
+        """Minimize a stream's buffering: keep its receive window just large enough that its reader stays busy."""
+        if (stream := self._streams.get(stream_id)) is not None:
+            stream.minimal_buffering = True
 
-    def reset(self, number: int, reason: ResetReason) -> None:
+    def reset(self, stream_id: int, reason: ResetReason) -> None:
         """Abort a stream in both directions and drop its queued data. An unknown stream id is ignored."""
-        if number in self._streams:
-            self._urge(encode_frame(FrameKind.RESET, bytes([reason]), stream=number))
-            self._forget(number)
+        if stream_id in self._streams:
+            self._queue_urgent(encode_frame(FrameKind.RESET, bytes([reason]), stream=stream_id))
+            self._forget(stream_id)
 
-    def finish(self, number: int) -> None:
+    def finish(self, stream_id: int) -> None:
         """Close a stream once its queued data is sent, and discard further incoming data."""
-        stream = self._streams.get(number)
+        stream = self._streams.get(stream_id)
         if stream is None:
             return
         if not stream.queue:
-            self.reset(number, ResetReason.CANCELLED)
+            self.reset(stream_id, ResetReason.CANCELLED)
             return
         stream.discards = True
         stream.send_ended = True
         stream.queue.append((memoryview(b""), RESET_MARK))
-        self._schedule(number, stream)
-        self.consumed(number, stream.unread_bytes)
+        self._schedule(stream_id, stream)
+        self.consumed(stream_id, stream.unread_bytes)
 
-    def was_sent(self, number: int) -> bool:
+    def was_sent(self, stream_id: int) -> bool:
         """Return whether any frame of the stream may have been sent. If not, the peer does not know the stream."""
-        stream = self._streams.get(number)
+        stream = self._streams.get(stream_id)
         return stream is None or not stream.queue or stream.queue[0][1] != OPEN_MARK
 
-    def notice(self, lane: Priority, payload: bytes) -> bool:
-        """Queue a notice (a one-way message) for the peer. Return False if the send queue for its priority is full."""
-        return self._lanes[lane].notices.put(payload)
+    def send_oneway(self, priority: Priority, payload: bytes) -> bool:
+        """Queue a one-way message for the peer. Return False if the send queue for its priority is full."""
+        return self._priorities[priority].oneways.put(payload)
 
     def repeat(self, now: float, topic: int, payload: bytes, every_s: float) -> bool:
-        """Offer a notice that the caller sends every `every_s`. Return False if it must be sent with `notice`."""
+        """Offer a one-way message that is sent every `every_s`. Return False if it needs `send_oneway` instead."""
         if self.repeats is None or not self.repeats.fits(topic, payload, every_s):
             return False
-        if len(self._urgent) >= self._config.notices_max:
-            return False  # the path is stalled, and the queue of notices drops what does not fit
+        if len(self._urgent) >= self._config.oneways_max:
+            return False  # the path is stalled, and the one-way queue drops what does not fit
         if (frame := self.repeats.offer(now, topic, payload, every_s)) is not None:
-            self._urge(encode_frame(FrameKind.REPEAT, frame))
+            self._queue_urgent(encode_frame(FrameKind.REPEAT, frame))
         return True
 
     def tick_repeats(self, now: float) -> None:
-        """Withdraw the notices that are no longer offered, and replay the peer's unless it may be gone."""
+        """Withdraw the messages that are no longer offered, and replay the peer's unless it may be gone."""
         if self.repeats is None:
             return
         withdrawals, replays = self.repeats.take_withdrawals(now), self.repeats.take_replays(now)
-        if self.retiring:
+        if self.draining:
             return
         for frame in withdrawals:
-            self._urge(encode_frame(FrameKind.REPEAT, frame))
-        if now < min(self.time.doubtful_at(), self.time.last_heard + REPLAYED_S_MAX):
+            self._queue_urgent(encode_frame(FrameKind.REPEAT, frame))
+        if now < min(self.keepalive.overdue_at(), self.keepalive.last_heard + REPLAYED_S_MAX):
             self.events += [OneWayReceived(Priority.CONSENSUS, message) for message in replays]
 
-    def notices(self, lane: Priority) -> OneWayQueue:
-        """Return the send queue of notices (one-way messages) for this priority. The caller must not modify it."""
-        return self._lanes[lane].notices
+    def oneway_queue(self, priority: Priority) -> OneWayQueue:
+        """Return the send queue of one-way messages for this priority. The caller must not modify it."""
+        return self._priorities[priority].oneways
 
-    def retire(self) -> None:
+    def drain(self) -> None:
         """Begin a graceful close: stop opening streams and send GOAWAY.
 
         A `CloseWanted` event follows once both sides have sent GOAWAY and all calls have ended.
         """
-        if not self._retired_here:
-            self._retired_here = self.retiring = True
+        if not self._draining_locally:
+            self._draining_locally = self.draining = True
             self._close_if_drained()
 
     def statistics(self) -> MuxStatistics:
         queued = sum(stream.queued_bytes for stream in self._streams.values())
-        queued += sum(state.notices.queued_bytes for state in self._lanes)
-        return MuxStatistics(len(self._streams) + self.calls, queued, self.time.rtt_s, self.retiring)
+        queued += sum(state.oneways.queued_bytes for state in self._priorities)
+        return MuxStatistics(len(self._streams) + self.calls, queued, self.keepalive.rtt_s, self.draining)
 
     # Incoming frames.
 
@@ -230,17 +230,17 @@ class Mux:
         Raises:
             ProtocolError: The peer violated the protocol, and the link must be closed.
         """
-        self.time.last_heard = now
+        self.keepalive.last_heard = now
         match frame.kind:
             case FrameKind.NOTICE:  # by far the most frequent kind, and latency-sensitive
-                lane = LANES[frame.flags & LANE_BITS]
-                notices, message = self._lanes[lane].notices, frame.payload
-                if frame.flags & MORE or notices.arriving:
-                    whole = notices.arrived(message, frame.flags)
-                    if whole is None:
+                priority = PRIORITIES[frame.flags & PRIORITY_BITS]
+                oneways, message = self._priorities[priority].oneways, frame.payload
+                if frame.flags & MORE or oneways.fragments:
+                    assembled = oneways.add_fragment(message, frame.flags)
+                    if assembled is None:
                         return
-                    message = whole
-                self.events.append(tuple.__new__(OneWayReceived, (lane, message)))
+                    message = assembled
+                self.events.append(tuple.__new__(OneWayReceived, (priority, message)))
             case FrameKind.DATA:
                 self._receive_data(frame)
             case FrameKind.OPEN:
@@ -254,31 +254,31 @@ class Mux:
             case FrameKind.PING:
                 self._pong = frame.payload  # the newest is enough: a peer that floods gets one answer
             case FrameKind.PONG:
-                self.time.answered(now, frame.payload)
+                self.keepalive.receive_pong(now, frame.payload)
             case FrameKind.REPEAT if self.repeats is not None:
                 if message := self.repeats.receive(now, frame.payload):
                     self.events.append(OneWayReceived(Priority.CONSENSUS, message))
             case FrameKind.GOAWAY:
-                self._retired_there = self.retiring = True
-                self.events.append(PeerRetired())
+                self._goaway_received = self.draining = True
+                self.events.append(GoawayReceived())
                 self._close_if_drained()
             case _:
                 raise ProtocolError("unexpected frame", why=f"{FrameKind(frame.kind).name} after the handshake")
 
     def _receive_open(self, frame: Frame) -> None:
-        number = frame.stream
-        if (number % 2 == 1) is self._dialled:
+        stream_id = frame.stream
+        if (stream_id % 2 == 1) is self._dialled:
             raise ProtocolError("unexpected frame", why="the peer opened a stream with an id reserved for this node")
-        if number in self._streams:
+        if stream_id in self._streams:
             raise ProtocolError("unexpected frame", why="the peer opened a stream twice")
         if self._opened_by_peer >= self._config.streams_max:
-            self.over_limit += 1
-            self._urge(encode_frame(FrameKind.RESET, bytes([ResetReason.LIMIT]), stream=number))
+            self.refused_calls += 1
+            self._queue_urgent(encode_frame(FrameKind.RESET, bytes([ResetReason.LIMIT]), stream=stream_id))
             return
-        lane = Priority(frame.flags & LANE_BITS)
-        self._streams[number] = StreamState(lane, self._config.first_window_bytes)
+        priority = Priority(frame.flags & PRIORITY_BITS)
+        self._streams[stream_id] = StreamState(priority, self._config.initial_window_bytes)
         self._opened_by_peer += 1
-        self.events.append(StreamOpened(number, lane, frame.payload))
+        self.events.append(StreamOpened(stream_id, priority, frame.payload))
 
     def _receive_data(self, frame: Frame) -> None:
         size = len(frame.payload)
@@ -286,16 +286,16 @@ class Mux:
         if stream is None:
             # This is legitimate if the frame was in flight when this side reset or refused the stream. It still counts
             # against its priority's window.
-            self._lanes[frame.flags & LANE_BITS].use(size)
-            self._give_back(Priority(frame.flags & LANE_BITS), size)
+            self._priorities[frame.flags & PRIORITY_BITS].debit(size)
+            self._return_credit(Priority(frame.flags & PRIORITY_BITS), size)
             return
         if stream.end_received:
             raise ProtocolError("unexpected frame", why="data after the end of a stream")
-        if frame.flags & LANE_BITS != stream.lane:
+        if frame.flags & PRIORITY_BITS != stream.priority:
             raise ProtocolError("unexpected frame", why="a stream changed its priority")
         if size > stream.receive_window:
             raise ProtocolError("the peer exceeded a stream's flow-control window", code="limit.window")
-        self._lanes[stream.lane].use(size)
+        self._priorities[stream.priority].debit(size)
         stream.receive_window -= size
         stream.unread_bytes += size
         stream.end_received = bool(frame.flags & END)
@@ -303,20 +303,20 @@ class Mux:
             self.consumed(frame.stream, size)
         else:
             self.events.append(StreamData(frame.stream, frame.payload, bool(frame.flags & MORE), stream.end_received))
-        if stream.is_over:
+        if stream.is_closed:
             self._forget(frame.stream)
 
     def _receive_window(self, frame: Frame) -> None:
         credit = int.from_bytes(frame.payload, "big")
         if frame.stream == 0:
-            state = self._lanes[frame.flags & LANE_BITS]
+            state = self._priorities[frame.flags & PRIORITY_BITS]
             state.send_window += credit
-            if state.send_window > self._config.lane_window_bytes:
+            if state.send_window > self._config.priority_window_bytes:
                 raise ProtocolError("the peer acknowledged more than was sent", why="invalid priority window")
             blocked, state.blocked = state.blocked, {}
-            for number in blocked:
-                if (stream := self._streams.get(number)) is not None:
-                    self._schedule(number, stream)
+            for stream_id in blocked:
+                if (stream := self._streams.get(stream_id)) is not None:
+                    self._schedule(stream_id, stream)
             return
         if (stream := self._streams.get(frame.stream)) is not None:
             stream.send_window += credit
@@ -328,22 +328,22 @@ class Mux:
 
     def tick(self, now: float) -> None:
         """Run the keepalive timers: queue a ping if one is due, or request a close if the peer stays silent."""
-        if self._close_wanted:
+        if self._close_requested:
             return
-        payload = self.time.tick(now)
-        if self.time.is_dead(now):
-            self._want_close(LinkEnd.SILENT)
+        payload = self.keepalive.tick(now)
+        if self.keepalive.is_dead(now):
+            self._request_close(LinkEnd.SILENT)
         elif payload is not None:
-            self._urge(encode_frame(FrameKind.PING, payload))
+            self._queue_urgent(encode_frame(FrameKind.PING, payload))
 
     def next_deadline(self) -> float:
-        return ASLEEP if self._close_wanted else self.time.next_deadline()
+        return NO_DEADLINE if self._close_requested else self.keepalive.next_deadline()
 
     # Output.
 
     def take_events(self) -> tuple[MuxEvent, ...]:
         """Return and clear the pending events, oldest first."""
-        if self.retiring:
+        if self.draining:
             self._close_if_drained()
         events = tuple(self.events)
         self.events.clear()
@@ -363,42 +363,42 @@ class Mux:
         while self._urgent:
             parts.append(self._urgent.popleft())
             size += len(parts[-1])
-        for state in self._lanes:
-            while size < bytes_max and (state.notices.queue or state.turn):
-                frame = state.notices.next_frame() if state.notices.queue else self._next_stream_frame(state)
+        for state in self._priorities:
+            while size < bytes_max and (state.oneways.queue or state.ready):
+                frame = state.oneways.next_frame() if state.oneways.queue else self._next_stream_frame(state)
                 if frame is not None:
                     parts.append(frame)
                     size += len(frame)
-        if self.retiring and self._goaway_due():
+        if self.draining and self._goaway_due():
             self._goaway_sent = True
             parts.append(encode_frame(FrameKind.GOAWAY))
         return b"".join(parts)
 
     def has_frames(self) -> bool:
         """Return whether frames are queued for sending. Flow control may still hold some of them back."""
-        for lane in self._lanes:
-            if lane.turn or lane.notices.queue:
+        for priority in self._priorities:
+            if priority.ready or priority.oneways.queue:
                 return True
-        return bool(self._urgent) or self._pong is not None or (self.retiring and self._goaway_due())
+        return bool(self._urgent) or self._pong is not None or (self.draining and self._goaway_due())
 
     def _goaway_due(self) -> bool:
         """Return whether a connection that is closing gracefully should send its GOAWAY frame now.
 
         GOAWAY promises the peer that no more calls follow, so all queued calls must be sent first.
         """
-        due = self._retired_here and not self._goaway_sent and not self._unsent_opens and not self.beside
-        return due and not any(lane.notices.queue for lane in self._lanes)
+        due = self._draining_locally and not self._goaway_sent and not self._unsent_opens and not self.bulk_calls
+        return due and not any(priority.oneways.queue for priority in self._priorities)
 
     def _next_stream_frame(self, state: PriorityState) -> bytes | None:
         """Return a frame of the next stream in round-robin order, or None if that stream cannot send now."""
-        number = state.turn.popleft()
-        stream = self._streams.get(number)
+        stream_id = state.ready.popleft()
+        stream = self._streams.get(stream_id)
         if stream is None:
             return None
         stream.scheduled = False
-        return self._stream_frame(number, stream, state)
+        return self._stream_frame(stream_id, stream, state)
 
-    def _stream_frame(self, number: int, stream: StreamState, state: PriorityState) -> bytes | None:
+    def _stream_frame(self, stream_id: int, stream: StreamState, state: PriorityState) -> bytes | None:
         """Return the stream's next frame, trimmed to fit the flow-control windows, or None if it cannot send now."""
         if not stream.queue:
             return None
@@ -406,77 +406,77 @@ class Mux:
         if flags == OPEN_MARK:
             stream.queue.popleft()
             self._unsent_opens -= 1
-            self._schedule(number, stream)
-            return encode_frame(FrameKind.OPEN, view, stream=number, flags=stream.lane)
+            self._schedule(stream_id, stream)
+            return encode_frame(FrameKind.OPEN, view, stream=stream_id, flags=stream.priority)
         if flags == RESET_MARK:
-            self._forget(number)
-            return encode_frame(FrameKind.RESET, bytes([ResetReason.CANCELLED]), stream=number)
-        room = min(len(view), stream.send_window, state.send_window)
-        if room == 0 and len(view) > 0:
+            self._forget(stream_id)
+            return encode_frame(FrameKind.RESET, bytes([ResetReason.CANCELLED]), stream=stream_id)
+        size = min(len(view), stream.send_window, state.send_window)
+        if size == 0 and len(view) > 0:
             if stream.send_window > 0:
-                state.blocked[number] = None
+                state.blocked[stream_id] = None
             return None
-        piece, rest = view[:room], view[room:]
+        data, rest = view[:size], view[size:]
         if rest:
             stream.queue[0] = (rest, flags)
             flags = MORE
         else:
             stream.queue.popleft()
-        stream.send_window -= room
-        state.send_window -= room
-        stream.queued_bytes -= room
-        frame = encode_frame(FrameKind.DATA, piece, stream=number, flags=flags | stream.lane)
+        stream.send_window -= size
+        state.send_window -= size
+        stream.queued_bytes -= size
+        frame = encode_frame(FrameKind.DATA, data, stream=stream_id, flags=flags | stream.priority)
         if flags & END:
             stream.end_sent = True
         if stream.queue:
-            self._schedule(number, stream)
+            self._schedule(stream_id, stream)
         elif stream.watched:
             stream.watched = False
-            self.events.append(StreamWritable(number))
-        if stream.is_over:
-            self._forget(number)
+            self.events.append(StreamWritable(stream_id))
+        if stream.is_closed:
+            self._forget(stream_id)
         return frame
 
     # Book-keeping.
 
-    def _free_number(self) -> int:
+    def _next_free_id(self) -> int:
         while self._next_stream in self._streams:
             self._next_stream = self._next_stream + 2
-        number = self._next_stream
-        self._next_stream = number + 2 if number + 2 < 2**32 else (1 if self._dialled else 2)
-        return number
+        stream_id = self._next_stream
+        self._next_stream = stream_id + 2 if stream_id + 2 < 2**32 else (1 if self._dialled else 2)
+        return stream_id
 
-    def _schedule(self, number: int, stream: StreamState) -> None:
+    def _schedule(self, stream_id: int, stream: StreamState) -> None:
         if stream.queue and not stream.scheduled:
             stream.scheduled = True
-            self._lanes[stream.lane].turn.append(number)
+            self._priorities[stream.priority].ready.append(stream_id)
 
-    def _give_back(self, lane: Priority, count: int) -> None:
-        if credit := self._lanes[lane].give_back(count):
-            self._urge(encode_frame(FrameKind.WINDOW, credit.to_bytes(4, "big"), flags=lane))
+    def _return_credit(self, priority: Priority, count: int) -> None:
+        if credit := self._priorities[priority].release(count):
+            self._queue_urgent(encode_frame(FrameKind.WINDOW, credit.to_bytes(4, "big"), flags=priority))
 
-    def _forget(self, number: int) -> None:
-        stream = self._streams.pop(number)
+    def _forget(self, stream_id: int) -> None:
+        stream = self._streams.pop(stream_id)
         if stream.queue and stream.queue[0][1] == OPEN_MARK:
             self._unsent_opens -= 1
-        if (number % 2 == 1) is not self._dialled:
+        if (stream_id % 2 == 1) is not self._dialled:
             self._opened_by_peer -= 1
-        self._lanes[stream.lane].forget(stream)
-        self._give_back(stream.lane, stream.unread_bytes)
+        self._priorities[stream.priority].forget(stream)
+        self._return_credit(stream.priority, stream.unread_bytes)
         self._close_if_drained()
 
-    def _urge(self, frame: bytes) -> None:
+    def _queue_urgent(self, frame: bytes) -> None:
         if len(self._urgent) >= self._config.urgent_frames_max:
-            self._want_close(LinkEnd.FLOODED)
+            self._request_close(LinkEnd.FLOODED)
             return
         self._urgent.append(frame)
 
     def _close_if_drained(self) -> None:
-        is_idle = self._retired_here and self._retired_there and not self._streams and not self.calls
+        is_idle = self._draining_locally and self._goaway_received and not self._streams and not self.calls
         if is_idle and not any(isinstance(event, OneWayReceived) for event in self.events):  # may be a unary call
-            self._want_close(LinkEnd.DRAINED)
+            self._request_close(LinkEnd.DRAINED)
 
-    def _want_close(self, reason: LinkEnd) -> None:
-        if not self._close_wanted:
-            self._close_wanted = True
+    def _request_close(self, reason: LinkEnd) -> None:
+        if not self._close_requested:
+            self._close_requested = True
             self.events.append(CloseWanted(reason))

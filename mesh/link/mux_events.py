@@ -37,30 +37,30 @@ class MuxConfig:
     The windows and the stream limit are part of the protocol, and must be equal at both ends.
     """
 
-    first_window_bytes: int = 32 * 1024  # a stream's initial window, which bounds the memory of an unread stream
+    initial_window_bytes: int = 32 * 1024  # a stream's initial window, which bounds the memory of an unread stream
     stream_window_bytes: int = 256 * 1024  # the limit to which a window grows while read, for high-latency paths
-    widening_bytes: int = 16 * 1024 * 1024  # the total window growth of all streams of one priority
-    lane_window_bytes: int = 48 * 1024 * 1024  # per priority; large enough that slow readers block no other stream
+    window_growth_bytes: int = 16 * 1024 * 1024  # the total window growth of all streams of one priority
+    priority_window_bytes: int = 48 * 1024 * 1024  # per priority; large enough that slow readers block no other stream
     streams_max: int = 1280  # opened by one side: its own calls, plus large responses to as many of the peer's
-    notices_max: int = 1024  # one-way messages queued per priority
-    notice_bytes_max: int = 8 * 1024 * 1024  # their total size per priority
+    oneways_max: int = 1024  # one-way messages queued per priority
+    oneway_bytes_max: int = 8 * 1024 * 1024  # their total size per priority
     urgent_frames_max: int = 4096  # queued control frames; an overflow means that the peer is not reading
     keepalive_s: float = 1.75  # the silence before a ping, which is sent at the next whole second
     measure_every_s: float = 10.0  # round trips are measured at least this often, busy or not
     silence_s: float = 6.0  # the silence after which the link is dead: about three keepalive intervals
-    overslept_s: float = 1.0  # a timer this late means that this node stalled, so the silence is discounted
+    stall_s: float = 1.0  # a timer this late means that this node stalled, so the silence is discounted
     idle_s: float = 0.0  # on a metered link, replaces `keepalive_s` while this node has nothing to send
     may_repeat: bool = False  # both ends are trusted and know REPEAT frames
 
 
-ANSWERING_S = 3.0
+UNRESPONSIVE_S = 3.0
 """A peer that has been silent for longer than this has failed to answer a keepalive ping."""
 
 
 @dataclass(frozen=True, slots=True)
 class StreamOpened:
     stream: int
-    lane: Priority
+    priority: Priority
     header: bytes
 
 
@@ -88,12 +88,12 @@ class StreamWritable:
 class OneWayReceived(NamedTuple):
     """A one-way message has arrived. This event is a tuple because tuples are cheap to create."""
 
-    lane: Priority
+    priority: Priority
     payload: bytes
 
 
 @dataclass(frozen=True, slots=True)
-class PeerRetired:
+class GoawayReceived:
     """The peer has sent GOAWAY, and opens no more streams on this link."""
 
 
@@ -102,7 +102,7 @@ class CloseWanted:
     reason: LinkEnd
 
 
-MuxEvent = StreamOpened | StreamData | StreamReset | StreamWritable | OneWayReceived | PeerRetired | CloseWanted
+MuxEvent = StreamOpened | StreamData | StreamReset | StreamWritable | OneWayReceived | GoawayReceived | CloseWanted
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +110,7 @@ class MuxStatistics:
     streams: int
     queued_bytes: int
     rtt_s: float  # the minimum of recent samples; inf before the first one
-    retiring: bool
+    draining: bool
 
 
 def too_many_calls(limit: int) -> ExhaustedError:

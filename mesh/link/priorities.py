@@ -13,5 +13,5 @@ class Priority(IntEnum):
     BULK = 2  # bundles, logs, byte tunnels
 
 
-LANES = tuple(Priority)
+PRIORITIES = tuple(Priority)
 """The priorities indexed by value, which is faster than calling the enum class."""

@@ -32,7 +32,7 @@ EVERY_S_MIN, EVERY_S_MAX = 0.05, 60.0
 MISSED_MAX = 2.5
 """A message is withdrawn when its caller has not offered it for this many intervals."""
 
-_HEAD = struct.Struct(">IH")
+_HEADER = struct.Struct(">IH")
 
 
 @dataclass(slots=True)
@@ -52,7 +52,7 @@ class Repeats:
     def fits(self, topic: int, message: bytes, every_s: float) -> bool:
         """Return whether a message can be offered. Any other must be sent each time."""
         has_room = topic in self._offered or len(self._offered) < TOPICS_MAX
-        return has_room and len(message) <= PAYLOAD_BYTES_MAX - _HEAD.size and EVERY_S_MIN <= every_s <= EVERY_S_MAX
+        return has_room and len(message) <= PAYLOAD_BYTES_MAX - _HEADER.size and EVERY_S_MIN <= every_s <= EVERY_S_MAX
 
     def offer(self, now: float, topic: int, message: bytes, every_s: float) -> bytes | None:
         """Take a message that the caller sends every `every_s`. Return a frame's payload, unless the peer has it."""
@@ -60,14 +60,14 @@ class Repeats:
         self._offered[topic] = _Repeat(message, every_s, now + MISSED_MAX * every_s)
         if before is not None and (before.message, before.every_s) == (message, every_s):
             return None
-        return _HEAD.pack(topic, round(every_s * 1000)) + message
+        return _HEADER.pack(topic, round(every_s * 1000)) + message
 
     def take_withdrawals(self, now: float) -> list[bytes]:
         """Return the payloads of the frames that withdraw the messages which are no longer offered."""
         topics = [topic for topic, repeat in self._offered.items() if now >= repeat.due]
         for topic in topics:
             del self._offered[topic]
-        return [_HEAD.pack(topic, 0) for topic in topics]
+        return [_HEADER.pack(topic, 0) for topic in topics]
 
     def receive(self, now: float, payload: bytes) -> bytes:
         """Handle a REPEAT frame, and return the message to deliver now, or b"" for a withdrawal.
@@ -75,8 +75,8 @@ class Repeats:
         Raises:
             ProtocolError: The peer exceeded a limit.
         """
-        topic, every_ms = _HEAD.unpack_from(payload)
-        message, every_s = payload[_HEAD.size :], every_ms / 1000
+        topic, every_ms = _HEADER.unpack_from(payload)
+        message, every_s = payload[_HEADER.size :], every_ms / 1000
         self._replayed.pop(topic, None)
         if message:
             if every_s < EVERY_S_MIN or len(self._replayed) >= TOPICS_MAX or not message[0]:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from math import inf
 
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.transports.stream import Losses
 
 LOSSY_S = 60.0
@@ -38,7 +38,7 @@ class TailProbe:
         self._lost_at = self._sent_at = -inf
         self._before = (self._lost, self._lost_at)  # restored if the last loss turns out to be spurious
         self._wait_s = WAIT_S_MIN
-        self._due = ASLEEP
+        self._due = NO_DEADLINE
 
     def observe(self, now: float, losses: Losses) -> None:
         """Decide from TCP's statistics whether the connection is losing packets. Call this periodically.
@@ -60,7 +60,7 @@ class TailProbe:
 
         Any pending probe is no longer needed, because the new data reveals an earlier loss just as well.
         """
-        self._due = now + self._wait_s if self.is_lossy and now < self._sent_at + BUSY_S else ASLEEP
+        self._due = now + self._wait_s if self.is_lossy and now < self._sent_at + BUSY_S else NO_DEADLINE
         self._sent_at = now
 
     def next_deadline(self) -> float:
@@ -70,5 +70,5 @@ class TailProbe:
         """Return whether to send a probe now: a small frame that lets TCP detect the loss of the previous packet."""
         if now < self._due:
             return False
-        self._due = ASLEEP
+        self._due = NO_DEADLINE
         return True

@@ -23,13 +23,13 @@ CONNECTION_ERRORS = frozenset(
 )
 """Errors of accept(2) that concern only one failed connection, so that the listener can continue."""
 
-IN_A_ROW, REST_S = 8, 0.003
+ACCEPT_BURST, BURST_PAUSE_S = 8, 0.003
 """Connections accepted per burst, and the pause between bursts.
 
 A flood then leaves most CPU time to other tasks, and a full accept queue still drains in two seconds.
 """
 
-SHED_IN_A_ROW = 64
+SHED_BURST = 64
 """Connections shed without yielding, at three system calls each. Yielding for each would never drain the queue."""
 
 T = TypeVar("T")
@@ -39,7 +39,7 @@ Admit = Callable[[trio.SocketListener, trio.SocketStream], None]
 class Shedder(Protocol):
     """A load-shedding policy for the connections accepted from one listener."""
 
-    def sheds(self, sock: socket.socket) -> bool:
+    def should_shed(self, sock: socket.socket) -> bool:
         """Return whether to close this connection unread."""
 
     def caught_up(self) -> None:
@@ -68,9 +68,9 @@ async def _accept(listener: trio.SocketListener, admit: Admit, shedder: Shedder 
         plain.setblocking(False)
         while True:
             await trio.lowlevel.checkpoint()
-            for _ in range(SHED_IN_A_ROW):
-                sock, _ = await _next(plain, shedder)
-                if shedder is None or not shedder.sheds(sock):
+            for _ in range(SHED_BURST):
+                sock, _ = await _accept_next(plain, shedder)
+                if shedder is None or not shedder.should_shed(sock):
                     admit(listener, trio.SocketStream(trio.socket.from_stdlib_socket(sock)))
                     break
                 sock.close()
@@ -78,7 +78,7 @@ async def _accept(listener: trio.SocketListener, admit: Admit, shedder: Shedder 
         plain.detach()
 
 
-async def accept_chosen(
+async def accept_filtered(
     listener: trio.SocketListener, choose: Callable[[str], T | None], admit: Callable[[trio.socket.SocketType, T], None]
 ) -> None:
     """Pass connections whose address `choose` accepts to `admit`, until cancelled. Close the listener at the end.
@@ -91,17 +91,17 @@ async def accept_chosen(
     with socket.socket(fileno=listener.socket.detach()) as plain:
         plain.setblocking(False)
         while True:
-            for _ in range(IN_A_ROW):
-                sock, host = await _next(plain)
+            for _ in range(ACCEPT_BURST):
+                sock, host = await _accept_next(plain)
                 if (chosen := choose(host)) is None:
                     sock.close()
                 else:
                     admit(trio.socket.from_stdlib_socket(sock), chosen)
                     await trio.lowlevel.checkpoint()
-            await trio.sleep(REST_S)
+            await trio.sleep(BURST_PAUSE_S)
 
 
-async def _next(listener: socket.socket, shedder: Shedder | None = None) -> tuple[socket.socket, str]:
+async def _accept_next(listener: socket.socket, shedder: Shedder | None = None) -> tuple[socket.socket, str]:
     while True:
         try:
             sock, address = listener.accept()

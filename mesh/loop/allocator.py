@@ -22,10 +22,10 @@ LARGE_BYTES = 4 * 1024 * 1024
 FREE_BYTES_MAX = 16 * 1024 * 1024
 """Free memory that malloc may keep at the top of the heap. glibc's default would shrink and regrow the heap often."""
 
-GROWN_BYTES = 512 * 1024
+TRIM_GROWTH_BYTES = 512 * 1024
 """The minimum growth in resident memory that justifies trimming the heap."""
 
-QUIET_SHARE = 0.03
+IDLE_CPU_FRACTION = 0.03
 """The share of one core below which the process counts as idle. A busy process would need trimmed memory again soon."""
 
 BUSY_S = 60.0
@@ -34,7 +34,7 @@ BUSY_S = 60.0
 
 def use_one_arena() -> None:
     """Set malloc's thresholds and limit it to one arena, which suffices under the GIL. Call before starting threads."""
-    if (adjust := _function("mallopt")) is not None:
+    if (adjust := _libc_function("mallopt")) is not None:
         adjust(ARENA_MAX, 1)
         adjust(MMAP_THRESHOLD, LARGE_BYTES)
         adjust(TRIM_THRESHOLD, FREE_BYTES_MAX)
@@ -46,18 +46,18 @@ def memory_in_use() -> int:
         return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
-def give_back() -> None:
+def trim_heap() -> None:
     """Collect reference cycles, then return free heap memory to the system.
 
     A closed link to another node is such a cycle, and holds its TLS buffers. Python runs a full collection only after
     the object count grows by a quarter, so an idle node would otherwise keep megabytes of them.
     """
     gc.collect()
-    if (trim := _function("malloc_trim")) is not None:
+    if (trim := _libc_function("malloc_trim")) is not None:
         trim(0)
 
 
-def _function(name: str) -> Any:
+def _libc_function(name: str) -> Any:
     return getattr(ctypes.CDLL(None), name, None)
 
 
@@ -67,29 +67,29 @@ class HeapTrimmer:
     Args:
         memory: Returns the bytes that this process uses.
         cpu_s: Returns the CPU time of this process.
-        give_back: Trims the heap.
+        trim_heap: Trims the heap.
     """
 
     def __init__(
         self,
         memory: Callable[[], int],
         cpu_s: Callable[[], float] = time.process_time,
-        give_back: Callable[[], None] = give_back,
+        trim_heap: Callable[[], None] = trim_heap,
     ) -> None:
-        self._memory, self._cpu_s, self._give_back = memory, cpu_s, give_back
-        self._kept = 0  # bytes in use after the last trim
-        self._spent_s = cpu_s()
+        self._memory, self._cpu_s, self._trim_heap = memory, cpu_s, trim_heap
+        self._bytes_after_trim = 0  # bytes in use after the last trim
+        self._last_cpu_s = cpu_s()
         self._busy_s = 0.0  # time since the last idle check or trim
 
-    def look(self, elapsed_s: float) -> None:
+    def maybe_trim(self, elapsed_s: float) -> None:
         """Trim the heap if memory has grown and the process is idle or has been busy for long. Call periodically.
 
         Args:
             elapsed_s: The time since the previous call.
         """
-        before_s, self._spent_s = self._spent_s, self._cpu_s()
-        is_quiet = self._spent_s - before_s < QUIET_SHARE * elapsed_s
-        self._busy_s = 0.0 if is_quiet else self._busy_s + elapsed_s
-        if (is_quiet or self._busy_s >= BUSY_S) and self._memory() > self._kept + GROWN_BYTES:
-            self._give_back()
-            self._kept, self._busy_s = self._memory(), 0.0
+        before_s, self._last_cpu_s = self._last_cpu_s, self._cpu_s()
+        is_idle = self._last_cpu_s - before_s < IDLE_CPU_FRACTION * elapsed_s
+        self._busy_s = 0.0 if is_idle else self._busy_s + elapsed_s
+        if (is_idle or self._busy_s >= BUSY_S) and self._memory() > self._bytes_after_trim + TRIM_GROWTH_BYTES:
+            self._trim_heap()
+            self._bytes_after_trim, self._busy_s = self._memory(), 0.0

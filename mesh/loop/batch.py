@@ -16,25 +16,25 @@ class Batch:
 
     def __init__(self) -> None:
         self._depth = 0
-        self._due: dict[Callable[[], None], None] = {}
+        self._deferred: dict[Callable[[], None], None] = {}
 
-    def later(self, do: Callable[[], None]) -> bool:
-        """Schedule `do` to run once at the end of the batch. Outside a batch, return False: the caller must run it.
+    def defer(self, callback: Callable[[], None]) -> bool:
+        """Run `callback` once at the end of the batch. Outside a batch, return False: the caller must run it.
 
         Args:
-            do: Must not raise. It may schedule further callbacks.
+            callback: Must not raise. It may schedule further callbacks.
         """
         if self._depth:
-            self._due[do] = None
+            self._deferred[callback] = None
             return True
         return False
 
-    def last(self, do: Callable[[], None]) -> None:
-        """Run `do` at the end of the batch, after the callbacks already scheduled. Outside a batch, run it now."""
+    def run_at_end(self, callback: Callable[[], None]) -> None:
+        """Run `callback` at the end of the batch, after those already scheduled. Outside a batch, run it now."""
         if self._depth:
-            self._due[do] = None
+            self._deferred[callback] = None
         else:
-            do()
+            callback()
 
     def __enter__(self) -> None:
         self._depth += 1
@@ -43,10 +43,10 @@ class Batch:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         try:
-            due = self._due
-            while due and self._depth == 1:
-                do = next(iter(due))
-                del due[do]
-                do()
+            deferred = self._deferred
+            while deferred and self._depth == 1:
+                callback = next(iter(deferred))
+                del deferred[callback]
+                callback()
         finally:
             self._depth -= 1

@@ -30,10 +30,10 @@ boottime = partial(time.clock_gettime, BOOTTIME)
 class Alarm:
     """A timer that may fire at any time between `due` and `latest`, so that several timers can share one wake-up.
 
-    It calls `ring` before `latest` only if the event loop is awake anyway.
+    It calls `callback` before `latest` only if the event loop is awake anyway.
     """
 
-    ring: Callable[[], None]
+    callback: Callable[[], None]
     due: float = inf
     latest: float = inf
 
@@ -47,34 +47,34 @@ class NodeClock(trio.abc.Clock, trio.abc.Instrument):
     def __init__(self, read: Callable[[], float] = boottime) -> None:
         self._read = read
         self._offset = random.uniform(10_000, 1_000_000)  # as in trio, so that it is not mixed with other clocks
-        self._set: dict[Alarm, None] = {}
+        self._alarms: dict[Alarm, None] = {}
         self._first_due = inf  # a lower bound on every alarm's `due`
         self._first_latest = inf  # the earliest `latest` of any alarm
         self._is_first_known = True  # False if `_first_latest` must be recomputed before the loop sleeps
         self._failure: BaseException | None = None
-        self.arrivals: DirectPoller | None = None
+        self.poller: DirectPoller | None = None
         """The poller that reads busy sockets without trio's scheduler, or None if it is unavailable."""
         self.why_no_poller = ""
-        self._has_looked = False  # whether the poller has run since the last iteration
-        self.turns = 0
+        self._has_polled = False  # whether the poller has run since the last iteration
+        self.iterations = 0
         """The count of event-loop iterations. While it is unchanged, no new input has been processed."""
 
     # --- alarms -------------------------------------------------------------------------------------------------
 
-    def set(self, alarm: Alarm, due: float, latest: float) -> None:
+    def schedule(self, alarm: Alarm, due: float, latest: float) -> None:
         """Schedule the alarm to fire once between `due` and `latest`, replacing its previous schedule."""
-        self._forget_first(alarm)
+        self._invalidate_first(alarm)
         alarm.due, alarm.latest = due, latest
-        self._set[alarm] = None
+        self._alarms[alarm] = None
         self._first_due = min(self._first_due, due)
         self._first_latest = min(self._first_latest, latest)
 
-    def unset(self, alarm: Alarm) -> None:
+    def cancel(self, alarm: Alarm) -> None:
         """Cancel the alarm."""
-        self._forget_first(alarm)
-        self._set.pop(alarm, None)
+        self._invalidate_first(alarm)
+        self._alarms.pop(alarm, None)
 
-    def _forget_first(self, alarm: Alarm) -> None:
+    def _invalidate_first(self, alarm: Alarm) -> None:
         if alarm.latest == self._first_latest:
             self._is_first_known = False
 
@@ -82,13 +82,13 @@ class NodeClock(trio.abc.Clock, trio.abc.Instrument):
 
     def start_clock(self) -> None:
         try:
-            self.arrivals = create_poller()
+            self.poller = create_poller()
         except UnknownTrioError as error:
             self.why_no_poller = str(error)
 
     def after_run(self) -> None:
-        if self.arrivals is not None:
-            self.arrivals.close()
+        if self.poller is not None:
+            self.poller.close()
 
     def current_time(self) -> float:
         return self._read() + self._offset
@@ -101,36 +101,40 @@ class NodeClock(trio.abc.Clock, trio.abc.Instrument):
         """
         if self._failure is not None:
             raise self._failure
-        arrivals = self.arrivals
-        while (left_s := self._left_s(deadline)) > 0 and arrivals is not None and not arrivals.trio_waits_for_idleness:
-            if arrivals.wait(left_s):
-                self._has_looked = True
+        poller = self.poller
+        while (
+            (remaining_s := self._remaining_s(deadline)) > 0
+            and poller is not None
+            and not poller.trio_waits_for_idleness
+        ):
+            if poller.wait(remaining_s):
+                self._has_polled = True
                 return 0.0
-            deadline = arrivals.trio_deadline()
-        return left_s
+            deadline = poller.trio_deadline()
+        return remaining_s
 
-    def _left_s(self, deadline: float) -> float:
+    def _remaining_s(self, deadline: float) -> float:
         if not self._is_first_known:
-            self._first_latest = min([alarm.latest for alarm in self._set], default=inf)
+            self._first_latest = min([alarm.latest for alarm in self._alarms], default=inf)
             self._is_first_known = True
         return min(deadline, self._first_latest) - self.current_time()
 
     def after_io_wait(self, timeout: float) -> None:
         """Poll sockets and fire the alarms that are due. trio calls this once per event-loop iteration."""
-        self.turns += 1
+        self.iterations += 1
         try:
-            if self.arrivals is not None and self.arrivals.trio_waits_for_idleness:
-                self.arrivals.settle()
-            elif self.arrivals is not None and not self._has_looked:
-                self.arrivals.wait(0.0)  # always-runnable tasks must not starve the polled sockets
-            self._has_looked = False
+            if self.poller is not None and self.poller.trio_waits_for_idleness:
+                self.poller.drain()
+            elif self.poller is not None and not self._has_polled:
+                self.poller.wait(0.0)  # always-runnable tasks must not starve the polled sockets
+            self._has_polled = False
             now = self.current_time()
             if now < self._first_due:
                 return
-            for alarm in [alarm for alarm in self._set if alarm.due <= now]:
-                self.unset(alarm)
-                alarm.ring()
-            self._first_due = min([alarm.due for alarm in self._set], default=inf)
+            for alarm in [alarm for alarm in self._alarms if alarm.due <= now]:
+                self.cancel(alarm)
+                alarm.callback()
+            self._first_due = min([alarm.due for alarm in self._alarms], default=inf)
         except BaseException as error:
             # trio would disable this instrument and continue, leaving the node alive but without timers.
             self._failure = error
@@ -153,15 +157,15 @@ def fallback_warning() -> str:
     )
 
 
-async def whenever_readable(descriptor: int, take: Callable[[], bool]) -> None:
-    """Call `take` whenever the descriptor is readable, until it returns False. Bypass trio's scheduler if possible."""
+async def watch_readable(descriptor: int, callback: Callable[[], bool]) -> None:
+    """Call `callback` whenever the descriptor is readable, until it returns False. Use the poller if there is one."""
     clock = trio.lowlevel.current_clock()
-    if isinstance(clock, NodeClock) and clock.arrivals is not None:
-        await clock.arrivals.each(descriptor, take)
+    if isinstance(clock, NodeClock) and clock.poller is not None:
+        await clock.poller.watch_readable(descriptor, callback)
         return
     while True:
         await trio.lowlevel.wait_readable(descriptor)
-        if not take():
+        if not callback():
             return
 
 

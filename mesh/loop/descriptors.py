@@ -8,25 +8,25 @@ from __future__ import annotations
 
 import resource
 
-KEPT = 64
+RESERVED_DESCRIPTORS = 64
 """File descriptors reserved for links between nodes, the log and the node's other internal work."""
 
-WANTED = 32 * 1024
+OPEN_FILES_TARGET = 32 * 1024
 """The desired limit of open files: two for each of ten thousand connections, plus headroom."""
 
 
 def raise_limit() -> None:
-    """Raise the soft limit of open files, often only 1,024, as far toward `WANTED` as the hard limit allows."""
+    """Raise the soft limit of open files, often only 1,024, to `OPEN_FILES_TARGET` or the hard limit if lower."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = WANTED if hard == resource.RLIM_INFINITY else min(WANTED, hard)
-    if soft != resource.RLIM_INFINITY and soft < wanted:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+    target = OPEN_FILES_TARGET if hard == resource.RLIM_INFINITY else min(OPEN_FILES_TARGET, hard)
+    if soft != resource.RLIM_INFINITY and soft < target:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (target, hard))
 
 
-def is_for_outsiders(descriptor: int, kept: int = KEPT) -> bool:
+def is_unreserved(descriptor: int, reserved: int = RESERVED_DESCRIPTORS) -> bool:
     """Return whether a client connection may use this file descriptor.
 
-    The last `kept` descriptors under the process's limit are reserved for the node's own files and connections.
+    The last `reserved` descriptors under the process's limit are reserved for the node's own files and connections.
     """
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return soft == resource.RLIM_INFINITY or descriptor < soft - kept
+    return soft == resource.RLIM_INFINITY or descriptor < soft - reserved

@@ -6,28 +6,28 @@ from typing import Generic, TypeVar
 
 import trio
 
-AnswerT = TypeVar("AnswerT")
+ResultT = TypeVar("ResultT")
 
 
-class OneShotFuture(Generic[AnswerT]):
+class OneShotFuture(Generic[ResultT]):
     """A one-shot future. Only the first result counts. It has no timeout of its own; use a cancel scope."""
 
     def __init__(self) -> None:
-        self._given = trio.Event()
-        self._answers: list[AnswerT] = []
+        self._done = trio.Event()
+        self._results: list[ResultT] = []
 
-    def give(self, answer: AnswerT) -> None:
+    def set_result(self, result: ResultT) -> None:
         """Set the result and wake the waiting tasks, unless a result is already set."""
-        if not self._answers:
-            self._answers.append(answer)
-            self._given.set()
+        if not self._results:
+            self._results.append(result)
+            self._done.set()
 
     @property
-    def given(self) -> AnswerT | None:
+    def result(self) -> ResultT | None:
         """The result, or None if it is not set yet."""
-        return self._answers[0] if self._answers else None
+        return self._results[0] if self._results else None
 
-    async def wait(self) -> AnswerT:
+    async def wait(self) -> ResultT:
         """Wait for the result and return it."""
-        await self._given.wait()
-        return self._answers[0]
+        await self._done.wait()
+        return self._results[0]

@@ -17,10 +17,10 @@ from typing import Any
 
 import trio
 
-AT_ONCE_MAX = 256
+EVENTS_MAX = 256
 """The most ready descriptors that one poll handles before trio can run again."""
 
-LONG_S = 3600.0
+POLL_S_MAX = 3600.0
 
 
 class DirectPoller:
@@ -32,23 +32,23 @@ class DirectPoller:
 
     def __init__(self, runner: Any) -> None:
         self._trio = runner
-        self._takers: dict[int, Callable[[], None]] = {}
-        self._set = select.epoll()
-        self._set.register(runner.io_manager._epoll, select.EPOLLIN)
+        self._callbacks: dict[int, Callable[[], None]] = {}
+        self._epoll = select.epoll()
+        self._epoll.register(runner.io_manager._epoll, select.EPOLLIN)
 
     def close(self) -> None:
-        self._set.close()
+        self._epoll.close()
 
     def wait(self, limit_s: float) -> bool:
         """Poll for up to `limit_s` and run the callbacks. Return whether trio has runnable tasks or I/O events."""
-        is_trios = False
-        for descriptor, _ in self._set.poll(min(limit_s, LONG_S), AT_ONCE_MAX):
-            take = self._takers.get(descriptor)
-            if take is None:
-                is_trios = True  # or a descriptor that another callback has just unregistered
+        trio_is_ready = False
+        for descriptor, _ in self._epoll.poll(min(limit_s, POLL_S_MAX), EVENTS_MAX):
+            callback = self._callbacks.get(descriptor)
+            if callback is None:
+                trio_is_ready = True  # or a descriptor that another callback has just unregistered
             else:
-                take()
-        return is_trios or bool(self._trio.runq)
+                callback()
+        return trio_is_ready or bool(self._trio.runq)
 
     @property
     def trio_waits_for_idleness(self) -> bool:
@@ -58,50 +58,50 @@ class DirectPoller:
         """
         return bool(self._trio.waiting_for_idle)
 
-    def settle(self) -> None:
+    def drain(self) -> None:
         """Run read callbacks until no registered descriptor is readable."""
-        while ready := [one for one, _ in self._set.poll(0.0, AT_ONCE_MAX) if one in self._takers]:
+        while ready := [one for one, _ in self._epoll.poll(0.0, EVENTS_MAX) if one in self._callbacks]:
             for descriptor in ready:
-                if descriptor in self._takers:
-                    self._takers[descriptor]()
+                if descriptor in self._callbacks:
+                    self._callbacks[descriptor]()
 
     def trio_deadline(self) -> float:
         """Return the time of trio's next timeout, by which polling must stop. Read callbacks can change it."""
         deadline: float = self._trio.deadlines.next_deadline()
         return deadline
 
-    async def each(self, descriptor: int, take: Callable[[], bool]) -> None:
-        """Call `take` whenever the descriptor is readable, until it returns False.
+    async def watch_readable(self, descriptor: int, callback: Callable[[], bool]) -> None:
+        """Call `callback` whenever the descriptor is readable, until it returns False.
 
-        `take` runs outside any task and must not block. Its exceptions are raised here.
+        `callback` runs outside any task and must not block. Its exceptions are raised here.
         """
         task = trio.lowlevel.current_task()
         failures: list[BaseException] = []
 
-        def arrive() -> None:
+        def on_readable() -> None:
             try:
-                if take():
+                if callback():
                     return
             except BaseException as error:
                 failures.append(error)
-            if self._forget(descriptor):  # else the task was cancelled meanwhile
+            if self._unregister(descriptor):  # else the task was cancelled meanwhile
                 trio.lowlevel.reschedule(task)
 
-        def give_up(_cancel: object) -> trio.lowlevel.Abort:
-            self._forget(descriptor)
+        def abort(_cancel: object) -> trio.lowlevel.Abort:
+            self._unregister(descriptor)
             return trio.lowlevel.Abort.SUCCEEDED
 
-        self._takers[descriptor] = arrive
-        self._set.register(descriptor, select.EPOLLIN)
-        await trio.lowlevel.wait_task_rescheduled(give_up)
+        self._callbacks[descriptor] = on_readable
+        self._epoll.register(descriptor, select.EPOLLIN)
+        await trio.lowlevel.wait_task_rescheduled(abort)
         if failures:
             raise failures[0]
 
-    def _forget(self, descriptor: int) -> bool:
-        was_known = self._takers.pop(descriptor, None) is not None
-        if was_known:
-            self._set.unregister(descriptor)
-        return was_known
+    def _unregister(self, descriptor: int) -> bool:
+        was_registered = self._callbacks.pop(descriptor, None) is not None
+        if was_registered:
+            self._epoll.unregister(descriptor)
+        return was_registered
 
 
 class UnknownTrioError(Exception):

@@ -8,21 +8,21 @@ from math import inf
 import trio
 
 from mesh.loop.clock import Alarm, NodeClock
-from mesh.machine import BEAT_S, PATIENCE_S, on_beat
+from mesh.machine import TIMER_GRID_S, TIMER_SLACK_S, align_to_grid
 
 SOON_S = 0.25
-FAR_S = 0.6
+SLACK_SLEEP_S_MIN = 0.6
 """Sleeps shorter than this get no timer slack, because they time an operation in progress, such as a probe."""
 
 
-def next_beat(every_s: float = BEAT_S) -> float:
-    """Return a time about `every_s` from now, aligned to the tick that periodic tasks share to save wake-ups."""
-    return on_beat(trio.current_time() + every_s - BEAT_S / 2)
+def next_grid_time(every_s: float = TIMER_GRID_S) -> float:
+    """Return a time about `every_s` from now, aligned to the grid that periodic tasks share to save wake-ups."""
+    return align_to_grid(trio.current_time() + every_s - TIMER_GRID_S / 2)
 
 
-async def beat(every_s: float = BEAT_S) -> None:
-    """Sleep for about `every_s`. The end is aligned to a common tick (the beat), so periodic tasks wake together."""
-    await Sleep(patient=True).until(next_beat(every_s))
+async def sleep_on_grid(every_s: float = TIMER_GRID_S) -> None:
+    """Sleep for about `every_s`. The end is aligned to a common grid, so periodic tasks wake together."""
+    await Sleep(allow_slack=True).until(next_grid_time(every_s))
 
 
 class Sleep:
@@ -31,19 +31,19 @@ class Sleep:
     It uses a `NodeClock` alarm. Under another clock, such as a test's virtual clock, it uses a cancel scope.
 
     Args:
-        patient: Whether a long sleep may last up to `PATIENCE_S` longer, to share a wake-up.
+        allow_slack: Whether a long sleep may last up to `TIMER_SLACK_S` longer, to share a wake-up.
     """
 
-    def __init__(self, *, patient: bool = False) -> None:
-        self._patience_s = PATIENCE_S if patient else 0.0
-        self._alarm = Alarm(self._rise)
+    def __init__(self, *, allow_slack: bool = False) -> None:
+        self._slack_s = TIMER_SLACK_S if allow_slack else 0.0
+        self._alarm = Alarm(self._resume)
         self._clock: NodeClock | None = None
         self._now: Callable[[], float] = trio.current_time  # replaced by a faster call under a NodeClock
         self._scope: trio.CancelScope | None = None  # used without a NodeClock
         self._task: trio.lowlevel.Task | None = None  # the sleeping task
         self._due = inf
         self._woken = False
-        self.is_sound = False
+        self.is_asleep = False
         """Whether the task is asleep and `wake` has not been called."""
         self.was_woken = False
         """Whether the last sleep was ended by `wake` rather than by its deadline."""
@@ -54,7 +54,7 @@ class Sleep:
 
         This saves timer resets: a timeout that every heartbeat extends needs to be moved only when it is about to fire.
         """
-        return self.is_sound and self._due < self._now() + SOON_S
+        return self.is_asleep and self._due < self._now() + SOON_S
 
     async def until(self, due: float) -> float:
         """Sleep until `due` or `wake`. Return the seconds overslept, which are negative if woken early."""
@@ -64,7 +64,7 @@ class Sleep:
             await trio.lowlevel.checkpoint()
         else:
             await self._wait(slept_at)
-        self.is_sound = False
+        self.is_asleep = False
         self.was_woken, self._woken = self._woken, False
         return trio.current_time() - max(self._due, slept_at)
 
@@ -90,45 +90,45 @@ class Sleep:
 
     def wake(self) -> None:
         """End the current sleep, or skip the next one. Cheap and idempotent."""
-        self.is_sound = False
+        self.is_asleep = False
         self._woken = True
         if self._task is not None:
             if self._clock is not None:
-                self._clock.unset(self._alarm)
-            self._rise()
+                self._clock.cancel(self._alarm)
+            self._resume()
 
     async def _wait(self, now: float) -> None:
-        self.is_sound, self._task = True, trio.lowlevel.current_task()
+        self.is_asleep, self._task = True, trio.lowlevel.current_task()
         clock = trio.lowlevel.current_clock()
         if isinstance(clock, NodeClock):
             self._clock, self._now = clock, clock.current_time
             self._set_alarm(now)
-            await trio.lowlevel.wait_task_rescheduled(self._give_up)
+            await trio.lowlevel.wait_task_rescheduled(self._abort)
             return
         with trio.CancelScope() as self._scope:
             self._set_alarm(now)
-            await trio.lowlevel.wait_task_rescheduled(self._time_is_up)
+            await trio.lowlevel.wait_task_rescheduled(self._on_scope_cancelled)
         await trio.lowlevel.checkpoint_if_cancelled()  # the cancellation may have come from an outer scope
 
     def _set_alarm(self, now: float) -> None:
         if self._clock is not None:
-            is_far = self._due >= now + FAR_S
-            self._clock.set(self._alarm, self._due, self._due + self._patience_s if is_far else self._due)
+            has_slack = self._due >= now + SLACK_SLEEP_S_MIN
+            self._clock.schedule(self._alarm, self._due, self._due + self._slack_s if has_slack else self._due)
         elif self._scope is not None:
             self._scope.deadline = self._due
 
-    def _rise(self) -> None:
+    def _resume(self) -> None:
         if self._task is not None:
             trio.lowlevel.reschedule(self._task)
             self._task = None
 
-    def _give_up(self, _cancel: object) -> trio.lowlevel.Abort:
+    def _abort(self, _cancel: object) -> trio.lowlevel.Abort:
         """Cancel the alarm when trio cancels the sleeping task."""
         if self._clock is not None:
-            self._clock.unset(self._alarm)
-        self.is_sound, self._task = False, None
+            self._clock.cancel(self._alarm)
+        self.is_asleep, self._task = False, None
         return trio.lowlevel.Abort.SUCCEEDED
 
-    def _time_is_up(self, _cancel: object) -> trio.lowlevel.Abort:
-        self._rise()
+    def _on_scope_cancelled(self, _cancel: object) -> trio.lowlevel.Abort:
+        self._resume()
         return trio.lowlevel.Abort.FAILED

@@ -19,7 +19,7 @@ from mesh.loop.poller import DirectPoller
 
 T = TypeVar("T")
 
-_BELL = trio.lowlevel.RunVar["_WakeupPipe | None"]("the bell of threads")
+_WAKEUP_PIPE = trio.lowlevel.RunVar["_WakeupPipe | None"]("thread pool wake-up pipe")
 
 
 class Threads:
@@ -32,23 +32,23 @@ class Threads:
         self._count = count
         self._limiter = trio.CapacityLimiter(count)
 
-    async def run(self, do: Callable[[], T]) -> T:
-        """Run `do` in a thread and return its result. Cancellation waits for the job to finish."""
-        bell = _bell()
-        if bell is None:
-            return await trio.to_thread.run_sync(do, limiter=self._limiter)
+    async def run(self, function: Callable[[], T]) -> T:
+        """Run `function` in a thread and return its result. Cancellation waits for the job to finish."""
+        pipe = _wakeup_pipe()
+        if pipe is None:
+            return await trio.to_thread.run_sync(function, limiter=self._limiter)
         await trio.lowlevel.checkpoint_if_cancelled()
-        place = object()
+        borrower = object()
         try:
-            self._limiter.acquire_on_behalf_of_nowait(place)
+            self._limiter.acquire_on_behalf_of_nowait(borrower)
         except trio.WouldBlock:
-            await self._limiter.acquire_on_behalf_of(place)
+            await self._limiter.acquire_on_behalf_of(borrower)
         try:
-            return await bell.result_of(do)
+            return await pipe.run(function)
         finally:
-            self._limiter.release_on_behalf_of(place)
+            self._limiter.release_on_behalf_of(borrower)
 
-    async def end(self) -> None:
+    async def shutdown(self) -> None:
         """Wait for running jobs to finish, and block all further jobs."""
         for _ in range(self._count):
             await self._limiter.acquire_on_behalf_of(object())
@@ -57,31 +57,33 @@ class Threads:
 class _WakeupPipe:
     """A wake-up pipe through which worker threads report finished jobs to one event loop."""
 
-    def __init__(self, arrivals: DirectPoller) -> None:
-        self._arrivals = arrivals
+    def __init__(self, poller: DirectPoller) -> None:
+        self._poller = poller
         self._done: list[tuple[trio.lowlevel.Task, Any]] = []  # each waiting task with its result or exception
         self._lock = threading.Lock()  # a woken task may end the loop, which closes the pipe
-        self._bell, self._rope = os.pipe()
-        os.set_blocking(self._bell, False)
+        self._read_fd, self._write_fd = os.pipe()
+        os.set_blocking(self._read_fd, False)
 
-    async def result_of(self, do: Callable[[], T]) -> T:
+    async def run(self, function: Callable[[], T]) -> T:
         task = trio.lowlevel.current_task()
-        trio.lowlevel.start_thread_soon(do, lambda result: self._ring(task, result))  # naming it costs two calls
+        trio.lowlevel.start_thread_soon(
+            function, lambda result: self._notify(task, result)
+        )  # naming it costs two calls
         result: T = await trio.lowlevel.wait_task_rescheduled(lambda _: trio.lowlevel.Abort.FAILED)
         return result
 
-    def _ring(self, task: trio.lowlevel.Task, result: Any) -> None:
+    def _notify(self, task: trio.lowlevel.Task, result: Any) -> None:
         """Queue a job's result and wake the event loop. Runs in the worker thread."""
         with self._lock:
             self._done.append((task, result))
             if len(self._done) == 1:
-                os.write(self._rope, b"\0")
+                os.write(self._write_fd, b"\0")
 
     def _wake(self) -> bool:
         with self._lock:
             done, self._done = self._done, []
             with suppress(BlockingIOError):
-                os.read(self._bell, 1)
+                os.read(self._read_fd, 1)
         for task, result in done:
             trio.lowlevel.reschedule(task, result)
         return True
@@ -89,23 +91,23 @@ class _WakeupPipe:
     async def listen(self) -> None:
         """Reschedule the tasks whose jobs have finished, until the event loop ends."""
         try:
-            await self._arrivals.each(self._bell, self._wake)
+            await self._poller.watch_readable(self._read_fd, self._wake)
         finally:
-            os.close(self._bell)
-            os.close(self._rope)
+            os.close(self._read_fd)
+            os.close(self._write_fd)
 
 
-def _bell() -> _WakeupPipe | None:
+def _wakeup_pipe() -> _WakeupPipe | None:
     """Return the pipe through which pool threads wake this event loop when a job ends, creating it on first use.
 
     Return None if the loop has no `DirectPoller` to watch the pipe.
     """
     try:
-        return _BELL.get()
+        return _WAKEUP_PIPE.get()
     except LookupError:
         clock = trio.lowlevel.current_clock()
-        arrivals = clock.arrivals if isinstance(clock, NodeClock) else None
-        _BELL.set(bell := None if arrivals is None else _WakeupPipe(arrivals))
-        if bell is not None:
-            trio.lowlevel.spawn_system_task(bell.listen)
-        return bell
+        poller = clock.poller if isinstance(clock, NodeClock) else None
+        _WAKEUP_PIPE.set(pipe := None if poller is None else _WakeupPipe(poller))
+        if pipe is not None:
+            trio.lowlevel.spawn_system_task(pipe.listen)
+        return pipe

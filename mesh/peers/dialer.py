@@ -9,19 +9,19 @@ from math import inf
 import trio
 
 from mesh.errors import FreecloudError, UnreachableError
-from mesh.link.bulk_conn import BulkConnection, begin_line
+from mesh.link.bulk_conn import BulkConnection, start_bulk
 from mesh.link.close_reason import RejectedByPeer
 from mesh.link.hello import FOREIGN
 from mesh.link.link import Link
 from mesh.link.link_table import LinkTable
 from mesh.names import NodeId, Role
 from mesh.peers.direct_paths import path_to, why_skipped
-from mesh.peers.handshake import SENT_AWAY, Handshaker
+from mesh.peers.handshake import REJECTED, Handshaker
 from mesh.peers.path_finder import LinkFacts, PathFinder
 from mesh.peers.path_race import Path
 from mesh.peers.relay import LinkRelay
 from mesh.security.handshake_limits import HANDSHAKE_S
-from mesh.security.tls import ALPN_BULK, OTHER_HOST, STRANGER, TlsContexts, TlsStream
+from mesh.security.tls import ALPN_BULK, OTHER_HOST, UNKNOWN_PEER, TlsContexts, TlsStream
 from mesh.security.trust import TrustedPeer, TrustStore
 from mesh.transports.address import URLS_LEVEL, is_url
 from mesh.transports.dial import URL_DIAL_S
@@ -33,13 +33,13 @@ DIAL_S = HANDSHAKE_S
 
 WEBRTC_OPEN_S = 30.0
 
-GATEWAYS_KEPT_MAX = 16
+GATEWAY_LINKS_MAX = 16
 """A node keeps links to the gateways with the lowest ids, so that any two nodes have their gateways in common."""
 
 
 def is_final(error: FreecloudError) -> bool:
     """Return whether a handshake error is a rejection that trying the peer's other addresses or relays cannot fix."""
-    return isinstance(error, RejectedByPeer) or error.stable_code in (STRANGER, FOREIGN, SENT_AWAY)
+    return isinstance(error, RejectedByPeer) or error.stable_code in (UNKNOWN_PEER, FOREIGN, REJECTED)
 
 
 class PeerPaths:
@@ -62,14 +62,14 @@ class PeerPaths:
 
 
 class Dialer:
-    """Opens links to peers over the best available path. It is active between `begin` and `end`.
+    """Opens links to peers over the best available path. It is active between `start` and `stop`.
 
     Args:
         rng: The source of back-off jitter.
         dial: Opens a stream to an address.
         dial_private: Whether to dial private and loopback addresses.
-        carry: Adds a link to the table before its first checkpoint, and runs the link until it closes.
-        refused: Called with the error when a peer refuses this node.
+        run_link: Adds a link to the table before its first checkpoint, and runs the link until it closes.
+        on_refused: Called with the error when a peer refuses this node.
     """
 
     def __init__(
@@ -78,38 +78,38 @@ class Dialer:
         trust: TrustStore,
         links: LinkTable,
         contexts: TlsContexts,
-        greeter: Handshaker,
-        bridge: LinkRelay,
+        handshaker: Handshaker,
+        relay: LinkRelay,
         *,
         rng: random.Random,
         dial: Dialler,
         dial_private: bool,
-        carry: Callable[[Link], Awaitable[None]],
-        refused: Callable[[NodeId, FreecloudError], None],
+        run_link: Callable[[Link], Awaitable[None]],
+        on_refused: Callable[[NodeId, FreecloudError], None],
     ) -> None:
         self._me = me
         self._trust = trust
         self._links = links
         self._contexts = contexts
-        self._greeter = greeter
-        self._bridge = bridge
+        self._handshaker = handshaker
+        self._relay = relay
         self._rng = rng
         self._dial_address = dial
         self._dial_private = dial_private
-        self._carry = carry
-        self._refused = refused
+        self._run_link = run_link
+        self._on_refused = on_refused
         self._peers: dict[NodeId, PeerPaths] = {}
         self._pauses: dict[NodeId, bool] = {}
         self._nursery: trio.Nursery | None = None
         self.open_webrtc: Callable[[NodeId], Awaitable[Stream]] | None = None
-        self.made = 0
+        self.attempted = 0
         self.failed = 0
 
-    def begin(self, nursery: trio.Nursery) -> None:
+    def start(self, nursery: trio.Nursery) -> None:
         self._nursery = nursery
-        self._keep_gateways()
+        self._update_gateway_links()
 
-    def end(self) -> None:
+    def stop(self) -> None:
         self._nursery = None
 
     def paths(self, node_id: NodeId) -> PeerPaths:
@@ -117,7 +117,7 @@ class Dialer:
         paths = self._entry(node_id)
         if paths.is_stale:
             paths.is_stale = False
-            own = self._greeter.own_addresses()
+            own = self._handshaker.own_addresses()
             reasons = {one: why_skipped(one, own, dial_private=self._dial_private) for one in paths.addresses}
             if self.is_paused(node_id):
                 reasons = dict.fromkeys(paths.addresses, f"{node_id} is not dialled while it sleeps")
@@ -131,7 +131,7 @@ class Dialer:
         return self._peers[node_id]
 
     def _relays_to(self, node_id: NodeId) -> list[Path]:
-        return [] if self.is_paused(node_id) else self._bridge.paths_to(node_id)
+        return [] if self.is_paused(node_id) else self._relay.paths_to(node_id)
 
     def is_paused(self, node_id: NodeId) -> bool:
         peer = self._trust.get(node_id)
@@ -144,9 +144,9 @@ class Dialer:
         if addresses == paths.addresses or node_id == self._me:
             return
         paths.addresses, paths.is_stale = addresses, True  # this node's own addresses may not be known yet
-        if any(map(is_url, addresses)) is not (node_id in self._bridge.gateways):
-            self._bridge.gateways ^= {node_id}
-            self._keep_gateways()
+        if any(map(is_url, addresses)) is not (node_id in self._relay.gateways):
+            self._relay.gateways ^= {node_id}
+            self._update_gateway_links()
         if paths.link is not None or paths.wake_driver is not None:
             self._wake(paths)
 
@@ -157,33 +157,33 @@ class Dialer:
         paths = self._entry(node_id)
         paths.is_stale = True
         if is_paused:
-            paths.finder.give_up()
+            paths.finder.cancel_search()
             paths.wake_callers()
-        self._keep_gateways()
+        self._update_gateway_links()
         self._wake(paths)
 
     def trust_changed(self) -> None:
         """Stop dialling the nodes that were removed, and fail the callers that wait for them."""
         for node_id in [known for known in self._peers if self._trust.get(known) is None]:
             paths = self._peers.pop(node_id)
-            self._bridge.gateways.discard(node_id)
+            self._relay.gateways.discard(node_id)
             self._pauses.pop(node_id, None)
             for scope in paths.attempts.values():
                 scope.cancel()
             self._wake(paths)
             paths.wake_callers()
-        self._keep_gateways()
+        self._update_gateway_links()
 
-    def _keep_gateways(self) -> None:
-        kept = [one for one in sorted(self._bridge.gateways)[:GATEWAYS_KEPT_MAX] if not self.is_paused(one)]
+    def _update_gateway_links(self) -> None:
+        kept = [one for one in sorted(self._relay.gateways)[:GATEWAY_LINKS_MAX] if not self.is_paused(one)]
         for node_id, paths in self._peers.items():
-            if node_id in kept or paths.finder.is_kept:
-                paths.finder.is_kept = node_id in kept
+            if node_id in kept or paths.finder.is_persistent:
+                paths.finder.is_persistent = node_id in kept
                 self._wake(paths)
 
     def seen(self, node_id: NodeId) -> None:
         paths = self._entry(node_id)
-        if paths.finder.seen(trio.current_time()) and (paths.link is not None or paths.finder.is_kept):
+        if paths.finder.seen(trio.current_time()) and (paths.link is not None or paths.finder.is_persistent):
             self._wake(paths)
 
     def search(self, node_id: NodeId) -> bool:
@@ -220,15 +220,15 @@ class Dialer:
             facts = LinkFacts(link.transport, link.dialled, link.opened_at, link.hello.boot_nonce, offers_webrtc)
             paths.finder.link_opened(now, facts)
             paths.wake_callers()
-            self._bridge.forget_refusals(node_id)
+            self._relay.forget_refusals(node_id)
             self._offer_as_relay(link)
         self._wake(paths)
 
     def has_relay(self, node_id: NodeId) -> bool:
-        return any(self._bridge.path_through(relay, node_id) for relay in self._links.current)
+        return any(self._relay.path_through(relay, node_id) for relay in self._links.current)
 
-    def unreachable_gateway(self, besides: NodeId) -> NodeId | None:
-        return min(self._bridge.gateways - self._links.linked() - {besides}, default=None)
+    def unreachable_gateway(self, excluded: NodeId) -> NodeId | None:
+        return min(self._relay.gateways - self._links.linked() - {excluded}, default=None)
 
     def offers_webrtc(self, link: Link) -> bool:
         """Return whether this node should send a WebRTC offer to the link's peer.
@@ -247,10 +247,10 @@ class Dialer:
 
     def _offer_as_relay(self, link: Link) -> None:
         """Try a node that has just connected as a relay to the peers that this node is still trying to reach."""
-        is_gateway = link.hello.node_id in self._bridge.gateways
+        is_gateway = link.hello.node_id in self._relay.gateways
         for paths in self._peers.values():
             if paths.finder.is_searching:
-                if (relay := self._bridge.path_through(link.hello.node_id, paths.node_id)) is not None:
+                if (relay := self._relay.path_through(link.hello.node_id, paths.node_id)) is not None:
                     paths.finder.relay_appeared(relay)
                     self._wake(paths)
             elif is_gateway and paths.link is None:
@@ -298,7 +298,7 @@ class Dialer:
                 for path in steps.cancel:
                     paths.attempts.pop(path).cancel()
                 for path in steps.start:
-                    self.made += 1
+                    self.attempted += 1
                     paths.attempts[path] = scope = trio.CancelScope()
                     nursery.start_soon(self._attempt, peer, paths, path, scope)
                 if steps.search_failed:
@@ -337,8 +337,8 @@ class Dialer:
                     with trio.fail_after(DIAL_S):
                         tls = await self._secure(stream, peer, path)
                         is_authenticated = True
-                        if self._refreshed(paths).may_greet(path):
-                            link = await self._greeter.greet(tls, peer, True, path.transport, path.target)
+                        if self._refreshed(paths).may_handshake(path):
+                            link = await self._handshaker.handshake(tls, peer, True, path.transport, path.target)
                 except trio.TooSlowError:
                     error = UnreachableError(f"{_describe(path)} did not finish the handshake within {DIAL_S:.0f} s")
                 except FreecloudError as failure:
@@ -349,9 +349,9 @@ class Dialer:
                 paths.finder.finished(trio.current_time(), path, error, is_final=refusal is not None)
                 self._wake(paths)
                 if refusal is not None:
-                    self._refused(peer.node_id, refusal)
+                    self._on_refused(peer.node_id, refusal)
             if link is not None:
-                await self._carry(link)
+                await self._run_link(link)
         finally:
             if stream is not None:
                 await _close(stream)
@@ -360,7 +360,7 @@ class Dialer:
         if self.is_paused(node_id):  # paused since the attempt was queued
             raise UnreachableError(f"{node_id} is asleep")
         if path.transport is Transport.RELAY:
-            return await self._bridge.dial(NodeId(path.target), node_id)
+            return await self._relay.dial(NodeId(path.target), node_id)
         if path.transport is Transport.WEBRTC:
             assert self.open_webrtc is not None, "the finder asks for WebRTC only where it is available"
             with trio.move_on_after(WEBRTC_OPEN_S):
@@ -380,7 +380,7 @@ class Dialer:
             raise UnreachableError(f"the handshake with {_describe(path)} failed", why=str(error)) from error
         return tls
 
-    async def open_line(self, link: Link, boot_nonce: bytes) -> BulkConnection:
+    async def open_bulk(self, link: Link, boot_nonce: bytes) -> BulkConnection:
         """Open an extra connection for large RPCs to a peer that is connected by TCP. The caller sets the timeout.
 
         Raises:
@@ -390,15 +390,15 @@ class Dialer:
         for path in self.paths(link.hello.node_id).finder.direct:
             if path.transport is Transport.TCP:
                 try:
-                    return await self._begin_line(await self._dial_address(path.target), link, boot_nonce)
+                    return await self._start_bulk(await self._dial_address(path.target), link, boot_nonce)
                 except FreecloudError as failure:
                     error = failure
         raise error
 
-    async def _begin_line(self, stream: Stream, link: Link, boot_nonce: bytes) -> BulkConnection:
+    async def _start_bulk(self, stream: Stream, link: Link, boot_nonce: bytes) -> BulkConnection:
         try:
             context = self._contexts.dial(link.certificate, protocol=ALPN_BULK)
-            return await begin_line(TlsStream(stream, context, server_side=False), link.certificate, boot_nonce)
+            return await start_bulk(TlsStream(stream, context, server_side=False), link.certificate, boot_nonce)
         except BaseException:
             await _close(stream)
             raise

@@ -10,8 +10,8 @@ from typing import NoReturn
 import trio
 
 from mesh.errors import RefusedError
-from mesh.link.clones import PROOF_S, older_stays, same_start, why_not
-from mesh.link.close_reason import EXPLANATIONS, LastWord, Reason, last_word_frame
+from mesh.link.clones import LIVENESS_PING_S, older_wins, rejection_reason, same_boot
+from mesh.link.close_reason import EXPLANATIONS, CloseReason, Reason, close_reason_frame
 from mesh.link.frame_rate import FrameRate
 from mesh.link.hello import Hello, exchange_hellos
 from mesh.link.link import Link
@@ -20,11 +20,11 @@ from mesh.link.mux_events import MuxConfig
 from mesh.link.repeats import REPEATS_LEVEL
 from mesh.loop.batch import Batch
 from mesh.names import NodeId
-from mesh.security.tls import STRANGER, TlsStream
+from mesh.security.tls import UNKNOWN_PEER, TlsStream
 from mesh.security.trust import TrustedPeer, TrustStore
 from mesh.transports.kinds import Transport
 
-SENT_AWAY = "link.sent-away"
+REJECTED = "link.sent-away"
 
 HOSTED_IDLE_S = 5.0
 """The time between pings on an idle link to a hosted node."""
@@ -45,7 +45,7 @@ class Handshaker:
         self._hello = hello
         self._config = config
 
-    async def greet(
+    async def handshake(
         self, tls: TlsStream, peer: TrustedPeer | None, dialled: bool, transport: Transport, via: str
     ) -> Link:
         """Check the peer's membership, exchange hellos and return the new link. The caller sets the timeout.
@@ -57,26 +57,26 @@ class Handshaker:
             transport, via: See `Link`.
 
         Raises:
-            RefusedError: The peer is not a member (`STRANGER`), or was rejected with a close reason (`SENT_AWAY`).
+            RefusedError: The peer is not a member (`UNKNOWN_PEER`), or was rejected with a close reason (`REJECTED`).
             RejectedByPeer: The peer rejected this node with a close reason.
             UnreachableError, ProtocolError: See `exchange_hellos`.
         """
         certificate = tls.peer_certificate() or b""
         if peer is None and self._trust.was_removed(certificate):
-            await self._send_away(tls, Reason.REMOVED)
+            await self._reject(tls, Reason.REMOVED)
         if peer is None or certificate != peer.certificate:
-            raise RefusedError("the peer is not a known member of this mesh", code=STRANGER)
-        greeted = await exchange_hellos(tls, self._hello(), peer.node_id)
-        await self._choose_twin(tls, greeted.hello)
-        await self._retire_dead_link(greeted.hello, transport, dialled)
+            raise RefusedError("the peer is not a known member of this mesh", code=UNKNOWN_PEER)
+        hello_result = await exchange_hellos(tls, self._hello(), peer.node_id)
+        await self._resolve_clone(tls, hello_result.hello)
+        await self._drain_dead_link(hello_result.hello, transport, dialled)
         if self._trust.by_certificate(peer.certificate) is None:
-            raise RefusedError("the peer was just removed from the mesh", code=STRANGER)
+            raise RefusedError("the peer was just removed from the mesh", code=UNKNOWN_PEER)
         link = Link(
             tls,
             certificate=peer.certificate,
-            greeted=greeted,
+            hello_result=hello_result,
             dialled=dialled,
-            config=self._config_for(peer, greeted.hello, transport, via),
+            config=self._config_for(peer, hello_result.hello, transport, via),
             batch=self._batch,
         )
         link.transport, link.via = transport, via
@@ -97,34 +97,36 @@ class Handshaker:
     def own_addresses(self) -> tuple[str, ...]:
         return self._hello().addresses
 
-    def last_word(self, reason: Reason) -> bytes:
+    def close_frame(self, reason: Reason) -> bytes:
         """Build the close-reason frame that rejects a peer permanently."""
-        mine = self._hello()
-        return last_word_frame(LastWord(reason, mine.epoch, mine.ledger_index))
+        own = self._hello()
+        return close_reason_frame(CloseReason(reason, own.epoch, own.ledger_index))
 
-    async def _choose_twin(self, tls: TlsStream, new: Hello) -> None:
+    async def _resolve_clone(self, tls: TlsStream, new: Hello) -> None:
         """Reject one of two live processes that have the same node identity, by the rule in `mesh.link.clones`."""
         old = self._links.get(new.node_id)
-        if old is None or same_start(old.hello, new) or not await old.prove(PROOF_S):
+        if old is None or same_boot(old.hello, new) or not await old.ping(LIVENESS_PING_S):
             return
         peer = self._trust.get(new.node_id)
-        named = peer.boot_nonce if peer is not None else b""
-        if older_stays(old.hello, new, named):
-            await self._send_away(tls, why_not(old.hello, named))
-        old.dismiss(self.last_word(why_not(new, named)), "another instance of the peer is already connected")
+        recorded_nonce = peer.boot_nonce if peer is not None else b""
+        if older_wins(old.hello, new, recorded_nonce):
+            await self._reject(tls, rejection_reason(old.hello, recorded_nonce))
+        old.reject(
+            self.close_frame(rejection_reason(new, recorded_nonce)), "another instance of the peer is already connected"
+        )
 
-    async def _retire_dead_link(self, new: Hello, transport: Transport, dialled: bool) -> None:
+    async def _drain_dead_link(self, new: Hello, transport: Transport, dialled: bool) -> None:
         """Drain the existing connection to a reconnecting peer if it does not answer a ping.
 
         It is checked only if it would otherwise be kept in preference to the new connection.
         """
         old = self._links.get(new.node_id)
-        if old is None or not same_start(old.hello, new) or self._links.prefers(old, transport, dialled):
+        if old is None or not same_boot(old.hello, new) or self._links.prefers(old, transport, dialled):
             return
-        if (old.is_silent() or not await old.prove(PROOF_S)) and old.open:
-            old.retire()
+        if (old.is_silent() or not await old.ping(LIVENESS_PING_S)) and old.open:
+            old.drain()
 
-    async def _send_away(self, tls: TlsStream, reason: Reason) -> NoReturn:
+    async def _reject(self, tls: TlsStream, reason: Reason) -> NoReturn:
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
-            await tls.send_all(self.last_word(reason))
-        raise RefusedError("the peer's connection was rejected", why=EXPLANATIONS[reason], code=SENT_AWAY)
+            await tls.send_all(self.close_frame(reason))
+        raise RefusedError("the peer's connection was rejected", why=EXPLANATIONS[reason], code=REJECTED)

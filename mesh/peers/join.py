@@ -44,7 +44,7 @@ from mesh.errors import (
 )
 from mesh.errors import Kind as ErrorKind
 from mesh.names import MeshId, NodeId, node_id_of
-from mesh.peers.join_race import Ask, JoinRace
+from mesh.peers.join_race import JoinRace, SendRequest
 from mesh.security.handshake_limits import HANDSHAKE_S
 from mesh.security.identity import Identity, certificate_public_key, check_certificate, verify_signature
 from mesh.security.invite import InvitePin, InviteToken, Route, invite_signing_key
@@ -58,7 +58,7 @@ from mesh.versioned import Codec, Limits
 CONNECT_S = 3.0
 """The timeout for connecting to one TCP address in an invite token."""
 
-ANSWER_S = 8.0
+RESPONSE_S = 8.0
 """The timeout for one member's response to a join request, which needs a quorum and may span several elections. It
 leaves time to try all three members in a token, one of which may be on the majority side of a partition.
 """
@@ -198,7 +198,7 @@ class JoinRefusal:
     hint: str
 
 
-def _statement(token_mesh: MeshId, token_id: str, profile: JoinProfile, server_key: bytes, nonce: bytes) -> bytes:
+def _signed_bytes(token_mesh: MeshId, token_id: str, profile: JoinProfile, server_key: bytes, nonce: bytes) -> bytes:
     """Build the bytes that a joining node signs, with both the invite's key and its own, in its join request.
 
     These bytes are never sent, so length prefixes suffice as their encoding.
@@ -210,67 +210,69 @@ def _statement(token_mesh: MeshId, token_id: str, profile: JoinProfile, server_k
 
 async def serve_join(
     tls: TlsStream,
-    desk: AdmissionHandler | None,
+    join_handler: AdmissionHandler | None,
     identity: Identity,
-    proved: Callable[[], None],
-    by_secret: SecretHandler | None = None,
+    on_authenticated: Callable[[], None],
+    secret_handler: SecretHandler | None = None,
 ) -> bool:
     """Run the server side of the join protocol on one connection.
 
     Args:
         tls: An established TLS stream whose client is not authenticated.
-        desk: The join handler, or None if this node is not in a mesh yet.
+        join_handler: The join handler, or None if this node is not in a mesh yet.
         identity: This node's identity, which the token pins.
-        proved: Called once the joiner has proved that it holds a usable token, to free its handshake slot.
-        by_secret: The handler for join secrets, or None if this node has no join secret.
+        on_authenticated: Called once the joiner has proved that it holds a usable token, to free its handshake slot.
+        secret_handler: The handler for join secrets, or None if this node has no join secret.
 
     Returns:
         Whether the request was granted.
     """
     try:
-        welcome = await _admit(tls, desk, identity, proved, by_secret)
+        welcome = await _admit(tls, join_handler, identity, on_authenticated, secret_handler)
     except trio.BrokenResourceError:
         return False
     except FreecloudError as error:
         refusal = JoinRefusal(error.stable_code, error.kind.value, error.what, error.why, error.hint)
-        await _tell(tls, _REPLY.encode(refusal))
+        await _send_reply(tls, _REPLY.encode(refusal))
         return False
-    await _tell(tls, _REPLY.encode(JoinWelcome(welcome)))
+    await _send_reply(tls, _REPLY.encode(JoinWelcome(welcome)))
     return True
 
 
 async def _admit(
     tls: TlsStream,
-    desk: AdmissionHandler | None,
+    join_handler: AdmissionHandler | None,
     identity: Identity,
-    proved: Callable[[], None],
-    by_secret: SecretHandler | None,
+    on_authenticated: Callable[[], None],
+    secret_handler: SecretHandler | None,
 ) -> bytes:
-    nonce, proved_by = secrets.token_bytes(32), trio.current_time() + HANDSHAKE_S
+    nonce, auth_deadline = secrets.token_bytes(32), trio.current_time() + HANDSHAKE_S
     try:
-        with trio.fail_at(proved_by):
+        with trio.fail_at(auth_deadline):
             await _send(tls, _REPLY.encode(Challenge(nonce)))
             request: JoinRequest | SecretRequest = _REQUEST.decode(await _receive(tls, REQUEST_BYTES_MAX))
         if isinstance(request, SecretRequest):
-            if by_secret is None:
+            if secret_handler is None:
                 raise RefusedError("the node was started without a join secret", code="join.secret")
-            with trio.fail_after(ANSWER_S):
-                return await by_secret(request, nonce, proved)
-        if desk is None:
+            with trio.fail_after(RESPONSE_S):
+                return await secret_handler(request, nonce, on_authenticated)
+        if join_handler is None:
             raise UnreachableError("the node is not in a mesh yet")
-        with trio.fail_at(proved_by):
-            verified = await _verify(request, nonce, desk, identity)
-        proved()
-        with trio.fail_after(ANSWER_S):
-            return await desk.admit(verified, trio.current_time() + ANSWER_S)
+        with trio.fail_at(auth_deadline):
+            verified = await _verify(request, nonce, join_handler, identity)
+        on_authenticated()
+        with trio.fail_after(RESPONSE_S):
+            return await join_handler.admit(verified, trio.current_time() + RESPONSE_S)
     except trio.TooSlowError:
         raise DeadlineError("the join request timed out", hint="try again") from None
 
 
-async def _verify(request: JoinRequest, nonce: bytes, desk: AdmissionHandler, identity: Identity) -> VerifiedJoin:
-    if request.mesh_id != desk.mesh_id:
+async def _verify(
+    request: JoinRequest, nonce: bytes, join_handler: AdmissionHandler, identity: Identity
+) -> VerifiedJoin:
+    if request.mesh_id != join_handler.mesh_id:
         raise InviteRefused("this invite token is for another mesh", code="invite.foreign")
-    invite_key = await desk.invite_key(request.token_id, trio.current_time() + HANDSHAKE_S)
+    invite_key = await join_handler.invite_key(request.token_id, trio.current_time() + HANDSHAKE_S)
     if invite_key is None:
         raise InviteRefused(
             "this mesh does not recognize the invite token",
@@ -278,14 +280,14 @@ async def _verify(request: JoinRequest, nonce: bytes, desk: AdmissionHandler, id
             code="invite.unknown",
         )
     profile = request.profile
-    statement = _statement(request.mesh_id, request.token_id, profile, identity.public_key, nonce)
-    if not _signed_by_invite(invite_key, statement, request.by_invite):
+    signed = _signed_bytes(request.mesh_id, request.token_id, profile, identity.public_key, nonce)
+    if not _signed_by_invite(invite_key, signed, request.by_invite):
         raise InviteRefused("invalid invite token", why="its secret is wrong", code="invite.damaged")
-    if not verify_signature(profile.public_key, SIGNING_DOMAIN, statement, request.by_node):
+    if not verify_signature(profile.public_key, SIGNING_DOMAIN, signed, request.by_node):
         raise RefusedError("the joining node could not prove that it owns its key", code="join.key")
     profile.check()
     verified = VerifiedJoin(request.token_id, node_id_of(profile.public_key), profile)
-    await desk.check(verified, trio.current_time() + HANDSHAKE_S)
+    await join_handler.check(verified, trio.current_time() + HANDSHAKE_S)
     return verified
 
 
@@ -318,12 +320,12 @@ async def join(
     """
 
     @asynccontextmanager
-    async def connect(route: Route) -> AsyncIterator[Ask]:
+    async def connect(route: Route) -> AsyncIterator[SendRequest]:
         async with open_unpinned(route.address, dial) as tls:
             _check_pin(tls, route.pin, describe_route(route.address))
-            yield partial(_ask, tls, route, token, identity, profile)
+            yield partial(_request_join, tls, route, token, identity, profile)
 
-    return await JoinRace(token.routes, connect, ask_s=HANDSHAKE_S + ANSWER_S, progress=progress).run(deadline)
+    return await JoinRace(token.routes, connect, request_s=HANDSHAKE_S + RESPONSE_S, progress=progress).run(deadline)
 
 
 @asynccontextmanager
@@ -343,23 +345,25 @@ async def _dial(address: str, dial: Dialler) -> Stream:
     raise UnreachableError(f"cannot connect to {address}", why="the connection timed out")
 
 
-async def _secure(stream: Stream, place: str) -> TlsStream:
+async def _secure(stream: Stream, description: str) -> TlsStream:
     tls = TlsStream(stream, join_context(), server_side=False)
     try:
         with trio.fail_after(HANDSHAKE_S):
             await tls.handshake()
     except trio.TooSlowError:
-        raise UnreachableError(f"{place} is not responding", why="the TLS handshake timed out") from None
+        raise UnreachableError(f"{description} is not responding", why="the TLS handshake timed out") from None
     except FreecloudError as error:
-        raise UnreachableError(f"cannot join through {place}", why=str(error)) from error
+        raise UnreachableError(f"cannot join through {description}", why=str(error)) from error
     return tls
 
 
-async def _ask(tls: TlsStream, route: Route, token: InviteToken, identity: Identity, profile: JoinProfile) -> bytes:
+async def _request_join(
+    tls: TlsStream, route: Route, token: InviteToken, identity: Identity, profile: JoinProfile
+) -> bytes:
     def request(nonce: bytes) -> JoinRequest:
-        statement = _statement(token.mesh_id, token.token_id, profile, route.pin.public_key, nonce)
-        by_invite = invite_signing_key(token.secret).sign(statement).signature
-        return JoinRequest(token.mesh_id, token.token_id, profile, by_invite, identity.sign(SIGNING_DOMAIN, statement))
+        signed = _signed_bytes(token.mesh_id, token.token_id, profile, route.pin.public_key, nonce)
+        by_invite = invite_signing_key(token.secret).sign(signed).signature
+        return JoinRequest(token.mesh_id, token.token_id, profile, by_invite, identity.sign(SIGNING_DOMAIN, signed))
 
     return await exchange(tls, route.address, request, WELCOME_BYTES_MAX)
 
@@ -384,7 +388,7 @@ async def exchange(
         case JoinWelcome(welcome=welcome):
             return welcome
         case JoinRefusal():
-            raise _rebuilt(reply)
+            raise _refusal_error(reply)
         case _:
             raise UnreachableError(f"{describe_route(address)} sent an invalid response")
 
@@ -401,7 +405,7 @@ def _check_pin(tls: TlsStream, pin: InvitePin, address: str) -> None:
         )
 
 
-def _rebuilt(refusal: JoinRefusal) -> FreecloudError:
+def _refusal_error(refusal: JoinRefusal) -> FreecloudError:
     try:
         kind = ErrorKind(refusal.kind)
     except ValueError:
@@ -409,9 +413,9 @@ def _rebuilt(refusal: JoinRefusal) -> FreecloudError:
     return rebuild(refusal.code, kind, refusal.what, refusal.why, refusal.hint)
 
 
-def _signed_by_invite(invite_key: bytes, statement: bytes, signature: bytes) -> bool:
+def _signed_by_invite(invite_key: bytes, signed: bytes, signature: bytes) -> bool:
     try:
-        VerifyKey(invite_key).verify(statement, signature)
+        VerifyKey(invite_key).verify(signed, signature)
     except (BadSignatureError, ValueError, TypeError):
         return False
     return True
@@ -421,7 +425,7 @@ async def _send(tls: TlsStream, message: bytes) -> None:
     await tls.send_all(len(message).to_bytes(4, "big") + message)
 
 
-async def _tell(tls: TlsStream, message: bytes) -> None:
+async def _send_reply(tls: TlsStream, message: bytes) -> None:
     """Send the final reply to a joiner. A broken connection is ignored, because the joiner retries."""
     with trio.move_on_after(HANDSHAKE_S):
         try:
@@ -433,17 +437,17 @@ async def _tell(tls: TlsStream, message: bytes) -> None:
 
 
 async def _receive(tls: TlsStream, bytes_max: int) -> bytes:
-    length = int.from_bytes(await _exactly(tls, 4), "big")
+    length = int.from_bytes(await _read_exactly(tls, 4), "big")
     if length > bytes_max:
         raise ProtocolError(f"join message too large ({length} bytes)", why=f"the limit is {bytes_max}")
-    return await _exactly(tls, length)
+    return await _read_exactly(tls, length)
 
 
-async def _exactly(tls: TlsStream, count: int) -> bytes:
+async def _read_exactly(tls: TlsStream, count: int) -> bytes:
     received = bytearray()
     while len(received) < count:
-        piece = await tls.receive_some(min(count - len(received), 64 * 1024))
-        if not piece:
+        data = await tls.receive_some(min(count - len(received), 64 * 1024))
+        if not data:
             raise UnreachableError("the connection was closed while joining")
-        received += piece
+        received += data
     return bytes(received)

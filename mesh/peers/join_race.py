@@ -32,8 +32,8 @@ RETRY_S = 2.0
 
 PROGRESS_FIRST_S, PROGRESS_S = 3.0, 10.0
 
-Ask = Callable[[], Awaitable[bytes]]
-Connect = Callable[[Route], AbstractAsyncContextManager[Ask]]
+SendRequest = Callable[[], Awaitable[bytes]]
+Connect = Callable[[Route], AbstractAsyncContextManager[SendRequest]]
 
 
 class JoinRace:
@@ -42,23 +42,23 @@ class JoinRace:
     Args:
         routes: In order of preference.
         connect: Opens a connection to the route's pinned member, and yields the function that sends the request.
-        ask_s: The longest wait for one member's response.
+        request_s: The longest wait for one member's response.
         progress: Called with a line for the user while a gateway is slow.
     """
 
     def __init__(
-        self, routes: Sequence[Route], connect: Connect, *, ask_s: float, progress: Callable[[str], None]
+        self, routes: Sequence[Route], connect: Connect, *, request_s: float, progress: Callable[[str], None]
     ) -> None:
         self._routes = routes
         self._connect = connect
-        self._ask_s = ask_s
+        self._request_s = request_s
         self._progress = progress
         self._started_at = trio.current_time()
         self._scope = trio.CancelScope()
-        self._turn: trio.Event | None = None  # exists while a member is being asked
+        self._request_done: trio.Event | None = None  # exists while a member is being asked
         self._unfinished = list(routes)
         self._errors: dict[Route, FreecloudError] = {}
-        self._asked: set[Route] = set()
+        self._requested: set[Route] = set()
         self._outcome: bytes | FreecloudError | None = None
 
     async def run(self, deadline: float) -> bytes:
@@ -72,20 +72,20 @@ class JoinRace:
                 nursery.start_soon(self._report_progress)
                 for route in self._routes:
                     failed = trio.Event()
-                    nursery.start_soon(self._follow, route, failed)
+                    nursery.start_soon(self._try_route, route, failed)
                     with trio.move_on_after(STAGGER_S):
                         await failed.wait()
-                    await self._wait_for_turn()
+                    await self._wait_for_request()
         if isinstance(self._outcome, bytes):
             return self._outcome
         raise self._outcome or self._most_useful_error()
 
-    async def _follow(self, route: Route, failed: trio.Event) -> None:
+    async def _try_route(self, route: Route, failed: trio.Event) -> None:
         while True:
             try:
                 if await self._attempt(route):
                     break
-                await self._wait_for_turn()
+                await self._wait_for_request()
             except FreecloudError as error:
                 self._errors[route] = error
                 failed.set()
@@ -102,16 +102,16 @@ class JoinRace:
         Only one request may be in progress at a time. If another one is, disconnect and return False, because this
         connection would time out while it waited.
         """
-        async with self._connect(route) as ask:
-            if self._turn is not None or self._outcome is not None:
+        async with self._connect(route) as send_request:
+            if self._request_done is not None or self._outcome is not None:
                 return False
-            turn = self._turn = trio.Event()
-            self._asked.add(route)
+            request_done = self._request_done = trio.Event()
+            self._requested.add(route)
             members = len({each.pin.public_key for each in self._unfinished})
             share_s = (self._scope.deadline - trio.current_time()) / members  # leaves time for the other members
             try:
-                with trio.move_on_after(max(0.0, min(share_s, self._ask_s))):
-                    self._outcome = await ask()
+                with trio.move_on_after(max(0.0, min(share_s, self._request_s))):
+                    self._outcome = await send_request()
                     return True
             except (UnavailableError, OutcomeUnknown):
                 raise
@@ -119,13 +119,13 @@ class JoinRace:
                 self._outcome = refusal
                 return True
             finally:
-                self._turn = None
-                turn.set()
-        raise _too_slow(route)
+                self._request_done = None
+                request_done.set()
+        raise _timeout_error(route)
 
-    async def _wait_for_turn(self) -> None:
-        while self._turn is not None:
-            await self._turn.wait()
+    async def _wait_for_request(self) -> None:
+        while self._request_done is not None:
+            await self._request_done.wait()
         if self._outcome is not None:
             await trio.sleep_forever()  # the route that has the outcome cancels the others
 
@@ -146,10 +146,12 @@ class JoinRace:
             await trio.sleep(PROGRESS_S)
 
     def _most_useful_error(self) -> FreecloudError:
-        errors = {route: self._errors.get(route) or _too_slow(route) for route in self._routes}
+        errors = {route: self._errors.get(route) or _timeout_error(route) for route in self._routes}
         if any(is_url(route.address) for route in errors):
             # On another network, the TCP addresses are expected to fail or to belong to some other node.
-            errors = {route: error for route, error in errors.items() if is_url(route.address) or route in self._asked}
+            errors = {
+                route: error for route, error in errors.items() if is_url(route.address) or route in self._requested
+            }
         for wanted in (NoQuorumError, InviteRefused, OutcomeUnknown, DeadlineError):
             for error in errors.values():
                 if type(error) is wanted:
@@ -165,5 +167,5 @@ class JoinRace:
         )
 
 
-def _too_slow(route: Route) -> DeadlineError:
+def _timeout_error(route: Route) -> DeadlineError:
     return DeadlineError(f"{describe_route(route.address)} did not respond in time")

@@ -21,7 +21,7 @@ import trio
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError, RefusedError, UnreachableError
 from mesh.names import MeshId
-from mesh.peers.join import ANSWER_S, SecretRequest, exchange, open_unpinned
+from mesh.peers.join import RESPONSE_S, SecretRequest, exchange, open_unpinned
 from mesh.security.handshake_limits import HANDSHAKE_S
 from mesh.security.identity import certificate_public_key
 from mesh.security.invite import SECRET_BYTES, InvitePin, InviteToken
@@ -70,13 +70,13 @@ def _proof(key: bytes, *fields: bytes) -> bytes:
     return hmac.digest(key, b"".join(len(field).to_bytes(4, "big") + field for field in fields), hashlib.sha256)
 
 
-async def answer_secret(
+async def handle_secret_request(
     key: bytes,
     certificate: bytes,
     make_offer: Callable[[], Awaitable[Offer]],
     request: SecretRequest,
     nonce: bytes,
-    proved: Callable[[], None],
+    on_authenticated: Callable[[], None],
 ) -> bytes:
     """Verify that a joining node knows the shared join secret, and return the encoded reply, normally an invite.
 
@@ -88,12 +88,12 @@ async def answer_secret(
     session = (certificate, nonce, request.nonce)
     if not hmac.compare_digest(request.proof, _proof(key, b"joiner", *session)):
         raise RefusedError("the join secrets differ", hint="give all nodes the same secret", code=WRONG_SECRET)
-    proved()
+    on_authenticated()
     offer = _ANSWER.encode(await make_offer())
     return _ANSWER.encode(SecretAnswer(offer, _proof(key, b"server", *session, offer)))
 
 
-async def ask_with_secret(key: bytes, address: str, dial: Dialler = dial_any) -> InviteToken | NoMesh:
+async def request_invite(key: bytes, address: str, dial: Dialler = dial_any) -> InviteToken | NoMesh:
     """Request an invite token from the node at an address, by proving knowledge of the shared join secret.
 
     That node proves the same, bound to its TLS certificate, and the returned token pins that certificate.
@@ -109,7 +109,7 @@ async def ask_with_secret(key: bytes, address: str, dial: Dialler = dial_any) ->
             session.extend((certificate, nonce, own_nonce))
             return SecretRequest(own_nonce, _proof(key, b"joiner", *session))
 
-        with trio.move_on_after(HANDSHAKE_S + ANSWER_S) as waiting:
+        with trio.move_on_after(HANDSHAKE_S + RESPONSE_S) as waiting:
             answer = _ANSWER.decode(await exchange(tls, address, request), SecretAnswer)
     if waiting.cancelled_caught:
         raise UnreachableError(f"{address} is not responding", why="the join request timed out")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
-from mesh.link.close_reason import LastWord
+from mesh.link.close_reason import CloseReason
 from mesh.link.hello import Hello
-from mesh.link.link import Link, LinkOver
+from mesh.link.link import Link, LinkResult
 from mesh.link.link_streams import MuxStream
 from mesh.link.link_table import LinkTable
 from mesh.link.methods import Caller
@@ -30,54 +30,54 @@ class LinkRunner:
         server: RpcServer,
         dialer: Dialer,
         hello: Callable[[], Hello],
-        on_last_word: Callable[[NodeId, LastWord], None],
+        on_close_reason: Callable[[NodeId, CloseReason], None],
     ) -> None:
         self._trust = trust
         self._links = links
         self._server = server
         self._dialer = dialer
         self._hello = hello
-        self._on_last_word = on_last_word
+        self._on_close_reason = on_close_reason
         self.calls_refused = 0  # on links that have ended
         self.sent_bytes = 0  # likewise
         self.faults: Counter[str] = Counter()
 
-    async def carry(self, link: Link) -> None:
+    async def run_link(self, link: Link) -> None:
         """Register a new connection to a peer, run it until it closes, and then unregister it."""
         node_id, is_tcp = link.hello.node_id, link.transport is Transport.TCP
         if is_tcp:
-            link.lines.open_line = lambda: self._dialer.open_line(link, self._hello().boot_nonce)
+            link.bulk_pool.open_bulk = lambda: self._dialer.open_bulk(link, self._hello().boot_nonce)
         if self._links.add(link):
             self._dialer.link_changed(node_id)
         else:
-            link.retire()
-        over = LinkOver(by_kernel=False, why="this node is stopping")
+            link.drain()
+        result = LinkResult(by_kernel=False, why="this node is stopping")
         try:
-            over = await link.run(self)
+            result = await link.run(self)
         finally:
             self.sent_bytes += link.sent_bytes
             # An edge or a relay can close any other link, so its end says nothing about the peer's process.
-            self._links.remove(link, by_kernel=over.by_kernel and is_tcp)
-        self._dialer.link_changed(node_id, over.why)
-        self.calls_refused += link.mux.over_limit
-        if over.fault:
-            self.faults[over.fault] += 1
+            self._links.remove(link, by_kernel=result.by_kernel and is_tcp)
+        self._dialer.link_changed(node_id, result.why)
+        self.calls_refused += link.mux.refused_calls
+        if result.fault:
+            self.faults[result.fault] += 1
 
     async def serve_stream(self, link: Link, stream: MuxStream) -> None:
         await self._server.serve(self._trust, link.hello.node_id, stream)
 
-    def take_notice(self, peer: Caller, lane: Priority, payload: bytes) -> None:
-        self._server.take_notice(self._trust, peer, lane, payload)
+    def handle_oneway(self, peer: Caller, priority: Priority, payload: bytes) -> None:
+        self._server.handle_oneway(self._trust, peer, priority, payload)
 
-    def take_question(self, peer: Caller, questions: UnaryCalls, question: UnaryRequest) -> None:
-        self._server.take_question(self._trust, peer, questions, question)
+    def handle_unary(self, peer: Caller, unary_calls: UnaryCalls, call: UnaryRequest) -> None:
+        self._server.handle_unary(self._trust, peer, unary_calls, call)
 
-    def take_last_word(self, link: Link, word: LastWord) -> None:
-        self._on_last_word(link.hello.node_id, word)
+    def handle_close_reason(self, link: Link, close_reason: CloseReason) -> None:
+        self._on_close_reason(link.hello.node_id, close_reason)
 
-    def link_retired(self, link: Link) -> None:
-        self._links.retired(link)
-        link.retire()  # the link closes only when both ends have retired it
+    def link_draining(self, link: Link) -> None:
+        self._links.mark_draining(link)
+        link.drain()  # the link closes only when both ends are draining it
         self._dialer.link_changed(link.hello.node_id, "the peer chose another connection")
 
     def link_silent(self, link: Link) -> None:

@@ -10,7 +10,7 @@ import trio
 from mesh.errors import ExhaustedError, FreecloudError, ProtocolError
 from mesh.link.bulk_conn import BulkConnection
 from mesh.link.link import Link
-from mesh.loop.accepting import accept_chosen
+from mesh.loop.accepting import accept_filtered
 from mesh.names import NodeId
 from mesh.peers.handshake import Handshaker
 from mesh.rpc.bulk_server import BulkServer
@@ -26,9 +26,9 @@ class Port:
     """Accepts and authenticates inbound connections from other nodes.
 
     Args:
-        carry: Runs a link until it closes.
+        run_link: Runs a link until it closes.
         join: Serves a joining node, and calls its second argument once that node has proved that it is invited.
-        failed: Called with the error when a handshake fails.
+        on_failed: Called with the error when a handshake fails.
     """
 
     def __init__(
@@ -36,29 +36,29 @@ class Port:
         budget: UnauthenticatedBudget,
         trust: TrustStore,
         contexts: TlsContexts,
-        greeter: Handshaker,
-        lines: BulkServer,
+        handshaker: Handshaker,
+        bulk_server: BulkServer,
         *,
-        carry: Callable[[Link], Awaitable[None]],
+        run_link: Callable[[Link], Awaitable[None]],
         join: Callable[[TlsStream, Callable[[], None]], Awaitable[None]],
-        failed: Callable[[FreecloudError], None],
+        on_failed: Callable[[FreecloudError], None],
     ) -> None:
         self._budget = budget
         self._trust = trust
         self._contexts = contexts
-        self._greeter = greeter
-        self._lines = lines
-        self._carry = carry
+        self._handshaker = handshaker
+        self._bulk_server = bulk_server
+        self._run_link = run_link
         self._join = join
-        self._failed = failed
-        self.garbled = 0
+        self._on_failed = on_failed
+        self.protocol_errors = 0
         """The number of connections whose handshake failed with a protocol error."""
 
     async def listen(self, listener: trio.SocketListener) -> None:
         """Accept connections until cancelled, and then close the listener."""
         async with trio.open_nursery() as nursery:
-            await accept_chosen(
-                listener, self._budget.enter, lambda sock, place: nursery.start_soon(self._serve_socket, sock, place)
+            await accept_filtered(
+                listener, self._budget.acquire, lambda sock, slot: nursery.start_soon(self._serve_socket, sock, slot)
             )
 
     async def accept(
@@ -71,23 +71,23 @@ class Port:
         Raises:
             ExhaustedError: The handshake budget has no room for `source`.
         """
-        if (place := self._budget.enter(source)) is None:
+        if (slot := self._budget.acquire(source)) is None:
             raise ExhaustedError(
                 "too many unauthenticated connections are open", hint="try again", code="limit.handshakes-an-address"
             )
-        await self._serve(stream, place, transport, protocols)
+        await self._serve(stream, slot, transport, protocols)
 
-    async def land(self, stream: Stream, relay: NodeId) -> None:
+    async def accept_relayed(self, stream: Stream, relay: NodeId) -> None:
         """Serve an inbound connection that another node relayed.
 
         Only a member's main connection is accepted this way, not a join or an extra connection for large RPCs.
         """
         await self.accept(stream, relay, Transport.RELAY, (ALPN_MESH,))
 
-    async def _serve_socket(self, sock: trio.socket.SocketType, place: HandshakeSlot) -> None:
+    async def _serve_socket(self, sock: trio.socket.SocketType, slot: HandshakeSlot) -> None:
         stream = TcpStream(sock)
         try:
-            await self._serve(stream, place, Transport.TCP, (ALPN_MESH, ALPN_JOIN, ALPN_BULK), sock)
+            await self._serve(stream, slot, Transport.TCP, (ALPN_MESH, ALPN_JOIN, ALPN_BULK), sock)
         finally:
             with trio.move_on_after(1.0, shield=True):
                 await stream.aclose()
@@ -95,35 +95,35 @@ class Port:
     async def _serve(
         self,
         stream: Stream,
-        place: HandshakeSlot,
+        slot: HandshakeSlot,
         transport: Transport,
         protocols: tuple[str, ...],
         sock: trio.socket.SocketType | None = None,
     ) -> None:
-        proven: Link | tuple[Link, BulkConnection] | None = None
+        authenticated: Link | tuple[Link, BulkConnection] | None = None
         try:
-            with place.scope:
+            with slot.scope:
                 if sock is not None:
                     await trio.lowlevel.wait_readable(sock)  # spend nothing on TLS until the client sends data
-                place.progress = Progress.SPOKE
+                slot.progress = Progress.DATA_RECEIVED
                 tls = TlsStream(stream, self._contexts.server(), server_side=True)
                 await tls.handshake()
-                place.progress = Progress.SECURED
+                slot.progress = Progress.SECURED
                 if tls.protocol() not in (None, *protocols):
                     raise ProtocolError(f"the protocol {tls.protocol()} is not allowed on this connection")
-                proven = await self._prove(tls, place, transport)
+                authenticated = await self._authenticate(tls, slot, transport)
         except FreecloudError as error:
-            self.garbled += isinstance(error, ProtocolError)
-            self._failed(error)
+            self.protocol_errors += isinstance(error, ProtocolError)
+            self._on_failed(error)
         finally:
-            self._budget.leave(place)
-        if isinstance(proven, Link):
-            await self._carry(proven)
-        elif proven is not None:
-            await self._lines.serve(tls, *proven)
+            self._budget.release(slot)
+        if isinstance(authenticated, Link):
+            await self._run_link(authenticated)
+        elif authenticated is not None:
+            await self._bulk_server.serve(tls, *authenticated)
 
-    async def _prove(
-        self, tls: TlsStream, place: HandshakeSlot, transport: Transport
+    async def _authenticate(
+        self, tls: TlsStream, slot: HandshakeSlot, transport: Transport
     ) -> Link | tuple[Link, BulkConnection] | None:
         """Authenticate an inbound TLS connection, whose ALPN protocol says which of three kinds it is.
 
@@ -133,16 +133,16 @@ class Port:
         """
         if tls.protocol() == ALPN_MESH:
             peer = self._trust.by_certificate(tls.peer_certificate() or b"")
-            link = await self._greeter.greet(tls, peer, False, transport, place.source)
-            self._budget.proved(place, link.hello.node_id)
+            link = await self._handshaker.handshake(tls, peer, False, transport, slot.source)
+            self._budget.authenticated(slot, link.hello.node_id)
             return link
         if tls.protocol() == ALPN_BULK:
-            link, line = await self._lines.admit(tls)
-            self._budget.proved(place, link.hello.node_id)
-            return link, line
+            link, connection = await self._bulk_server.admit(tls)
+            self._budget.authenticated(slot, link.hello.node_id)
+            return link, connection
         if tls.protocol() == ALPN_JOIN:
-            place.scope.deadline = inf  # the join protocol has its own timeouts, which it reports to the joiner
-            await self._join(tls, lambda: self._budget.proved(place))
+            slot.scope.deadline = inf  # the join protocol has its own timeouts, which it reports to the joiner
+            await self._join(tls, lambda: self._budget.authenticated(slot))
         elif not tls.peer_certificate():  # a member with a newer version may offer an unknown protocol
             raise ProtocolError("the peer did not offer a supported protocol")
         return None

@@ -19,7 +19,7 @@ from mesh.transports.kinds import Transport
 SEEN_EVERY_S = 2.0
 """A peer whose datagrams arrive while its port refuses connections is dialled no more often than this."""
 
-SETTLED_S = 5.0
+SHORT_LIVED_S = 5.0
 """An outbound link that closes within this time counts as a failed connection attempt."""
 
 STABLE_S = 30.0
@@ -33,7 +33,7 @@ WEBRTC_DELAY_S = 2.0
 
 WEBRTC_RETRY_S, WEBRTC_RETRY_S_MAX = 15.0, 600.0
 
-KEEP_S_MAX = 30.0
+RECONNECT_S_MAX = 30.0
 """A gateway that is down, and that no caller needs, is dialled at least this often."""
 
 WEBRTC = Path(Transport.WEBRTC)
@@ -72,7 +72,7 @@ class PathFinder:
         self._relays = relays
         self._race = PathRace()
         self.direct: tuple[Path, ...] = ()
-        self.is_kept = False  # the peer is a gateway, so it is needed even if nothing is sent to it
+        self.is_persistent = False  # the peer is a gateway, so it is needed even if nothing is sent to it
         self.is_searching = False
         self.errors: dict[Path, FreecloudError] = {}  # of the last attempt at each direct path and WebRTC
         self.relay_error: FreecloudError | None = None
@@ -81,8 +81,8 @@ class PathFinder:
         self._link: LinkFacts | None = None
         self._lost: tuple[LinkFacts, float] | None = None  # the last link that ended, and how long it lived
         self._failures = 0
-        self._failing_since = self._search_at = self._keep_at = self._probe_at = self._seen_at = -inf
-        self._flaps = self._upgrades = self._signs = self._webrtc_attempts = 0
+        self._failing_since = self._search_at = self._reconnect_at = self._probe_at = self._seen_at = -inf
+        self._flaps = self._upgrades = self._sightings = self._webrtc_attempts = 0
         self._upgrade_at = inf
         self._webrtc_at = -inf
         self._is_webrtc_running = False
@@ -103,7 +103,7 @@ class PathFinder:
     def forget_failures(self) -> None:
         """Reset the back-off, so that the peer can be dialled immediately."""
         self._failures = 0
-        self._search_at = self._keep_at = -inf
+        self._search_at = self._reconnect_at = -inf
 
     def search(self, now: float) -> bool:
         """Start dialling the peer by all its addresses and relays, unless already doing so or backing off.
@@ -118,7 +118,7 @@ class PathFinder:
         self._race.add((*self.direct, *self._relays()))
         return True
 
-    def give_up(self) -> None:
+    def cancel_search(self) -> None:
         """Stop trying to connect, without counting a failure."""
         self.is_searching = False
         self._race.reset()
@@ -134,13 +134,13 @@ class PathFinder:
 
         Such resets are rate-limited; return False if this one was ignored.
         """
-        gap_s = SEEN_EVERY_S if self._link is None else doubled_s(SEEN_EVERY_S, self._signs, UPGRADE_S_MAX, 1.0)
+        gap_s = SEEN_EVERY_S if self._link is None else doubled_s(SEEN_EVERY_S, self._sightings, UPGRADE_S_MAX, 1.0)
         if now < self._seen_at + gap_s:
             return False
         self._seen_at = now
         self.forget_failures()
         if self._link is not None:
-            self._signs += 1
+            self._sightings += 1
             self._race.add(self.direct)
         return True
 
@@ -158,7 +158,7 @@ class PathFinder:
             self._count_flaps(*self._lost, link)
         self._link, self._lost, self.is_searching = link, None, False
         self._race.reset()
-        self._upgrades = self._signs = max(0, self._flaps - 1)
+        self._upgrades = self._sightings = max(0, self._flaps - 1)
         if link.transport is Transport.TCP:
             self._upgrade_at = inf
         elif link.dialled or self._flaps:
@@ -184,22 +184,22 @@ class PathFinder:
         if (link := self._link) is None:
             return
         self._link, self._lost, self._upgrade_at = None, (link, now - link.opened_at), inf
-        if now - link.opened_at >= SETTLED_S:
+        if now - link.opened_at >= SHORT_LIVED_S:
             self.forget_failures()
             self.last_error = None
         elif link.dialled:
             self._back_off(now, UnreachableError("the connection was lost right after it opened", why=why))
         else:
-            self._keep_at = now + BACKOFF_S_MAX / 10
+            self._reconnect_at = now + BACKOFF_S_MAX / 10
 
     # Attempts.
 
     def connected(self, now: float, path: Path) -> None:
         self._race.connected(now, path)
 
-    def may_greet(self, path: Path) -> bool:
+    def may_handshake(self, path: Path) -> bool:
         """Return whether a connection attempt that has completed TLS is still wanted and may finish its handshake."""
-        return self._is_wanted(path) and (path == WEBRTC or self._race.begin_greeting(path))
+        return self._is_wanted(path) and (path == WEBRTC or self._race.begin_handshake(path))
 
     def finished(self, now: float, path: Path, error: FreecloudError | None, *, is_final: bool = False) -> None:
         """Record the result of an attempt to connect to the peer by one address, relay or WebRTC channel.
@@ -232,7 +232,7 @@ class PathFinder:
 
     def step(self, now: float) -> Steps:
         """Fire the timers that are due, and return the connection attempts to start and cancel."""
-        if self.is_kept and self._link is None and now >= self._keep_at:
+        if self.is_persistent and self._link is None and now >= self._reconnect_at:
             self.search(now)
         if now >= self._upgrade_at:
             self._upgrades += 1
@@ -243,7 +243,7 @@ class PathFinder:
         if now >= self._webrtc_due_at():
             self._is_webrtc_running = True
             start.append(WEBRTC)
-        failed = self.is_searching and (self._refusal is not None or self._race.is_over(now))
+        failed = self.is_searching and (self._refusal is not None or self._race.is_exhausted(now))
         if failed:
             self._back_off(now, self._cause())
             self.is_searching, self._refusal = False, None
@@ -252,8 +252,10 @@ class PathFinder:
         return Steps(cancel, start, failed)
 
     def next_deadline(self, now: float) -> float:
-        keep_at = self._keep_at if self.is_kept and self._link is None and not self.is_searching else inf
-        return min(self._race.next_deadline(now), self._upgrade_at, self._webrtc_due_at(), keep_at)
+        reconnect_at = (
+            self._reconnect_at if self.is_persistent and self._link is None and not self.is_searching else inf
+        )
+        return min(self._race.next_deadline(now), self._upgrade_at, self._webrtc_due_at(), reconnect_at)
 
     def _is_wanted(self, path: Path) -> bool:
         if path.transport in (Transport.TCP, Transport.WEBSOCKET) and path not in self.direct:
@@ -276,7 +278,7 @@ class PathFinder:
             self._failing_since = now
         self._failures += 1
         self._search_at = now + backoff_s(self._failures, self._rng.random())
-        self._keep_at = max(self._search_at, now + min(KEEP_S_MAX, (now - self._failing_since) / 20))
+        self._reconnect_at = max(self._search_at, now + min(RECONNECT_S_MAX, (now - self._failing_since) / 20))
         self.last_error = error
 
     def _cause(self) -> FreecloudError:
@@ -285,8 +287,8 @@ class PathFinder:
             return self._refusal
         direct = self._direct_error()
         if direct is None or self.relay_error is None:
-            nothing = UnreachableError("this node can dial none of its addresses, and has no relay")
-            return direct or self.relay_error or nothing
+            no_path = UnreachableError("this node can dial none of its addresses, and has no relay")
+            return direct or self.relay_error or no_path
         return UnreachableError(f"{direct}; {self.relay_error}")
 
     def _direct_error(self) -> FreecloudError | None:

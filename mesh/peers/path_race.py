@@ -50,7 +50,7 @@ class _Attempt:
     ahead_until: float
     awaited_until: float
     is_retry: bool
-    is_greeting: bool = False
+    is_handshaking: bool = False
 
 
 class PathRace:
@@ -85,7 +85,9 @@ class PathRace:
         """
         self._queue = [path for path in self._queue if is_wanted(path)]
         self._retry_at = {path: at for path, at in self._retry_at.items() if is_wanted(path)}
-        dropped = [path for path, attempt in self._running.items() if not is_wanted(path) and not attempt.is_greeting]
+        dropped = [
+            path for path, attempt in self._running.items() if not is_wanted(path) and not attempt.is_handshaking
+        ]
         for path in dropped:
             del self._running[path]
         return dropped
@@ -119,17 +121,17 @@ class PathRace:
         if (attempt := self._running.get(path)) is not None:
             attempt.ahead_until = now + CONNECTED_HEAD_STARTS * path.head_start_s
 
-    def begin_greeting(self, path: Path) -> bool:
+    def begin_handshake(self, path: Path) -> bool:
         """Return whether a connection attempt may send the handshake message that follows TLS, and record it if so.
 
         Only one attempt per transport may. Otherwise two equivalent connections could complete in a different order at
         each node, and the nodes would keep different ones.
         """
         if path not in self._running or any(
-            attempt.is_greeting and other.transport is path.transport for other, attempt in self._running.items()
+            attempt.is_handshaking and other.transport is path.transport for other, attempt in self._running.items()
         ):
             return False
-        self._running[path].is_greeting = True
+        self._running[path].is_handshaking = True
         return True
 
     def finished(self, now: float, path: Path, *, failed: bool) -> None:
@@ -140,7 +142,7 @@ class PathRace:
     def is_running(self, path: Path) -> bool:
         return path in self._running
 
-    def is_over(self, now: float) -> bool:
+    def is_exhausted(self, now: float) -> bool:
         """Return whether to stop waiting for a connection: no attempt is queued, and any running one is overdue."""
         return not self._queue and all(now >= attempt.awaited_until for attempt in self._running.values())
 

@@ -61,7 +61,7 @@ def describe_path(node_id: NodeId, link: Link | None, dialer: Dialer, trust: Tru
         obstacles.append(Obstacle(transport, _shown(found.reason, trust), _shown(found.hint, trust), found.was_tried))
     if link is None:
         return PeerPath(node_id, None, None, "", False, None, tuple(obstacles))
-    rtt_s = link.mux.time.rtt_s
+    rtt_s = link.mux.keepalive.rtt_s
     return PeerPath(
         node_id,
         link.transport,

@@ -28,7 +28,7 @@ from mesh.link.link import Link
 from mesh.link.link_table import LinkTable
 from mesh.names import NodeId, Role
 from mesh.peers.path_race import HEAD_START_S, Path
-from mesh.rpc.client import LinkWentAway, tunnel_on
+from mesh.rpc.client import LinkClosedError, tunnel_on
 from mesh.rpc.server import Caller, RpcServer
 from mesh.rpc.tunnel import Tunnel
 from mesh.security.trust import TrustStore
@@ -36,10 +36,13 @@ from mesh.transports.address import URLS_LEVEL
 from mesh.transports.kinds import Transport
 from mesh.transports.stream import RECEIVE_BYTES, BulkStream, Losses, Stream
 
-BRIDGE = "mesh.bridge"
-"""The tunnel kind that asks a node to relay to the member in the header. Naming the node itself acts as `LANDING`."""
+RELAY_TUNNEL = "mesh.bridge"
+"""The tunnel kind that asks a node to relay to the member in the header.
 
-LANDING = "mesh.landing"
+Naming the node itself acts as `RELAYED_LINK_TUNNEL`.
+"""
+
+RELAYED_LINK_TUNNEL = "mesh.landing"
 """The tunnel kind of the second leg, from the relay to the target. Nodes below `URLS_LEVEL` do not support it."""
 
 OPEN_S = 4.0
@@ -54,7 +57,7 @@ Each refusal costs the hosted node traffic. A peer that returns asks the relay i
 NEAREST, TRIED_MAX = 8, 16
 """The relays tried for one peer: all gateways, the `NEAREST` closest nodes, and random others up to `TRIED_MAX`."""
 
-CARRIED_MAX, CARRIED_FOR_ONE_MAX = 1024, 64
+RELAYED_MAX, RELAYED_PER_CALLER_MAX = 1024, 64
 """The most links that this node relays, in total (every pair of 45 nodes) and per caller. Each takes three tasks."""
 
 
@@ -66,7 +69,7 @@ class _Refusals:
     last_at: float
     why: str
 
-    def is_pausing(self, now: float) -> bool:
+    def is_backing_off(self, now: float) -> bool:
         return self.last_at >= self.first_at + EAGER_S and now < self.last_at + METERED_RETRY_S
 
 
@@ -74,29 +77,29 @@ class RelayedStream:
     """Wraps a byte tunnel through a relay node as a `Stream`, so that it can be used like a direct connection."""
 
     def __init__(self, tunnel: Tunnel) -> None:
-        tunnel.spare()
+        tunnel.minimize_buffering()
         self._tunnel = tunnel
-        self._rest = b""  # bytes buffered by `try_send`
+        self._unsent = b""  # bytes buffered by `try_send`
 
     async def send_all(self, payload: bytes) -> None:
-        payload, self._rest = self._rest + payload, b""
+        payload, self._unsent = self._unsent + payload, b""
         await self._tunnel.send_all(payload)
 
     def losses(self) -> Losses:
         return Losses()  # the underlying links handle their own packet loss
 
     def try_send(self, payload: bytes) -> bool:
-        self._rest += payload
-        return not self._rest
+        self._unsent += payload
+        return not self._unsent
 
     async def receive_some(self, bytes_max: int) -> bytes:
         return await self._tunnel.receive_some(bytes_max)
 
-    async def receive_each(self, take: Callable[[bytes], None]) -> None:
+    async def receive_each(self, callback: Callable[[bytes], None]) -> None:
         while received := await self.receive_some(RECEIVE_BYTES):
-            take(received)
+            callback(received)
 
-    def carry_bulk(self) -> BulkStream | None:
+    def as_bulk_stream(self) -> BulkStream | None:
         return None
 
     async def aclose(self) -> None:
@@ -112,8 +115,8 @@ class LinkRelay:
         trust: The current members.
         server: The RPC server on which to register the relay tunnels.
         rng: Samples the relays of a large mesh.
-        land: Serves a connection that arrived through a relay, like one at the mesh port, until it closes.
-        reach: Starts opening a direct link to a member in the background.
+        accept_relayed: Serves a connection that arrived through a relay, like one at the mesh port, until it closes.
+        connect_soon: Starts opening a direct link to a member in the background.
     """
 
     def __init__(
@@ -124,22 +127,22 @@ class LinkRelay:
         server: RpcServer,
         *,
         rng: random.Random,
-        land: Callable[[Stream, NodeId], Awaitable[None]],
-        reach: Callable[[NodeId], object],
+        accept_relayed: Callable[[Stream, NodeId], Awaitable[None]],
+        connect_soon: Callable[[NodeId], object],
     ) -> None:
         self._me = me
         self._links = links
         self._trust = trust
-        self._land = land
-        self._reach = reach
+        self._accept_relayed = accept_relayed
+        self._connect_soon = connect_soon
         self._rng = rng
         self.gateways: set[NodeId] = set()  # the peers that have a URL
-        self.carried = 0  # links that this node is relaying now
+        self.relayed = 0  # links that this node is relaying now
         self.missed = 0  # requests to relay to a member without a link
-        self._carried_for: Counter[NodeId] = Counter()
+        self._relayed_per_caller: Counter[NodeId] = Counter()
         self._refusals: WeakKeyDictionary[Link, dict[NodeId, _Refusals]] = WeakKeyDictionary()
-        server.register_tunnel(BRIDGE, Role.TRUSTED, self._serve)
-        server.register_tunnel(LANDING, Role.MEMBER, self._serve_landing)
+        server.register_tunnel(RELAY_TUNNEL, Role.TRUSTED, self._serve)
+        server.register_tunnel(RELAYED_LINK_TUNNEL, Role.MEMBER, self._serve_relayed_link)
 
     def paths_to(self, to: NodeId) -> list[Path]:
         """List the possible relays to this peer: always-on, part-time and then untrusted ones, each by latency."""
@@ -151,13 +154,13 @@ class LinkRelay:
 
     def path_through(self, relay: NodeId, to: NodeId) -> Path | None:
         """Return a route to the peer `to` through the member `relay`, or None if the relay is unusable or forbidden."""
-        link = self._leg(relay)
+        link = self._direct_link(relay)
         if link is None or relay == to or not self._is_trusted(self._me):
             return None
         untrusted = not self._is_trusted(relay)
         if untrusted and not (relay in self.gateways and self._is_trusted(to)):
             return None
-        return Path(Transport.RELAY, relay, untrusted, HEAD_START_S + link.mux.time.allowance_s())
+        return Path(Transport.RELAY, relay, untrusted, HEAD_START_S + link.mux.keepalive.allowance_s())
 
     async def dial(self, relay: NodeId, to: NodeId) -> Stream:
         """Open a byte stream to a peer through a relay. The caller then runs the TLS handshake.
@@ -166,14 +169,14 @@ class LinkRelay:
             UnreachableError: The relay cannot reach the peer either, or is at its limit.
         """
         what = f"{relay} cannot relay"
-        if (link := self._leg(relay)) is None:
+        if (link := self._direct_link(relay)) is None:
             raise UnreachableError(what, why="the connection to it was just lost")
         now, refusals = trio.current_time(), self._refusals.setdefault(link, {}) if link.is_metered else {}
-        if (before := refusals.get(to)) is not None and before.is_pausing(now):
+        if (before := refusals.get(to)) is not None and before.is_backing_off(now):
             raise UnreachableError(what, why=before.why)
         try:
-            return RelayedStream(await tunnel_on(link, BRIDGE, to.encode(), now + OPEN_S))
-        except LinkWentAway:
+            return RelayedStream(await tunnel_on(link, RELAY_TUNNEL, to.encode(), now + OPEN_S))
+        except LinkClosedError:
             raise UnreachableError(what, why="the connection to it was just lost") from None
         except FreecloudError as error:
             refusals[to] = _Refusals(before.first_at if before else now, now, printable(str(error)))
@@ -191,40 +194,40 @@ class LinkRelay:
     def _is_trusted(self, node_id: NodeId) -> bool:
         return self._trust.role_ok(node_id, Role.TRUSTED)
 
-    def _leg(self, node_id: NodeId) -> Link | None:
+    def _direct_link(self, node_id: NodeId) -> Link | None:
         """Return the connection to a node if it can be one hop of a relayed connection: it is direct and responsive."""
         link = self._links.get(node_id)
         return None if link is None or link.transport is Transport.RELAY or link.is_silent() else link
 
-    async def _serve_landing(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
-        await self._land(RelayedStream(tunnel), caller.node_id)
+    async def _serve_relayed_link(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
+        await self._accept_relayed(RelayedStream(tunnel), caller.node_id)
 
     async def _serve(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         try:
-            wanted = NodeId(header.decode("ascii"))
+            target = NodeId(header.decode("ascii"))
         except UnicodeDecodeError as error:
             raise ProtocolError("invalid node id") from error
-        if wanted == self._me:
-            await self._serve_landing(caller, header, tunnel)
+        if target == self._me:
+            await self._serve_relayed_link(caller, header, tunnel)
             return
-        if wanted == caller.node_id:
+        if target == caller.node_id:
             raise RefusedError("a node cannot relay a connection to itself")
-        if (link := self._leg(wanted)) is None:
+        if (link := self._direct_link(target)) is None:
             self.missed += 1
-            self._reach(wanted)  # for the next attempt, because a large mesh is not fully connected
-            raise UnreachableError(f"it has no direct link to {wanted} either")
-        if self.carried >= CARRIED_MAX or self._carried_for[caller.node_id] >= CARRIED_FOR_ONE_MAX:
-            why = f"the limit is {CARRIED_MAX}, and {CARRIED_FOR_ONE_MAX} for one node"
+            self._connect_soon(target)  # for the next attempt, because a large mesh is not fully connected
+            raise UnreachableError(f"it has no direct link to {target} either")
+        if self.relayed >= RELAYED_MAX or self._relayed_per_caller[caller.node_id] >= RELAYED_PER_CALLER_MAX:
+            why = f"the limit is {RELAYED_MAX}, and {RELAYED_PER_CALLER_MAX} for one node"
             raise ExhaustedError("it carries too many relayed connections", why=why)
-        self.carried += 1
-        self._carried_for[caller.node_id] += 1
+        self.relayed += 1
+        self._relayed_per_caller[caller.node_id] += 1
         try:
             await self._splice(tunnel, link, caller.deadline)
         finally:
-            self.carried -= 1
-            self._carried_for[caller.node_id] -= 1
-            if not self._carried_for[caller.node_id]:
-                del self._carried_for[caller.node_id]
+            self.relayed -= 1
+            self._relayed_per_caller[caller.node_id] -= 1
+            if not self._relayed_per_caller[caller.node_id]:
+                del self._relayed_per_caller[caller.node_id]
 
     async def _splice(self, tunnel: Tunnel, link: Link, deadline: float) -> None:
         peer = link.hello.node_id
@@ -232,11 +235,11 @@ class LinkRelay:
         if is_old and not self._is_trusted(self._me):
             raise UnreachableError(f"{peer} runs a version that accepts no untrusted relay", hint="upgrade that node")
         try:
-            onward = await tunnel_on(link, BRIDGE if is_old else LANDING, peer.encode(), deadline)
-        except LinkWentAway:
+            onward = await tunnel_on(link, RELAY_TUNNEL if is_old else RELAYED_LINK_TUNNEL, peer.encode(), deadline)
+        except LinkClosedError:
             raise UnreachableError(f"its connection to {peer} was just lost") from None
-        tunnel.spare()
-        onward.spare()
+        tunnel.minimize_buffering()
+        onward.minimize_buffering()
         try:
             await join_streams(tunnel, onward)
         finally:

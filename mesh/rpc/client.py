@@ -25,11 +25,11 @@ from mesh.errors import (
 from mesh.link.link import Link
 from mesh.link.link_streams import MuxStream, StreamBroken
 from mesh.link.methods import (
-    ANSWER,
     FAILURE,
     FAILURE_BYTES_MAX,
-    MAYBE,
+    OUTCOME_UNKNOWN,
     RPC,
+    SUCCESS,
     Call,
     Method,
     OpenTunnel,
@@ -40,11 +40,11 @@ from mesh.link.methods import (
 )
 from mesh.link.mux_events import ResetReason
 from mesh.link.priorities import Priority
-from mesh.link.unary import QUESTION_BYTES_MAX, Unanswered
+from mesh.link.unary import SMALL_REQUEST_BYTES_MAX, ResponseLost
 from mesh.rpc.tunnel import RemoteTunnel
 
 
-class LinkWentAway(Exception):
+class LinkClosedError(Exception):
     """The link closed before the request was queued, so nothing was sent."""
 
 
@@ -57,60 +57,62 @@ async def call_on(link: Link, method: Method[RequestT, ResponseT], request: Requ
         OutcomeUnknown: The link was lost after the request was sent.
         FreecloudError: The remote handler raised this error.
     """
-    is_bulk = method.lane is Priority.BULK
+    is_bulk = method.priority is Priority.BULK
     parts = method.codec.encode_parts(request) if is_bulk else [method.codec.encode(request)]
     if trio.current_time() >= deadline:
         raise DeadlineError(f"{method.name} timed out before it was sent")
     with trio.move_on_at(deadline):
-        await link.acquire(method.lane)
+        await link.acquire(method.priority)
         try:
             reply: bytes | memoryview | None = None
             if is_bulk:
-                reply = await link.lines.ask(method, parts, deadline)
+                reply = await link.bulk_pool.call(method, parts, deadline)
             if reply is None:
                 size = sum(map(len, parts))
-                place = link.long_calls.place_for(method.lane, size, answers_at_length=method.answers_at_length)
-                if place is None:
-                    reply = await _ask_on_link(link, method, b"".join(parts), deadline)
+                limiter = link.large_calls.semaphore_for(
+                    method.priority, size, has_large_response=method.has_large_response
+                )
+                if limiter is None:
+                    reply = await _send_request(link, method, b"".join(parts), deadline)
                 else:
-                    async with place:
-                        reply = await _ask_on_link(link, method, b"".join(parts), deadline)
-            return _answer_in(method, reply)
+                    async with limiter:
+                        reply = await _send_request(link, method, b"".join(parts), deadline)
+            return _decode_reply(method, reply)
         finally:
-            link.release(method.lane)
+            link.release(method.priority)
     raise DeadlineError(f"{method.name} timed out waiting for a response")
 
 
-async def _ask_on_link(link: Link, method: Method[Any, Any], payload: bytes, deadline: float) -> bytes:
+async def _send_request(link: Link, method: Method[Any, Any], payload: bytes, deadline: float) -> bytes:
     if not link.open:
-        raise LinkWentAway
-    reply = await _ask(link, method, payload, deadline) if len(payload) <= QUESTION_BYTES_MAX else None
-    return await _ask_at_length(link, method, payload, deadline) if reply is None else reply
+        raise LinkClosedError
+    reply = await _send_small(link, method, payload, deadline) if len(payload) <= SMALL_REQUEST_BYTES_MAX else None
+    return await _send_large(link, method, payload, deadline) if reply is None else reply
 
 
-async def _ask(link: Link, method: Method[Any, Any], payload: bytes, deadline: float) -> bytes | None:
+async def _send_small(link: Link, method: Method[Any, Any], payload: bytes, deadline: float) -> bytes | None:
     """Send a small request as a single frame and return the reply, or None if the send queue is full."""
     try:
-        reply = await link.questions.ask(method.lane, method.name_on_the_wire, payload, remaining_ms(deadline))
-    except Unanswered as lost:
-        raise _explanation(StreamBroken(None, lost.why), lost.was_sent, method.name) from lost
-    return await _reply_on(reply, method) if isinstance(reply, MuxStream) else reply
+        reply = await link.unary_calls.call(method.priority, method.wire_name, payload, remaining_ms(deadline))
+    except ResponseLost as lost:
+        raise _call_error(StreamBroken(None, lost.why), lost.was_sent, method.name) from lost
+    return await _read_reply(reply, method) if isinstance(reply, MuxStream) else reply
 
 
-async def _ask_at_length(link: Link, method: Method[Any, Any], payload: bytes, deadline: float) -> bytes:
+async def _send_large(link: Link, method: Method[Any, Any], payload: bytes, deadline: float) -> bytes:
     """Send a request on a new stream and return the reply."""
-    stream = link.open_stream(method.lane, RPC.encode(Call(method.name, remaining_ms(deadline))))
-    return await _reply_on(stream, method, payload)
+    stream = link.open_stream(method.priority, RPC.encode(Call(method.name, remaining_ms(deadline))))
+    return await _read_reply(stream, method, payload)
 
 
-async def _reply_on(stream: MuxStream, method: Method[Any, Any], payload: bytes | None = None) -> bytes:
+async def _read_reply(stream: MuxStream, method: Method[Any, Any], payload: bytes | None = None) -> bytes:
     """Send `payload` on the stream if it is given, read the single reply, and close the stream."""
     try:
         if payload is not None:
             await stream.send(payload, end=True)
         reply = await stream.receive(max(method.message_bytes_max, FAILURE_BYTES_MAX))
     except StreamBroken as broken:
-        _explain(broken, stream, method.name)
+        _raise_call_error(broken, stream, method.name)
     except BaseException:
         stream.reset(ResetReason.CANCELLED)
         raise
@@ -137,10 +139,10 @@ class ResponseStream(Generic[ResponseT]):
             try:
                 reply = await self._stream.receive(max(self._method.message_bytes_max, FAILURE_BYTES_MAX))
             except StreamBroken as broken:
-                _explain(broken, self._stream, self._method.name)
+                _raise_call_error(broken, self._stream, self._method.name)
             if reply is None:
                 raise StopAsyncIteration
-            return _answer_in(self._method, reply)
+            return _decode_reply(self._method, reply)
         raise DeadlineError(f"{self._method.name} did not finish in time")
 
 
@@ -155,11 +157,11 @@ async def stream_on(
     """
     payload = method.codec.encode(request)
     header = RPC.encode(Call(method.name, remaining_ms(deadline)))
-    async with _stream(link, method.lane, header, deadline) as stream:
+    async with _stream(link, method.priority, header, deadline) as stream:
         try:
             await stream.send(payload, end=True)
         except StreamBroken as broken:
-            _explain(broken, stream, method.name)
+            _raise_call_error(broken, stream, method.name)
         yield ResponseStream(stream, method, deadline)
 
 
@@ -176,7 +178,7 @@ async def tunnel_on(link: Link, kind: str, header: bytes, deadline: float) -> Re
         await link.acquire(Priority.BULK)
         try:
             if not link.open:
-                raise LinkWentAway
+                raise LinkClosedError
             stream = link.open_stream(Priority.BULK, opening)
         except BaseException:
             link.release(Priority.BULK)
@@ -184,13 +186,13 @@ async def tunnel_on(link: Link, kind: str, header: bytes, deadline: float) -> Re
         stream.on_closed = lambda: link.release(Priority.BULK)
         try:
             reply = await stream.receive(FAILURE_BYTES_MAX)
-            if reply is None or reply[:1] not in (ANSWER, FAILURE):
+            if reply is None or reply[:1] not in (SUCCESS, FAILURE):
                 raise ProtocolError(f"invalid response when opening tunnel {kind!r}")
             if reply[:1] == FAILURE:
                 raise rebuilt(reply[1:])
         except StreamBroken as broken:
             stream.reset(ResetReason.CANCELLED)
-            _explain(broken, stream, f"tunnel {kind!r}")
+            _raise_call_error(broken, stream, f"tunnel {kind!r}")
         except BaseException:
             stream.reset(ResetReason.CANCELLED)
             raise
@@ -200,16 +202,16 @@ async def tunnel_on(link: Link, kind: str, header: bytes, deadline: float) -> Re
 
 @asynccontextmanager
 async def _stream(
-    link: Link, lane: Priority, header: bytes, deadline: float = float("inf")
+    link: Link, priority: Priority, header: bytes, deadline: float = float("inf")
 ) -> AsyncIterator[MuxStream]:
     with trio.move_on_at(deadline) as waiting:
-        await link.acquire(lane)
+        await link.acquire(priority)
     if waiting.cancelled_caught:
         raise DeadlineError("timed out behind other requests to this peer")
     try:
         if not link.open:
-            raise LinkWentAway
-        stream = link.open_stream(lane, header)
+            raise LinkClosedError
+        stream = link.open_stream(priority, header)
         try:
             yield stream
         except BaseException:
@@ -218,10 +220,10 @@ async def _stream(
         finally:
             stream.close()
     finally:
-        link.release(lane)
+        link.release(priority)
 
 
-def _answer_in(method: Method[Any, ResponseT], reply: bytes | memoryview) -> ResponseT:
+def _decode_reply(method: Method[Any, ResponseT], reply: bytes | memoryview) -> ResponseT:
     match reply[:1]:
         case b"\0":
             return method.decode_response(reply[1:])
@@ -231,14 +233,14 @@ def _answer_in(method: Method[Any, ResponseT], reply: bytes | memoryview) -> Res
             raise ProtocolError(f"invalid response to {method.name}")
 
 
-def _explain(broken: StreamBroken, stream: MuxStream, what: str) -> NoReturn:
-    raise _explanation(broken, stream.was_sent(), what) from broken
+def _raise_call_error(broken: StreamBroken, stream: MuxStream, what: str) -> NoReturn:
+    raise _call_error(broken, stream.was_sent(), what) from broken
 
 
-def _explanation(broken: StreamBroken, was_sent: bool, what: str) -> FreecloudError:
+def _call_error(broken: StreamBroken, was_sent: bool, what: str) -> FreecloudError:
     match broken.reason:
         case None if was_sent:
-            return OutcomeUnknown(f"{what} was sent but got no response: {broken.why}", why=MAYBE)
+            return OutcomeUnknown(f"{what} was sent but got no response: {broken.why}", why=OUTCOME_UNKNOWN)
         case None:
             return UnreachableError(f"{what} was not sent", why=broken.why)
         case ResetReason.LIMIT:
@@ -247,7 +249,7 @@ def _explanation(broken: StreamBroken, was_sent: bool, what: str) -> FreecloudEr
                 why="too many concurrent requests, or a message that is too large",
             )
         case ResetReason.CANCELLED:
-            return OutcomeUnknown(f"the peer cancelled {what}", why=MAYBE)
+            return OutcomeUnknown(f"the peer cancelled {what}", why=OUTCOME_UNKNOWN)
         case ResetReason.FAILED:
             return FailedError(f"{what} failed on the peer")
         case _:

@@ -10,7 +10,7 @@ import trio
 
 from mesh.errors import FailedError, FreecloudError
 
-AnswerT = TypeVar("AnswerT")
+ResponseT = TypeVar("ResponseT")
 
 
 def sole_error(error: BaseException) -> FreecloudError:
@@ -18,7 +18,7 @@ def sole_error(error: BaseException) -> FreecloudError:
 
     An OSError, such as a full disk, becomes a `FailedError`. Any other exception is a bug and is raised again.
     """
-    leaves = [_of_the_tree(leaf) for leaf in leaves_of(error)]
+    leaves = [_wrap_os_error(leaf) for leaf in leaves_of(error)]
     errors = [leaf for leaf in leaves if isinstance(leaf, FreecloudError)]
     others = [leaf for leaf in leaves if not isinstance(leaf, FreecloudError)]
     if not others:
@@ -29,15 +29,15 @@ def sole_error(error: BaseException) -> FreecloudError:
     raise error
 
 
-async def told(answers: AsyncGenerator[AnswerT, None]) -> AsyncGenerator[AnswerT, None]:
+async def translate_errors(responses: AsyncGenerator[ResponseT, None]) -> AsyncGenerator[ResponseT, None]:
     """Yield the responses of a streaming RPC that this node makes to itself.
 
     The handler's exceptions are converted to the errors that a caller on another node would receive.
     """
-    async with aclosing(answers):
+    async with aclosing(responses):
         try:
-            async for answer in answers:
-                yield answer
+            async for response in responses:
+                yield response
         except (OSError, BaseExceptionGroup) as error:
             raise sole_error(error) from error
 
@@ -49,7 +49,7 @@ def leaves_of(error: BaseException) -> list[BaseException]:
     return [leaf for each in error.exceptions for leaf in leaves_of(each)]
 
 
-def _of_the_tree(leaf: BaseException) -> BaseException:
+def _wrap_os_error(leaf: BaseException) -> BaseException:
     if not isinstance(leaf, OSError):
         return leaf
     return FailedError("operating system error on the remote node", why=leaf.strerror or str(leaf))

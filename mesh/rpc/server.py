@@ -23,7 +23,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import LIMIT, DeadlineError, FailedError, FreecloudError, ProtocolError, RefusedError
 from mesh.faults import Isolation
 from mesh.link.link_streams import MuxStream, StreamBroken
-from mesh.link.methods import ANSWER, FAILURE, RPC, Call, OpenTunnel, RequestT, ResponseT, deadline_in, failure_of
+from mesh.link.methods import FAILURE, RPC, SUCCESS, Call, OpenTunnel, RequestT, ResponseT, deadline_in, failure_of
 from mesh.link.methods import Caller as Caller
 from mesh.link.methods import CallType as CallType
 from mesh.link.methods import Method as Method
@@ -32,15 +32,15 @@ from mesh.link.priorities import Priority as Priority
 from mesh.link.unary import UnaryCalls, UnaryRequest
 from mesh.loop.future import OneShotFuture
 from mesh.names import NodeId, Role
-from mesh.rpc.failures import leaves_of, sole_error, told
+from mesh.rpc.failures import leaves_of, sole_error, translate_errors
 from mesh.rpc.tunnel import LocalTunnel, RemoteTunnel, Tunnel
-from mesh.security.trust import ROLES_OF_STRANGERS, TrustStore
+from mesh.security.trust import NON_MEMBER_ROLES, TrustStore
 
 UNARY_S_MAX = 300.0
 """The longest that a unary handler may run, regardless of the caller's deadline."""
 
 Handler = Callable[[Caller, Any], Any]
-PromptHandler = Callable[[Caller, Any, Callable[[Any], None]], None]
+InlineHandler = Callable[[Caller, Any, Callable[[Any], None]], None]
 TunnelHandler = Callable[[Caller, bytes, Tunnel], Awaitable[None]]
 
 
@@ -51,11 +51,11 @@ class RpcStatistics:
     served: int
     refused: int
     failed: int
-    dropped_notices: int
+    dropped_oneways: int
     malformed: int  # failed calls and dropped one-way messages that were invalid or exceeded the decoder's limits
     by_method: tuple[tuple[str, int], ...]
     by_limit: tuple[tuple[str, int], ...]  # failed calls and dropped messages, by the code of the exceeded limit
-    late: int  # calls that exceeded their deadline
+    timed_out: int  # calls that exceeded their deadline
 
 
 class RpcServer:
@@ -63,22 +63,22 @@ class RpcServer:
 
     Args:
         complete: If False, a call to an unregistered method waits for `complete()` or for its own deadline.
-        keep_up: Waits until this node's cluster state is as recent as the caller's was when their link opened. It is
+        catch_up: Waits until this node's cluster state is as recent as the caller's was when their link opened. It is
             awaited before each remote call, except for `Method.early` methods.
     """
 
-    def __init__(self, *, complete: bool = True, keep_up: Callable[[Caller], Awaitable[None]] | None = None) -> None:
-        self._keep_up = keep_up
+    def __init__(self, *, complete: bool = True, catch_up: Callable[[Caller], Awaitable[None]] | None = None) -> None:
+        self._catch_up = catch_up
         self._complete = trio.Event()
         if complete:
             self._complete.set()
         self._methods: dict[str, tuple[Method[Any, Any], Handler]] = {}
-        self._prompt: dict[str, PromptHandler] = {}
+        self._inline_handlers: dict[str, InlineHandler] = {}
         self._tunnels: dict[str, tuple[Role, TunnelHandler]] = {}
         self._served: Counter[str] = Counter()
         self._refused = 0
         self._failed = 0
-        self._dropped_notices = self._malformed = self._late = 0
+        self._dropped_oneways = self._malformed = self._timed_out = 0
         self._by_limit: Counter[str] = Counter()
 
     def register(
@@ -91,18 +91,18 @@ class RpcServer:
         Args:
             method: The method. Each name can be registered only once.
             handler: An async function for UNARY, an async generator function for STREAM, or a non-blocking plain
-                function for NOTICE. The first two may raise any `FreecloudError`.
+                function for ONE_WAY. The first two may raise any `FreecloudError`.
         """
         if method.name in self._methods:
             raise AssertionError(f"the method {method.name!r} is registered twice")
         self._methods[method.name] = (method, handler)
 
-    def register_prompt(
+    def register_inline(
         self,
         method: Method[RequestT, ResponseT],
         handler: Callable[[Caller, RequestT, Callable[[ResponseT], None]], None],
     ) -> None:
-        """Register an RPC handler that is called promptly, as the request is read, instead of in a new task.
+        """Register an RPC handler that is called inline, as the request is read, instead of in a new task.
 
         Starting a task would cost more than running most handlers.
 
@@ -111,16 +111,16 @@ class RpcServer:
             handler: Must not block. It either raises a `FreecloudError`, or passes the response to its third argument
                 exactly once, now or later, even if the caller has stopped waiting.
         """
-        if not method.early or method.shape is not CallType.UNARY:
-            raise AssertionError(f"{method.name} cannot be answered promptly")
+        if not method.early or method.call_type is not CallType.UNARY:
+            raise AssertionError(f"{method.name} cannot have an inline handler")
 
         async def wait(caller: Caller, request: RequestT) -> ResponseT:
-            waiting = OneShotFuture[ResponseT]()
-            handler(caller, request, waiting.give)
-            return await waiting.wait()
+            future = OneShotFuture[ResponseT]()
+            handler(caller, request, future.set_result)
+            return await future.wait()
 
         self.register(method, wait)
-        self._prompt[method.name] = handler
+        self._inline_handlers[method.name] = handler
 
     def register_tunnel(self, kind: str, role: Role, handler: TunnelHandler) -> None:
         """Register the handler of a tunnel kind. `handler(caller, header, stream)` owns the stream until it returns.
@@ -145,16 +145,16 @@ class RpcServer:
             self._served.total(),
             self._refused,
             self._failed,
-            self._dropped_notices,
+            self._dropped_oneways,
             self._malformed,
             tuple(sorted(self._served.items())),
             tuple(sorted(self._by_limit.items())),
-            self._late,
+            self._timed_out,
         )
 
     # Local calls, which use no link.
 
-    async def call_here(
+    async def call_local(
         self, trust: TrustStore, caller: Caller, method: Method[RequestT, ResponseT], request: RequestT
     ) -> ResponseT:
         """Handle a unary call from this node to itself."""
@@ -164,16 +164,16 @@ class RpcServer:
                 return cast(ResponseT, await handler(caller, request))
             except (OSError, BaseExceptionGroup) as error:
                 raise sole_error(error) from error
-        raise _late(method.name)
+        raise _deadline_error(method.name)
 
-    def stream_here(
+    def stream_local(
         self, trust: TrustStore, caller: Caller, method: Method[RequestT, ResponseT], request: RequestT
     ) -> AsyncGenerator[ResponseT, None]:
         """Handle a streaming call from this node to itself."""
         _, handler = self._admit(trust, caller, method.name, CallType.STREAM)
-        return told(cast(AsyncGenerator[ResponseT, None], handler(caller, request)))
+        return translate_errors(cast(AsyncGenerator[ResponseT, None], handler(caller, request)))
 
-    async def serve_tunnel_here(
+    async def serve_local_tunnel(
         self,
         trust: TrustStore,
         caller: Caller,
@@ -208,89 +208,91 @@ class RpcServer:
                 tunnel.close()
         if not tunnel.used:
             if scope.cancelled_caught:
-                raise _late(f"tunnel {kind!r}")
+                raise _deadline_error(f"tunnel {kind!r}")
             task_status.started()
 
-    def notice_here(
+    def notify_local(
         self, trust: TrustStore, caller: Caller, method: Method[RequestT, ResponseT], request: RequestT
     ) -> None:
-        """Handle a notice (a one-way message) that this node sends to itself."""
-        _, handler = self._admit(trust, caller, method.name, CallType.NOTICE)
+        """Handle a one-way message that this node sends to itself."""
+        _, handler = self._admit(trust, caller, method.name, CallType.ONE_WAY)
         handler(caller, request)
 
     # Remote calls.
 
-    def take_notice(self, trust: TrustStore, caller: Caller, lane: Priority, payload: bytes) -> None:
-        """Handle a peer's notice (a one-way message). An unauthorized or malformed one is dropped and counted."""
+    def handle_oneway(self, trust: TrustStore, caller: Caller, priority: Priority, payload: bytes) -> None:
+        """Handle a peer's one-way message. An unauthorized or malformed one is dropped and counted."""
         name = payload[1 : 1 + payload[0]].decode("utf-8", "replace")
         try:
-            method, handler = self._admit(trust, caller, name, CallType.NOTICE)
-            if method.lane is not lane:
+            method, handler = self._admit(trust, caller, name, CallType.ONE_WAY)
+            if method.priority is not priority:
                 raise ProtocolError(f"{name} was sent with the wrong priority")
-            request = method.decode_notice(payload)
+            request = method.decode_oneway(payload)
         except FreecloudError as error:
-            self._dropped_notices += 1
+            self._dropped_oneways += 1
             self._count(error)
             return
         handler(caller, request)
 
-    def take_question(self, trust: TrustStore, peer: Caller, questions: UnaryCalls, question: UnaryRequest) -> None:
-        """Handle a question (an RPC request that fits in one frame).
+    def handle_unary(self, trust: TrustStore, peer: Caller, unary_calls: UnaryCalls, call: UnaryRequest) -> None:
+        """Handle a unary RPC request that fits in one frame.
 
-        A non-blocking handler from `register_prompt` runs immediately; any other runs in a new task.
+        A non-blocking handler from `register_inline` runs immediately; any other runs in a new task.
         """
-        caller = Caller(peer.node_id, question.deadline)
-        prompt = self._prompt.get(question.method)
-        if prompt is None:
-            questions.start(question, partial(self._answer_question, trust, caller, questions, question))
+        caller = Caller(peer.node_id, call.deadline)
+        inline_handler = self._inline_handlers.get(call.method)
+        if inline_handler is None:
+            unary_calls.start(call, partial(self._serve_unary, trust, caller, unary_calls, call))
             return
         try:
-            method, request = self._read_question(trust, caller, question)
-            prompt(caller, request, lambda answer: questions.answer(question, ANSWER + method.codec.encode(answer)))
+            method, request = self._decode_unary(trust, caller, call)
+            inline_handler(
+                caller, request, lambda response: unary_calls.respond(call, SUCCESS + method.codec.encode(response))
+            )
         except FreecloudError as error:
-            questions.answer(question, self._failure(error))
+            unary_calls.respond(call, self._failure(error))
 
-    async def answer_on_line(self, trust: TrustStore, node_id: NodeId, question: UnaryRequest) -> bytes:
-        """Handle an RPC that arrived on a line (an extra connection for large RPCs), and return the encoded reply.
+    async def handle_bulk(self, trust: TrustStore, node_id: NodeId, call: UnaryRequest) -> bytes:
+        """Handle an RPC that arrived on a bulk connection, and return the encoded reply.
 
         This is cancelled if the caller gives up.
         """
-        caller = Caller(node_id, question.deadline)
-        reply = await self._reply_to(trust, caller, question, trio.CancelScope())
-        return self._failure(_late(question.method)) if reply is None else reply
+        caller = Caller(node_id, call.deadline)
+        reply = await self._run_unary(trust, caller, call, trio.CancelScope())
+        return self._failure(_deadline_error(call.method)) if reply is None else reply
 
-    async def _answer_question(
-        self, trust: TrustStore, caller: Caller, questions: UnaryCalls, question: UnaryRequest, scope: trio.CancelScope
+    async def _serve_unary(
+        self, trust: TrustStore, caller: Caller, unary_calls: UnaryCalls, call: UnaryRequest, scope: trio.CancelScope
     ) -> None:
-        reply = await self._reply_to(trust, caller, question, scope)
+        reply = await self._run_unary(trust, caller, call, scope)
         if reply is None:
-            reply = FAILURE if questions.was_given_up(question) else self._failure(_late(question.method))
-        questions.answer(question, reply)
+            reply = FAILURE if unary_calls.was_cancelled(call) else self._failure(_deadline_error(call.method))
+        unary_calls.respond(call, reply)
 
-    async def _reply_to(
-        self, trust: TrustStore, caller: Caller, question: UnaryRequest, scope: trio.CancelScope
+    async def _run_unary(
+        self, trust: TrustStore, caller: Caller, call: UnaryRequest, scope: trio.CancelScope
     ) -> bytes | None:
         """Run a unary handler and return the encoded response or error, or None on timeout or cancellation."""
         scope.deadline = min(caller.deadline, trio.current_time() + UNARY_S_MAX)
         with scope:
             try:
-                if question.method not in self._methods:
+                if call.method not in self._methods:
                     await self._complete.wait()
-                method, request = self._read_question(trust, caller, question)
-                if self._keep_up is not None and not method.early:
-                    await self._keep_up(caller)
-                return ANSWER + method.codec.encode(await self._methods[method.name][1](caller, request))
+                method, request = self._decode_unary(trust, caller, call)
+                if self._catch_up is not None and not method.early:
+                    await self._catch_up(caller)
+                return SUCCESS + method.codec.encode(await self._methods[method.name][1](caller, request))
             except FreecloudError as error:
                 return self._failure(error)
             except (Exception, BaseExceptionGroup) as error:
-                return self._failure(self._error_for(question.method, error))
+                return self._failure(self._error_for(call.method, error))
         return None
 
-    def _read_question(self, trust: TrustStore, caller: Caller, question: UnaryRequest) -> tuple[Method[Any, Any], Any]:
-        method, _ = self._admit(trust, caller, question.method, CallType.UNARY)
-        if method.lane is not question.lane:
+    def _decode_unary(self, trust: TrustStore, caller: Caller, call: UnaryRequest) -> tuple[Method[Any, Any], Any]:
+        method, _ = self._admit(trust, caller, call.method, CallType.UNARY)
+        if method.priority is not call.priority:
             raise ProtocolError(f"{method.name} was called with the wrong priority")
-        return method, method.codec.decode(question.request, method.request)
+        return method, method.codec.decode(call.request, method.request)
 
     def _error_for(self, name: str, error: BaseException) -> FreecloudError:
         """Return the error for a remote caller. A bug in an `early` method, as of Raft or gossip, stops the node."""
@@ -307,7 +309,7 @@ class RpcServer:
 
     def _count(self, error: FreecloudError) -> None:
         self._malformed += isinstance(error, ProtocolError)
-        self._late += isinstance(error, DeadlineError)
+        self._timed_out += isinstance(error, DeadlineError)
         if error.stable_code.startswith(LIMIT):
             self._by_limit[error.stable_code] += 1
 
@@ -319,13 +321,13 @@ class RpcServer:
             scope.cancel()
         try:
             with scope:
-                await self._answer(trust, node_id, stream)
+                await self._serve_stream(trust, node_id, stream)
         except StreamBroken:
             pass  # the caller cancelled or its link closed, so no error can be sent
         finally:
             stream.close()
 
-    async def _answer(self, trust: TrustStore, node_id: NodeId, stream: MuxStream) -> None:
+    async def _serve_stream(self, trust: TrustStore, node_id: NodeId, stream: MuxStream) -> None:
         try:
             opening: object = RPC.decode(stream.header)
         except FreecloudError as error:
@@ -334,39 +336,39 @@ class RpcServer:
         match opening:
             case Call(method=name, remaining_ms=remaining_ms):
                 caller = Caller(node_id, deadline_in(remaining_ms))
-                await self._answer_call(trust, caller, name, stream)
+                await self._serve_call(trust, caller, name, stream)
             case OpenTunnel(kind=kind, header=header, remaining_ms=remaining_ms):
                 caller = Caller(node_id, deadline_in(remaining_ms))
-                await self._answer_tunnel(trust, caller, kind, header, stream)
+                await self._serve_tunnel(trust, caller, kind, header, stream)
             case _:
                 stream.reset(ResetReason.PROTOCOL)
 
-    async def _answer_call(self, trust: TrustStore, caller: Caller, name: str, stream: MuxStream) -> None:
+    async def _serve_call(self, trust: TrustStore, caller: Caller, name: str, stream: MuxStream) -> None:
         deadline = caller.deadline
         try:
             with trio.move_on_at(deadline) as scope:
                 if name not in self._methods:
                     await self._complete.wait()
                 method, handler = self._admit(trust, caller, name, None)
-                if method.lane is not stream.lane or method.shape is CallType.NOTICE:
+                if method.priority is not stream.priority or method.call_type is CallType.ONE_WAY:
                     raise ProtocolError(f"{name} was called with the wrong priority or call type")
                 payload = await stream.receive(method.message_bytes_max)
                 if payload is None:
                     raise ProtocolError("the call has no request body")
                 request = method.decode_request(payload)
-                if self._keep_up is not None and not method.early:
-                    await self._keep_up(caller)
-                if method.shape is CallType.UNARY:
+                if self._catch_up is not None and not method.early:
+                    await self._catch_up(caller)
+                if method.call_type is CallType.UNARY:
                     scope.deadline = min(deadline, trio.current_time() + UNARY_S_MAX)
-                    answer = await handler(caller, request)
-                    await stream.send(ANSWER + method.codec.encode(answer), end=True)
+                    response = await handler(caller, request)
+                    await stream.send(SUCCESS + method.codec.encode(response), end=True)
                 else:
-                    async with aclosing(handler(caller, request)) as answers:
-                        async for answer in answers:
-                            await stream.send(ANSWER + method.codec.encode(answer))
+                    async with aclosing(handler(caller, request)) as responses:
+                        async for response in responses:
+                            await stream.send(SUCCESS + method.codec.encode(response))
                     stream.end()
             if scope.cancelled_caught:
-                raise _late(name)
+                raise _deadline_error(name)
         except FreecloudError as error:
             await self._fail(stream, error, deadline)
         except StreamBroken:
@@ -374,24 +376,24 @@ class RpcServer:
         except (Exception, BaseExceptionGroup) as error:
             await self._fail(stream, self._error_for(name, error), deadline)
 
-    async def _answer_tunnel(
+    async def _serve_tunnel(
         self, trust: TrustStore, caller: Caller, kind: str, header: bytes, stream: MuxStream
     ) -> None:
-        tunnel = RemoteTunnel(stream, ANSWER)
+        tunnel = RemoteTunnel(stream, SUCCESS)
         try:
             with trio.move_on_at(caller.deadline) as scope:
                 tunnel.opening = scope
                 if kind not in self._tunnels:
                     await self._complete.wait()
                 handler = self._admit_tunnel(trust, caller, kind)
-                if self._keep_up is not None:
-                    await self._keep_up(caller)
+                if self._catch_up is not None:
+                    await self._catch_up(caller)
                 await handler(caller, header, tunnel)
                 if not tunnel.closed:
                     await tunnel.accept()
                     stream.end()
             if scope.cancelled_caught:
-                raise _late(f"tunnel {kind!r}")
+                raise _deadline_error(f"tunnel {kind!r}")
         except FreecloudError as error:
             await self._fail_tunnel(tunnel, stream, error, caller.deadline)
         except trio.BrokenResourceError:
@@ -417,13 +419,13 @@ class RpcServer:
             await stream.send(self._failure(error), end=True)
 
     def _admit(
-        self, trust: TrustStore, caller: Caller, name: str, shape: CallType | None
+        self, trust: TrustStore, caller: Caller, name: str, call_type: CallType | None
     ) -> tuple[Method[Any, Any], Handler]:
         entry = self._methods.get(name)
-        if entry is None or (shape is not None and entry[0].shape is not shape):
+        if entry is None or (call_type is not None and entry[0].call_type is not call_type):
             self._refused += 1
             raise RefusedError(f"this node does not support {name}", why="it may be running an older version")
-        if entry[0].role not in trust.roles.get(caller.node_id, ROLES_OF_STRANGERS):
+        if entry[0].role not in trust.roles.get(caller.node_id, NON_MEMBER_ROLES):
             self._refused += 1
             raise RefusedError(
                 f"the caller is not allowed to call {name}", why=f"it requires the {entry[0].role.value} role"
@@ -440,5 +442,5 @@ class RpcServer:
         return entry[1]
 
 
-def _late(what: str) -> DeadlineError:
+def _deadline_error(what: str) -> DeadlineError:
     return DeadlineError(f"{what} did not finish in time")

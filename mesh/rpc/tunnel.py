@@ -29,7 +29,7 @@ class Tunnel(Protocol):
     async def send_eof(self) -> None:
         """Close the sending direction. Receiving continues."""
 
-    def spare(self) -> None:
+    def minimize_buffering(self) -> None:
         """Make this end of the tunnel buffer as little as possible.
 
         Use this when the tunnel relays a connection between two nodes, because buffered data would delay that
@@ -77,10 +77,10 @@ class RemoteTunnel:
         """Queue bytes from a callback, and return the link to flush. Return None if `send_all` is needed instead."""
         return self._stream.queue(payload) if self.accepted else None
 
-    async def receive_declined(self, take: Callable[[bytes], bool], bytes_max: int) -> bytes:
-        """Receive like `receive_some`, but offer what arrives to the callback `take` until that returns False."""
+    async def receive_declined(self, callback: Callable[[bytes], bool], bytes_max: int) -> bytes:
+        """Receive like `receive_some`, but offer what arrives to the callback `callback` until that returns False."""
         await self.accept()
-        self._stream.on_data = take
+        self._stream.on_data = callback
         try:
             return await self._stream.receive_some(bytes_max)
         finally:
@@ -91,8 +91,8 @@ class RemoteTunnel:
         self._stream.end()
         await trio.lowlevel.checkpoint()
 
-    def spare(self) -> None:
-        self._stream.spare()
+    def minimize_buffering(self) -> None:
+        self._stream.minimize_buffering()
 
     async def aclose(self) -> None:
         """Close both directions. Queued data is still delivered, followed by EOF."""
@@ -113,35 +113,35 @@ class LocalTunnel:
     def __init__(self, outgoing: trio.MemorySendChannel[bytes], incoming: trio.MemoryReceiveChannel[bytes]) -> None:
         self._outgoing = outgoing
         self._incoming = incoming
-        self._rest = b""
+        self._unread = b""
         self._other: LocalTunnel | None = None
         self._broken = False
         self.used = False
         self.on_used: Callable[[], None] | None = None
 
     async def send_all(self, payload: bytes) -> None:
-        self._use()
+        self._mark_used()
         with memoryview(payload) as view:
             for start in range(0, len(view), PAYLOAD_BYTES_MAX):
                 await self._outgoing.send(bytes(view[start : start + PAYLOAD_BYTES_MAX]))
 
     async def receive_some(self, bytes_max: int = 64 * 1024) -> bytes:
-        self._use()
-        if not self._rest:
+        self._mark_used()
+        if not self._unread:
             try:
-                self._rest = await self._incoming.receive()
+                self._unread = await self._incoming.receive()
             except trio.EndOfChannel:
                 if self._broken:
                     raise trio.BrokenResourceError("the other end of the tunnel failed") from None
                 return b""
-        taken, self._rest = self._rest[:bytes_max], self._rest[bytes_max:]
-        return taken
+        data, self._unread = self._unread[:bytes_max], self._unread[bytes_max:]
+        return data
 
     async def send_eof(self) -> None:
-        self._use()
+        self._mark_used()
         await self._outgoing.aclose()
 
-    def spare(self) -> None:
+    def minimize_buffering(self) -> None:
         """Ignore the request to minimize buffering, because a local tunnel's buffer is already small."""
 
     async def aclose(self) -> None:
@@ -158,7 +158,7 @@ class LocalTunnel:
             self._other._broken = True
         self.close()
 
-    def _use(self) -> None:
+    def _mark_used(self) -> None:
         if not self.used:
             self.used = True
             if self.on_used is not None:
@@ -167,8 +167,8 @@ class LocalTunnel:
 
 def local_tunnel() -> tuple[LocalTunnel, LocalTunnel]:
     """Create both ends of an in-process tunnel."""
-    there, from_here = trio.open_memory_channel[bytes](_PIPE_CHUNKS)
-    back, from_there = trio.open_memory_channel[bytes](_PIPE_CHUNKS)
-    one, other = LocalTunnel(there, from_there), LocalTunnel(back, from_here)
+    first_send, second_receive = trio.open_memory_channel[bytes](_PIPE_CHUNKS)
+    second_send, first_receive = trio.open_memory_channel[bytes](_PIPE_CHUNKS)
+    one, other = LocalTunnel(first_send, first_receive), LocalTunnel(second_send, second_receive)
     one._other, other._other = other, one
     return one, other

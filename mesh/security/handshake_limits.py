@@ -37,7 +37,7 @@ class Reputation(IntEnum):
     MEMBER = 2
 
 
-PLACES_A_SECOND = {Reputation.FAILED: 50, Reputation.UNKNOWN: 250}
+SLOTS_PER_SECOND = {Reputation.FAILED: 50, Reputation.UNKNOWN: 250}
 """The handshakes per second that all addresses of a reputation share. One may cost 1 ms of TLS; refusing is cheap."""
 
 
@@ -45,7 +45,7 @@ class Progress(IntEnum):
     """The stage that an unauthenticated connection has reached: no data yet, data received, or TLS established."""
 
     SILENT = 0
-    SPOKE = 1
+    DATA_RECEIVED = 1
     SECURED = 2
 
 
@@ -87,13 +87,13 @@ class UnauthenticatedBudget:
 
     def __init__(self, limits: HandshakeLimits) -> None:
         self.limits = limits
-        self._places: dict[HandshakeSlot, None] = {}  # the oldest first
-        self._crowds: Counter[str] = Counter()
+        self._slots: dict[HandshakeSlot, None] = {}  # the oldest first
+        self._slots_per_source: Counter[str] = Counter()
         self._failed_until: OrderedDict[str, float] = OrderedDict()
-        self._spent_until = dict.fromkeys(PLACES_A_SECOND, -inf)
+        self._spent_until = dict.fromkeys(SLOTS_PER_SECOND, -inf)
         self._listens_at: dict[NodeId, tuple[str, ...]] = {}
-        self._came_from: dict[NodeId, str] = {}
-        self._of_members: set[str] | None = None  # the cached union of the two above and loopback
+        self._last_source: dict[NodeId, str] = {}
+        self._member_sources: set[str] | None = None  # the cached union of the two above and loopback
         self._refused: Counter[str] = Counter()
 
     def expect(self, member: NodeId, addresses: Iterable[str]) -> None:
@@ -104,100 +104,100 @@ class UnauthenticatedBudget:
                 if (parsed := parse_address(address)).scheme == "tcp":
                     sources.append(source_of(parsed.host))
         self._listens_at[member] = tuple(sources)
-        self._of_members = None
+        self._member_sources = None
 
     def keep_only(self, is_member: Callable[[NodeId], bool]) -> None:
         """Forget the addresses of removed members, so that their connections lose priority for handshake slots."""
         self._listens_at = {member: sources for member, sources in self._listens_at.items() if is_member(member)}
-        self._came_from = {member: source for member, source in self._came_from.items() if is_member(member)}
-        self._of_members = None
+        self._last_source = {member: source for member, source in self._last_source.items() if is_member(member)}
+        self._member_sources = None
 
-    def enter(self, address: str) -> HandshakeSlot | None:
+    def acquire(self, address: str) -> HandshakeSlot | None:
         """Allocate a slot for a connection from an IP address or a relaying member's id. Return None to refuse it."""
         source, now = source_of(address), trio.current_time()
         # All nodes behind a relay may connect at once. Those beyond `address_max` are the first to be evicted.
         share = self.limits.total_max // 2 if source in self._listens_at else 0
-        if self._crowds[source] >= max(self.limits.address_max, share) and source not in LOOPBACK:
+        if self._slots_per_source[source] >= max(self.limits.address_max, share) and source not in LOOPBACK:
             self._refused["limit.handshakes-an-address"] += 1
             return None
-        repute = self._repute(source, now)
-        if not self._take_turn(repute, now):
+        reputation = self._reputation(source, now)
+        if not self._take_token(reputation, now):
             self._refused["limit.handshakes"] += 1
             return None
-        if len(self._places) >= self.limits.total_max:
-            least = min(self._places, key=lambda place: self._promise(place, now))
+        if len(self._slots) >= self.limits.total_max:
+            victim = min(self._slots, key=lambda slot: self._eviction_rank(slot, now))
             self._refused["limit.handshakes"] += 1
-            if repute is not Reputation.MEMBER and self._promise(least, now)[0] is Reputation.MEMBER:
+            if reputation is not Reputation.MEMBER and self._eviction_rank(victim, now)[0] is Reputation.MEMBER:
                 return None
-            self.leave(least)
-            least.scope.cancel()
-        place = HandshakeSlot(source, now + self.limits.time_s)
-        self._places[place] = None
-        self._crowds[source] += 1
-        return place
+            self.release(victim)
+            victim.scope.cancel()
+        slot = HandshakeSlot(source, now + self.limits.time_s)
+        self._slots[slot] = None
+        self._slots_per_source[source] += 1
+        return slot
 
-    def proved(self, place: HandshakeSlot, member: NodeId | None = None) -> None:
+    def authenticated(self, slot: HandshakeSlot, member: NodeId | None = None) -> None:
         """Free the slot of a connection that has authenticated, and clear any failure recorded for its address."""
-        self._free(place)
-        self._failed_until.pop(place.source, None)
-        if member is not None and self._came_from.get(member) != place.source:
-            self._came_from[member] = place.source
-            self._of_members = None
+        self._free(slot)
+        self._failed_until.pop(slot.source, None)
+        if member is not None and self._last_source.get(member) != slot.source:
+            self._last_source[member] = slot.source
+            self._member_sources = None
 
-    def leave(self, place: HandshakeSlot) -> None:
-        """Free the slot of a connection that did not authenticate, and penalize its address. A no-op after `proved`."""
-        if not self._free(place):
+    def release(self, slot: HandshakeSlot) -> None:
+        """Free an unauthenticated connection's slot, and penalize its address. A no-op after `authenticated`."""
+        if not self._free(slot):
             return
-        if place.scope.cancelled_caught:
+        if slot.scope.cancelled_caught:
             self._refused["limit.handshake-time"] += 1
-        self._failed_until[place.source] = trio.current_time() + FAILED_S
-        self._failed_until.move_to_end(place.source)
+        self._failed_until[slot.source] = trio.current_time() + FAILED_S
+        self._failed_until.move_to_end(slot.source)
         if len(self._failed_until) > FAILED_MAX:
             self._failed_until.popitem(last=False)
 
     def statistics(self) -> BudgetStatistics:
-        return BudgetStatistics(len(self._places), tuple(sorted(self._refused.items())))
+        return BudgetStatistics(len(self._slots), tuple(sorted(self._refused.items())))
 
-    def _free(self, place: HandshakeSlot) -> bool:
-        if place not in self._places:
+    def _free(self, slot: HandshakeSlot) -> bool:
+        if slot not in self._slots:
             return False
-        del self._places[place]
-        self._crowds[place.source] -= 1
-        if not self._crowds[place.source]:
-            del self._crowds[place.source]
+        del self._slots[slot]
+        self._slots_per_source[slot.source] -= 1
+        if not self._slots_per_source[slot.source]:
+            del self._slots_per_source[slot.source]
         return True
 
-    def _repute(self, source: str, now: float) -> Reputation:
-        if self._of_members is None:
-            self._of_members = set(LOOPBACK).union(self._came_from.values(), *self._listens_at.values())
-        if source in self._of_members or source in self._listens_at:
+    def _reputation(self, source: str, now: float) -> Reputation:
+        if self._member_sources is None:
+            self._member_sources = set(LOOPBACK).union(self._last_source.values(), *self._listens_at.values())
+        if source in self._member_sources or source in self._listens_at:
             return Reputation.MEMBER
         return Reputation.FAILED if now < self._failed_until.get(source, -inf) else Reputation.UNKNOWN
 
-    def _take_turn(self, repute: Reputation, now: float) -> bool:
+    def _take_token(self, reputation: Reputation, now: float) -> bool:
         """Count a new inbound handshake against the rate limit, and return whether it is allowed.
 
         Unknown addresses share one limit, and addresses that recently failed to authenticate share another. Members'
         addresses are exempt. Each limit allows a burst as large as the maximum number of concurrent handshakes.
         """
-        if repute is Reputation.MEMBER:
+        if reputation is Reputation.MEMBER:
             return True
-        rate = PLACES_A_SECOND[repute]
-        spent_until = max(self._spent_until[repute], now - self.limits.total_max / rate)
+        rate = SLOTS_PER_SECOND[reputation]
+        spent_until = max(self._spent_until[reputation], now - self.limits.total_max / rate)
         if spent_until > now:
             return False
-        self._spent_until[repute] = spent_until + 1 / rate
+        self._spent_until[reputation] = spent_until + 1 / rate
         return True
 
-    def _promise(self, place: HandshakeSlot, now: float) -> tuple[Reputation, bool, int, Progress]:
+    def _eviction_rank(self, slot: HandshakeSlot, now: float) -> tuple[Reputation, bool, int, Progress]:
         """Rank an unauthenticated connection by how likely it is to be legitimate, to choose which one to evict.
 
         The lowest rank is evicted first, and the oldest among equals. An address with more connections than the
         per-address limit (loopback may have that many) ranks like one that failed to authenticate.
         """
-        crowd = self._crowds[place.source]
-        repute = Reputation.FAILED if crowd > self.limits.address_max else self._repute(place.source, now)
-        return repute, place.progress > Progress.SILENT, -crowd, place.progress
+        count = self._slots_per_source[slot.source]
+        reputation = Reputation.FAILED if count > self.limits.address_max else self._reputation(slot.source, now)
+        return reputation, slot.progress > Progress.SILENT, -count, slot.progress
 
 
 def source_of(address: str) -> str:

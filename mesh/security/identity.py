@@ -86,14 +86,14 @@ class Identity:
         serial = hashlib.blake2b(seed, person=b"freecloud-serial", digest_size=SERIAL_BYTES).digest()
         return _to_pem(_self_signed(SigningKey(seed), self.node_id, serial), seed)
 
-    def open_sealed(self, sealed: bytes) -> bytes:
-        """Decrypt data that `seal_to` encrypted to this node's public key.
+    def decrypt(self, ciphertext: bytes) -> bytes:
+        """Decrypt data that `encrypt_to` encrypted to this node's public key.
 
         Raises:
             DamagedError: The data was encrypted for another node, or was modified.
         """
         try:
-            return SealedBox(self._signing_key.to_curve25519_private_key()).decrypt(sealed)
+            return SealedBox(self._signing_key.to_curve25519_private_key()).decrypt(ciphertext)
         except (CryptoError, ValueError, TypeError) as error:
             raise DamagedError("cannot decrypt data that was encrypted for this node") from error
 
@@ -114,7 +114,7 @@ def create_identity(folder: Path, passphrase: bytes = b"", seed: bytes = b"") ->
     certificate = certificate_of_seed(seed) if seed else _self_signed(signing_key, node_id)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     text = _to_pem(certificate, bytes(signing_key))
-    _write_secret(path, key_file.seal(text, passphrase) if passphrase else text)
+    _write_secret(path, key_file.encrypt(text, passphrase) if passphrase else text)
     return _identity(signing_key, certificate, key_file.in_memory(text) if passphrase else path)
 
 
@@ -137,23 +137,23 @@ def load_identity(folder: Path, passphrase: bytes = b"") -> Identity:
         ) from None
     except UnicodeDecodeError as error:
         raise DamagedError(f"{path} is not a valid key file", hint=RESTORE) from error
-    sealed = key_file.is_sealed(text)
-    if sealed:
-        text = key_file.unseal(text, passphrase, path)
+    is_encrypted = key_file.is_encrypted(text)
+    if is_encrypted:
+        text = key_file.decrypt(text, passphrase, path)
     certificate, seed = _from_pem(text, path)
     signing_key = SigningKey(seed)
     try:
         own = certificate_public_key(certificate) == bytes(signing_key.verify_key)
-        whole = own and _signed_by_itself(certificate, signing_key.verify_key)
+        is_intact = own and _is_self_signed(certificate, signing_key.verify_key)
     except ProtocolError as error:
         raise DamagedError(f"{path} contains a corrupt certificate", why=str(error), hint=RESTORE) from error
     if not own:
         raise DamagedError(f"the certificate in {path} does not match its key", hint=RESTORE)
-    if not whole:
+    if not is_intact:
         # Peers compare certificates byte for byte, so after one flipped bit they would all reject this node.
         raise DamagedError(f"{path} contains a corrupt certificate", why="its signature is invalid", hint=RESTORE)
-    if passphrase and not sealed:
-        _write_secret(path, key_file.seal(text, passphrase))
+    if passphrase and not is_encrypted:
+        _write_secret(path, key_file.encrypt(text, passphrase))
     return _identity(signing_key, certificate, key_file.in_memory(text) if passphrase else path)
 
 
@@ -193,8 +193,8 @@ def verify_signature(public_key: bytes, domain: bytes, message: bytes, signature
     return True
 
 
-def seal_to(public_key: bytes, plaintext: bytes) -> bytes:
-    """Encrypt data to an Ed25519 public key as an X25519 sealed box. `Identity.open_sealed` decrypts it."""
+def encrypt_to(public_key: bytes, plaintext: bytes) -> bytes:
+    """Encrypt data to an Ed25519 public key as an X25519 sealed box. `Identity.decrypt` decrypts it."""
     try:
         return SealedBox(VerifyKey(public_key).to_curve25519_public_key()).encrypt(plaintext)
     except (ValueError, TypeError, CryptoError, RuntimeError) as error:
@@ -233,7 +233,7 @@ def check_certificate(certificate: bytes, public_key: bytes) -> None:
     """
     if certificate_public_key(certificate) != public_key:
         raise ProtocolError("the certificate does not match the key")
-    if not _signed_by_itself(certificate, VerifyKey(public_key)):
+    if not _is_self_signed(certificate, VerifyKey(public_key)):
         raise ProtocolError("the certificate is corrupt", why="its signature is invalid")
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=certificate)
@@ -241,7 +241,7 @@ def check_certificate(certificate: bytes, public_key: bytes) -> None:
         raise ProtocolError("the certificate is corrupt", why="the TLS library cannot parse it") from error
 
 
-def _signed_by_itself(certificate: bytes, key: VerifyKey) -> bool:
+def _is_self_signed(certificate: bytes, key: VerifyKey) -> bool:
     """Return whether the certificate's self-signature is valid, which detects any modified bit."""
     outer, _ = _der_element(certificate, 0x30)
     _, rest = _der_element(outer, 0x30)

@@ -92,8 +92,8 @@ class InviteToken:
         Their own addresses come first, followed by the URLs of untrusted public nodes that forward to them.
         """
         direct = (Route(pin, address) for pin in self.pins for address in pin.addresses)
-        passed_on = (Route(pin, f"{url}/{node_id_of(pin.public_key)}") for pin in self.pins for url in self.gateways)
-        return (*direct, *passed_on)
+        forwarded = (Route(pin, f"{url}/{node_id_of(pin.public_key)}") for pin in self.pins for url in self.gateways)
+        return (*direct, *forwarded)
 
     @property
     def urls(self) -> tuple[str, ...]:

@@ -29,21 +29,21 @@ MEMORY_BYTES = 32 * 1024 * 1024
 PASSPHRASE_BYTES_MAX = 4096
 
 
-def is_sealed(text: str) -> bool:
+def is_encrypted(text: str) -> bool:
     return text.startswith(BEGIN)
 
 
-def seal(text: str, passphrase: bytes) -> str:
+def encrypt(text: str, passphrase: bytes) -> str:
     """Encrypt the key file's text with a passphrase."""
     from nacl.secret import SecretBox
 
     salt = secrets.token_bytes(SALT_BYTES)
-    sealed = SecretBox(_key(passphrase, salt)).encrypt(text.encode("ascii"))
-    body = base64.b64encode(_MAGIC + salt + bytes(sealed)).decode()
+    ciphertext = SecretBox(_key(passphrase, salt)).encrypt(text.encode("ascii"))
+    body = base64.b64encode(_MAGIC + salt + bytes(ciphertext)).decode()
     return "\n".join([BEGIN, *textwrap.wrap(body, 64), END, ""])
 
 
-def unseal(text: str, passphrase: bytes, path: Path) -> str:
+def decrypt(text: str, passphrase: bytes, path: Path) -> str:
     """Decrypt the key file's text with a passphrase.
 
     Raises:
@@ -66,9 +66,9 @@ def unseal(text: str, passphrase: bytes, path: Path) -> str:
         raise DamagedError(f"{path} is not a valid key file", why=str(error)) from error
     if not raw.startswith(_MAGIC):
         raise DamagedError(f"{path} is not a valid key file", why="unknown format")
-    salt, sealed = raw[len(_MAGIC) :][:SALT_BYTES], raw[len(_MAGIC) + SALT_BYTES :]
+    salt, ciphertext = raw[len(_MAGIC) :][:SALT_BYTES], raw[len(_MAGIC) + SALT_BYTES :]
     try:
-        return SecretBox(_key(passphrase, salt)).decrypt(sealed).decode("ascii")
+        return SecretBox(_key(passphrase, salt)).decrypt(ciphertext).decode("ascii")
     except (CryptoError, ValueError, TypeError) as error:
         raise RefusedError(
             f"cannot decrypt {path}",

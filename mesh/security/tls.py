@@ -33,7 +33,7 @@ _NO_CHECK_TIME = 0x200000
 
 _ALERT_S = 1.0  # the timeout for sending a fatal alert; a peer that misses it sees the close
 
-STRANGER = "link.stranger"
+UNKNOWN_PEER = "link.stranger"
 """The error code when either end of a connection does not recognize the other's certificate as a member's."""
 
 OTHER_HOST = "link.other-host"
@@ -134,14 +134,14 @@ class TlsStream:
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=server_side, server_hostname=host)
-        self._has_left = True  # a record may be partly read; tracked here because asking OpenSSL releases the GIL
+        self._has_unread = True  # a record may be partly read; tracked here because asking OpenSSL releases the GIL
         self.refused = False  # the peer has sent an alert that rejects this node's certificate
 
     async def handshake(self) -> None:
         """Run the TLS handshake. The caller sets the timeout.
 
         Raises:
-            RefusedError: A certificate was rejected. The code is `STRANGER` or `OTHER_HOST`.
+            RefusedError: A certificate was rejected. The code is `UNKNOWN_PEER` or `OTHER_HOST`.
             UnreachableError: The connection ended.
             ProtocolError: The peer does not speak TLS 1.3.
         """
@@ -177,14 +177,14 @@ class TlsStream:
         return self._tls.selected_alpn_protocol()
 
     async def send_all(self, payload: bytes) -> None:
-        self.seal(payload)
+        self.encrypt(payload)
         # Send even if the payload is empty, to flush what `try_send` left in the stream.
         await self._stream.send_all(self._outgoing.read())
 
-    def seal(self, payload: bytes | memoryview) -> None:
+    def encrypt(self, payload: bytes | memoryview) -> None:
         """Encrypt data and buffer it without sending. The next `send_all` call flushes it, even `send_all(b"")`."""
         try:
-            self._seal(payload)
+            self._encrypt(payload)
         except ssl.SSLError as error:
             raise trio.BrokenResourceError(f"TLS failed: {error.reason}") from error
 
@@ -196,12 +196,12 @@ class TlsStream:
             if 0 < len(payload) <= _RECORD_BYTES:
                 self._tls.write(payload)
             else:
-                self._seal(payload)
+                self._encrypt(payload)
         except ssl.SSLError:
             return False  # the next `send_all` hits the same error and raises it
         return self._stream.try_send(self._outgoing.read())
 
-    def _seal(self, payload: bytes | memoryview) -> None:
+    def _encrypt(self, payload: bytes | memoryview) -> None:
         written = self._tls.write(payload) if payload else 0
         while written < len(payload):  # a record holds `_RECORD_BYTES`
             with memoryview(payload) as view:
@@ -214,54 +214,54 @@ class TlsStream:
         with the next `send_all`.
         """
         while True:
-            if self._incoming.pending or self._incoming.eof or self._has_left:
-                received = self._open(bytes_max)
+            if self._incoming.pending or self._incoming.eof or self._has_unread:
+                received = self._decrypt(bytes_max)
                 if received is not None:
                     return received
-            if sealed := await self._stream.receive_some(RECEIVE_BYTES):
-                self._incoming.write(sealed)
+            if ciphertext := await self._stream.receive_some(RECEIVE_BYTES):
+                self._incoming.write(ciphertext)
             else:
                 self._incoming.write_eof()
 
-    async def receive_each(self, take: Callable[[bytes], None]) -> None:
-        def opened(sealed: bytes = b"") -> None:
-            self._incoming.write(sealed)
-            while (received := self._open(RECEIVE_BYTES)) is not None:
+    async def receive_each(self, callback: Callable[[bytes], None]) -> None:
+        def on_ciphertext(ciphertext: bytes = b"") -> None:
+            self._incoming.write(ciphertext)
+            while (received := self._decrypt(RECEIVE_BYTES)) is not None:
                 if not received:
                     raise _EndedError
-                take(received)
-                if not self._incoming.pending and not self._has_left:
+                callback(received)
+                if not self._incoming.pending and not self._has_unread:
                     return
 
         with suppress(_EndedError):
-            opened()
-            await self._stream.receive_each(opened)
+            on_ciphertext()
+            await self._stream.receive_each(on_ciphertext)
 
-    def _open(self, bytes_max: int) -> bytes | None:
+    def _decrypt(self, bytes_max: int) -> bytes | None:
         """Decrypt buffered input. Return None if the next TLS record is incomplete, or b"" at EOF."""
         try:
             received = self._tls.read(bytes_max)
         except ssl.SSLWantReadError:
-            self._has_left = False
+            self._has_unread = False
             return None
         except (ssl.SSLZeroReturnError, ssl.SSLEOFError):
             return b""
         except ssl.SSLError as error:
             raise self._broken(error) from error
-        self._has_left = len(received) == bytes_max
+        self._has_unread = len(received) == bytes_max
         return received
 
     def _broken(self, error: ssl.SSLError) -> trio.BrokenResourceError:
         self.refused = error.reason in REFUSALS
         return trio.BrokenResourceError(f"TLS failed: {error.reason}")
 
-    def carry_bulk(self) -> BulkStream | None:
+    def as_bulk_stream(self) -> BulkStream | None:
         """Return the raw stream underneath TLS, tuned for throughput, or None if it cannot carry bulk transfers.
 
         Connections for large RPCs (`mesh.link.bulk_conn`) use TLS only for the handshake, and then send over the raw
         stream with their own encryption.
         """
-        return self._stream.carry_bulk()
+        return self._stream.as_bulk_stream()
 
     async def aclose(self) -> None:
         await self._stream.aclose()
@@ -273,11 +273,11 @@ class TlsStream:
 
 def _translated(error: ssl.SSLError, *, server_side: bool) -> RefusedError | ProtocolError:
     if isinstance(error, ssl.SSLCertVerificationError):
-        code = STRANGER if server_side else OTHER_HOST
+        code = UNKNOWN_PEER if server_side else OTHER_HOST
         return RefusedError("the peer is not a known member of this mesh", why=error.verify_message, code=code)
     if error.reason in REFUSALS and server_side:
         # The client pins one certificate. It dialled another node that has the same private address as this one.
         return RefusedError("the client expected another node at this address", code=OTHER_HOST)
     if error.reason in REFUSALS:
-        return RefusedError("the peer does not recognize this node as a member", code=STRANGER)
+        return RefusedError("the peer does not recognize this node as a member", code=UNKNOWN_PEER)
     return ProtocolError("the TLS handshake failed", why=str(error.reason or error))

@@ -28,7 +28,7 @@ class TrustedPeer:
     is_hosted: bool = False  # it runs at a hosting provider, which counts the bytes that it sends
 
 
-ROLES_OF_STRANGERS = (Role.ANYONE,)
+NON_MEMBER_ROLES = (Role.ANYONE,)
 
 
 def _roles_of(peer: TrustedPeer) -> tuple[Role, ...]:
@@ -45,7 +45,7 @@ class TrustStore:
         self._by_id: dict[NodeId, TrustedPeer] = {}
         self._by_certificate: dict[bytes, TrustedPeer] = {}
         self.roles: dict[NodeId, tuple[Role, ...]] = {}
-        """Each member's roles, exposed for fast per-message checks. Non-members have `ROLES_OF_STRANGERS`."""
+        """Each member's roles, exposed for fast per-message checks. Non-members have `NON_MEMBER_ROLES`."""
         self._removed: frozenset[bytes] = frozenset()
         self._generation = 0
         self.update(peers)
@@ -93,7 +93,7 @@ class TrustStore:
 
     def role_ok(self, node_id: NodeId, role: Role) -> bool:
         """Return whether a node has this role or a higher one. Non-members have only `Role.ANYONE`."""
-        return role in self.roles.get(node_id, ROLES_OF_STRANGERS)
+        return role in self.roles.get(node_id, NON_MEMBER_ROLES)
 
     def certificates(self) -> tuple[bytes, ...]:
         """Return the certificates that may complete a TLS handshake, including those of removed members.

@@ -118,10 +118,10 @@ def _parse(variable: str, value: str) -> Proxy:
     uses_tls = value.lower().startswith("https://")
     user_info, _, authority = re.sub(r"(?i)^https?://", "", value).rpartition("@")
     try:
-        place = parse_address(f"{'wss' if uses_tls else 'ws'}://{authority.partition('/')[0]}")
+        address = parse_address(f"{'wss' if uses_tls else 'ws'}://{authority.partition('/')[0]}")
     except UsageError as error:
         raise UnreachableError(f"cannot use the proxy in {variable}", why=error.why, hint=f"use {_FORM}") from None
     credentials = unquote_to_bytes(user_info.encode(errors="surrogateescape"))
     if credentials and b":" not in user_info.encode(errors="surrogateescape"):
         credentials += b":"
-    return Proxy(variable, place.host, place.port, uses_tls, credentials)
+    return Proxy(variable, address.host, address.port, uses_tls, credentials)

@@ -36,16 +36,16 @@ class Stream(Protocol):
     async def receive_some(self, bytes_max: int) -> bytes:
         """Return at least one byte, or b"" at EOF."""
 
-    async def receive_each(self, take: Callable[[bytes], None]) -> None:
-        """Pass received data to `take` as it arrives, until EOF.
+    async def receive_each(self, callback: Callable[[bytes], None]) -> None:
+        """Pass received data to `callback` as it arrives, until EOF.
 
-        `take` must not block, and may be called outside any trio task. Its exceptions are raised here.
+        `callback` must not block, and may be called outside any trio task. Its exceptions are raised here.
         """
 
     def losses(self) -> Losses:
         """Return the connection's current packet loss statistics."""
 
-    def carry_bulk(self) -> BulkStream | None:
+    def as_bulk_stream(self) -> BulkStream | None:
         """Tune this stream for throughput instead of latency, and return it as a `BulkStream`.
 
         Return None if it is not a direct TCP connection, or if the process was nearly out of file descriptors when it
@@ -61,7 +61,7 @@ class BulkStream(Stream, Protocol):
 
     async def send_all(self, payload: bytes | memoryview) -> None: ...
 
-    async def receive_into(self, room: memoryview) -> int:
+    async def receive_into(self, buffer: memoryview) -> int:
         """Receive into the buffer, and return the number of bytes, or 0 at EOF.
 
         This does not yield to the event loop if data is available, so a caller that reads in a loop must yield itself.

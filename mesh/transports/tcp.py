@@ -13,7 +13,7 @@ import trio
 
 from mesh.errors import UnreachableError, UsageError
 from mesh.loop.clock import NodeClock
-from mesh.loop.descriptors import is_for_outsiders
+from mesh.loop.descriptors import is_unreserved
 from mesh.transports.stream import RECEIVE_BYTES, BulkStream, Losses
 
 NOTSENT_LOWAT_BYTES = 16 * 1024
@@ -66,8 +66,8 @@ class TcpStream:
         self._socket = sock
         self._descriptor = sock.fileno()  # -1 after closing, because the number may be reused
         self._closed = False
-        self._rest = b""  # the bytes that `try_send` could not write
-        self._emptied = False  # the last read drained the kernel's buffer
+        self._unsent = b""  # the bytes that `try_send` could not write
+        self._drained = False  # the last read drained the kernel's buffer
         self._is_bulk = False
         with suppress(OSError):
             # Refused on sockets that are not TCP; they work without it.
@@ -76,17 +76,17 @@ class TcpStream:
             sock.setsockopt(socket.IPPROTO_TCP, TCP_RTO_MAX_MS, RETRY_MS_MAX)
 
     async def send_all(self, payload: bytes | memoryview) -> None:
-        if self._rest:
-            payload, self._rest = self._rest + payload, b""
+        if self._unsent:
+            payload, self._unsent = self._unsent + payload, b""
         with memoryview(payload) as view:
-            sent = await self._send_at_once(view) if self._is_bulk else 0
+            sent = await self._send_nowait(view) if self._is_bulk else 0
             while sent < len(view):
                 try:
                     sent += await self._socket.send(view[sent:])
                 except OSError as error:
                     raise self._translated(error) from error
 
-    async def _send_at_once(self, view: memoryview) -> int:
+    async def _send_nowait(self, view: memoryview) -> int:
         """Write what the kernel accepts now, without yielding to the event loop, and return the number of bytes.
 
         This cannot starve other tasks, because a bulk connection waits for a reply before its next message.
@@ -98,38 +98,38 @@ class TcpStream:
             return 0
 
     def try_send(self, payload: bytes) -> bool:
-        if self._rest:
-            payload = self._rest + payload
+        if self._unsent:
+            payload = self._unsent + payload
         try:
-            self._rest = payload[os.write(self._descriptor, payload) :]
+            self._unsent = payload[os.write(self._descriptor, payload) :]
         except OSError:  # full or broken; the next `send_all` waits or raises
-            self._rest = payload
-        return not self._rest
+            self._unsent = payload
+        return not self._unsent
 
     async def receive_some(self, bytes_max: int) -> bytes:
         while True:
             if self._closed:
                 raise trio.ClosedResourceError("the stream was closed locally")
             try:
-                if self._emptied:
+                if self._drained:
                     await trio.lowlevel.wait_readable(self._descriptor)
                 else:
                     await trio.lowlevel.checkpoint()
                 received = os.read(self._descriptor, bytes_max)
             except BlockingIOError:
-                self._emptied = True
+                self._drained = True
             except OSError as error:
                 raise self._translated(error) from error
             else:
-                self._emptied = len(received) < bytes_max
+                self._drained = len(received) < bytes_max
                 return received
 
-    async def receive_each(self, take: Callable[[bytes], None]) -> None:
+    async def receive_each(self, callback: Callable[[bytes], None]) -> None:
         clock = trio.lowlevel.current_clock()
-        arrivals = clock.arrivals if isinstance(clock, NodeClock) else None
-        if arrivals is None:
+        poller = clock.poller if isinstance(clock, NodeClock) else None
+        if poller is None:
             while received := await self.receive_some(RECEIVE_BYTES):
-                take(received)
+                callback(received)
             return
 
         def read() -> bool:
@@ -140,37 +140,37 @@ class TcpStream:
             except OSError as error:
                 raise self._translated(error) from error
             if received:
-                take(received)
+                callback(received)
             return bool(received)
 
-        await arrivals.each(self._descriptor, read)
+        await poller.watch_readable(self._descriptor, read)
 
-    async def receive_into(self, room: memoryview) -> int:
+    async def receive_into(self, buffer: memoryview) -> int:
         while True:
             if self._closed:
                 raise trio.ClosedResourceError("the stream was closed locally")
             try:
-                if self._emptied:
+                if self._drained:
                     await trio.lowlevel.wait_readable(self._descriptor)
-                count = os.readv(self._descriptor, (room,))
+                count = os.readv(self._descriptor, (buffer,))
             except BlockingIOError:
-                self._emptied = True
+                self._drained = True
             except OSError as error:
                 raise self._translated(error) from error
             else:
-                self._emptied = count < len(room)
+                self._drained = count < len(buffer)
                 return count
 
     def losses(self) -> Losses:
         try:
-            told = self._socket.getsockopt(socket.IPPROTO_TCP, TCP_INFO, _LOSSES.size)
+            info = self._socket.getsockopt(socket.IPPROTO_TCP, TCP_INFO, _LOSSES.size)
         except OSError:  # closed, not TCP, or not Linux
             return Losses()
-        retransmitted, rtt_us, arrived_twice = _LOSSES.unpack(told.ljust(_LOSSES.size, b"\0"))
-        return Losses(retransmitted - arrived_twice, rtt_us / 1e6)
+        retransmitted, rtt_us, duplicates = _LOSSES.unpack(info.ljust(_LOSSES.size, b"\0"))
+        return Losses(retransmitted - duplicates, rtt_us / 1e6)
 
-    def carry_bulk(self) -> BulkStream | None:
-        if self._closed or not is_for_outsiders(self._descriptor):
+    def as_bulk_stream(self) -> BulkStream | None:
+        if self._closed or not is_unreserved(self._descriptor):
             return None
         with suppress(OSError):
             self._socket.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, NOTSENT_BULK_BYTES)

@@ -48,7 +48,7 @@ class WebSocketStream:
     our reading.
 
     Args:
-        below: The connection.
+        transport: The connection.
         is_client: Whether this side opened it.
         try_send: The connection's `try_send`, if it has one.
         received: Bytes that arrived together with the handshake.
@@ -57,15 +57,15 @@ class WebSocketStream:
 
     def __init__(
         self,
-        below: ByteStream,
+        transport: ByteStream,
         *,
         is_client: bool,
         try_send: Callable[[bytes], bool] | None = None,
         received: bytes = b"",
         route: str = "the WebSocket connection",
     ) -> None:
-        self._below = below
-        self._try_send_below = try_send
+        self._transport = transport
+        self._transport_try_send = try_send
         self._route = route
         self._framing = StreamFraming(is_client=is_client)
         self._unsent = b""  # frames that `try_send` accepted and could not pass on
@@ -85,7 +85,7 @@ class WebSocketStream:
             for start in range(0, len(payload) or 1, FRAME_BYTES_MAX):
                 frames = self._unsent + self._framing.encode(payload[start : start + FRAME_BYTES_MAX])
                 self._unsent = b""
-                await self._below.send_all(frames)
+                await self._transport.send_all(frames)
         except BROKEN as error:
             raise self._translated(error) from error
         self._is_between_frames = True
@@ -94,8 +94,8 @@ class WebSocketStream:
         if self._closed or self._framing.peer_closed:
             return False
         frames = self._framing.encode(payload)
-        if self._try_send_below is not None:
-            return self._try_send_below(frames)
+        if self._transport_try_send is not None:
+            return self._transport_try_send(frames)
         self._unsent += frames
         return not self._unsent
 
@@ -108,22 +108,22 @@ class WebSocketStream:
             if self._framing.has_backlog:
                 await trio.lowlevel.checkpoint()
             else:
-                self._framing.feed(await self._receive_below())
+                self._framing.feed(await self._receive_raw())
             try:
                 self._unread = self._framing.decode()
             except ProtocolError as error:
                 raise trio.BrokenResourceError(f"{self._route} delivered an invalid frame: {error}") from error
-        piece, self._unread = self._unread[:bytes_max], self._unread[bytes_max:]
-        return piece
+        data, self._unread = self._unread[:bytes_max], self._unread[bytes_max:]
+        return data
 
-    async def receive_each(self, take: Callable[[bytes], None]) -> None:
+    async def receive_each(self, callback: Callable[[bytes], None]) -> None:
         while received := await self.receive_some(RECEIVE_BYTES):
-            take(received)
+            callback(received)
 
     def losses(self) -> Losses:
         return Losses()  # the kernel sees only the hop to the proxy or edge
 
-    def carry_bulk(self) -> BulkStream | None:
+    def as_bulk_stream(self) -> BulkStream | None:
         return None
 
     async def aclose(self) -> None:
@@ -132,19 +132,19 @@ class WebSocketStream:
             if may_send:
                 await self._send_close()
         finally:
-            await self._below.aclose()
+            await self._transport.aclose()
 
     async def _send_close(self) -> None:
         frames = self._unsent + self._framing.encode_close()
-        if self._try_send_below is not None:
-            self._try_send_below(frames)
+        if self._transport_try_send is not None:
+            self._transport_try_send(frames)
             return
         with trio.move_on_after(CLOSE_S, shield=True), suppress(*BROKEN):  # the peer may have closed first
-            await self._below.send_all(frames)
+            await self._transport.send_all(frames)
 
-    async def _receive_below(self) -> bytes:
+    async def _receive_raw(self) -> bytes:
         try:
-            received = await self._below.receive_some(RECEIVE_BYTES)
+            received = await self._transport.receive_some(RECEIVE_BYTES)
         except BROKEN as error:
             raise self._translated(error) from error
         self._check_open()

@@ -178,9 +178,9 @@ async def _read_body(stream: Stream, reader: ResponseReader) -> bytes:
     """Read as much of an error response's body as arrives promptly. Its status is reported whatever happens here."""
     body = b""
     with trio.move_on_after(BODY_S), suppress(HttpRefused, PeerGone, trio.BrokenResourceError):
-        while len(body) < BODY_BYTES_MAX and (piece := reader.next_body()) is not Signal.END:
-            if isinstance(piece, bytes):
-                body += piece
+        while len(body) < BODY_BYTES_MAX and (data := reader.next_body()) is not Signal.END:
+            if isinstance(data, bytes):
+                body += data
             else:
                 reader.receive(await stream.receive_some(RECEIVE_BYTES))
     return body[:BODY_BYTES_MAX]

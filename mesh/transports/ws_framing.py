@@ -9,7 +9,7 @@ from wsproto.frame_protocol import CloseReason, FrameProtocol, Opcode, ParseFail
 
 from mesh.errors import ProtocolError
 
-FRAMES_PER_TURN = 32
+FRAMES_PER_ITERATION = 32
 """The most frames decoded per event-loop iteration. One read can hold ten thousand, and each costs about 10 µs."""
 
 EMPTY_FRAMES_MAX = 1000
@@ -77,6 +77,6 @@ class StreamFraming:
                     raise ParseFailed(f"more than {EMPTY_FRAMES_MAX} frames in a row had no payload")
             if frame.opcode is Opcode.PING:
                 self._ping = bytes(frame.payload)
-            if count >= FRAMES_PER_TURN:
+            if count >= FRAMES_PER_ITERATION:
                 return True
         return False

@@ -110,8 +110,8 @@ def _title(body: bytes, proxy: Proxy | None) -> str:
 
 def _location(head: ResponseHead, proxy: Proxy | None) -> str:
     """Describe a redirect's target without its query, which may hold a session token."""
-    place = re.split(rb"[?#]", head.header(b"location") or b"")[0]
-    return f" to {_quote(place.decode(errors='replace'), proxy)}" if place else ""
+    target = re.split(rb"[?#]", head.header(b"location") or b"")[0]
+    return f" to {_quote(target.decode(errors='replace'), proxy)}" if target else ""
 
 
 def _quote(text: str, proxy: Proxy | None) -> str:

@@ -52,7 +52,7 @@ class Session:
         self._flow = Flow()
         self._inbox: asyncio.Queue[bytes] = asyncio.Queue()  # bounded by the flow's window; b"" is the end
         self._changed = asyncio.Event()
-        self._is_over = False
+        self._is_closed = False
         self._channel.on("message", self._on_message)
         self._channel.on("open", self._changed.set)
         self._channel.on("bufferedamountlow", self._changed.set)
@@ -73,12 +73,12 @@ class Session:
         except (EOFError, ConnectionError):
             raise
         except Exception as error:  # aiortc rejects a description with anything from ValueError to AssertionError
-            await self._tell(error=f"aiortc reported {ascii(error)[:200]}")
+            await self._send_control(error=f"aiortc reported {ascii(error)[:200]}")
             return False
         with suppress(TimeoutError):
             await self._until(lambda: self._channel.readyState == "open", control.CONNECT_S)
         is_open = self._channel.readyState == "open"
-        await self._tell(state=control.OPEN if is_open else control.FAILED)
+        await self._send_control(state=control.OPEN if is_open else control.FAILED)
         return is_open
 
     async def _negotiate(self, offer: str) -> None:
@@ -86,12 +86,12 @@ class Session:
         if offer:
             await connection.setRemoteDescription(RTCSessionDescription(offer, "offer"))
         await connection.setLocalDescription(await (connection.createAnswer() if offer else connection.createOffer()))
-        await self._tell(sdp=connection.localDescription.sdp)
+        await self._send_control(sdp=connection.localDescription.sdp)
         if not offer:
             answer = (await _read_message(self._socket))["answer"]
             await connection.setRemoteDescription(RTCSessionDescription(answer, "answer"))
 
-    async def _tell(self, **fields: str) -> None:
+    async def _send_control(self, **fields: str) -> None:
         await self._loop.sock_sendall(self._socket, control.encode(**fields))
 
     async def _copy_to_peer(self) -> None:
@@ -105,7 +105,7 @@ class Session:
                 payload = await self._loop.sock_recv(self._socket, PAYLOAD_BYTES_MAX)
             except ConnectionResetError:  # the daemon closed with unread bytes
                 payload = b""
-            if not payload or self._is_over:
+            if not payload or self._is_closed:
                 break
             self._send(self._flow.send(self._loop.time(), payload))
         self._send(END)
@@ -126,13 +126,13 @@ class Session:
 
     async def _until(self, condition: Callable[[], bool], limit_s: float) -> None:
         """Wait until the condition holds or the connection is over."""
-        while not condition() and not self._is_over:
+        while not condition() and not self._is_closed:
             self._changed.clear()
             async with asyncio.timeout(limit_s):
                 await self._changed.wait()
 
     def _on_message(self, message: bytes | str) -> None:
-        if self._is_over:
+        if self._is_closed:
             return
         try:
             payload = self._flow.receive(self._loop.time(), message if isinstance(message, bytes) else b"")
@@ -152,7 +152,7 @@ class Session:
             self._end()
 
     def _end(self) -> None:
-        self._is_over = True
+        self._is_closed = True
         self._inbox.put_nowait(b"")
         self._changed.set()
 
@@ -178,9 +178,9 @@ async def _read_message(sock: socket.socket) -> dict[str, str]:
 async def _read_exactly(sock: socket.socket, count: int) -> bytes:
     received = b""
     while len(received) < count:
-        if not (piece := await asyncio.get_running_loop().sock_recv(sock, count - len(received))):
+        if not (data := await asyncio.get_running_loop().sock_recv(sock, count - len(received))):
             raise EOFError
-        received += piece
+        received += data
     return received
 
 

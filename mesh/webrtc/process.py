@@ -61,7 +61,7 @@ class Channel(TcpStream):
         """Wait for WebRTC's ICE connectivity checks, and return whether the data channel opened."""
         return (await self._read(2 * control.CONNECT_S))["state"] == control.OPEN
 
-    def carry_bulk(self) -> BulkStream | None:
+    def as_bulk_stream(self) -> BulkStream | None:
         return None
 
     async def aclose(self) -> None:
@@ -91,9 +91,9 @@ class Channel(TcpStream):
     async def _read_exactly(self, count: int) -> bytes:
         received = b""
         while len(received) < count:
-            if not (piece := await self.receive_some(count - len(received))):
+            if not (data := await self.receive_some(count - len(received))):
                 raise trio.BrokenResourceError
-            received += piece
+            received += data
         return received
 
     def _failure(self, error: Exception) -> UnreachableError:

@@ -85,7 +85,7 @@ class MessageChannel(Generic[Heard]):
         """
         take(self._decoder.feed(b""))  # what came together with the last message that was `heard`
         clock = trio.lowlevel.current_clock()
-        arrivals = clock.arrivals if isinstance(clock, NodeClock) else None
+        arrivals = clock.poller if isinstance(clock, NodeClock) else None
         if arrivals is None:
             async for message in self.heard():
                 take([message])
@@ -96,7 +96,7 @@ class MessageChannel(Generic[Heard]):
             take(self._decoder.feed(received or b""))
             return received != b""
 
-        await arrivals.each(self._end.fileno(), read)
+        await arrivals.watch_readable(self._end.fileno(), read)
 
     def _receive(self) -> bytes | None:
         """None: there is nothing; b"": the other side is gone."""

@@ -116,7 +116,7 @@ class LockClient:
             await wait(answer.wait)
         finally:
             del self._asked[ask.number]
-        return answer.given if self._locks.keeper is self else None
+        return answer.result if self._locks.keeper is self else None
 
     def _has(self, holder: Holder, want: Want) -> bool:
         if want.mode:
@@ -140,13 +140,13 @@ class LockClient:
     def take(self, granted: Granted) -> None:
         """An answer has come; who asked may have given up."""
         if (answer := self._asked.get(granted.number)) is not None:
-            answer.give(granted)
+            answer.set_result(granted)
 
     def end(self) -> None:
         """The tunnel is gone, and the locks with it."""
         self.permits.lapse()
         for answer in self._asked.values():
-            answer.give(None)
+            answer.set_result(None)
 
 
 def _merged(holder: Holder) -> int:

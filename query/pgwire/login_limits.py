@@ -44,7 +44,7 @@ class LoginLimiter:
         self._count_max = count_max
         self._count = 0
         self._by_address: dict[str, dict[trio.CancelScope, None]] = {}  # the oldest first
-        self._guesses = AuthThrottle(wrong_max, pause_s_max=PAUSE_S_MAX, remembered_max=REMEMBERED_MAX)
+        self._guesses = AuthThrottle(wrong_max, pause_s_max=PAUSE_S_MAX, clients_max=REMEMBERED_MAX)
         self._met = met
 
     @contextmanager

@@ -324,7 +324,7 @@ class WorkerProcess:
 
     async def _watch(self, retire: Callable[[], None], scope: trio.CancelScope) -> None:
         """See that it hears, and that there is something to do."""
-        sleep, idle_s = Sleep(patient=True), 0.0
+        sleep, idle_s = Sleep(allow_slack=True), 0.0
         while self._unanswered < PINGS_MAX and idle_s < IDLE_S:
             self._unanswered += 1
             self.line.say(Ping())

@@ -132,7 +132,7 @@ class WorkerServer:
                 elif isinstance(message, messages.Ping):
                     self._line.say(messages.Awake())
                     now = trio.current_time()
-                    tidier.look(now - looked_at)
+                    tidier.maybe_trim(now - looked_at)
                     looked_at = now
                 elif isinstance(message, messages.Remark):
                     await self._note(message)

@@ -23,7 +23,7 @@ from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, MissingError
 from mesh.faults import Isolation
-from mesh.loop.sleep import beat
+from mesh.loop.sleep import sleep_on_grid
 from mesh.versioned import Codec
 from scheduler import ports
 from scheduler.agent.context import ReplicaContext, attach_volumes, disk_watch, make_launch, prepare, release_volumes
@@ -261,7 +261,7 @@ class OneOff:
     async def _watch_disk(self, run: Run, started: Started) -> None:
         watch = disk_watch(self._around, self._folder, started.disk_bytes, run, is_soft=started.has_soft_disk_limit)
         while True:
-            await beat()
+            await sleep_on_grid()
             with suppress(OSError):  # the command removed its own folder
                 if watch.is_due() and (wrong := await trio.to_thread.run_sync(watch.look)):
                     self.stop(f"was stopped: {wrong}")

@@ -24,7 +24,7 @@ import trio
 from gossip.record import ReplicaHealth, ReplicaRemark, ReplicaReport, ReplicaStage
 from mesh.errors import FreecloudError, UnavailableError
 from mesh.faults import Isolation
-from mesh.loop.sleep import beat
+from mesh.loop.sleep import sleep_on_grid
 from scheduler import ports
 from scheduler.agent import evidence, replica_files
 from scheduler.agent.backoff import Backoff
@@ -545,7 +545,7 @@ class Replica:
             self._around, self._folder, plan.disk_bytes, run, is_soft=plan.has_soft_disk_limit
         )
         while True:
-            await beat()
+            await sleep_on_grid()
             try:
                 wrong = await trio.to_thread.run_sync(watch.look) if watch.is_due() else None
             except OSError:
@@ -563,7 +563,7 @@ class Replica:
             if self.plan.exclusive:
                 await trio.sleep(EXCLUSIVE_RENEW_EVERY_S)
             else:
-                await beat(RENEW_EVERY_S)
+                await sleep_on_grid(RENEW_EVERY_S)
 
     async def _wait_before_restart(self, cause: Cause, healthy_s: float | None) -> None:
         self._starts.failed(cause, at_start=healthy_s is None)
@@ -647,5 +647,5 @@ async def _replaced_resolver() -> str:
     """Wait until resolv.conf is another file. Landlock ties its rules to files, so a running app cannot read that."""
     known = resolver_identity()
     while resolver_identity() in (known, (0, 0)):
-        await beat(RENEW_EVERY_S)
+        await sleep_on_grid(RENEW_EVERY_S)
     return "the machine's resolv.conf was replaced"

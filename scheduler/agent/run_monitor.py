@@ -10,7 +10,7 @@ import trio
 
 from gossip.record import ReplicaHealth
 from mesh.loop.sleep import Sleep
-from mesh.machine import BEAT_S, on_beat
+from mesh.machine import TIMER_GRID_S, align_to_grid
 from scheduler.agent import evidence
 from scheduler.agent.diagnosis import Cause, children_out_of_memory, explain_front_page, explain_status
 from scheduler.agent.health import Failure, HealthProbe, Probe
@@ -150,10 +150,10 @@ class RunMonitor:
         gate = HealthGate(check, self._began, start_s_max=self._plan.start_s_max * self._slowdown)
         timeout_s, other_hosts = check.timeout_s * self._slowdown, self._plan.domains[1:]
         probe = self._own_probe or HealthProbe(self._port, check.path, self._host, timeout_s, other_hosts)
-        sleep, is_closed = Sleep(patient=True), not self._has_command
+        sleep, is_closed = Sleep(allow_slack=True), not self._has_command
         while True:
-            is_calm = gate.health is ReplicaHealth.HEALTHY and check.interval_s >= BEAT_S
-            due = on_beat(gate.next_probe() - BEAT_S / 2) if is_calm else gate.next_probe()
+            is_calm = gate.health is ReplicaHealth.HEALTHY and check.interval_s >= TIMER_GRID_S
+            due = align_to_grid(gate.next_probe() - TIMER_GRID_S / 2) if is_calm else gate.next_probe()
             now = trio.current_time()
             if self._has_command and gate.health is ReplicaHealth.STARTING:
                 due = min(due, now + COMMAND_START_S)

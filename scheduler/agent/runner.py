@@ -25,7 +25,7 @@ from gossip.record import ReplicaReport
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError
 from mesh.faults import Isolation
-from mesh.loop.sleep import Sleep, next_beat
+from mesh.loop.sleep import Sleep, next_grid_time
 from mesh.names import NodeId
 from scheduler.agent import replica_files
 from scheduler.agent.assignments import AssignmentSource, Ledger, LedgerAssignments
@@ -124,7 +124,7 @@ class Runner:
         self._folders = folders
         self._on_change = on_change
         self._entitlement = ExclusiveLease()
-        self._between_ticks = Sleep(patient=True)
+        self._between_ticks = Sleep(allow_slack=True)
         self._replicas: dict[str, Replica] = {}
         self._refused: dict[str, str] = {}
         self._gone = trio.Event()  # set whenever a replica's life has ended
@@ -348,7 +348,7 @@ class Runner:
             runs_exclusive = any(replica.plan.exclusive for replica in self._replicas.values())
             if runs_exclusive and self._entitlement.should_ask(boottime()):
                 self._word_wanted.set()
-            await self._between_ticks.until(next_beat() if runs_exclusive else inf)
+            await self._between_ticks.until(next_grid_time() if runs_exclusive else inf)
 
     async def _ask_for_exclusive(self) -> None:
         """Keep the leader's word fresh while something exclusive runs here."""

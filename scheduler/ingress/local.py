@@ -17,7 +17,7 @@ import trio
 from mesh.errors import DeadlineError, RefusedError, UnreachableError
 from mesh.http.reactor import Reactor, ReactorStream
 from mesh.http.streams import SocketByteStream
-from mesh.loop.descriptors import is_for_outsiders
+from mesh.loop.descriptors import is_unreserved
 from scheduler.ports import LocalPort, socket_for
 
 _QUICKACK: int | None = getattr(socket, "TCP_QUICKACK", None)  # Linux alone
@@ -119,7 +119,7 @@ async def open_loopback(
         try:
             plain, address = await socket_for(port)
             with trio.socket.from_stdlib_socket(plain) as sock:
-                if not is_for_outsiders(sock.fileno()):
+                if not is_unreserved(sock.fileno()):
                     raise UnreachableError("this node has too many connections", hint="raise its open file limit")
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 await sock.connect(address)

@@ -14,7 +14,7 @@ import trio
 from gossip.members import MemberState
 from gossip.view import MemberView
 from mesh.http.streams import join_streams
-from mesh.link.mux_events import ANSWERING_S
+from mesh.link.mux_events import UNRESPONSIVE_S
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, RpcServer
@@ -35,7 +35,7 @@ def register_detour(server: RpcServer, peers: Peers, local: LocalReplicas) -> No
         deadline = min(caller.deadline, trio.current_time() + CONNECT_S)
         with local.tunnel():
             onward = await peers.open_tunnel(
-                wanted.node, TUNNEL_KIND, RUNTIME.encode(wanted.to), deadline=deadline, for_guests=True
+                wanted.node, TUNNEL_KIND, RUNTIME.encode(wanted.to), deadline=deadline, allow_untrusted=True
             )
             try:
                 await join_streams(tunnel, onward)
@@ -59,9 +59,9 @@ def way_round(view: View, peers: Peers, rng: random.Random) -> Callable[[NodeId]
             if each.node_id != node
             and each.state is MemberState.ALIVE
             and not each.is_indirect
-            and peers.silent_s(each.node_id) < ANSWERING_S  # nobody has a link to itself
+            and peers.silent_s(each.node_id) < UNRESPONSIVE_S  # nobody has a link to itself
             and peers.link_to(each.node_id) is not None  # None for an untrusted node
         ]
-        return rng.choice(peers.dependable(helpers)) if helpers else None
+        return rng.choice(peers.prefer_always_on(helpers)) if helpers else None
 
     return helper_for

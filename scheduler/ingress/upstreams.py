@@ -60,7 +60,7 @@ class TunnelOpener(Protocol):
     """The part of `mesh.peers.peers.Peers` that opens tunnels to other nodes."""
 
     async def open_tunnel(
-        self, node_id: NodeId, kind: str, header: bytes, *, deadline: float, for_guests: bool = False
+        self, node_id: NodeId, kind: str, header: bytes, *, deadline: float, allow_untrusted: bool = False
     ) -> ByteStream: ...
 
 
@@ -95,7 +95,7 @@ class MeshUpstreams:
             header = RUNTIME.encode(TunnelRound(target.node, wanted))
             return await self._peers.open_tunnel(helper, ROUND_KIND, header, deadline=deadline)
         return await self._peers.open_tunnel(
-            target.node, TUNNEL_KIND, RUNTIME.encode(wanted), deadline=deadline, for_guests=True
+            target.node, TUNNEL_KIND, RUNTIME.encode(wanted), deadline=deadline, allow_untrusted=True
         )
 
 

@@ -17,7 +17,7 @@ import trio
 
 from mesh.errors import ExhaustedError, FreecloudError, ProtocolError
 from mesh.http.streams import SocketByteStream
-from mesh.loop.descriptors import is_for_outsiders
+from mesh.loop.descriptors import is_unreserved
 from scheduler.services.connector import ServiceConnector, splice
 
 REQUEST_BYTES_MAX = 256
@@ -79,7 +79,7 @@ class ShimServer:
         client, app = SocketByteStream(sock), ""
         try:
             app, port = _parse(request, "carry")
-            if not is_for_outsiders(sock.fileno()):
+            if not is_unreserved(sock.fileno()):
                 hint = "raise its open file limit"
                 raise ExhaustedError("this node has too many connections", hint=hint, code="limit.descriptors")
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -109,7 +109,7 @@ class ServiceTunnels:
         counts[app] += 1
         release = partial(self._release, node, app)
         try:
-            tunnel = await self._peers.open_tunnel(node, kind, header, deadline=deadline, for_guests=True)
+            tunnel = await self._peers.open_tunnel(node, kind, header, deadline=deadline, allow_untrusted=True)
         except BaseException:
             release()
             raise

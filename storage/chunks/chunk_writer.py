@@ -75,16 +75,16 @@ class ChunkWriter:
                         self._begin()
                     else:
                         self._is_idle = True
-                    outcomes = await self._thread.finished()
+                    outcomes = await self._thread.wait_result()
                     for pending, refused in zip(self._batch, outcomes, strict=True):
-                        pending.outcome.give(refused)
+                        pending.outcome.set_result(refused)
         except DiskError as error:
             ended = error
             raise
         finally:
             self._has_ended, self._is_idle = True, False
             for pending in (*self._batch, *self._queue):
-                pending.outcome.give(ended)
+                pending.outcome.set_result(ended)
 
     def _begin(self) -> None:
         self._is_idle = False

@@ -15,7 +15,7 @@ import trio
 
 from consensus.log.disk import NoSpace
 from mesh.errors import FreecloudError
-from mesh.loop.sleep import beat
+from mesh.loop.sleep import sleep_on_grid
 from storage.chunks.compaction import Compaction
 from storage.chunks.lazy_store import LazyChunkStore
 from storage.maintenance.repair import BATCH, RepairWorker
@@ -66,7 +66,7 @@ class Reclaim:
         swept: Hashable = None
         due, paused_until, pause_s = -inf, -inf, PAUSE_S
         while True:
-            await beat(SHORT_POLL_S if self.is_short() else POLL_S)
+            await sleep_on_grid(SHORT_POLL_S if self.is_short() else POLL_S)
             began = trio.current_time()
             if not self.is_short() or began < paused_until:
                 continue

@@ -12,7 +12,7 @@ from functools import partial
 
 import trio
 
-from mesh.link.bulk_work import bulk_turn
+from mesh.link.bulk_work import pace_bulk_work
 from storage.chunks.chunk_store import PACKED_BYTES_MAX
 from storage.chunks.chunk_work import ChunkWork
 from storage.chunks.chunks import ChunkCipher, ChunkRef, Plain
@@ -95,7 +95,7 @@ class ChunkReader:
         if ref.stored_bytes <= PACKED_BYTES_MAX:
             return self._replicator.decrypt_local_nowait(ref.name, decrypt)
         if on_loop:
-            await bulk_turn()
+            await pace_bulk_work()
             if (plain := self._replicator.decrypt_local_nowait(ref.name, decrypt)) is not None:
                 return plain
         return (await self._replicator.decrypt_local({ref.name: decrypt})).get(ref.name)

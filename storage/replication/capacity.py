@@ -14,7 +14,7 @@ from consensus.layout.state import FEATURE_LEVEL, Offer, for_layout
 from consensus.ledger.ledger import Ledger
 from consensus.log.disk import NoSpace
 from mesh.errors import FreecloudError
-from mesh.loop.sleep import next_beat
+from mesh.loop.sleep import next_grid_time
 from mesh.names import NodeId
 from storage.chunks.lazy_store import LazyChunkStore
 
@@ -69,7 +69,7 @@ class CapacityReporter:
                 await self._wait(float("inf"))
             elif is_missing or trio.current_time() >= check_at:
                 is_current = await self.report()
-                check_at = next_beat(CHECK_EVERY_S)
+                check_at = next_grid_time(CHECK_EVERY_S)
                 if not is_current:
                     await trio.sleep(RETRY_S)
                     check_at = 0.0

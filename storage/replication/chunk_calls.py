@@ -134,7 +134,7 @@ FETCH = Method(
     Role.TRUSTED,
     Priority.BULK,
     CallType.UNARY,
-    answers_at_length=True,
+    has_large_response=True,
 )
 HAS = Method("chunks.ask", AskChunks, ChunksHeld, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 LIST = Method("chunks.list", ListChunks, ChunkNames, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)

@@ -158,7 +158,7 @@ class ChunkReplicator:
                 raise self._failure
         finally:
             with trio.CancelScope(shield=True):
-                await self._disk.end()
+                await self._disk.shutdown()
 
     # --- writing -----------------------------------------------------------------------------------------------
 

@@ -63,7 +63,14 @@ def proof_of(ciphertext: bytes, request: ProveChunk) -> bytes:
 
 
 UNTRUSTED_STORE = Method(
-    "guest.keep", StoreUntrustedChunk, ChunkStored, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY, for_guests=True
+    "guest.keep",
+    StoreUntrustedChunk,
+    ChunkStored,
+    CHUNKS,
+    Role.TRUSTED,
+    Priority.BULK,
+    CallType.UNARY,
+    allow_untrusted=True,
 )
 UNTRUSTED_FETCH = Method(
     "guest.fetch",
@@ -73,20 +80,34 @@ UNTRUSTED_FETCH = Method(
     Role.TRUSTED,
     Priority.BULK,
     CallType.UNARY,
-    for_guests=True,
-    answers_at_length=True,
+    allow_untrusted=True,
+    has_large_response=True,
 )
 UNTRUSTED_HAS = Method(
-    "guest.ask", ChunkNameList, ClaimedChunks, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
+    "guest.ask",
+    ChunkNameList,
+    ClaimedChunks,
+    CHUNKS,
+    Role.TRUSTED,
+    Priority.CONTROL,
+    CallType.UNARY,
+    allow_untrusted=True,
 )
 UNTRUSTED_LIST = Method(
-    "guest.list", FetchChunk, ChunkNames, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
+    "guest.list", FetchChunk, ChunkNames, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, allow_untrusted=True
 )
 """Lists the names after the given one, which need not exist; b"" starts at the beginning."""
 
 UNTRUSTED_DROP = Method(
-    "guest.drop", ChunkNameList, ChunkStored, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
+    "guest.drop",
+    ChunkNameList,
+    ChunkStored,
+    CHUNKS,
+    Role.TRUSTED,
+    Priority.CONTROL,
+    CallType.UNARY,
+    allow_untrusted=True,
 )
 UNTRUSTED_PROVE = Method(
-    "guest.prove", ProveChunk, ChunkProof, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
+    "guest.prove", ProveChunk, ChunkProof, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, allow_untrusted=True
 )

@@ -30,7 +30,7 @@ from daemon.config.home import Home
 from daemon.config.limits import NodeLimits
 from daemon.startup.features import OPERATIONS
 from daemon.web.auth import ANONYMOUS, LINK
-from mesh.link.close_reason import Reason, last_word_frame, read_last_word
+from mesh.link.close_reason import Reason, close_reason_frame, read_close_reason
 from mesh.link.framing import FrameDecoder
 from mesh.security.identity import create_identity
 from tests.e2e.cluster import Cluster, Daemon, wait_until
@@ -650,8 +650,8 @@ def links_to(node: Daemon) -> int:
 def is_removal_only(heard: bytes) -> bool:
     """All that a removed key is told: that it was removed, in which epoch, and how far the ledger was read."""
     frame = next(FrameDecoder().feed(heard))
-    word = read_last_word(frame.payload)
-    return heard == last_word_frame(word) and (word.reason, word.epoch) == (Reason.REMOVED, 1)
+    word = read_close_reason(frame.payload)
+    return heard == close_reason_frame(word) and (word.reason, word.epoch) == (Reason.REMOVED, 1)
 
 
 def test_a_removed_node_stops_says_why_and_stays_out() -> None:

@@ -617,4 +617,4 @@ def test_what_was_put_under_a_passphrase_opens() -> None:
     """The bytes are those within `key_file.seal("a sentence, and no key", b"heron")`."""
     body = base64.b64encode((HOMES / "under-a-passphrase-1").read_bytes()).decode()
     text = f"{key_file.BEGIN}\n{body}\n{key_file.END}\n"
-    assert key_file.unseal(text, b"heron", HOMES) == "a sentence, and no key"
+    assert key_file.decrypt(text, b"heron", HOMES) == "a sentence, and no key"

@@ -82,7 +82,7 @@ def table_of(node: Daemon, part: str) -> dict[str, Role]:
 def test_what_nodes_answer_is_what_stands_in_the_code(nodes: list[Daemon]) -> None:
     trusted, guest, hosted = (table_of(node, "methods") for node in nodes)
     declared = methods()
-    assert hosted == {name: method.role for name, method in declared.items() if method.for_guests}
+    assert hosted == {name: method.role for name, method in declared.items() if method.allow_untrusted}
     assert guest == {name: role for name, role in hosted.items() if name not in ON_HOSTED_NODES}
     assert trusted | hosted == {name: method.role for name, method in declared.items()}
     assert trusted.keys() & guest.keys() == {STREAM_PROBE.name, "app.exec", "app.logs", "untrusted.await-report"}

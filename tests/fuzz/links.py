@@ -11,20 +11,20 @@ from mesh.errors import InviteRefused, ProtocolError
 from mesh.link.bulk_conn import read_call
 from mesh.link.framing import END, MORE, PAYLOAD_BYTES_MAX, Frame, FrameDecoder, FrameKind, encode_frame
 from mesh.link.mux import Mux
-from mesh.link.mux_events import ANSWERING_S, MuxConfig, MuxEvent, OneWayReceived, ResetReason, StreamData
+from mesh.link.mux_events import UNRESPONSIVE_S, MuxConfig, MuxEvent, OneWayReceived, ResetReason, StreamData
 from mesh.link.priorities import Priority
-from mesh.link.unary import read_notice
+from mesh.link.unary import parse_message
 from mesh.names import MeshId
 from mesh.security import invite
 from mesh.security.invite import InvitePin, InviteToken, decode_token, encode_token
 
 CONFIG = MuxConfig(
-    first_window_bytes=16,
+    initial_window_bytes=16,
     stream_window_bytes=64,
-    widening_bytes=64,
-    lane_window_bytes=40,
+    window_growth_bytes=64,
+    priority_window_bytes=40,
     streams_max=3,
-    notices_max=2,
+    oneways_max=2,
     urgent_frames_max=3,
 )
 """So small that a few frames meet each bound."""
@@ -52,7 +52,7 @@ def frames(raw: bytes) -> None:
     ended = {ours := mux.open_stream(Priority.CONTROL, b"ours")}
     mux.send(ours, bytes(30), end=True)
     if how & RETIRED:
-        mux.retire()
+        mux.drain()
     with suppress(ProtocolError):
         for frame in arrived:
             if not how & DEAF and mux.has_frames():
@@ -64,7 +64,7 @@ def frames(raw: bytes) -> None:
             for _ in range(how >> 4 if how & SLOW else 0):
                 mux.tick(now := now + (3.0 if how & DEAF else 0.5))
                 _repeat_heartbeats(mux, now, frame.payload)
-            assert mux.time.doubtful_at() >= mux.time.last_heard + ANSWERING_S
+            assert mux.keepalive.overdue_at() >= mux.keepalive.last_heard + UNRESPONSIVE_S
     assert mux.statistics().streams <= CONFIG.streams_max + 1
     peer = FrameDecoder()
     list(peer.feed(sent + mux.take_frames(1 << 20)))
@@ -74,21 +74,21 @@ def frames(raw: bytes) -> None:
 def _repeat_heartbeats(mux: Mux, now: float, message: bytes) -> None:
     """Offer a message now and then, so that it is also withdrawn, and replay the peer's."""
     if now % 2 == 0 and mux.repeat(now, 1, b"\1" + message, 0.1) and mux.repeats is not None:
-        mux.time.sending(now)
+        mux.keepalive.note_send(now)
     mux.tick_repeats(now)
-    assert mux.time.silent_s(now) <= now - mux.time.last_heard
+    assert mux.keepalive.silent_s(now) <= now - mux.keepalive.last_heard
 
 
 def _act_on(mux: Mux, event: MuxEvent, ended: set[int]) -> None:
     """As the users of a link do; the first byte of what came says which of them."""
     if isinstance(event, OneWayReceived):
         if event.payload[0] == 0:
-            read_notice(event.lane, event.payload, 0.0)
-        mux.notice(event.lane, LONG if event.payload == b"long" else event.payload)
+            parse_message(event.priority, event.payload, 0.0)
+        mux.send_oneway(event.priority, LONG if event.payload == b"long" else event.payload)
     elif isinstance(event, StreamData):
         number, wish = event.stream, event.payload[:1]
         if wish == b"s":
-            mux.spare(number)
+            mux.minimize_buffering(number)
         if wish != b"u":
             mux.consumed(number, len(event.payload))
         if wish == b"r":

@@ -42,8 +42,8 @@ from gossip.messages import (
     decode_packet,
 )
 from mesh.errors import DamagedError, FreecloudError, ProtocolError, UpgradeNeeded
-from mesh.link.bulk_conn import call_head
-from mesh.link.methods import FOREVER
+from mesh.link.bulk_conn import call_header
+from mesh.link.methods import NO_TIMEOUT
 from mesh.names import node_id_of
 from scheduler.manifest.manifest_reader import parse
 from storage.chunks import packed_records
@@ -384,9 +384,9 @@ TARGETS = (
     Target(
         "lines",
         links.line_calls,
-        (call_head(b"\x04echo", 1000) + b"request", call_head(b"\x04echo", FOREVER)),
+        (call_header(b"\x04echo", 1000) + b"request", call_header(b"\x04echo", NO_TIMEOUT)),
         (b"\xff",),
-        {"mesh/link/bulk_conn.py": "BulkConnection begin_line read_opening _exactly"},
+        {"mesh/link/bulk_conn.py": "BulkConnection start_bulk read_handshake _read_exactly"},
     ),
     Target(
         "gossip",

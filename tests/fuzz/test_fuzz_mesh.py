@@ -134,7 +134,9 @@ def test_a_mux_takes_any_frames_or_says_that_the_protocol_was_broken(raw: list[b
 @settings(max_examples=sized(20, full=60))
 def test_whatever_two_muxes_do_every_message_arrives_once_and_in_order(data: st.DataObject) -> None:
     """Small windows, small writes, readers that consume when they like: nothing is lost, doubled or stuck."""
-    config = MuxConfig(first_window_bytes=1024, stream_window_bytes=4096, widening_bytes=5000, lane_window_bytes=10_000)
+    config = MuxConfig(
+        initial_window_bytes=1024, stream_window_bytes=4096, window_growth_bytes=5000, priority_window_bytes=10_000
+    )
     ends = (Mux(config, dialled=True, now=0.0), Mux(config, dialled=False, now=0.0))
     sent: dict[int, bytes] = {}
     notices: list[bytes] = []
@@ -147,7 +149,7 @@ def test_whatever_two_muxes_do_every_message_arrives_once_and_in_order(data: st.
         ends[0].send(stream, payload)
         sent[stream] += payload
         notices.append(payload + b"!")
-        assert ends[0].notice(Priority.CONTROL, notices[-1])
+        assert ends[0].send_oneway(Priority.CONTROL, notices[-1])
     arrived = dict.fromkeys(sent, b"")
     unread = dict.fromkeys(sent, 0)
     heard: list[bytes] = []

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from consensus.ledger.records import BootMark
 from mesh.errors import FencedError
-from mesh.link.clones import PROOF_S, older_stays, why_not
+from mesh.link.clones import LIVENESS_PING_S, older_wins, rejection_reason
 from mesh.link.close_reason import Reason
 from mesh.link.hello import Hello
 from mesh.names import MeshId
@@ -31,10 +31,10 @@ def judge(world: World, witness: str, named: dict[str, bytes]) -> None:
         if len(twins) < 2 or not is_linked or any(host.frozen for host in twins):
             continue
         old, new = sorted(twins, key=lambda host: host.started_at)
-        if world.agenda.now < new.started_at + PROOF_S:
+        if world.agenda.now < new.started_at + LIVENESS_PING_S:
             continue
-        stays, goes = (old, new) if older_stays(_hello(old), _hello(new), named.get(name, b"")) else (new, old)
-        reason = why_not(_hello(stays), named.get(name, b""))
+        stays, goes = (old, new) if older_wins(_hello(old), _hello(new), named.get(name, b"")) else (new, old)
+        reason = rejection_reason(_hello(stays), named.get(name, b""))
         what = "taken this node's place" if reason is Reason.REPLACED else "been here first"
         world.end(goes, FencedError(f"another copy of this home has {what}, says {witness}", code="fenced.clone"))
 

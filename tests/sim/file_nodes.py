@@ -84,7 +84,7 @@ class _ThreadAtOnce:
         self._result = do()
         self._done.set()
 
-    async def finished(self) -> Any:
+    async def wait_result(self) -> Any:
         await self._done.wait()
         self._done = trio.Event()
         return self._result
@@ -265,7 +265,7 @@ class _Server:
         except FreecloudError as error:
             result = error
         finally:
-            answer.give(result)
+            answer.set_result(result)
 
 
 class Life(_Server):

@@ -17,7 +17,7 @@ from consensus.ledger.ledger_entries import Entry, ForPart
 from consensus.raft.messages import Envelope
 from consensus.replica.epochs import LEDGER_GROUP
 from consensus.replica.group_effects import Fenced
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.names import NodeId
 from storage.index.index_entries import FILES, MakeBucket
 from tests.sim.client import Answer, Propose
@@ -65,7 +65,7 @@ class Grouping:
         self._followed = (-1, -1)  # what the ledger was, the last time
         self._is_behind = self._is_named = self._is_telling = False
         self._linked: list[NodeId] = []
-        self._due = ASLEEP  # of the liveness and the stewards
+        self._due = NO_DEADLINE  # of the liveness and the stewards
 
     # --- the node's calls -------------------------------------------------------------------------------------
 
@@ -159,7 +159,7 @@ class Grouping:
         self._due = min(self._due, self._ledger.now())
 
     def _reconcile_at(self) -> float:
-        return min((hosted.reconciler.again_at for hosted in self.hosted.values()), default=ASLEEP)
+        return min((hosted.reconciler.again_at for hosted in self.hosted.values()), default=NO_DEADLINE)
 
     def _look_after(self, now: float) -> None:
         ledger, unlooked, self._unlooked = self._ledger.state, self._unlooked, set()

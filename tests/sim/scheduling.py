@@ -15,7 +15,7 @@ from consensus.ledger.records import Assignment
 from daemon.base.changes import ChangeSignal
 from gossip.record import ReplicaReport
 from mesh.errors import FreecloudError
-from mesh.machine import BEAT_S
+from mesh.machine import TIMER_GRID_S
 from scheduler.agent.lease import ExclusiveLease
 from scheduler.agent.local_plan import Running, assigned_to, belongs, decide
 from scheduler.agent.replica_plan import is_exclusive, plan_of
@@ -90,7 +90,7 @@ class Scheduling:
             for run in list(self._host.runs.values()):
                 self._begin(run.plan, run)
         if now >= self._tick_at:
-            self._tick_at = now + BEAT_S
+            self._tick_at = now + TIMER_GRID_S
             age_s = self._agreeing.group.age(now)
             self._entitlement.tick(monotonic=now, boottime=self._host.clock.boottime(), ledger_age_s=age_s)
             for replica in self._replicas.values():

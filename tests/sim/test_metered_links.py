@@ -57,9 +57,9 @@ class MeteredCluster(Cluster):
             return
         idle = self._idle[sender].to_repeat(outgoing.to, outgoing.envelope)
         if idle is None or not mux.repeat(self.now, 0, RAFT.encode(idle), HEARTBEAT_S):
-            mux.notice(Priority.CONSENSUS, RAFT.encode(outgoing.envelope))
+            mux.send_oneway(Priority.CONSENSUS, RAFT.encode(outgoing.envelope))
         if mux.has_frames():
-            mux.time.sending(self.now)
+            mux.keepalive.note_send(self.now)
         self._flush(sender, outgoing.to)
 
     def _tick(self) -> None:

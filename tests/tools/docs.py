@@ -45,8 +45,8 @@ def methods() -> str:
 
     rows = ["| Method | Role | Kind | Priority | Served by untrusted nodes |", "|---|---|---|---|---|"]
     for name, method in declared.methods().items():
-        lane, guests = method.lane.name.lower(), "yes" if method.for_guests else "no"
-        rows.append(f"| `{name}` | {method.role.value} | {method.shape.value} | {lane} | {guests} |")
+        lane, guests = method.priority.name.lower(), "yes" if method.allow_untrusted else "no"
+        rows.append(f"| `{name}` | {method.role.value} | {method.call_type.value} | {lane} | {guests} |")
     rows += ["", "| Tunnel | Role |", "|---|---|"]
     rows += [f"| `{kind}` | {role.value} |" for kind, role in declared.tunnels().items()]
     return "\n".join(rows)

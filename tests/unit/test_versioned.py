@@ -130,7 +130,9 @@ def test_what_is_beyond_a_bound_is_refused_by_its_name(payload: bytes) -> None:
     assert caught.value.stable_code == "limit.decoder"
 
 
-@pytest.mark.parametrize("method", [each for each in methods().values() if each.for_guests], ids=lambda each: each.name)
+@pytest.mark.parametrize(
+    "method", [each for each in methods().values() if each.allow_untrusted], ids=lambda each: each.name
+)
 def test_a_node_that_is_not_trusted_cannot_answer_with_a_million_lists(method: Method[Any, Any]) -> None:
     limits = method.codec.limits
     lists = [[[]] * limits.items_max] * 200

@@ -12,7 +12,7 @@ import trio
 from daemon.apps.images.messages import ARCHIVE_TUNNEL, IMAGES, ImageProgress, LoadedImage, PrepareImage
 from daemon.base.clock import deadline_in
 from mesh.errors import ExhaustedError, FailedError, FreecloudError, UnavailableError
-from mesh.link.methods import ANSWER, FAILURE, failure_of, rebuilt
+from mesh.link.methods import FAILURE, SUCCESS, failure_of, rebuilt
 from mesh.rpc.failures import sole_error
 from scheduler.images.failures import DISK_FULL, disk_full, is_disk_full
 from scheduler.manifest.manifest import decode_manifest
@@ -136,7 +136,7 @@ async def serve_archive(node: ImagePreparer, tunnel: Tunnel) -> None:
         try:
             node.images.core.headroom.check_addition()
             async with node.transfers:
-                reply = ANSWER + IMAGES.encode(ImageProgress(images=tuple(await load_archive(node.images, pieces()))))
+                reply = SUCCESS + IMAGES.encode(ImageProgress(images=tuple(await load_archive(node.images, pieces()))))
         except (FreecloudError, OSError) as error:
             reply = failure_of(_explained(error, "cannot load the image archive"))
         await tunnel.send_all(reply)
@@ -171,6 +171,6 @@ async def send_archive(peers: Peers, node: NodeId, name: str, content: AsyncIter
             await tunnel.aclose()
     if reply.startswith(FAILURE):
         raise rebuilt(bytes(reply[1:]))
-    if not reply.startswith(ANSWER):
+    if not reply.startswith(SUCCESS):
         raise UnavailableError("cannot load the image archive", why=f"the connection to {name} ended", hint="try again")
     return IMAGES.decode(bytes(reply[1:]), ImageProgress).images

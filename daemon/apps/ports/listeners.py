@@ -22,7 +22,7 @@ from mesh.http.proxies import is_within
 from mesh.http.streams import endpoints_of
 from mesh.http.visitors import counted_address
 from mesh.loop.accepting import accept_all
-from mesh.loop.descriptors import is_for_outsiders
+from mesh.loop.descriptors import is_unreserved
 from scheduler.runtimes.socket_rules import RESOLVER
 from scheduler.services.connector import ServiceConnector
 from scheduler.services.streams import abort, splice
@@ -177,7 +177,7 @@ class Listeners:
             code = "limit.published-connections"
         elif address and clients[address] >= limits.connections_per_address:
             code = "limit.connections-an-address"
-        elif not is_for_outsiders(stream.socket.fileno() + 1, limits.reserved_descriptors):
+        elif not is_unreserved(stream.socket.fileno() + 1, limits.reserved_descriptors):
             code = "limit.descriptors"
         elif self._core.headroom.refusal() is not None:
             code = "limit.memory"

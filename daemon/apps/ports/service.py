@@ -37,7 +37,7 @@ class BindFailures:
 
 
 REPORT_FAILURES: Method[BindFailures, None] = Method(
-    "ports.report-failures", BindFailures, None, REPORTS, Role.TRUSTED, Priority.CONTROL, CallType.NOTICE
+    "ports.report-failures", BindFailures, None, REPORTS, Role.TRUSTED, Priority.CONTROL, CallType.ONE_WAY
 )
 
 

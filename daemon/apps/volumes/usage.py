@@ -13,7 +13,7 @@ from consensus.ledger.volume_records import AppVolumes, ReportVolumes
 from daemon.apps.volumes.context import VolumeContext
 from daemon.apps.volumes.snapshots import Snapshots
 from mesh.errors import ConflictError, FreecloudError, OutcomeUnknown, UnavailableError
-from mesh.loop.sleep import beat
+from mesh.loop.sleep import sleep_on_grid
 from scheduler.agent.disk_watch import NOISE_BYTES, WALK_SHARE_MAX
 from scheduler.manifest.manifest import show_size
 from scheduler.volumes.attachments import VolumeRun, missing_folder
@@ -55,7 +55,7 @@ class Usage:
                     self._walked_at, self._walk_s = began, trio.current_time() - began
                 self._block_if_full()
                 await self._report(record)
-            await beat()
+            await sleep_on_grid()
 
     def _free(self) -> int:
         return self._context.core.headroom.disk_use().free_bytes

@@ -131,7 +131,7 @@ class UntrustedGateway:
                 await wait(inf)
             await trio.sleep(REPORT_EVERY_S)
             report = report_of(self._ingress.demands.take(trio.current_time()))
-            linked = self._peers.dependable(self._peers.linked())
+            linked = self._peers.prefer_always_on(self._peers.linked())
             if report.apps and linked:
                 with suppress(FreecloudError):  # the next report, a second later, is more useful than this one
                     deadline = trio.current_time() + REPORT_EVERY_S
@@ -143,7 +143,7 @@ class UntrustedGateway:
 
     def _set_routes(self) -> None:
         public = self._apps.orders.public if self._apps.orders else ()
-        trusted = tuple(map(trusted_target, self._peers.dependable(self._peers.linked())))
+        trusted = tuple(map(trusted_target, self._peers.prefer_always_on(self._peers.linked())))
         self._is_fresh &= not trusted
         routes = {app.name: AppRoute(app.name, self._apps.ready(app.name), (), 0) for app in public}
         if self._is_standalone and not trusted:

@@ -22,7 +22,7 @@ from daemon.edge.hosted.variables import (
 )
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, OutcomeUnknown, UpgradeNeeded
-from mesh.link.clones import ANY_START
+from mesh.link.clones import ANY_BOOT
 from mesh.names import NodeId, node_id_of
 from mesh.peers.direct_paths import is_private
 from mesh.security.identity import certificate_of_seed, certificate_public_key, pack_certificate
@@ -148,7 +148,7 @@ def new_member(certificate: bytes, name: str, url: str, labels: Labels, wanted: 
         labels=labels,
         addresses=(link_address(url),),
         status=MemberStatus.ACTIVE,
-        boot=BootMark(b"", 0, ANY_START),
+        boot=BootMark(b"", 0, ANY_BOOT),
         joined_ms=0,
         seen_alive=False,
         feature_level=HOSTED_LEVEL,

@@ -66,7 +66,7 @@ class TrafficCounter:
 
     async def _poll(self, link: Link, step_bytes: int, scope: trio.CancelScope) -> None:
         from daemon.edge.quota.meter import AWAIT_TRAFFIC, HOLD_S, AwaitTraffic
-        from mesh.rpc.client import LinkWentAway, call_on
+        from mesh.rpc.client import LinkClosedError, call_on
 
         node_id, request = link.hello.node_id, AwaitTraffic(0)
         with scope:
@@ -78,7 +78,7 @@ class TrafficCounter:
                     total_bytes = max(0, min(sent.total_bytes, BYTES_MAX))
                     count = CountTraffic(node_id, link.hello.boot_nonce, total_bytes, sent.is_whole)
                     await self._ledger.propose(for_traffic(count), deadline=deadline_in(PROPOSE_S))
-                except (FreecloudError, LinkWentAway):
+                except (FreecloudError, LinkClosedError):
                     await trio.sleep(RETRY_S)  # the next total includes this one, and `nodes show` gives its age
                 else:
                     request = AwaitTraffic(total_bytes + step_bytes)

@@ -10,7 +10,7 @@ import trio
 from daemon.base.changes import ChangeSignal
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Priority
-from mesh.loop.sleep import next_beat
+from mesh.loop.sleep import next_grid_time
 from mesh.names import Role
 from mesh.rpc.server import Caller, CallType, Method, RpcServer
 from mesh.versioned import Codec, Limits
@@ -47,7 +47,7 @@ AWAIT_TRAFFIC = Method(
     Role.TRUSTED,
     Priority.CONTROL,
     CallType.UNARY,
-    for_guests=True,
+    allow_untrusted=True,
 )
 
 
@@ -96,6 +96,6 @@ class TrafficMeter:
             if self._flushes.count != flushes or (self._is_idle() and not was_idle):
                 break
             was_idle = self._is_idle()
-            with trio.move_on_at(next_beat()):
+            with trio.move_on_at(next_grid_time()):
                 await self._flushes.wait_after(flushes)
         return sent

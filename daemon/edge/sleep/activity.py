@@ -36,5 +36,5 @@ AWAIT_ACTIVITY = Method(
     Role.TRUSTED,
     Priority.CONTROL,
     CallType.UNARY,
-    for_guests=True,
+    allow_untrusted=True,
 )

@@ -194,9 +194,9 @@ class SleepService:
         self._apps.set_resting(node_id, steps.hang_up or self.is_resting(node_id))
         self._peers.set_paused(node_id, not steps.dial)
         if steps.dial and was_paused:
-            self._peers.reach(node_id)
+            self._peers.connect_soon(node_id)
         if steps.hang_up:
-            self._peers.hang_up(node_id, "the peer goes to sleep")
+            self._peers.disconnect(node_id, "the peer goes to sleep")
         # Pausing has no effect on a member that the trust store has yet to learn of.
         if steps.status != was_status or was_paused != (node_id in self._peers.paused()):
             self._change_signal.notify()

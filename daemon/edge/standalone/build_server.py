@@ -24,7 +24,7 @@ from daemon.edge.standalone.messages import (
 from gossip.record import ReplicaHealth
 from mesh.errors import MissingError
 from mesh.rpc.server import Caller, RpcServer
-from mesh.security.identity import seal_to
+from mesh.security.identity import encrypt_to
 
 if TYPE_CHECKING:
     from daemon.edge.standalone.reader import BucketReader
@@ -84,7 +84,7 @@ class BuildServer:
                 total = size + SEAL_BYTES * -(-size // PART_BYTES)
                 with self._scratch.open("rb") as file:
                     while part := await trio.to_thread.run_sync(file.read, PART_BYTES):
-                        sealed = seal_to(self._public_key, part)
+                        sealed = encrypt_to(self._public_key, part)
                         for at in range(0, len(sealed), PIECE_BYTES):
                             yield BuildPiece(total, sealed[at : at + PIECE_BYTES])
             except OSError as error:

@@ -17,7 +17,7 @@ from consensus.ledger.ledger_standalone import SavedObject
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ExhaustedError, ProtocolError, RefusedError, UpgradeNeeded
 from mesh.names import MeshId, NodeId
-from mesh.security.identity import Identity, seal_to, verify_signature
+from mesh.security.identity import Identity, encrypt_to, verify_signature
 from mesh.versioned import Codec, Limits
 
 NAME_BYTES = 32
@@ -59,7 +59,7 @@ class SignedIndex:
 def seal_index(index: Index, signer: Identity, public_key: bytes) -> bytes:
     """Sign an index, and encrypt it to a node's key. Raise ExhaustedError if it is too large."""
     encoded = INDEXES.encode(index)
-    sealed = seal_to(public_key, INDEXES.encode(SignedIndex(signer.node_id, signer.sign(DOMAIN, encoded), encoded)))
+    sealed = encrypt_to(public_key, INDEXES.encode(SignedIndex(signer.node_id, signer.sign(DOMAIN, encoded), encoded)))
     if len(sealed) > INDEX_BYTES_MAX:
         raise ExhaustedError(f"the node's settings, secrets and package locks exceed {INDEX_BYTES_MAX >> 20} MiB")
     return sealed
@@ -77,7 +77,7 @@ def open_index(sealed: bytes, me: Identity, mesh_id: MeshId, signers: Mapping[No
     if len(sealed) > INDEX_BYTES_MAX:
         raise _refused("index", f"it is larger than {INDEX_BYTES_MAX >> 20} MiB")
     try:
-        signed = INDEXES.decode(me.open_sealed(sealed), SignedIndex)
+        signed = INDEXES.decode(me.decrypt(sealed), SignedIndex)
         if signed.signer not in signers:
             raise _refused("index", "its signer is not among the trusted nodes that this node knows")
         if not verify_signature(signers[signed.signer], DOMAIN, signed.index, signed.signature):
@@ -111,7 +111,7 @@ def open_part(sealed: bytes | None, name: bytes, me: Identity) -> bytes:
     if name_of(sealed) != name:
         raise _refused(what, "it does not match its hash in the index")
     try:
-        return me.open_sealed(sealed)
+        return me.decrypt(sealed)
     except DamagedError:
         raise _refused(what, "it is for another node") from None
 

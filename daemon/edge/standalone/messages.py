@@ -59,7 +59,7 @@ LIST_BUILDS = Method(
     Role.TRUSTED,
     Priority.CONTROL,
     CallType.UNARY,
-    for_guests=True,
+    allow_untrusted=True,
 )
 """A node that started without FREECLOUD_STANDALONE refuses it."""
 
@@ -71,5 +71,5 @@ FETCH_BUILD = Method(
     Role.TRUSTED,
     Priority.BULK,
     CallType.STREAM,
-    for_guests=True,
+    allow_untrusted=True,
 )

@@ -24,7 +24,7 @@ from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.backoff import Backoff
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
-from mesh.security.identity import seal_to
+from mesh.security.identity import encrypt_to
 from scheduler.bundles.transfer import BundleExchange
 
 COMMIT_S = 10.0
@@ -192,7 +192,7 @@ class Publisher:
         source = self._bundles.read(bundle, deadline=deadline_in(SOURCE_S))
         async with aclosing(source) as pieces, aclosing(cut(pieces, PART_BYTES)) as parts:
             async for part in parts:
-                yield seal_to(self._public_key, part)
+                yield encrypt_to(self._public_key, part)
 
     async def _record(self, contents: Contents) -> None:
         ledger, before = self._core.ledger, self._contents()

@@ -43,7 +43,7 @@ async def serve_connection(peers: Peers, client: ByteStream) -> None:
 async def _open(peers: Peers) -> Tunnel:
     """Try the linked trusted nodes, the nearest always-on one first. Do not wait for a link: S3 clients retry."""
     error: FreecloudError = UnavailableError("no trusted node is connected to this hosted node")
-    preferred = peers.dependable(peers.linked())
+    preferred = peers.prefer_always_on(peers.linked())
     for node_id in sorted(peers.linked(), key=lambda each: (each not in preferred, peers.rtt_s(each))):
         try:
             return await peers.open_tunnel(node_id, S3_TUNNEL, b"", deadline=trio.current_time() + OPEN_S)

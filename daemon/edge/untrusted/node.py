@@ -46,10 +46,10 @@ from gossip.messages import StreamAnswer, StreamProbe
 from gossip.stream_probe import STREAM_PROBE
 from mesh.errors import FreecloudError
 from mesh.http.asgi import serve_asgi
-from mesh.link.close_reason import LastWord, Reason
+from mesh.link.close_reason import CloseReason, Reason
 from mesh.link.hello import Hello
 from mesh.loop.allocator import HeapTrimmer, memory_in_use
-from mesh.loop.sleep import beat
+from mesh.loop.sleep import sleep_on_grid
 from mesh.names import NodeId
 from mesh.peers.handshake import HOSTED_IDLE_S
 from mesh.peers.peers import Peers
@@ -112,7 +112,7 @@ class UntrustedNode:
             server,
             self._hello,
             rng=self._rng,
-            on_last_word=self._take_last_word,
+            on_close_reason=self._take_last_word,
             config=replace(for_links(config.limits), idle_s=HOSTED_IDLE_S if config.hosted else 0.0),
             handshakes=for_handshakes(config.limits),
             dial_private=not config.hosted,
@@ -208,7 +208,7 @@ class UntrustedNode:
             visits=visits + local.tunnels,
             has_visitor=has_visitor or local.tunnels_open > 0,
             has_task=self._apps.has_task(),
-            is_relaying=relay.carried > 0,
+            is_relaying=relay.relayed > 0,
             orders=self._apps.orders_digest,
             relays_missed=relay.missed,
             is_linked=bool(self._peers.linked()),
@@ -250,8 +250,8 @@ class UntrustedNode:
             others = [node_id for node_id in self._trust.members() if node_id not in self._peers.linked()]
             missing = SPONSORS - len(self._peers.linked())
             for node_id in self._rng.sample(others, max(0, min(missing, len(others)))):
-                self._peers.reach(node_id)
-            await beat(LOOK_EVERY_S)
+                self._peers.connect_soon(node_id)
+            await sleep_on_grid(LOOK_EVERY_S)
 
     # --- what trusted members say -----------------------------------------------------------------------------
 
@@ -271,7 +271,7 @@ class UntrustedNode:
                 self._let_in(known)
         return Introduced(*self._told_at)
 
-    def _take_last_word(self, node_id: NodeId, word: LastWord) -> None:
+    def _take_last_word(self, node_id: NodeId, word: CloseReason) -> None:
         """Trusted members do not lie: one of them is enough."""
         if self._hosting and word.reason is not Reason.REMOVED:
             self._hosting.note_replaced()
@@ -292,5 +292,5 @@ async def _trim_heap() -> None:
     """Return the memory that startup and busy periods leave behind."""
     trimmer = HeapTrimmer(memory_in_use)
     while True:
-        await beat(TRIM_EVERY_S)
-        trimmer.look(TRIM_EVERY_S)
+        await sleep_on_grid(TRIM_EVERY_S)
+        trimmer.maybe_trim(TRIM_EVERY_S)

@@ -108,7 +108,7 @@ OFFER_ORDERS = Method(
     Role.TRUSTED,
     Priority.CONTROL,
     CallType.UNARY,
-    for_guests=True,
+    allow_untrusted=True,
 )
 """The response is the version that the untrusted node has afterwards."""
 

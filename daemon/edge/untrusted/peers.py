@@ -79,7 +79,14 @@ class Introduced:
 
 
 INTRODUCE = Method(
-    "guest.introduce", Introduce, Introduced, GUESTS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
+    "guest.introduce",
+    Introduce,
+    Introduced,
+    GUESTS,
+    Role.TRUSTED,
+    Priority.CONTROL,
+    CallType.UNARY,
+    allow_untrusted=True,
 )
 
 
@@ -103,7 +110,7 @@ STARTED_WITH = Method(
     Role.TRUSTED,
     Priority.CONTROL,
     CallType.UNARY,
-    for_guests=True,
+    allow_untrusted=True,
 )
 
 
@@ -187,7 +194,7 @@ class UntrustedPeers:
         if self._turn is not None:
             for node_id in self._guests.keys() - self._peers.linked():
                 self._missed_since.setdefault(node_id, trio.current_time())
-                self._peers.reach(node_id)
+                self._peers.connect_soon(node_id)
 
     async def _follow_links(self) -> None:
         with self._peers.watch_links() as links:

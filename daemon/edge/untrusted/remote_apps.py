@@ -155,7 +155,7 @@ class RemoteApps:
     def _forwarders(self) -> list[NodeId]:
         members = self._ledger.state.members
         trusted = [node_id for node_id in self._peers.linked() if node_id in members and members[node_id].trusted]
-        trusted = self._peers.dependable(trusted)
+        trusted = self._peers.prefer_always_on(trusted)
         return random.sample(trusted, min(FORWARDERS_MAX, len(trusted)))
 
     def _publish(self, node_id: NodeId) -> None:

@@ -91,7 +91,7 @@ AWAIT_REPORT = Method(
     Role.TRUSTED,
     Priority.CONTROL,
     CallType.UNARY,
-    for_guests=True,
+    allow_untrusted=True,
 )
 """Answered by the untrusted node, and by a trusted node that gets its reports first-hand."""
 

@@ -56,7 +56,7 @@ FETCH = Method(
     Role.TRUSTED,
     Priority.BULK,
     CallType.UNARY,
-    answers_at_length=True,
+    has_large_response=True,
 )
 
 

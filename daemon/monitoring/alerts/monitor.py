@@ -16,7 +16,7 @@ from daemon.monitoring.alerts.observer import Observer
 from daemon.monitoring.export.items import Notice
 from daemon.monitoring.export.service import RECORD
 from mesh.errors import ConflictError, FreecloudError, RefusedError
-from mesh.loop.sleep import Sleep, next_beat
+from mesh.loop.sleep import Sleep, next_grid_time
 
 if TYPE_CHECKING:
     from daemon.cluster.core import NodeCore
@@ -36,7 +36,7 @@ class Monitor:
         self.alerter = Alerter(limits.alert_after_s, limits.alert_resolve_s)
         self._look_s = look_every_s(limits.alert_after_s, limits.alert_resolve_s)
         self._observer = Observer(core, sources)
-        self._sleep = Sleep(patient=True)
+        self._sleep = Sleep(allow_slack=True)
         self._started_ms = wall_ms()
         self._announced: dict[str, bool] = {}  # for each alert, whether it was resolved at the last step
 
@@ -49,7 +49,7 @@ class Monitor:
                     seen = await self._observer.observe()
                     now = trio.current_time()
                     self.alerter.observe(now, seen, self._ledger.state.alerts.records)
-                    look_at = next_beat(LOOK_S_MAX) if self._look_s == LOOK_S_MAX else now + self._look_s
+                    look_at = next_grid_time(LOOK_S_MAX) if self._look_s == LOOK_S_MAX else now + self._look_s
                 steps = self.alerter.step(trio.current_time(), self._situation())
                 if steps.record is not None:
                     nursery.start_soon(self._record, steps.record)

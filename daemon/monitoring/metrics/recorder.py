@@ -28,7 +28,7 @@ from daemon.monitoring.metrics.messages import (
 )
 from mesh.errors import UsageError
 from mesh.loop.sleep import Sleep
-from mesh.machine import on_beat
+from mesh.machine import align_to_grid
 from mesh.rpc.server import Caller, RpcServer
 
 WINDOW_S = 5.0
@@ -93,10 +93,10 @@ class Recorder:
         """Append a row at each multiple of 10 seconds on the wall clock, until cancelled."""
         self._recorded = await self._sample()
         self._started.set()
-        sleep = Sleep(patient=True)
+        sleep = Sleep(allow_slack=True)
         while True:
             wait_s = ROW_S - (self._wall_s() + INTERVAL_MIN_S) % ROW_S + INTERVAL_MIN_S
-            await sleep.until(on_beat(trio.current_time() + wait_s))
+            await sleep.until(align_to_grid(trio.current_time() + wait_s))
             sample = await self._sample()
             values = interval(self._recorded, sample)
             self._recorded = sample

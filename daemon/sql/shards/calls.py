@@ -93,14 +93,14 @@ class ShardCalls:
                     elif not isinstance(message, HolderAnswer | Failure):
                         break
                     elif (waiting := self._waiting.pop(message.number, None)) is not None:
-                        waiting.give(message)
+                        waiting.set_result(message)
                 nursery.cancel_scope.cancel()
         except* ProtocolError as errors:
             raise errors.exceptions[0] from None
         finally:
             self._send, self._started, self.wanted = None, trio.Event(), trio.Event()
             while self._waiting:
-                self._waiting.popitem()[1].give(None)
+                self._waiting.popitem()[1].set_result(None)
 
     async def _relay(self, line: NodeChannel, call: AskHolder) -> None:
         deadline = trio.current_time() + min(call.seconds, CALL_S_MAX)

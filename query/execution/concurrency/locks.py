@@ -344,7 +344,7 @@ class RowLocks:
             return self.take(holder, what, int(how))
 
         is_deadlock = OneShotFuture[bool]()
-        waiter = Waiter(holder, attempt, is_deadlock.give)
+        waiter = Waiter(holder, attempt, is_deadlock.set_result)
         try:
             waiter.look()
             if await is_deadlock.wait():

@@ -70,7 +70,7 @@ class Link:
             pending[1].extend(reply.rows)
             if reply.is_last:
                 del self._pending[reply.number]
-                pending[0].give(Reply(reply.number, reply.outcome, reply.value, tuple(pending[1])))
+                pending[0].set_result(Reply(reply.number, reply.outcome, reply.value, tuple(pending[1])))
 
     def lose_lease(self, lease: int) -> None:
         """End the sessions whose locks depend on a lease that was revoked."""

@@ -298,7 +298,7 @@ class SessionLocks:
                     raise SqlError("0A000", what, hint=f"Upgrade every node to feature level {ADVISORY_LEVEL}.")
                 with link.request(partial(make, link)) as reply:
                     await (runner.wait_lock(reply.wait, "advisory") if waits else runner.wait(reply.wait))
-                if (given := reply.given) is not None and given.outcome != FAILED and link.is_open:
+                if (given := reply.result) is not None and given.outcome != FAILED and link.is_open:
                     return link, given
                 deadline = None if waits and not link.is_open else deadline
             deadline = deadline or trio.current_time() + REACH_S

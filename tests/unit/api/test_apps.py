@@ -37,7 +37,7 @@ async def test_a_node_that_died_while_it_installed_has_nobody_wait(state: Member
             state=SimpleNamespace(assignments={"web-1": Assignment("web-1", "web", 1, THERE, 7, 0, "")}, members={})
         ),
         views=SimpleNamespace(view=lambda: {THERE: view}),
-        peers=SimpleNamespace(heard_s=lambda node_id: 0.0),
+        peers=SimpleNamespace(since_last_frame_s=lambda node_id: 0.0),
         runner=None,
         sleep=SimpleNamespace(status=lambda node_id: None),
     )

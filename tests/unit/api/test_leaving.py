@@ -55,7 +55,7 @@ def services_of(
         ledger=SimpleNamespace(state=state),
         views=SimpleNamespace(view=lambda: seen),
         identity=SimpleNamespace(node_id=members[0].node_id),
-        peers=SimpleNamespace(silent_s=lambda node_id: 0.0, heard_s=lambda node_id: 0.0),
+        peers=SimpleNamespace(silent_s=lambda node_id: 0.0, since_last_frame_s=lambda node_id: 0.0),
         files=SimpleNamespace(buckets=lambda: [SimpleNamespace(objects=objects, old_versions=old_versions)]),
         groups=SimpleNamespace(hosted={}, wait_change=trio.sleep_until),
         replica_audit=SimpleNamespace(check_removal=AsyncMock(return_value=RemovalCheck())),

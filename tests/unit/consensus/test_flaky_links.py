@@ -68,10 +68,10 @@ async def test_what_is_told_of_a_change_is_true_though_links_come_and_go(tmp_pat
 
 def lose_a_link(mesh: Mesh, chance: random.Random) -> None:
     """One is closed, or replaced as when both ends have dialled."""
-    links = chance.choice(mesh.members).node.peers._links.everyone()
+    links = chance.choice(mesh.members).node.peers._links.all_links()
     if links:
         link = chance.choice(sorted(links, key=lambda link: (link.hello.node_id, link.opened_at)))
         if link.open and chance.random() < 0.5:
-            link.retire()
+            link.drain()
         else:
             link.close("it was lost")

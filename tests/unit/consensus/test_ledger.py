@@ -222,7 +222,7 @@ async def test_direct_reads_begin_at_their_feature_level_and_then_work_on_every_
 ) -> None:
     async def is_confirmed(ledger: Ledger) -> bool:
         outcome = OneShotFuture[bool]()
-        ledger.try_read_barrier(outcome.give)
+        ledger.try_read_barrier(outcome.set_result)
         return await outcome.wait()
 
     async with mesh_of(tmp_path, 4, voters=3) as mesh:

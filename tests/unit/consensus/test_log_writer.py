@@ -117,7 +117,7 @@ async def test_a_few_slow_writes_are_forgiven_and_then_one_in_a_while_is_waited_
         thread.start(do)
         return False
 
-    monkeypatch.setattr(DedicatedThread, "do_within", in_vain)
+    monkeypatch.setattr(DedicatedThread, "run_blocking", in_vain)
     monkeypatch.setattr("consensus.log.log_writer.reader", lambda: lambda: now[0])
     _, writer, user = writer_on(MemoryDisk())
     async with trio.open_nursery() as nursery:

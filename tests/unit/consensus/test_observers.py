@@ -53,9 +53,9 @@ async def test_two_observers_that_are_linked_with_each_other_alone_ask_somebody_
         for member in pair:
             await member.stop()
             member.home = tmp_path / f"emptied-{member.node.id}"
-            for link in member.node.peers._links.everyone():
+            for link in member.node.peers._links.all_links():
                 link.close("the way was cut")
-        one.node.peers.reach(other.node.id)
+        one.node.peers.connect_soon(other.node.id)
         await wait_linked(other.node, one.node)
         for member in pair:
             await member.start(mesh.nursery)
@@ -69,7 +69,7 @@ async def link_with_all(observer: LedgerNode, mesh: Mesh) -> None:
     with peers.watch_links() as links:
         for member in mesh.members:
             if member is not observer:
-                peers.reach(member.node.id)
+                peers.connect_soon(member.node.id)
         while len(peers.linked()) < len(mesh.members) - 1:
             await links.receive()
 
@@ -85,7 +85,7 @@ def cut(one: LedgerNode, other: LedgerNode) -> None:
 
     for here, there in ((one, other), (other, one)):
         here.node.peers._dial_address = dial
-        for link in here.node.peers._links.everyone():
+        for link in here.node.peers._links.all_links():
             if link.hello.node_id == there.node.id:
                 link.close("the way is cut")
 
@@ -104,7 +104,7 @@ async def test_what_arrived_over_a_link_that_was_given_up_since_is_not_taken_for
             def retire(answers: Sequence[Answer]) -> None:
                 link = leader.node.peers._links.get(observer.node.id)
                 assert link is not None
-                link.retire()
+                link.drain()
 
             take(proposer, requests, retire)
 

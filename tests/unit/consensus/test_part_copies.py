@@ -233,7 +233,7 @@ async def test_what_breaks_off_goes_on_where_it_was(tmp_path: Path) -> None:
         def lose_the_link() -> None:
             nonlocal breaks
             breaks += 1
-            for link in other.node.peers._links.everyone():
+            for link in other.node.peers._links.all_links():
                 link.close("it was lost")
 
         def on_read(number: int) -> None:
@@ -260,7 +260,7 @@ async def test_a_copy_that_is_cut_off_at_two_hundred_random_bytes_loses_a_piece_
         cutting = Cutting(nursery, cuts=200)
         for side in (asker, other):
             side.node.dial = cutting.dial
-            for link in side.node.peers._links.everyone():
+            for link in side.node.peers._links.all_links():
                 link.close("the next one can be cut")
         asker.tin.required_entry = 9, TERM
         asker.copies.check()

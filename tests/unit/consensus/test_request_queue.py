@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.proposals.request_queue import Request, RequestQueue
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 
 
 @given(st.lists(st.tuples(st.sampled_from(("add", "add", "take", "expire", "return")), st.integers(0, 9)), min_size=20))
@@ -27,4 +27,4 @@ def test_it_keeps_the_order_and_knows_the_first_deadline(steps: list[tuple[str, 
             listed.insert(0, taken.pop())
             queue.insert(0, listed[0])
         assert list(queue) == listed
-        assert queue.first_deadline() == min((request.deadline for request in listed), default=ASLEEP)
+        assert queue.first_deadline() == min((request.deadline for request in listed), default=NO_DEADLINE)

@@ -13,7 +13,7 @@ from consensus.proposals.outcomes import Quorum
 from daemon.cluster.eviction import EvictionReports
 from daemon.cluster.fencing import FencingCheck
 from mesh.errors import FreecloudError
-from mesh.link.close_reason import LastWord, Reason
+from mesh.link.close_reason import CloseReason, Reason
 from mesh.names import MeshId, NodeId
 from mesh.security.trust import TrustedPeer, TrustStore
 
@@ -54,7 +54,7 @@ class Heard:
         self.ended.append(error.stable_code)
 
     def say(self, who: str, reason: Reason = Reason.REMOVED, epoch: int = EPOCH, index: int = APPLIED) -> list[str]:
-        self._hearsay.handle_close(NodeId(who), LastWord(reason, epoch, index))
+        self._hearsay.handle_close(NodeId(who), CloseReason(reason, epoch, index))
         return self.ended
 
 
@@ -88,12 +88,12 @@ def test_an_observer_s_word_on_a_removal_counts_nothing_beside_voters() -> None:
     assert heard.say("a") == ["fenced.removed"]
 
 
-@pytest.mark.parametrize("reason", [Reason.TWIN, Reason.REPLACED])
+@pytest.mark.parametrize("reason", [Reason.CLONED, Reason.REPLACED])
 def test_one_witness_of_another_live_start_ends_one_that_the_ledger_does_not_name(reason: Reason) -> None:
     assert Heard("ab", voters="ab").say("a", reason) == ["fenced.clone"]
 
 
-@pytest.mark.parametrize("reason", [Reason.TWIN, Reason.REPLACED])
+@pytest.mark.parametrize("reason", [Reason.CLONED, Reason.REPLACED])
 def test_a_start_that_has_just_registered_does_not_believe_who_cannot_know_yet(reason: Reason) -> None:
     """Else both would end: this one by its witness, the other by the ledger."""
     heard = Heard("ab", voters="ab")
@@ -106,7 +106,7 @@ def test_a_start_that_has_just_registered_does_not_believe_who_cannot_know_yet(r
 def test_a_start_that_the_ledger_names_ends_only_for_who_has_read_further() -> None:
     heard = Heard("ab", voters="ab")
     heard.standing.boot_applied.set()
-    assert not heard.say("a", Reason.TWIN, index=APPLIED + 1)
+    assert not heard.say("a", Reason.CLONED, index=APPLIED + 1)
     assert not heard.say("a", Reason.REPLACED)
     assert heard.say("a", Reason.REPLACED, index=APPLIED + 1) == ["fenced.clone"]
 

@@ -17,7 +17,7 @@ from daemon.config.join_secret import FILE_VARIABLE, VARIABLE, read_join_key
 from mesh.errors import FreecloudError, NoQuorumError, UnreachableError, UsageError
 from mesh.names import MeshId
 from mesh.peers.join import SecretHandler, SecretRequest, serve_join
-from mesh.peers.join_secret import InviteOffer, NoMesh, answer_secret, ask_with_secret
+from mesh.peers.join_secret import InviteOffer, NoMesh, handle_secret_request, request_invite
 from mesh.security.identity import Identity, create_identity
 from mesh.security.invite import InviteToken
 from mesh.security.tls import TlsContexts, TlsStream
@@ -98,7 +98,7 @@ async def ask(server: Identity, handler: SecretHandler | None) -> InviteToken | 
     async with listener, trio.open_nursery() as nursery:
         nursery.start_soon(serve, listener)
         try:
-            return await ask_with_secret(KEY, f"127.0.0.1:{listener.socket.getsockname()[1]}")
+            return await request_invite(KEY, f"127.0.0.1:{listener.socket.getsockname()[1]}")
         except FreecloudError as error:
             return error
 
@@ -113,26 +113,28 @@ def server(tmp_path: Path) -> Identity:
 
 
 async def test_the_right_secret_gives_a_token_that_pins_the_server(server: Identity) -> None:
-    token = await ask(server, partial(answer_secret, KEY, server.certificate, invite))
+    token = await ask(server, partial(handle_secret_request, KEY, server.certificate, invite))
     assert isinstance(token, InviteToken)
     assert (token.secret, token.pins[0].public_key) == (b"s" * 16, server.public_key)
 
 
 async def test_another_secret_or_none_is_refused(server: Identity) -> None:
-    assert "secrets differ" in str(await ask(server, partial(answer_secret, b"x" * 32, server.certificate, invite)))
+    assert "secrets differ" in str(
+        await ask(server, partial(handle_secret_request, b"x" * 32, server.certificate, invite))
+    )
     assert "without a join secret" in str(await ask(server, None))
 
 
 async def test_a_proof_is_valid_only_for_the_certificate_that_the_joiner_saw(server: Identity, tmp_path: Path) -> None:
     member = create_identity(tmp_path / "member", b"")
-    assert "secrets differ" in str(await ask(server, partial(answer_secret, KEY, member.certificate, invite)))
+    assert "secrets differ" in str(await ask(server, partial(handle_secret_request, KEY, member.certificate, invite)))
 
 
 async def test_an_answer_from_an_earlier_session_is_refused(server: Identity) -> None:
     answers: list[bytes] = []
 
     async def repeat(request: SecretRequest, nonce: bytes, proved: Callable[[], None]) -> bytes:
-        answers.append(await answer_secret(KEY, server.certificate, invite, request, nonce, proved))
+        answers.append(await handle_secret_request(KEY, server.certificate, invite, request, nonce, proved))
         return answers[0]
 
     assert isinstance(await ask(server, repeat), InviteToken)

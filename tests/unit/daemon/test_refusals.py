@@ -12,7 +12,7 @@ from daemon.documents.status import RefusalKind
 from daemon.local.refusals import SETTLING_S, TELL_EVERY_S, WHAT, Refusals
 from mesh.errors import ExhaustedError, RefusedError, UsageError
 from mesh.http.server import HttpStatistics
-from mesh.link.frame_rate import AT_ONCE_MAX
+from mesh.link.frame_rate import BURST_MAX
 from mesh.link.framing import HEADER_BYTES, FrameKind, encode_frame
 from mesh.link.priorities import Priority
 from mesh.transports.tcp import dial_tcp
@@ -144,6 +144,6 @@ async def test_a_flood_of_empty_frames_costs_a_guest_its_link(tmp_path: Path, tr
         link = first.peers.link_to(second.id)
         assert link is not None
         # By the link's own writer, which may have something to say at this moment, too.
-        link.mux._urgent.append(encode_frame(FrameKind.PONG, bytes(8)) * 20 * AT_ONCE_MAX)
-        assert await link.prove(20.0) == trusted
+        link.mux._urgent.append(encode_frame(FrameKind.PONG, bytes(8)) * 20 * BURST_MAX)
+        assert await link.ping(20.0) == trusted
         await until(lambda: refusals.limits_hit() == ({} if trusted else {"limit.frame-rate": 1}))

@@ -29,7 +29,7 @@ from daemon.files.remotes import read_access
 from daemon.files.remotes.login import new_login
 from mesh.errors import ExhaustedError, RefusedError, UnavailableError, UsageError
 from mesh.names import MeshId, NodeId
-from mesh.security.identity import Identity, create_identity, seal_to
+from mesh.security.identity import Identity, create_identity, encrypt_to
 from tests.e2e.s3_double import S3Double
 from tests.e2e.storage_double import Request, Response
 from tests.e2e.supabase import SupabaseDouble
@@ -51,7 +51,7 @@ def test_only_an_index_that_a_known_member_signed_for_this_node_is_accepted(node
     assert b"the orders" not in sealed
 
     def signed_as_keeper(signature: bytes) -> bytes:
-        return seal_to(box.public_key, INDEXES.encode(SignedIndex(keeper.node_id, signature, encoded)))
+        return encrypt_to(box.public_key, INDEXES.encode(SignedIndex(keeper.node_id, signature, encoded)))
 
     altered = [sealed[:at] + bytes([sealed[at] ^ 1]) + sealed[at + 1 :] for at in range(len(sealed))]
     for why, contents in {
@@ -66,7 +66,7 @@ def test_only_an_index_that_a_known_member_signed_for_this_node_is_accepted(node
             signed_as_keeper(other.sign(layout.DOMAIN, encoded)),
             signed_as_keeper(keeper.sign(b"another purpose", encoded)),
         ],
-        "malformed": [seal_to(box.public_key, encoded), seal_to(box.public_key, b"text")],
+        "malformed": [encrypt_to(box.public_key, encoded), encrypt_to(box.public_key, b"text")],
         "larger than": [bytes(layout.INDEX_BYTES_MAX + 1)],
     }.items():
         for content in contents:
@@ -78,10 +78,10 @@ def test_only_an_index_that_a_known_member_signed_for_this_node_is_accepted(node
 
 def test_only_the_part_that_the_index_names_is_accepted(nodes: list[Identity]) -> None:
     _, box, other = nodes
-    part, foreign = seal_to(box.public_key, b"content"), seal_to(other.public_key, b"content")
+    part, foreign = encrypt_to(box.public_key, b"content"), encrypt_to(other.public_key, b"content")
     assert len(part) == len(b"content") + layout.SEAL_BYTES
     assert layout.open_part(part, name_of(part), box) == b"content"
-    for content in (None, part[:-1], foreign, seal_to(box.public_key, b"anyone can encrypt this")):
+    for content in (None, part[:-1], foreign, encrypt_to(box.public_key, b"anyone can encrypt this")):
         with pytest.raises(RefusedError):
             layout.open_part(content, name_of(part), box)
     with pytest.raises(RefusedError, match="another node"):

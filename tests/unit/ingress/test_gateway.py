@@ -100,7 +100,7 @@ class Gateway:
         self.member.peers.set_addresses(self.node.id, (self.url,))
         with trio.fail_after(30):
             while self.node.peers.transport_of(self.member.id) is not Transport.WEBSOCKET:
-                self.member.peers.reach(self.node.id)
+                self.member.peers.connect_soon(self.node.id)
                 await trio.sleep(0.01)
 
 
@@ -245,9 +245,9 @@ async def test_stalled_handshakes_from_a_shared_address_keep_no_member_out(tmp_p
     async with gateway_of(tmp_path) as gateway, AsyncExitStack() as stalled:
         for _ in range(100):
             stalled.push_async_callback((await dial_any(gateway.url)).aclose)
-        assert 8 < gateway.node.peers.statistics().strangers.now <= 64
+        assert 8 < gateway.node.peers.statistics().unauthenticated.now <= 64
         await gateway.link()
-        assert gateway.node.peers.statistics().strangers.now > 8
+        assert gateway.node.peers.statistics().unauthenticated.now > 8
 
 
 async def test_one_address_has_a_limited_number_of_joins_open(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

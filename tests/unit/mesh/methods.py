@@ -28,5 +28,5 @@ TRUSTED_ECHO = Method("test.trusted", Text, Text, TEST, Role.TRUSTED, Priority.C
 VOTER_ECHO = Method("test.voter", Text, Text, TEST, Role.VOTER, Priority.CONTROL, CallType.UNARY)
 COUNT = Method("test.count", Text, Text, TEST, Role.MEMBER, Priority.BULK, CallType.STREAM)
 LARGE = Method("test.large", Bytes, Bytes, TEST, Role.MEMBER, Priority.BULK, CallType.UNARY)
-BEAT = Method("test.beat", Text, None, TEST, Role.MEMBER, Priority.CONSENSUS, CallType.NOTICE)
-VOTER_BEAT = Method("test.voter-beat", Text, None, TEST, Role.VOTER, Priority.CONSENSUS, CallType.NOTICE)
+BEAT = Method("test.beat", Text, None, TEST, Role.MEMBER, Priority.CONSENSUS, CallType.ONE_WAY)
+VOTER_BEAT = Method("test.voter-beat", Text, None, TEST, Role.VOTER, Priority.CONSENSUS, CallType.ONE_WAY)

@@ -48,8 +48,8 @@ class Node:
             self.server,
             self.hello,
             rng=random.Random(1),
-            on_stranger=self.note_stranger,
-            on_last_word=lambda node_id, word: self.last_words.append((node_id, word.reason)),
+            on_unknown_peer=self.note_stranger,
+            on_close_reason=lambda node_id, word: self.last_words.append((node_id, word.reason)),
             dial=lambda address: self.dial(address),
             dial_private=self.dial_private,
         )

@@ -71,7 +71,7 @@ def token_for(*nodes: Node, addresses: tuple[str, ...] = ()) -> InviteToken:
     )
     token = InviteToken(MESH, "t1", secrets.token_bytes(16), pins)
     for node in nodes:
-        desk = node.peers.desk
+        desk = node.peers.join_handler
         assert isinstance(desk, Desk)
         desk.keys["t1"] = bytes(invite_signing_key(token.secret).verify_key)
     return token
@@ -80,7 +80,7 @@ def token_for(*nodes: Node, addresses: tuple[str, ...] = ()) -> InviteToken:
 def with_desks(folder: Path, count: int = 1) -> list[Node]:
     nodes = make_nodes(folder, count)
     for node in nodes:
-        node.peers.desk = Desk()
+        node.peers.join_handler = Desk()
     return nodes
 
 
@@ -90,8 +90,8 @@ async def test_a_joiner_with_a_token_is_welcomed_as_the_owner_of_its_key(tmp_pat
     async with running([member]):
         token = token_for(member)
         assert await join(token, joiner, profile_of(joiner), deadline=soon()) == b"welcome joiner"
-        assert isinstance(member.peers.desk, Desk)
-        (request,) = member.peers.desk.admitted
+        assert isinstance(member.peers.join_handler, Desk)
+        (request,) = member.peers.join_handler.admitted
         assert (request.token_id, request.node_id, request.profile) == (
             "t1",
             joiner.node_id,
@@ -100,7 +100,7 @@ async def test_a_joiner_with_a_token_is_welcomed_as_the_owner_of_its_key(tmp_pat
         with trio.fail_after(5):
             while member.peers.statistics().joins_admitted == 0:
                 await trio.testing.wait_all_tasks_blocked(0.001)
-        assert member.peers.statistics().strangers.now == 0
+        assert member.peers.statistics().unauthenticated.now == 0
 
 
 async def test_each_wrong_token_is_told_what_is_wrong_with_it(tmp_path: Path) -> None:
@@ -117,7 +117,7 @@ async def test_each_wrong_token_is_told_what_is_wrong_with_it(tmp_path: Path) ->
             with pytest.raises(InviteRefused) as refused:
                 await join(bad, joiner, profile_of(joiner), deadline=soon())
             assert refused.value.stable_code == code
-        assert isinstance(member.peers.desk, Desk) and member.peers.desk.admitted == []
+        assert isinstance(member.peers.join_handler, Desk) and member.peers.join_handler.admitted == []
 
 
 async def test_what_the_ledger_says_travels_to_the_joiner(tmp_path: Path) -> None:
@@ -131,8 +131,8 @@ async def test_what_the_ledger_says_travels_to_the_joiner(tmp_path: Path) -> Non
             NoQuorumError("two of three voters are away"),
             ConflictError("the name is taken"),
         ):
-            assert isinstance(member.peers.desk, Desk)
-            member.peers.desk.error = error
+            assert isinstance(member.peers.join_handler, Desk)
+            member.peers.join_handler.error = error
             with pytest.raises(type(error)) as told:
                 await join(token, joiner, profile_of(joiner), deadline=soon())
             assert (told.value.stable_code, told.value.what) == (error.stable_code, error.what)
@@ -144,11 +144,11 @@ async def test_who_comes_with_a_spent_token_stays_a_stranger_and_is_told(tmp_pat
     joiner = create_identity(tmp_path / "joiner")
     async with running([member]):
         token = token_for(member)
-        assert isinstance(member.peers.desk, Desk)
-        member.peers.desk.spent = InviteRefused("used up", code="invite.used-up")
+        assert isinstance(member.peers.join_handler, Desk)
+        member.peers.join_handler.spent = InviteRefused("used up", code="invite.used-up")
         with pytest.raises(InviteRefused, match="used up"):
             await join(token, joiner, profile_of(joiner), deadline=soon())
-        assert member.peers.desk.admitted == []
+        assert member.peers.join_handler.admitted == []
 
 
 async def test_a_joiner_asks_the_next_member_when_one_cannot_answer(tmp_path: Path) -> None:
@@ -157,8 +157,8 @@ async def test_a_joiner_asks_the_next_member_when_one_cannot_answer(tmp_path: Pa
     async with running([undecided, able]):
         gone.address = "127.0.0.1:1"
         token = token_for(gone, undecided, able)
-        assert isinstance(undecided.peers.desk, Desk)
-        undecided.peers.desk.error = NoQuorumError("no leader")
+        assert isinstance(undecided.peers.join_handler, Desk)
+        undecided.peers.join_handler.error = NoQuorumError("no leader")
         assert await join(token, joiner, profile_of(joiner), deadline=soon()) == b"welcome joiner"
 
 
@@ -168,9 +168,9 @@ async def test_a_member_that_cannot_decide_leaves_the_joiner_time_for_the_next_o
     joiner = create_identity(tmp_path / "joiner")
     async with running([waiting, able]):
         token = token_for(waiting, able)
-        assert isinstance(waiting.peers.desk, Desk)
-        waiting.peers.desk.is_waiting = True
-        # Each member gets half, which outlasts a stall. The first alone would take all of it: `ANSWER_S` is longer.
+        assert isinstance(waiting.peers.join_handler, Desk)
+        waiting.peers.join_handler.is_waiting = True
+        # Each member gets half, which outlasts a stall. The first alone would take all of it: `RESPONSE_S` is longer.
         assert await join(token, joiner, profile_of(joiner), deadline=soon(6.0)) == b"welcome joiner"
 
 
@@ -190,7 +190,7 @@ async def test_another_node_at_the_members_address_gets_no_byte_of_the_joiner(tm
         with pytest.raises(InviteRefused, match="not the node") as refused:
             await join(token, joiner, profile_of(joiner), deadline=soon())
         assert refused.value.stable_code == "invite.foreign"
-        assert isinstance(rogue.peers.desk, Desk) and rogue.peers.desk.admitted == []
+        assert isinstance(rogue.peers.join_handler, Desk) and rogue.peers.join_handler.admitted == []
 
 
 async def test_a_joiner_must_own_the_key_it_shows(tmp_path: Path) -> None:
@@ -228,7 +228,7 @@ class Recording:
     async def receive_some(self, bytes_max: int) -> bytes:
         return await self._stream.receive_some(bytes_max)
 
-    def carry_bulk(self) -> None:
+    def as_bulk_stream(self) -> None:
         return None
 
     async def aclose(self) -> None:
@@ -258,13 +258,13 @@ async def test_half_open_connections_are_bounded_and_give_way_to_a_joiner(tmp_pa
         port = int(member.address.split(":")[1])
         silent = [await trio.open_tcp_stream("127.0.0.1", port) for _ in range(64)]
         with trio.fail_after(5):
-            while member.peers.statistics().strangers.now < 64:
+            while member.peers.statistics().unauthenticated.now < 64:
                 await trio.testing.wait_all_tasks_blocked(0.001)
         assert await join(token, joiner, profile_of(joiner), deadline=soon()) == b"welcome joiner"
-        assert dict(member.peers.statistics().strangers.by_limit)["limit.handshakes"] == 1
+        assert dict(member.peers.statistics().unauthenticated.by_limit)["limit.handshakes"] == 1
         assert await silent[0].receive_some() == b""
         for stream in silent:
             await stream.aclose()
         with trio.fail_after(5):
-            while member.peers.statistics().strangers.now:
+            while member.peers.statistics().unauthenticated.now:
                 await trio.testing.wait_all_tasks_blocked(0.001)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from mesh.loop.allocator import GROWN_BYTES, HeapTrimmer
+from mesh.loop.allocator import TRIM_GROWTH_BYTES, HeapTrimmer
 
 MIB = 1 << 20
 LOOK_S = 10.0
@@ -16,9 +16,9 @@ class Process:
 
     def __init__(self) -> None:
         self.used, self.freed, self.spent_s, self.given = 40 * MIB, MIB, 3.0, 0
-        self.tidier = HeapTrimmer(lambda: self.used, lambda: self.spent_s, self.give_back)
+        self.tidier = HeapTrimmer(lambda: self.used, lambda: self.spent_s, self.trim_heap)
 
-    def give_back(self) -> None:
+    def trim_heap(self) -> None:
         self.given += 1
         self.used -= self.freed
         self.freed = 0
@@ -26,7 +26,7 @@ class Process:
     def look(self, *, busy: bool = False) -> int:
         """How often it has given something back by then."""
         self.spent_s += LOOK_S * (0.5 if busy else 0.01)
-        self.tidier.look(LOOK_S)
+        self.tidier.maybe_trim(LOOK_S)
         return self.given
 
 
@@ -48,7 +48,7 @@ def test_what_is_in_use_for_good_is_not_looked_for_again() -> None:
     process.look()
     process.used += 5 * MIB  # and nothing of it is free
     assert [process.look(), process.look(), process.look()] == [2, 2, 2]
-    process.used += GROWN_BYTES // 2
+    process.used += TRIM_GROWTH_BYTES // 2
     assert process.look() == 2
 
 
@@ -56,7 +56,7 @@ def test_the_system_gets_it() -> None:
     """In a process of its own, whose heap nobody else has shaped."""
     script = """
 import gc
-from mesh.loop.allocator import give_back, memory_in_use, use_one_arena
+from mesh.loop.allocator import trim_heap, memory_in_use, use_one_arena
 use_one_arena()
 pieces = [[bytes(3000)] for _ in range(10_000)]
 for piece in pieces:
@@ -66,7 +66,7 @@ gc.collect()
 gc.disable()
 del pieces, piece
 before = memory_in_use()
-give_back()
+trim_heap()
 print(before - memory_in_use())
 """
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)

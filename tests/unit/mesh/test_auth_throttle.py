@@ -8,7 +8,7 @@ from mesh.security.auth_throttle import AuthThrottle
 
 
 def test_the_pauses_double_up_to_the_longest_and_end_a_minute_after_the_last_wrong_guess() -> None:
-    guesses = AuthThrottle(2, pause_s_max=5.0, remembered_max=10)
+    guesses = AuthThrottle(2, pause_s_max=5.0, clients_max=10)
     pauses = []
     now = 100.0
     for _ in range(2000):  # 2 to this power is no float
@@ -21,7 +21,7 @@ def test_the_pauses_double_up_to_the_longest_and_end_a_minute_after_the_last_wro
 
 
 def test_the_one_who_was_wrong_the_longest_ago_is_forgotten_first() -> None:
-    guesses = AuthThrottle(1, pause_s_max=5.0, remembered_max=2)
+    guesses = AuthThrottle(1, pause_s_max=5.0, clients_max=2)
     for who in ("one", "two", "one", "three"):
         guesses.failed(who, 0.0)
     assert [guesses.ready_at(who, 0.0) for who in ("one", "two", "three")] == [2, -inf, 1]

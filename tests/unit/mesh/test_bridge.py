@@ -85,7 +85,7 @@ class Gate:
     async def receive_each(self, take: Callable[[bytes], None]) -> None:
         await self._stream.receive_each(take)
 
-    def carry_bulk(self) -> None:
+    def as_bulk_stream(self) -> None:
         return None
 
     async def aclose(self) -> None:
@@ -190,7 +190,7 @@ async def test_over_who_is_not_trusted_nobody_is_reached_and_it_is_asked_for_not
         with pytest.raises(RefusedError, match="cannot be sent to untrusted node"):
             await one.peers.call(guest.id, ECHO, Text("x"), deadline=soon())
         with pytest.raises(RefusedError, match="cannot be sent to untrusted node"):
-            await one.peers.open_tunnel(guest.id, relay.BRIDGE, other.id.encode(), deadline=soon())
+            await one.peers.open_tunnel(guest.id, relay.RELAY_TUNNEL, other.id.encode(), deadline=soon())
         with pytest.raises(RefusedError, match="cannot be sent to untrusted node"):
             async with one.peers.stream(guest.id, COUNT, Text("x"), deadline=soon()):
                 pass
@@ -204,7 +204,7 @@ async def test_who_is_not_trusted_and_cannot_be_dialled_is_reached_over_whom_it_
         cuts.close(guest)
         await guest.peers.call(server.id, ECHO, Text("x"), deadline=soon())
         await other.peers.call(server.id, ECHO, Text("x"), deadline=soon())
-        checked = replace(ECHO, for_guests=True)
+        checked = replace(ECHO, allow_untrusted=True)
         assert (await other.peers.call(guest.id, checked, Text("there"), deadline=soon())).text.endswith("there")
 
 
@@ -215,7 +215,7 @@ async def test_another_takes_over_when_the_helper_is_gone(tmp_path: Path) -> Non
             await one.peers.call(helper.id, ECHO, Text("x"), deadline=soon())
             await other.peers.call(helper.id, ECHO, Text("x"), deadline=soon())
         await one.peers.call(other.id, ECHO, Text("x"), deadline=soon())
-        (carrying,) = (helper for helper in helpers if helper.peers.statistics().carried)
+        (carrying,) = (helper for helper in helpers if helper.peers.statistics().relayed)
         carrying.stop()
         await wait_links(one, lambda: not {carrying.id, other.id} & one.peers.linked())
         one.peers.peer_seen(other.id)  # no back-off: what is asked is whether there is a way
@@ -239,7 +239,7 @@ async def test_the_straight_way_is_taken_again_once_there_is_one(
         with trio.fail_after(20):  # what was replaced is closed at both ends, and at the helper
             while any(len(node.peers.statistics().links) > 2 for node in (one, other, between)):
                 await trio.testing.wait_all_tasks_blocked(0.001)
-            while between.peers.statistics().carried:
+            while between.peers.statistics().relayed:
                 await trio.testing.wait_all_tasks_blocked(0.001)
 
 
@@ -254,7 +254,7 @@ async def test_whoever_has_no_way_does_not_keep_others_from_being_asked(tmp_path
             await tunnel.accept()
             await trio.sleep_forever()
 
-        idle.server._tunnels[relay.BRIDGE] = (idle.server._tunnels[relay.BRIDGE][0], carry_nothing)
+        idle.server._tunnels[relay.RELAY_TUNNEL] = (idle.server._tunnels[relay.RELAY_TUNNEL][0], carry_nothing)
         for node in (*useless, idle, useful):
             await one.peers.call(node.id, ECHO, Text("x"), deadline=soon())
         await useful.peers.call(other.id, ECHO, Text("x"), deadline=soon())
@@ -304,17 +304,17 @@ async def test_it_leads_to_members_alone_and_not_for_everybody(tmp_path: Path, m
         await other.peers.call(between.id, ECHO, Text("x"), deadline=soon())
         for wanted, error in ((b"127.0.0.1:22", UnreachableError), (b"\xff", ProtocolError)):
             with pytest.raises(error):
-                await one.peers.open_tunnel(between.id, relay.BRIDGE, wanted, deadline=soon())
+                await one.peers.open_tunnel(between.id, relay.RELAY_TUNNEL, wanted, deadline=soon())
         with pytest.raises(RefusedError, match="itself"):
-            await one.peers.open_tunnel(between.id, relay.BRIDGE, one.id.encode(), deadline=soon())
-        for limit in ("CARRIED_MAX", "CARRIED_FOR_ONE_MAX"):
+            await one.peers.open_tunnel(between.id, relay.RELAY_TUNNEL, one.id.encode(), deadline=soon())
+        for limit in ("RELAYED_MAX", "RELAYED_PER_CALLER_MAX"):
             with monkeypatch.context() as patched:
                 patched.setattr(relay, limit, 0)
                 with pytest.raises(ExhaustedError):
-                    await one.peers.open_tunnel(between.id, relay.BRIDGE, other.id.encode(), deadline=soon())
+                    await one.peers.open_tunnel(between.id, relay.RELAY_TUNNEL, other.id.encode(), deadline=soon())
         between.knows(between.member(), other.member(), one.member(trusted=False))
         with pytest.raises(RefusedError):
-            await one.peers.open_tunnel(between.id, relay.BRIDGE, other.id.encode(), deadline=soon())
+            await one.peers.open_tunnel(between.id, relay.RELAY_TUNNEL, other.id.encode(), deadline=soon())
 
 
 async def test_a_stranger_is_no_less_strange_for_having_come_through_a_member(tmp_path: Path) -> None:

@@ -15,8 +15,8 @@ import trio.testing
 
 from mesh.errors import DeadlineError, FreecloudError, MissingError, OutcomeUnknown, RefusedError, UnreachableError
 from mesh.link import bulk_pool
-from mesh.link.bulk_conn import CALL_BYTES_MAX, BulkConnection, begin_line, call_head
-from mesh.link.methods import ANSWER, FAILURE, FOREVER
+from mesh.link.bulk_conn import CALL_BYTES_MAX, BulkConnection, call_header, start_bulk
+from mesh.link.methods import FAILURE, NO_TIMEOUT, SUCCESS
 from mesh.link.priorities import Priority
 from mesh.rpc import bulk_server
 from mesh.rpc.server import Caller
@@ -75,7 +75,7 @@ async def ask(node: Node, other: Node, payload: bytes = MUCH) -> None:
 
 
 def lines_of(node: Node) -> int:
-    return sum(entry.lines for entry in node.peers.statistics().links)
+    return sum(entry.bulk_connections for entry in node.peers.statistics().links)
 
 
 async def until(is_so: Callable[[], bool]) -> None:
@@ -92,7 +92,7 @@ async def by_hand(node: Node, other: Node, protocol: str = ALPN_BULK) -> TlsStre
 
 
 async def line_by_hand(node: Node, other: Node) -> BulkConnection:
-    return await begin_line(await by_hand(node, other), other.identity.certificate, node.boot_nonce)
+    return await start_bulk(await by_hand(node, other), other.identity.certificate, node.boot_nonce)
 
 
 async def ends(line: BulkConnection) -> None:
@@ -113,9 +113,9 @@ async def test_large_calls_share_a_few_lines_and_small_ones_need_none(tmp_path: 
         async with trio.open_nursery() as nursery:
             for _ in range(20):
                 nursery.start_soon(ask, first, second)
-        assert lines_of(first) == lines_of(second) == bulk_pool.LINES_MAX
+        assert lines_of(first) == lines_of(second) == bulk_pool.BULK_CONNECTIONS_MAX
         await ask(second, first)
-        assert lines_of(first) == lines_of(second) == bulk_pool.LINES_MAX + 1
+        assert lines_of(first) == lines_of(second) == bulk_pool.BULK_CONNECTIONS_MAX + 1
         assert len(first.peers.statistics().links) == 1
 
 
@@ -167,7 +167,7 @@ async def test_a_member_without_a_link_is_refused_and_so_is_another_start_of_it(
         first.boot_nonce = b"another."
         with pytest.raises(UnreachableError):
             await line_by_hand(first, second)
-        assert second.peers.statistics().strangers_refused == 0
+        assert second.peers.statistics().unknown_peers_refused == 0
 
 
 async def test_a_stranger_gets_no_line_and_is_counted(tmp_path: Path) -> None:
@@ -175,7 +175,7 @@ async def test_a_stranger_gets_no_line_and_is_counted(tmp_path: Path) -> None:
     async with serving([member]):
         with pytest.raises((RefusedError, UnreachableError)):
             await line_by_hand(stranger, member)
-        await until(lambda: member.peers.statistics().strangers_refused == 1)
+        await until(lambda: member.peers.statistics().unknown_peers_refused == 1)
 
 
 async def test_a_peer_of_an_older_version_is_asked_over_the_link(
@@ -193,7 +193,7 @@ async def test_a_peer_of_an_older_version_is_asked_over_the_link(
         await ask(first, second)
         await ask(first, second)
         assert lines_of(first) == lines_of(second) == 0
-        assert second.peers.statistics().strangers_refused == 0
+        assert second.peers.statistics().unknown_peers_refused == 0
 
 
 async def test_a_peer_that_cannot_be_dialled_is_asked_over_the_link_and_not_dialled_each_time(tmp_path: Path) -> None:
@@ -227,7 +227,7 @@ async def test_a_crowd_of_large_calls_without_lines_waits_and_is_not_refused(tmp
 
 async def test_a_crowd_of_large_answers_without_lines_waits_and_is_not_refused(tmp_path: Path) -> None:
     """Also while the other end sends as many large requests as it may: they are held in the same place."""
-    fetch = replace(LARGE, name="test.fetch", answers_at_length=True)
+    fetch = replace(LARGE, name="test.fetch", has_large_response=True)
     much = Bytes(bytes(LARGE.codec.limits.bytes_max))
 
     async def give(caller: Caller, request: Bytes) -> Bytes:
@@ -250,8 +250,8 @@ async def test_a_crowd_of_large_answers_without_lines_waits_and_is_not_refused(t
 
 
 async def test_without_lines_large_calls_wait_for_those_of_their_own_kind_alone(tmp_path: Path) -> None:
-    fetch = replace(LARGE, name="test.fetch", answers_at_length=True)
-    stuck, urgent = replace(LARGE, name="test.stuck"), replace(LARGE, name="test.urgent", lane=Priority.CONTROL)
+    fetch = replace(LARGE, name="test.fetch", has_large_response=True)
+    stuck, urgent = replace(LARGE, name="test.stuck"), replace(LARGE, name="test.urgent", priority=Priority.CONTROL)
     begun: list[Bytes] = []
 
     async def stay(caller: Caller, request: Bytes) -> Bytes:
@@ -318,7 +318,7 @@ async def test_a_peer_that_does_not_read_meets_the_deadline(tmp_path: Path) -> N
                 self.try_send, self.receive_some = stream.try_send, stream.receive_some
                 self.aclose = stream.aclose
 
-            def carry_bulk(self) -> BulkStream | None:
+            def as_bulk_stream(self) -> BulkStream | None:
                 return self
 
             async def receive_into(self, room: memoryview) -> int:
@@ -391,8 +391,8 @@ async def test_what_somebody_on_the_way_has_altered_or_said_again_is_never_a_cal
 ) -> None:
     async with linked(tmp_path) as (first, second):
         line = await line_by_hand(first, second)
-        head, request = call_head(LARGE.name_on_the_wire, 5000), LARGE.codec.encode(Bytes(b"a secret" * repeats))
-        sealed = bytearray(line._sealed(head, request))
+        head, request = call_header(LARGE.wire_name, 5000), LARGE.codec.encode(Bytes(b"a secret" * repeats))
+        sealed = bytearray(line._encrypt(head, request))
         assert b"secret" not in sealed
         served = second.server.statistics().served
         if is_said_twice:
@@ -413,8 +413,8 @@ async def test_a_call_cut_off_in_its_middle_is_never_made(tmp_path: Path) -> Non
     async with linked(tmp_path) as (first, second):
         served = second.server.statistics().served
         line = await line_by_hand(first, second)
-        head = call_head(LARGE.name_on_the_wire, FOREVER)
-        await line._stream.send_all(line._sealed(head, b"x" * 5000)[:200])
+        head = call_header(LARGE.wire_name, NO_TIMEOUT)
+        await line._stream.send_all(line._encrypt(head, b"x" * 5000)[:200])
         await line.aclose()
         await until(lambda: lines_of(second) == 0)
         assert second.server.statistics().served == served
@@ -433,10 +433,10 @@ async def test_a_line_has_the_methods_for_it_alone_and_their_roles(tmp_path: Pat
             return bytes(message[:1])
 
         large = LARGE.codec.encode(Bytes(b"x"))
-        assert await reply_to(call_head(LARGE.name_on_the_wire, 5000), large) == ANSWER
-        assert await reply_to(call_head(ECHO.name_on_the_wire, 5000), ECHO.codec.encode(Text("x"))) == FAILURE
-        assert await reply_to(call_head(b"\x04none", 5000), b"") == FAILURE
-        assert await reply_to(call_head(LARGE.name_on_the_wire, 5000), b"nonsense") == FAILURE
+        assert await reply_to(call_header(LARGE.wire_name, 5000), large) == SUCCESS
+        assert await reply_to(call_header(ECHO.wire_name, 5000), ECHO.codec.encode(Text("x"))) == FAILURE
+        assert await reply_to(call_header(b"\x04none", 5000), b"") == FAILURE
+        assert await reply_to(call_header(LARGE.wire_name, 5000), b"nonsense") == FAILURE
 
 
 async def test_a_peer_has_only_so_many_lines(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.link.bulk_work import ROOMS_MAX, BufferPool, bulk_turn, shared_rooms
+from mesh.link.bulk_work import FREE_BUFFERS_MAX, BufferPool, pace_bulk_work, shared_buffer_pool
 from mesh.loop import clock
 
 
@@ -17,7 +17,7 @@ def test_who_is_alone_with_a_large_message_waits_for_nothing() -> None:
     async def alone() -> None:
         for _ in range(3):
             with trio.testing.assert_no_checkpoints():
-                await bulk_turn()
+                await pace_bulk_work()
             await trio.lowlevel.checkpoint()
 
     clock.run(alone)
@@ -28,7 +28,7 @@ def test_what_is_urgent_has_its_time_between_large_messages(run: Callable[..., o
     done: list[str] = []
 
     async def large() -> None:
-        await bulk_turn()
+        await pace_bulk_work()
         done.append("L")
 
     async def crowd() -> None:
@@ -45,20 +45,20 @@ def test_what_is_urgent_has_its_time_between_large_messages(run: Callable[..., o
 
 def test_room_that_was_given_back_is_used_again_and_never_by_two() -> None:
     rooms = BufferPool()
-    taken = [rooms.take(100_000) for _ in range(ROOMS_MAX + 1)]
+    taken = [rooms.acquire(100_000) for _ in range(FREE_BUFFERS_MAX + 1)]
     for room in taken:
-        rooms.give_back(room)
-    again = [rooms.take(100_001) for _ in taken]
+        rooms.release(room)
+    again = [rooms.acquire(100_001) for _ in taken]
     assert [len(room) for room in again] == [100_001] * len(taken)
     assert len({id(room.obj) for room in again}) == len(again)
-    assert len({id(room.obj) for room in again} & {id(room.obj) for room in taken}) == ROOMS_MAX
-    rooms.give_back(again[0])
-    assert len(rooms.take(200_000)) == 200_000
+    assert len({id(room.obj) for room in again} & {id(room.obj) for room in taken}) == FREE_BUFFERS_MAX
+    rooms.release(again[0])
+    assert len(rooms.acquire(200_000)) == 200_000
 
 
 async def test_rooms_go_with_the_last_line() -> None:
-    rooms = shared_rooms()
-    assert shared_rooms() is rooms
+    rooms = shared_buffer_pool()
+    assert shared_buffer_pool() is rooms
     gone = weakref.ref(rooms)
     del rooms
     assert gone() is None

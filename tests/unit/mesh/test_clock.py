@@ -31,7 +31,7 @@ class Loop:
         return Alarm(lambda: self.rang.append((round(self.now, 6), name)))
 
     def set(self, alarm: Alarm, due: float, latest: float) -> None:
-        self.clock.set(alarm, self.began + due, self.began + latest)
+        self.clock.schedule(alarm, self.began + due, self.began + latest)
 
     def turn(self, at: float) -> None:
         """Something else wakes it."""
@@ -62,7 +62,7 @@ def test_an_alarm_rings_once_and_can_be_moved_both_ways_and_unset() -> None:
     moved, unset = loop.alarm("moved"), loop.alarm("unset")
     loop.set(moved, 1.0, 1.0)
     loop.set(unset, 0.5, 0.5)
-    loop.clock.unset(unset)
+    loop.clock.cancel(unset)
     loop.set(moved, 3.0, 3.0)
     loop.set(moved, 2.0, 2.0)
     loop.set(moved, 3.0, 3.0)
@@ -87,7 +87,7 @@ def test_whatever_is_set_and_moved_rings_in_time_and_nothing_is_kept() -> None:
     for _ in range(5000):
         name = rng.choice("abcdefgh")
         if rng.random() < 0.2:
-            loop.clock.unset(alarms[name])
+            loop.clock.cancel(alarms[name])
             due.pop(name, None)
         else:
             at = loop.now + rng.random()
@@ -100,7 +100,7 @@ def test_whatever_is_set_and_moved_rings_in_time_and_nothing_is_kept() -> None:
             assert due.pop(rung)[0] <= loop.now + 1e-6
     loop.turn(loop.now + 10)
     loop.sleep(loop.now)
-    assert not loop.clock._set
+    assert not loop.clock._alarms
 
 
 def test_a_clock_that_can_wake_nobody_ends_the_run() -> None:

@@ -11,8 +11,8 @@ import trio
 import trio.testing
 
 from mesh.errors import FreecloudError, ProtocolError, UpgradeNeeded
-from mesh.link.clones import older_stays
-from mesh.link.close_reason import WORDS, LastWord, Reason, last_word_frame, read_last_word
+from mesh.link.clones import older_wins
+from mesh.link.close_reason import CLOSE_REASONS, CloseReason, Reason, close_reason_frame, read_close_reason
 from mesh.names import NodeId
 from mesh.peers import handshake
 from tests.unit.mesh.methods import ECHO, Text
@@ -72,7 +72,7 @@ async def start_twin(nursery: trio.Nursery, original: Node, *others: Node) -> No
 async def test_of_two_live_starts_the_one_that_the_ledger_names_keeps_its_link(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, named: str
 ) -> None:
-    monkeypatch.setattr(handshake, "PROOF_S", 20.0)  # or a stall of a second makes the original count as gone
+    monkeypatch.setattr(handshake, "LIVENESS_PING_S", 20.0)  # or a stall of a second makes the original count as gone
     first, original = make_nodes(tmp_path, 2)
     first.server.register(ECHO, echo)
     async with running([first, original]) as nursery:
@@ -85,7 +85,7 @@ async def test_of_two_live_starts_the_one_that_the_ledger_names_keeps_its_link(
         goes = twin if stays is original else original
         with suppress(FreecloudError):
             await call(twin, first)
-        await told(goes, (first.id, Reason.TWIN if named == "neither" else Reason.REPLACED))
+        await told(goes, (first.id, Reason.CLONED if named == "neither" else Reason.REPLACED))
         with trio.fail_after(20):
             while (hello := first.peers.hello_of(original.id)) is None or hello.boot_nonce != stays.boot_nonce:
                 await trio.testing.wait_all_tasks_blocked(0.001)
@@ -116,13 +116,13 @@ class Deaf(list[bytes]):
 
 def test_every_peer_chooses_the_same_of_two_that_the_ledger_does_not_name(tmp_path: Path) -> None:
     one, other = make_nodes(tmp_path, 2)
-    assert older_stays(one.hello(), other.hello(), b"") is not older_stays(other.hello(), one.hello(), b"")
+    assert older_wins(one.hello(), other.hello(), b"") is not older_wins(other.hello(), one.hello(), b"")
 
 
 def test_a_last_word_of_a_later_version_or_of_an_enemy_is_no_crash() -> None:
-    word = LastWord(Reason.TWIN, 3, 7)
-    assert read_last_word(last_word_frame(word)[8:]) == word
+    word = CloseReason(Reason.CLONED, 3, 7)
+    assert read_close_reason(close_reason_frame(word)[8:]) == word
     with pytest.raises(ProtocolError):
-        read_last_word(WORDS.encode(word).replace(b"twin", b"what"))
+        read_close_reason(CLOSE_REASONS.encode(word).replace(b"twin", b"what"))
     with pytest.raises(UpgradeNeeded):
-        read_last_word(WORDS.encode(word).replace(b"link.last-word", b"link.last-wore"))
+        read_close_reason(CLOSE_REASONS.encode(word).replace(b"link.last-word", b"link.last-wore"))

@@ -41,7 +41,7 @@ async def test_what_is_looked_at_wakes_nobody_and_moves_the_deadline() -> None:
         await trio.sleep(0.8)
         machine.fed.append("heard")
         machine.due = began + 2
-        driver.look()
+        driver.step()
         await trio.sleep(2)
         nursery.cancel_scope.cancel()
     assert told == [(0.8, ("heard",)), (2.0, ("fired",))]
@@ -58,7 +58,7 @@ async def test_after_a_hurry_a_deadline_is_kept_whether_it_is_sooner_or_later(du
         nursery.start_soon(driver.run)
         await trio.sleep(0.8)
         machine.fed, machine.due = ["heard"], began + due
-        driver.hurry()
+        driver.flush()
         await trio.sleep(2)
         nursery.cancel_scope.cancel()
     assert (told["heard",], told["fired",]) == (0.8, due)
@@ -76,7 +76,7 @@ async def test_a_loop_that_was_woken_looks_itself_at_all_that_came() -> None:
             machine.fed.append(word)
             driver.wake()
         machine.fed.append("three")
-        driver.look()
+        driver.step()
         assert told == []
         await trio.sleep(1)
         nursery.cancel_scope.cancel()

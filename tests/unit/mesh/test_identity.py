@@ -16,8 +16,8 @@ from mesh.names import node_id_of
 from mesh.security.identity import (
     certificate_public_key,
     create_identity,
+    encrypt_to,
     load_identity,
-    seal_to,
     verify_signature,
 )
 
@@ -83,17 +83,17 @@ def test_a_signature_holds_for_its_key_domain_and_message_alone(tmp_path: Path) 
 
 def test_what_is_sealed_to_a_node_only_it_can_open(tmp_path: Path) -> None:
     one, other = create_identity(tmp_path / "a"), create_identity(tmp_path / "b")
-    sealed = seal_to(one.public_key, b"the data key")
+    sealed = encrypt_to(one.public_key, b"the data key")
     assert b"the data key" not in sealed
-    assert one.open_sealed(sealed) == b"the data key"
+    assert one.decrypt(sealed) == b"the data key"
     with pytest.raises(DamagedError):
-        other.open_sealed(sealed)
+        other.decrypt(sealed)
     with pytest.raises(DamagedError):
-        one.open_sealed(sealed[:-1] + bytes([sealed[-1] ^ 1]))
+        one.decrypt(sealed[:-1] + bytes([sealed[-1] ^ 1]))
     with pytest.raises(DamagedError):
-        one.open_sealed(b"")
+        one.decrypt(b"")
     with pytest.raises(ProtocolError):
-        seal_to(b"no key", b"x")
+        encrypt_to(b"no key", b"x")
 
 
 def test_keys_at_rest_differ_by_purpose_and_node_and_stay(tmp_path: Path) -> None:

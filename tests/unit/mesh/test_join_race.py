@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from mesh.errors import FreecloudError, InviteRefused, NoQuorumError, UnreachableError
-from mesh.peers.join_race import STAGGER_S, Ask, JoinRace
+from mesh.peers.join_race import STAGGER_S, JoinRace, SendRequest
 from mesh.security.invite import InvitePin, Route
 from mesh.transports.dial import URL_DIAL_S, GatewayNotReadyError
 
@@ -42,12 +42,14 @@ class Network:
         pins = {address: InvitePin(address.encode(), b"", (address,)) for address in self.places}
         routes = [Route(pin, address) for address, pin in pins.items()]
         try:
-            return await JoinRace(routes, self._connect, ask_s=13, progress=self.progress.append).run(URL_DIAL_S + 15)
+            return await JoinRace(routes, self._connect, request_s=13, progress=self.progress.append).run(
+                URL_DIAL_S + 15
+            )
         finally:
             assert self.open == 0
 
     @asynccontextmanager
-    async def _connect(self, route: Route) -> AsyncIterator[Ask]:
+    async def _connect(self, route: Route) -> AsyncIterator[SendRequest]:
         place = self.places[route.address]
 
         async def ask() -> bytes:

@@ -13,7 +13,7 @@ import trio.testing
 from mesh.errors import DeadlineError, OutcomeUnknown, RefusedError
 from mesh.link.framing import FrameDecoder, FrameKind, encode_frame
 from mesh.link.hello import Hello, HelloResult
-from mesh.link.link import Link, LinkOver
+from mesh.link.link import Link, LinkResult
 from mesh.link.link_streams import MuxStream, StreamBroken
 from mesh.link.methods import FAILURE, RPC, Call, rebuilt
 from mesh.link.mux_events import MuxConfig
@@ -64,7 +64,7 @@ class MemoryStream:
         while received := await self.receive_some(RECEIVE_BYTES):
             take(received)
 
-    def carry_bulk(self) -> None:
+    def as_bulk_stream(self) -> None:
         return None
 
     async def aclose(self) -> None:
@@ -84,19 +84,19 @@ class End:
             [TrustedPeer(node, b"", node.encode(), node, True, False) for node in (HERE, THERE)]
         )
     )
-    over: LinkOver | None = None
+    over: LinkResult | None = None
     ended: trio.Event = field(default_factory=trio.Event)
 
     async def serve_stream(self, link: Link, stream: MuxStream) -> None:
         await self.server.serve(self.trust, link.hello.node_id, stream)
 
-    def take_notice(self, peer: Caller, lane: Priority, payload: bytes) -> None:
-        self.server.take_notice(self.trust, peer, lane, payload)
+    def handle_oneway(self, peer: Caller, lane: Priority, payload: bytes) -> None:
+        self.server.handle_oneway(self.trust, peer, lane, payload)
 
-    def take_question(self, peer: Caller, questions: UnaryCalls, question: UnaryRequest) -> None:
-        self.server.take_question(self.trust, peer, questions, question)
+    def handle_unary(self, peer: Caller, unary_calls: UnaryCalls, question: UnaryRequest) -> None:
+        self.server.handle_unary(self.trust, peer, unary_calls, question)
 
-    def link_retired(self, link: Link) -> None:
+    def link_draining(self, link: Link) -> None:
         pass
 
     def link_silent(self, link: Link) -> None:
@@ -114,7 +114,7 @@ def link_pair() -> tuple[End, End]:
     ):
         memory = MemoryStream(stream)
         greeted = HelloResult(hello(peer), FrameDecoder(), [])
-        link = Link(memory, certificate=b"", greeted=greeted, dialled=dialled, config=MuxConfig(), batch=Batch())
+        link = Link(memory, certificate=b"", hello_result=greeted, dialled=dialled, config=MuxConfig(), batch=Batch())
         ends.append(End(node_id, memory, link))
     return ends[0], ends[1]
 
@@ -133,7 +133,7 @@ async def hang_counting(caller: Caller, request: Text) -> AsyncIterator[Text]:
     yield request
 
 
-async def ended(end: End) -> LinkOver:
+async def ended(end: End) -> LinkResult:
     await end.ended.wait()
     assert end.over is not None
     return end.over
@@ -180,11 +180,11 @@ async def test_a_probe_follows_a_burst_where_packets_were_lost_and_harms_nobody(
         nursery.start_soon(there.run)
         await trio.sleep(5)
         for _ in range(2):
-            assert await here.link.prove(1.0)
+            assert await here.link.ping(1.0)
         burst_at = trio.current_time()
         await trio.sleep(0.01)
-        assert (there.link.mux.time.last_heard > burst_at) == bool(lost)
-        assert await here.link.prove(1.0)
+        assert (there.link.mux.keepalive.last_heard > burst_at) == bool(lost)
+        assert await here.link.ping(1.0)
         nursery.cancel_scope.cancel()
 
 
@@ -208,8 +208,8 @@ async def test_two_retired_ends_close_when_the_last_call_has_ended() -> None:
 
         nursery.start_soon(call)
         await trio.testing.wait_all_tasks_blocked()
-        here.link.retire()
-        there.link.retire()
+        here.link.drain()
+        there.link.drain()
         await trio.testing.wait_all_tasks_blocked()
         assert here.over is None and not here.link.open
         release.set()
@@ -230,7 +230,7 @@ async def test_an_answer_that_was_sent_before_the_peer_closed_is_still_read() ->
         await stream.send(ECHO.codec.encode(Text("x")), end=True)
         await trio.testing.wait_all_tasks_blocked()
         here.stream.send_broken = True
-        here.link.notify(Priority.CONSENSUS, BEAT.encode_notice(Text("cannot be sent")))
+        here.link.notify(Priority.CONSENSUS, BEAT.encode_oneway(Text("cannot be sent")))
         await trio.testing.wait_all_tasks_blocked()
         assert here.over is None
         assert await stream.receive(1000) == b"\0" + ECHO.codec.encode(Text("x"))
@@ -272,7 +272,7 @@ async def test_the_handlers_deadline_is_kept_by_the_peer_itself(method: Method[T
         for end in (here, there):
             nursery.start_soon(end.run)
         # By hand: this caller sets no limit of its own to its waiting.
-        stream = here.link.open_stream(method.lane, RPC.encode(Call(method.name, 500)))
+        stream = here.link.open_stream(method.priority, RPC.encode(Call(method.name, 500)))
         start = trio.current_time()
         await stream.send(method.codec.encode(Text("x")), end=True)
         with trio.fail_after(5):
@@ -292,14 +292,16 @@ async def test_a_unary_call_without_a_deadline_does_not_keep_a_handler_for_ever(
             nursery.start_soon(end.run)
         with pytest.raises(DeadlineError):
             await call_on(here.link, ECHO, Text("x"), math.inf)
-        assert there.server.statistics().late == 1
+        assert there.server.statistics().timed_out == 1
         nursery.cancel_scope.cancel()
 
 
 @pytest.mark.autojump
 async def test_a_refusal_reaches_a_caller_whose_request_is_still_on_its_way() -> None:
     here, there = link_pair()
-    large = type(LARGE)(VOTER_ECHO.name, Bytes, Bytes, LARGE.codec, VOTER_ECHO.role, Priority.CONTROL, VOTER_ECHO.shape)
+    large = type(LARGE)(
+        VOTER_ECHO.name, Bytes, Bytes, LARGE.codec, VOTER_ECHO.role, Priority.CONTROL, VOTER_ECHO.call_type
+    )
     there.server.register(VOTER_ECHO, echo)
     async with trio.open_nursery() as nursery:
         for end in (here, there):
@@ -350,7 +352,7 @@ async def test_two_proofs_at_once_both_succeed_although_the_peer_answers_only_th
     proved = []
 
     async def prove() -> None:
-        proved.append(await here.link.prove(1.0))
+        proved.append(await here.link.ping(1.0))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(here.run)
@@ -369,11 +371,11 @@ async def test_a_link_stays_up_and_is_measured_when_proofs_displace_the_first_pi
     async with trio.open_nursery() as nursery:
         for end in (here, there):
             end.link.mux.tick(trio.current_time())  # queues the first ping, which the proof's ping then follows
-            nursery.start_soon(end.link.prove, 1.0)
+            nursery.start_soon(end.link.ping, 1.0)
         await trio.sleep(0.01)
         nursery.start_soon(here.run)
         nursery.start_soon(there.run)
         await trio.sleep(30)
         assert (here.over, there.over) == (None, None)
-        assert math.inf not in (here.link.mux.time.rtt_s, there.link.mux.time.rtt_s)
+        assert math.inf not in (here.link.mux.keepalive.rtt_s, there.link.mux.keepalive.rtt_s)
         nursery.cancel_scope.cancel()

@@ -17,16 +17,16 @@ from mesh.link.framing import (
     FrameKind,
     encode_frame,
 )
-from mesh.link.link import STREAMS_OF_LANE
+from mesh.link.link import STREAMS_PER_PRIORITY
 from mesh.link.mux import Mux
 from mesh.link.mux_events import (
     MESSAGE_BYTES_MAX,
     CloseWanted,
+    GoawayReceived,
     LinkEnd,
     MuxConfig,
     MuxEvent,
     OneWayReceived,
-    PeerRetired,
     ResetReason,
     StreamData,
     StreamOpened,
@@ -36,8 +36,8 @@ from mesh.link.mux_events import (
 from mesh.link.priorities import Priority
 
 EVERYTHING = 1 << 30
-FULL_WINDOWS = MuxConfig(first_window_bytes=256 * 1024)
-SMALL_LANES = MuxConfig(first_window_bytes=256 * 1024, lane_window_bytes=4 * 1024 * 1024)
+FULL_WINDOWS = MuxConfig(initial_window_bytes=256 * 1024)
+SMALL_LANES = MuxConfig(initial_window_bytes=256 * 1024, priority_window_bytes=4 * 1024 * 1024)
 
 
 def frames_of(raw: bytes) -> list[Frame]:
@@ -77,12 +77,12 @@ def test_a_heartbeat_goes_ahead_of_all_bulk_that_was_not_handed_to_the_kernel_ye
     pair = Pair()
     bulk = pair.here.open_stream(Priority.BULK, b"bundle")
     pair.here.send(bulk, bytes(MESSAGE_BYTES_MAX))
-    pair.here.notice(Priority.BULK, bytes(MESSAGE_BYTES_MAX))
+    pair.here.send_oneway(Priority.BULK, bytes(MESSAGE_BYTES_MAX))
     first = frames_of(pair.here.take_frames(32 * 1024))
     assert kinds(first)[0] == "NOTICE" and len(first) <= 3  # a little, then the kernel takes it
     control = pair.here.open_stream(Priority.CONTROL, b"call")
     pair.here.send(control, b"request", end=True)
-    pair.here.notice(Priority.CONSENSUS, b"heartbeat")
+    pair.here.send_oneway(Priority.CONSENSUS, b"heartbeat")
     after = frames_of(pair.here.take_frames(32 * 1024))
     assert kinds(after)[:3] == ["NOTICE", "OPEN", "DATA"]
     assert [frame.payload for frame in after[:3]] == [b"heartbeat", b"call", b"request"]
@@ -90,7 +90,9 @@ def test_a_heartbeat_goes_ahead_of_all_bulk_that_was_not_handed_to_the_kernel_ye
 
 
 def test_every_frame_fits_one_tls_record_and_a_large_message_is_cut() -> None:
-    pair = Pair(MuxConfig(first_window_bytes=EVERYTHING, stream_window_bytes=EVERYTHING, lane_window_bytes=EVERYTHING))
+    pair = Pair(
+        MuxConfig(initial_window_bytes=EVERYTHING, stream_window_bytes=EVERYTHING, priority_window_bytes=EVERYTHING)
+    )
     stream = pair.here.open_stream(Priority.BULK, b"")
     pair.here.send(stream, b"m" * 100_000, end=True)
     raw = pair.here.take_frames(EVERYTHING)
@@ -134,7 +136,7 @@ def test_a_stream_stops_at_its_window_and_goes_on_when_its_reader_has_consumed()
 
 def test_the_window_of_a_stream_that_is_read_grows_with_each_round() -> None:
     """A long path is filled only by as much as it holds; what nobody reads takes little."""
-    config = MuxConfig(widening_bytes=400 * 1024)
+    config = MuxConfig(window_growth_bytes=400 * 1024)
     pair = Pair(config)
 
     def rounds(stream: int) -> list[int]:
@@ -160,7 +162,7 @@ def test_a_sparing_window_is_as_wide_as_its_reader_is_quick() -> None:
     pair = Pair()
     stream = pair.here.open_stream(Priority.BULK, b"")
     pair.carry(pair.here, pair.there)
-    pair.there.spare(stream)
+    pair.there.minimize_buffering(stream)
     pair.here.send(stream, bytes(4 * 1024 * 1024))
 
     def round_of(read_bytes: int) -> int:
@@ -178,7 +180,7 @@ def test_a_sparing_window_is_as_wide_as_its_reader_is_quick() -> None:
 def test_streams_that_nobody_reads_hold_up_no_other_of_their_lane() -> None:
     """Else sixteen clients that stop reading would keep a node's apps, logs and sources from everybody."""
     pair = Pair()
-    for _ in range(max(STREAMS_OF_LANE.values()) - 1):
+    for _ in range(max(STREAMS_PER_PRIORITY.values()) - 1):
         pair.here.send(pair.here.open_stream(Priority.BULK, b""), bytes(300 * 1024))
     pair.settle()
     pair.events()
@@ -319,19 +321,19 @@ def test_a_stream_over_the_limit_is_refused_and_the_link_goes_on() -> None:
 
 
 def test_a_lane_takes_so_many_notices_and_no_more() -> None:
-    mux = Mux(MuxConfig(notices_max=3, notice_bytes_max=100), dialled=True, now=0.0)
-    assert [mux.notice(Priority.CONTROL, b"x") for _ in range(4)] == [True, True, True, False]
-    assert mux.notice(Priority.CONSENSUS, b"x" * 60)
-    assert not mux.notice(Priority.CONSENSUS, b"x" * 60)
+    mux = Mux(MuxConfig(oneways_max=3, oneway_bytes_max=100), dialled=True, now=0.0)
+    assert [mux.send_oneway(Priority.CONTROL, b"x") for _ in range(4)] == [True, True, True, False]
+    assert mux.send_oneway(Priority.CONSENSUS, b"x" * 60)
+    assert not mux.send_oneway(Priority.CONSENSUS, b"x" * 60)
     assert len(frames_of(mux.take_frames(EVERYTHING))) == 4
-    assert mux.notice(Priority.CONTROL, b"x")
+    assert mux.send_oneway(Priority.CONTROL, b"x")
 
 
 def test_a_large_notice_is_put_together_and_yields_to_a_more_urgent_lane() -> None:
     pair = Pair()
-    pair.here.notice(Priority.BULK, b"b" * 50_000)
+    pair.here.send_oneway(Priority.BULK, b"b" * 50_000)
     pair.carry(pair.here, pair.there, bytes_max=20_000)
-    pair.here.notice(Priority.CONSENSUS, b"c" * 50_000)
+    pair.here.send_oneway(Priority.CONSENSUS, b"c" * 50_000)
     pair.settle()
     _, there = pair.events()
     assert there == [OneWayReceived(Priority.CONSENSUS, b"c" * 50_000), OneWayReceived(Priority.BULK, b"b" * 50_000)]
@@ -376,20 +378,20 @@ def test_a_peer_that_makes_us_answer_and_never_reads_loses_the_link() -> None:
 
 def test_the_round_trip_is_the_shortest_of_the_last_three() -> None:
     pair = Pair()
-    assert pair.here.time.rtt_s == inf
+    assert pair.here.keepalive.rtt_s == inf
     ask(pair, 0.0, answered_at=0.4)
-    assert pair.here.time.rtt_s == pytest.approx(0.4), "all that is known, and both ends may just have started"
+    assert pair.here.keepalive.rtt_s == pytest.approx(0.4), "all that is known, and both ends may just have started"
     assert pair.here.next_deadline() == 2.0, "so it is asked again soon, on a beat"
     ask(pair, 2.0, answered_at=2.1)
-    assert pair.here.time.rtt_s == pytest.approx(0.1)
+    assert pair.here.keepalive.rtt_s == pytest.approx(0.1)
     ask(pair, 4.0, answered_at=7.0)
-    assert pair.here.time.rtt_s == pytest.approx(0.1), "one ping that waited out a cut says nothing of the way"
+    assert pair.here.keepalive.rtt_s == pytest.approx(0.1), "one ping that waited out a cut says nothing of the way"
     ask(pair, 9.0, answered_at=9.2)
-    assert pair.here.time.rtt_s == pytest.approx(0.1)
+    assert pair.here.keepalive.rtt_s == pytest.approx(0.1)
     ask(pair, 11.0, answered_at=11.2)
-    assert pair.here.time.rtt_s == pytest.approx(0.2), "a longer way is believed after a while"
+    assert pair.here.keepalive.rtt_s == pytest.approx(0.2), "a longer way is believed after a while"
     pair.here.receive(11.3, Frame(FrameKind.PONG, 0, 0, bytes(8)))  # one that nobody asked for
-    assert pair.here.time.rtt_s == pytest.approx(0.2)
+    assert pair.here.keepalive.rtt_s == pytest.approx(0.2)
 
 
 def ask(pair: Pair, now: float, *, answered_at: float) -> None:
@@ -433,24 +435,24 @@ def test_an_unanswered_ping_is_repeated_on_a_busy_link() -> None:
     sent = pings_while_hearing_notices(mux, range(11))
     assert [second for second, _ in sent] == [0, 10]
     mux.receive(10.25, Frame(FrameKind.PONG, 0, 0, sent[1][1]))
-    assert mux.time.rtt_s == 0.25
+    assert mux.keepalive.rtt_s == 0.25
 
 
 def test_a_pong_that_arrives_after_the_next_ping_still_measures_the_round_trip() -> None:
     mux = Mux(MuxConfig(), dialled=True, now=0.0)
     sent = pings_while_hearing_notices(mux, range(11))
     mux.receive(11.0, Frame(FrameKind.PONG, 0, 0, sent[0][1]))
-    assert mux.time.rtt_s == 11.0
+    assert mux.keepalive.rtt_s == 11.0
 
 
 def test_a_peer_that_spoke_after_an_unanswered_ping_is_pinged_again_before_it_is_doubted() -> None:
     mux = Mux(MuxConfig(), dialled=True, now=0.0)
     pings_while_hearing_notices(mux, range(3))
-    assert mux.time.doubtful_at() == inf
+    assert mux.keepalive.overdue_at() == inf
     assert mux.next_deadline() == 4.0
     mux.tick(4.0)
     assert kinds(frames_of(mux.take_frames(EVERYTHING))) == ["PING"]
-    assert mux.time.doubtful_at() == 6.0
+    assert mux.keepalive.overdue_at() == 6.0
 
 
 def test_of_two_ends_with_nothing_to_say_one_asks() -> None:
@@ -480,11 +482,11 @@ def test_a_retired_link_drains_and_then_wants_to_be_closed_on_both_sides() -> No
     pair = Pair()
     stream = pair.here.open_stream(Priority.CONTROL, b"running")
     pair.settle()
-    pair.here.retire()
-    pair.there.retire()
+    pair.here.drain()
+    pair.there.drain()
     pair.settle()
     here, there = pair.events()
-    assert PeerRetired() in here and PeerRetired() in there
+    assert GoawayReceived() in here and GoawayReceived() in there
     assert not any(isinstance(event, CloseWanted) for event in here + there)
     with pytest.raises(AssertionError):
         pair.here.open_stream(Priority.CONTROL, b"new")
@@ -497,17 +499,17 @@ def test_a_retired_link_drains_and_then_wants_to_be_closed_on_both_sides() -> No
 
 def test_a_goaway_never_overtakes_a_stream_that_was_opened_before_it() -> None:
     pair = Pair()
-    pair.here.notice(Priority.CONTROL, bytes(100_000))
+    pair.here.send_oneway(Priority.CONTROL, bytes(100_000))
     cancelled, kept = pair.here.open_stream(Priority.BULK, b""), pair.here.open_stream(Priority.CONTROL, b"call")
     pair.here.send(kept, b"request", end=True)
-    pair.here.retire()
-    pair.there.retire()
+    pair.here.drain()
+    pair.there.drain()
     assert "GOAWAY" not in kinds(pair.carry(pair.here, pair.there, bytes_max=1))
     pair.here.reset(cancelled, ResetReason.CANCELLED)
     pair.settle()
     here, there = pair.events()
     opened = StreamOpened(kept, Priority.CONTROL, b"call")
-    assert there.index(opened) < there.index(PeerRetired())
+    assert there.index(opened) < there.index(GoawayReceived())
     assert not any(isinstance(event, CloseWanted) for event in here + there)
 
 
@@ -539,7 +541,7 @@ def test_the_same_inputs_give_the_same_bytes() -> None:
         for number in range(10):
             stream = pair.here.open_stream(Priority(number % 3), b"h%d" % number)
             pair.here.send(stream, b"x" * number * 1000, end=True)
-            pair.here.notice(Priority((number + 1) % 3), b"n" * number)
+            pair.here.send_oneway(Priority((number + 1) % 3), b"n" * number)
             sent += pair.here.take_frames(5000)
         return sent + pair.here.take_frames(EVERYTHING)
 
@@ -549,7 +551,7 @@ def test_the_same_inputs_give_the_same_bytes() -> None:
 def test_an_urgent_frame_is_not_counted_against_the_lanes() -> None:
     mux = Mux(MuxConfig(), dialled=True, now=0.0)
     mux.receive(0.0, Frame(FrameKind.PING, 0, 0, b"12345678"))
-    mux.notice(Priority.BULK, b"x")
+    mux.send_oneway(Priority.BULK, b"x")
     assert mux.take_frames(EVERYTHING) == encode_frame(FrameKind.PONG, b"12345678") + encode_frame(
         FrameKind.NOTICE, b"x", flags=Priority.BULK
     )

@@ -12,7 +12,7 @@ from mesh.errors import RefusedError, UnreachableError
 from mesh.peers.backoff import BACKOFF_S_MAX
 from mesh.peers.direct_paths import is_private, path_to, why_skipped
 from mesh.peers.path_finder import (
-    KEEP_S_MAX,
+    RECONNECT_S_MAX,
     STABLE_S,
     UPGRADE_S,
     UPGRADE_S_MAX,
@@ -100,18 +100,18 @@ def test_a_link_cancels_worse_attempts_and_leaves_better_ones_running():
     run = Run(TCP, URL, relays=(RELAY,))
     run.finder.search(0.0)
     run.until(2.0)
-    assert run.finder.may_greet(URL)
+    assert run.finder.may_handshake(URL)
     run.finder.finished(run.now, URL, None)
     run.link(Transport.WEBSOCKET)
     run.until(3.0)
-    assert run.cancelled == [RELAY] and run.finder.may_greet(TCP) and not run.failed_at
+    assert run.cancelled == [RELAY] and run.finder.may_handshake(TCP) and not run.failed_at
 
 
 def test_only_one_attempt_per_transport_sends_its_hello_and_that_one_is_not_cancelled():
     run = Run(TCP, OTHER_TCP)
     run.finder.search(0.0)
     run.until(1.0)
-    assert run.finder.may_greet(OTHER_TCP) and not run.finder.may_greet(TCP)
+    assert run.finder.may_handshake(OTHER_TCP) and not run.finder.may_handshake(TCP)
     run.link(Transport.TCP, dialled=False)
     run.until(2.0)
     assert run.cancelled == [TCP]
@@ -140,7 +140,7 @@ def test_callers_stop_waiting_for_an_edge_that_holds_the_request_and_the_attempt
     run.until(100.0)
     assert run.failed_at == [AWAITED_S] and not run.cancelled
     assert str(run.finder.last_error) == "wss://example.org has not responded yet"
-    assert run.finder.may_greet(URL)
+    assert run.finder.may_handshake(URL)
 
 
 def test_the_peers_own_refusal_ends_the_search():
@@ -173,7 +173,7 @@ def test_a_probe_for_another_node_asks_no_relay_and_does_not_hold_up_callers():
 
 def test_a_tcp_link_needs_no_timer():
     run = Run(TCP, URL)
-    run.finder.is_kept = True
+    run.finder.is_persistent = True
     run.link(Transport.TCP)
     run.until(0.0)
     assert not run.started and run.finder.next_deadline(0.0) == inf
@@ -181,11 +181,11 @@ def test_a_tcp_link_needs_no_timer():
 
 def test_a_gateway_is_dialled_without_a_caller_and_less_often_the_longer_it_is_down():
     run = Run(URL, refusing=(URL,))
-    run.finder.is_kept = True
+    run.finder.is_persistent = True
     run.until(HOUR_S)
     pauses = [(at, later - at) for at, later in pairwise(run.times(URL))]
     assert max(pause for at, pause in pauses if at < 60) <= BACKOFF_S_MAX
-    assert pauses[-1][1] == pytest.approx(KEEP_S_MAX)
+    assert pauses[-1][1] == pytest.approx(RECONNECT_S_MAX)
 
 
 def test_the_end_that_accepts_a_relayed_link_dials_back_at_once():
@@ -243,7 +243,7 @@ def test_a_silent_link_is_replaced_by_any_path_unless_it_answers_first():
     run.until(1.0)
     assert run.times(RELAY)
     run.finder.link_recovered()
-    assert not run.finder.may_greet(RELAY)
+    assert not run.finder.may_handshake(RELAY)
     run.until(HOUR_S)
     assert run.cancelled == [TCP, RELAY] and not run.failed_at
 

@@ -31,7 +31,7 @@ from tests.unit.mesh.methods import ECHO, LARGE, Bytes, Text
 from tests.unit.mesh.nodes import Node, make_nodes, running, soon, wait_unlinked
 from tests.unit.mesh.test_bridge import Gate, back, echo, wait_links
 
-ANY_ECHO = replace(ECHO, for_guests=True)
+ANY_ECHO = replace(ECHO, allow_untrusted=True)
 
 
 class Network:
@@ -116,11 +116,11 @@ async def test_many_nodes_behind_nat_all_meet_through_one_untrusted_gateway(tmp_
             async with trio.open_nursery() as calls:
                 for caller in homes[homes.index(callee) + 1 :]:
                     calls.start_soon(call, caller, callee)
-        assert gateway.peers.statistics().carried == count * (count - 1) // 2
+        assert gateway.peers.statistics().relayed == count * (count - 1) // 2
         for home in homes:
             assert {path.relay for path in own_paths(home.peers).paths if path.peer != gateway.id} == {gateway.id}
             assert not home.strangers and not home.server.statistics().refused
-            assert not home.peers.statistics().strangers.refused
+            assert not home.peers.statistics().unauthenticated.refused
 
 
 async def test_a_trusted_relay_is_preferred_to_an_untrusted_one(tmp_path, monkeypatch):
@@ -175,10 +175,12 @@ async def test_an_untrusted_node_gets_only_a_handshake_from_a_landing_and_only_a
         net.distrust(gateway)
         await meet_at(net, gateway)
         with pytest.raises(RefusedError, match="not allowed"):
-            await gateway.peers.open_tunnel(home.id, relay.BRIDGE, other.id.encode(), deadline=soon())
+            await gateway.peers.open_tunnel(home.id, relay.RELAY_TUNNEL, other.id.encode(), deadline=soon())
         with pytest.raises(RefusedError, match="not a trusted member"):
             await home.peers.open_join_stream(gateway.id)
-        landing = await gateway.peers.open_tunnel(home.id, relay.LANDING, other.id.encode(), deadline=soon())
+        landing = await gateway.peers.open_tunnel(
+            home.id, relay.RELAYED_LINK_TUNNEL, other.id.encode(), deadline=soon()
+        )
         as_member = TlsContexts(other.identity, other.trust).dial(home.identity.certificate)
         for stream, context in (
             (relay.RelayedStream(landing), join_context()),
@@ -188,7 +190,7 @@ async def test_an_untrusted_node_gets_only_a_handshake_from_a_landing_and_only_a
                 await tls.handshake()
                 assert tls.peer_certificate() == home.identity.certificate
                 assert await tls.receive_some(1) == b""
-        assert home.peers.statistics().strangers_refused == 2 and home.peers.linked() == {gateway.id}
+        assert home.peers.statistics().unknown_peers_refused == 2 and home.peers.linked() == {gateway.id}
 
 
 async def test_a_relayed_pair_goes_direct_if_only_the_called_end_can_dial(tmp_path):
@@ -259,7 +261,7 @@ async def test_the_end_of_a_websocket_does_not_suggest_that_the_peer_died(tmp_pa
 
 @pytest.mark.parametrize("is_cut", [False, True])
 async def test_a_worse_link_replaces_a_better_one_only_if_that_does_not_answer(tmp_path, monkeypatch, is_cut):
-    monkeypatch.setattr(handshake, "PROOF_S", 0.1 if is_cut else 20.0)
+    monkeypatch.setattr(handshake, "LIVENESS_PING_S", 0.1 if is_cut else 20.0)
     async with network(tmp_path, 2) as ((one, other), net):
         net.open.add(other.address)
         await call(one, other)
@@ -270,9 +272,9 @@ async def test_a_worse_link_replaces_a_better_one_only_if_that_does_not_answer(t
             stream, TlsContexts(one.identity, one.trust).dial(other.identity.certificate), server_side=False
         )
         await tls.handshake()
-        link = await one.peers._greeter.greet(tls, other.member(), True, Transport.WEBSOCKET, "")
+        link = await one.peers._handshaker.handshake(tls, other.member(), True, Transport.WEBSOCKET, "")
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(one.peers._carry, link)
+            nursery.start_soon(one.peers._run_link, link)
             if is_cut:
                 await both_use(one, other, Transport.WEBSOCKET)
                 await call(one, other)
@@ -324,7 +326,7 @@ async def test_a_paused_gateway_is_dialled_on_no_path_until_it_is_resumed(tmp_pa
         home.peers.set_paused(gateway.id, True)
         gateway.peers.set_paused(home.id, True)
         net.announce_gateway(gateway)
-        home.peers.reach(gateway.id)
+        home.peers.connect_soon(gateway.id)
         home.peers.peer_seen(gateway.id)
         with pytest.raises(UnreachableError, match="is asleep"):
             await home.peers.call(gateway.id, ECHO, Text("a"), deadline=soon())
@@ -334,7 +336,7 @@ async def test_a_paused_gateway_is_dialled_on_no_path_until_it_is_resumed(tmp_pa
         await home.peers.wait_for_link(gateway.id, deadline=soon())
         home.peers.set_paused(gateway.id, True)
         dials = len(net.dialled)
-        home.peers.hang_up(gateway.id, "it sleeps")
+        home.peers.disconnect(gateway.id, "it sleeps")
         await wait_unlinked(gateway, home)
         await trio.testing.wait_all_tasks_blocked()
         assert len(net.dialled) == dials

@@ -79,7 +79,7 @@ def test_both_ends_keep_the_same_of_two_links_in_whatever_order_they_arrive() ->
         kept = set()
         for (old, new), smaller_here in product(((one, other), (other, one)), (True, False)):
             dialled = {"old_dialled": old[1] is smaller_here, "new_dialled": new[1] is smaller_here}
-            kept.add(new if newer_wins(old=old[0], new=new[0], smaller_here=smaller_here, **dialled) else old)
+            kept.add(new if newer_wins(old=old[0], new=new[0], own_id_is_smaller=smaller_here, **dialled) else old)
         assert kept == {one}
 
 

@@ -27,8 +27,8 @@ def pipe() -> Iterator[tuple[int, int]]:
 
 def arrivals() -> DirectPoller:
     clock = trio.lowlevel.current_clock()
-    assert isinstance(clock, NodeClock) and clock.arrivals is not None, "this trio keeps its epoll set elsewhere"
-    return clock.arrivals
+    assert isinstance(clock, NodeClock) and clock.poller is not None, "this trio keeps its epoll set elsewhere"
+    return clock.poller
 
 
 class Turns(trio.abc.Instrument):
@@ -55,7 +55,7 @@ async def test_what_arrives_costs_no_turn_of_the_loop() -> None:
 
         os.write(there, b"x")
         trio.lowlevel.add_instrument(turns)
-        await arrivals().each(here, take)
+        await arrivals().watch_readable(here, take)
         trio.lowlevel.remove_instrument(turns)
         assert os.read(back, 1) == b"!"
     assert len(taken) == 1000
@@ -69,7 +69,7 @@ async def test_what_a_taker_raises_is_raised_to_whom_it_belongs() -> None:
     with pipe() as (here, there):
         os.write(there, b"x")
         with pytest.raises(MemoryError, match="of this one alone"):
-            await arrivals().each(here, fail)
+            await arrivals().watch_readable(here, fail)
         os.write(there, b"x")
         await trio.sleep(0.001)  # nobody takes it any more, and the loop lives
 
@@ -85,7 +85,7 @@ async def test_a_cancelled_one_takes_nothing_more() -> None:
 
         with trio.CancelScope() as scope:
             os.write(there, b"x")
-            await arrivals().each(here, take)
+            await arrivals().watch_readable(here, take)
         os.write(there, b"y")
         await trio.sleep(0.001)
         assert taken == [b"x"]
@@ -101,7 +101,7 @@ async def test_a_task_that_is_always_ready_keeps_no_arrival_waiting() -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(be_busy)
             os.write(there, b"x")
-            await arrivals().each(here, lambda: not os.read(here, 1))
+            await arrivals().watch_readable(here, lambda: not os.read(here, 1))
             nursery.cancel_scope.cancel()
 
 
@@ -114,7 +114,7 @@ async def test_arrivals_without_end_keep_no_task_waiting() -> None:
 
         async with trio.open_nursery() as nursery:
             os.write(there, b"x")
-            nursery.start_soon(arrivals().each, here, go_on)
+            nursery.start_soon(arrivals().watch_readable, here, go_on)
             await trio.sleep(0.01)  # a deadline of trio's
             os.write(its_writer, b"x")
             await trio.lowlevel.wait_readable(other)  # a descriptor of trio's
@@ -131,7 +131,7 @@ async def test_who_waits_until_nothing_is_left_to_do_sees_what_arrives() -> None
                 taken.append(os.read(here, 1))
                 return len(taken) < 10 and bool(os.write(there, b"x"))
 
-            nursery.start_soon(arrivals().each, here, take)
+            nursery.start_soon(arrivals().watch_readable, here, take)
             os.write(there, b"x")
             await trio.testing.wait_all_tasks_blocked(0.01)
             assert len(taken) == 10

@@ -27,14 +27,14 @@ PRIVATE_NAMES = (
 
 PROGRAM = """
 import os, trio
-from mesh.loop.clock import Alarm, fallback_warning, run, whenever_readable
+from mesh.loop.clock import Alarm, fallback_warning, run, watch_readable
 
 async def main():
     here, there = os.pipe()
     clock = trio.lowlevel.current_clock()
     await trio.sleep(0.001)
-    clock.set(Alarm(lambda: os.write(there, b"x")), 0, 0)
-    await whenever_readable(here, lambda: not os.read(here, 1))
+    clock.schedule(Alarm(lambda: os.write(there, b"x")), 0, 0)
+    await watch_readable(here, lambda: not os.read(here, 1))
     print(fallback_warning())
 
 run(main)

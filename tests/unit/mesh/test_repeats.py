@@ -8,7 +8,7 @@ from mesh.errors import ProtocolError
 from mesh.link.framing import Frame, FrameKind
 from mesh.link.keepalive import KeepAlive
 from mesh.link.mux import Mux
-from mesh.link.mux_events import ANSWERING_S, MuxConfig
+from mesh.link.mux_events import UNRESPONSIVE_S, MuxConfig
 from mesh.link.repeats import REPLAYED_S_MAX, TOPICS_MAX, Repeats
 from mesh.peers.handshake import RELAYED_IDLE_S
 
@@ -45,9 +45,9 @@ def test_a_link_that_did_not_agree_to_repeats_neither_sends_nor_accepts_them() -
 
 
 def measured(*, first: bool) -> KeepAlive:
-    time = KeepAlive(MuxConfig(idle_s=RELAYED_IDLE_S), 0, first=first)
+    time = KeepAlive(MuxConfig(idle_s=RELAYED_IDLE_S), 0, pings_first=first)
     for now in range(3):
-        time.answered(now, time.tick(now))
+        time.receive_pong(now, time.tick(now))
         time.last_heard = now
     return time
 
@@ -57,12 +57,12 @@ def test_an_idle_metered_link_counts_as_answering_until_a_ping_is_overdue(first:
     time = measured(first=first)
     ping_at = time.next_deadline()
     assert ping_at >= time.last_heard + RELAYED_IDLE_S
-    assert time.tick(ping_at) and time.silent_s(ping_at) < ANSWERING_S < time.silent_s(time.doubtful_at())
+    assert time.tick(ping_at) and time.silent_s(ping_at) < UNRESPONSIVE_S < time.silent_s(time.overdue_at())
     assert time.is_dead(time.last_heard + REPLAYED_S_MAX)
 
 
 def test_a_send_into_silence_brings_the_ping_forward_but_a_reply_does_not() -> None:
     time = measured(first=True)
-    assert not time.sending(time.last_heard + 0.1)
-    assert (time.sending(10), time.sending(10.2), time.next_deadline()) == (True, False, 11)
+    assert not time.note_send(time.last_heard + 0.1)
+    assert (time.note_send(10), time.note_send(10.2), time.next_deadline()) == (True, False, 11)
     assert time.tick(11) and not time.is_dead(15) and time.is_dead(16)

@@ -58,7 +58,7 @@ def test_every_method_has_a_role_and_none_is_for_anyone() -> None:
     assert {"bundle.fetch", "chunks.fetch"} <= METHODS.keys(), "though their constants have one name"
     assert not [method.name for method in METHODS.values() if method.role is Role.ANYONE]
     assert {method.name for method in METHODS.values() if method.role is Role.MEMBER} == FOR_UNTRUSTED
-    assert {method.name for method in METHODS.values() if method.for_guests} == OF_UNTRUSTED
+    assert {method.name for method in METHODS.values() if method.allow_untrusted} == OF_UNTRUSTED
     assert {kind for kind, role in tunnels().items() if role not in (Role.TRUSTED, Role.VOTER)} == TUNNELS_FOR_UNTRUSTED
     assert Role.ANYONE not in tunnels().values()
 
@@ -90,11 +90,11 @@ def register(server: RpcServer, method: Method[Any, Any], asked: list[str]) -> N
     async def stream(caller: Caller, request: Any) -> Any:
         yield take(caller, request)
 
-    handlers: dict[CallType, Any] = {CallType.UNARY: unary, CallType.STREAM: stream, CallType.NOTICE: take}
+    handlers: dict[CallType, Any] = {CallType.UNARY: unary, CallType.STREAM: stream, CallType.ONE_WAY: take}
     if method.name == "ledger.proposals":
-        server.register_prompt(method, lambda caller, request, give: give(take(caller, request)))
+        server.register_inline(method, lambda caller, request, give: give(take(caller, request)))
     else:
-        server.register(method, handlers[method.shape])
+        server.register(method, handlers[method.call_type])
 
 
 @pytest.mark.parametrize("caller", CALLERS)
@@ -111,8 +111,8 @@ async def test_no_way_over_the_wire_leads_past_the_role(caller: str, tmp_path: P
         for method in (*known, replace(METHODS["chunks.fetch"], name="not.declared")):
             may = method in known and caller in ENOUGH[method.role]
             request = example_of(method.request, method.codec)
-            assert ways.link.notify(method.lane, method.encode_notice(request))  # the question comes behind it
-            served = int(may and method.shape is CallType.NOTICE)
+            assert ways.link.notify(method.priority, method.encode_oneway(request))  # the question comes behind it
+            served = int(may and method.call_type is CallType.ONE_WAY)
             for way in WAYS:
                 code = await ways.ask(way, method, method.codec.encode(request))
                 assert (code == "") == is_meant(way, method) if may else code == "refused", (method.name, way, code)
@@ -130,15 +130,15 @@ async def test_a_method_is_refused_to_whoever_is_too_little(name: str, caller: s
     register(server, method, asked)
     trust, who = trust_of(caller), Caller(NodeId("caller"), inf)
     try:
-        match method.shape:
+        match method.call_type:
             case CallType.UNARY:
-                await server.call_here(trust, who, method, None)
+                await server.call_local(trust, who, method, None)
             case CallType.STREAM:
-                async for _ in server.stream_here(trust, who, method, None):
+                async for _ in server.stream_local(trust, who, method, None):
                     break
-            case CallType.NOTICE:
+            case CallType.ONE_WAY:
                 await trio.lowlevel.checkpoint()
-                server.notice_here(trust, who, method, None)
+                server.notify_local(trust, who, method, None)
     except RefusedError:
         assert caller not in ENOUGH[method.role]
         assert asked == []
@@ -161,7 +161,7 @@ async def test_a_tunnel_is_refused_to_whoever_is_too_little_and_so_is_one_of_no_
         for kind in ("ingress", "ingres", "ingress-", ""):
             may = kind == "ingress" and caller in ENOUGH[Role.TRUSTED]
             try:
-                await nursery.start(server.serve_tunnel_here, *asked, kind, b"", local_tunnel()[1])
+                await nursery.start(server.serve_local_tunnel, *asked, kind, b"", local_tunnel()[1])
             except RefusedError:
                 assert not may
             else:
@@ -173,6 +173,6 @@ async def test_a_tunnel_is_refused_to_whoever_is_too_little_and_so_is_one_of_no_
 async def test_a_method_that_nobody_registered_is_refused_like_one_that_is_not_allowed() -> None:
     server, who = RpcServer(), Caller(NodeId("caller"), inf)
     for method in METHODS.values():
-        if method.shape is CallType.UNARY:
+        if method.call_type is CallType.UNARY:
             with pytest.raises(RefusedError):
-                await server.call_here(trust_of("voter"), who, method, None)
+                await server.call_local(trust_of("voter"), who, method, None)

@@ -22,7 +22,7 @@ from mesh.errors import (
     OutcomeUnknown,
     RefusedError,
 )
-from mesh.link.methods import HEARD_MAX, SHORT_BYTES
+from mesh.link.methods import DECODE_CACHE_MAX, SHORT_BYTES
 from mesh.names import Role
 from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.rpc.tunnel import Tunnel
@@ -347,14 +347,14 @@ async def test_notices_arrive_in_order_and_only_over_an_open_link(tmp_path: Path
 
 
 def test_a_short_notice_that_was_heard_is_not_read_again_and_few_are_remembered() -> None:
-    said = [BEAT.encode_notice(Text(text)) for text in ("beat", "x" * SHORT_BYTES, *map(str, range(HEARD_MAX)))]
-    beat, long = (BEAT.decode_notice(payload) for payload in said[:2])
-    assert BEAT.decode_notice(said[0]) is beat
-    assert BEAT.decode_notice(said[1]) == long and BEAT.decode_notice(said[1]) is not long
+    said = [BEAT.encode_oneway(Text(text)) for text in ("beat", "x" * SHORT_BYTES, *map(str, range(DECODE_CACHE_MAX)))]
+    beat, long = (BEAT.decode_oneway(payload) for payload in said[:2])
+    assert BEAT.decode_oneway(said[0]) is beat
+    assert BEAT.decode_oneway(said[1]) == long and BEAT.decode_oneway(said[1]) is not long
     for payload in said[2:]:
-        BEAT.decode_notice(payload)
-    assert len(BEAT.heard) <= HEARD_MAX
-    assert BEAT.decode_notice(said[0]) == beat and BEAT.decode_notice(said[0]) is not beat
+        BEAT.decode_oneway(payload)
+    assert len(BEAT.decode_cache) <= DECODE_CACHE_MAX
+    assert BEAT.decode_oneway(said[0]) == beat and BEAT.decode_oneway(said[0]) is not beat
 
 
 async def test_a_full_lane_refuses_notices_and_keeps_the_link(tmp_path: Path) -> None:
@@ -368,7 +368,7 @@ async def test_a_full_lane_refuses_notices_and_keeps_the_link(tmp_path: Path) ->
         while first.peers.notify(second.id, BEAT, Text("x")):
             taken += 1
         assert taken >= 1024
-        assert first.peers.statistics().notices_dropped == 1
+        assert first.peers.statistics().oneways_dropped == 1
         await first.peers.call(second.id, ECHO, Text("x"), deadline=soon())
         assert len(recorder.notices) == taken
 
@@ -395,7 +395,7 @@ def test_a_method_is_registered_once_and_a_notice_has_no_answer() -> None:
         server.register(ECHO, echo)
     assert server.methods() == (ECHO,)
     with pytest.raises(AssertionError):
-        Method("test.wrong", Text, Text, TEST, Role.MEMBER, Priority.CONTROL, CallType.NOTICE)
+        Method("test.wrong", Text, Text, TEST, Role.MEMBER, Priority.CONTROL, CallType.ONE_WAY)
 
 
 async def shout(caller: Caller, header: bytes, tunnel: Tunnel) -> None:
@@ -529,7 +529,7 @@ async def test_a_node_that_knows_less_than_its_caller_catches_up_before_it_answe
         await caught_up.wait()
 
     early = Method("test.early", Text, Text, TEST, Role.MEMBER, Priority.CONTROL, CallType.UNARY, early=True)
-    second = Node(second.identity, server=RpcServer(keep_up=keep_up))
+    second = Node(second.identity, server=RpcServer(catch_up=keep_up))
     second.server.register(ECHO, echo)
     second.server.register(early, echo)
 

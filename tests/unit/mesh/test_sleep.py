@@ -8,7 +8,7 @@ from math import inf
 import pytest
 import trio
 
-from mesh.loop.sleep import Sleep, beat, next_beat
+from mesh.loop.sleep import Sleep, next_grid_time, sleep_on_grid
 
 
 @pytest.mark.autojump
@@ -36,7 +36,7 @@ async def test_what_is_done_every_second_is_done_at_one_moment() -> None:
     async def work(begins_after_s: float) -> None:
         await trio.sleep(begins_after_s)
         for _ in range(3):
-            await beat()
+            await sleep_on_grid()
             done.append(trio.current_time())
 
     async with trio.open_nursery() as nursery:
@@ -84,7 +84,7 @@ async def test_whoever_was_woken_before_it_slept_does_not_sleep() -> None:
 
 @pytest.mark.autojump
 async def test_a_sleeper_whose_task_is_cancelled_ends_with_it() -> None:
-    sleep = Sleep(patient=True)
+    sleep = Sleep(allow_slack=True)
     began = trio.current_time()
     with trio.move_on_after(1) as scope:
         await sleep.until(began + 10)
@@ -105,10 +105,10 @@ async def test_under_a_nodes_clock_it_ends_by_time_by_waking_and_by_cancellation
             await trio.lowlevel.checkpoint()
         nursery.cancel_scope.cancel()
     assert [was_woken for _, was_woken in loop.woke[:2]] == [False, True]
-    assert not loop.sleep.is_sound
+    assert not loop.sleep.is_asleep
 
 
 @pytest.mark.autojump
 async def test_the_next_beat_is_no_sooner_than_half_a_beat_before_the_time() -> None:
     now = trio.current_time()
-    assert 9.5 <= next_beat(10) - now <= 10.5
+    assert 9.5 <= next_grid_time(10) - now <= 10.5

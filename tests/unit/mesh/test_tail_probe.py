@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mesh.link.tail_probe import BUSY_S, LOSSY_S, WAIT_S_MIN, TailProbe
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from mesh.transports.stream import Losses
 
 
@@ -25,8 +25,8 @@ def test_one_probe_follows_the_last_frame_of_a_burst(rtt_s: float, wait_s: float
 
 
 def test_a_link_without_losses_and_one_at_rest_send_none() -> None:
-    assert after(Losses(), 1.0, 1.001).next_deadline() == ASLEEP
-    assert after(Losses(1), 1.0, 1.0 + 1.5 * BUSY_S).next_deadline() == ASLEEP
+    assert after(Losses(), 1.0, 1.001).next_deadline() == NO_DEADLINE
+    assert after(Losses(1), 1.0, 1.0 + 1.5 * BUSY_S).next_deadline() == NO_DEADLINE
 
 
 def test_losses_are_forgotten_until_there_is_another() -> None:

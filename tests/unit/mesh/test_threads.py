@@ -47,7 +47,7 @@ async def test_no_more_are_at_work_than_may_be() -> None:
         for _ in range(20):
             nursery.start_soon(threads.run, work)
     assert most == 2
-    await threads.end()
+    await threads.shutdown()
 
 
 async def test_a_cancellation_waits_for_the_end() -> None:

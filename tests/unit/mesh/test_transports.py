@@ -14,7 +14,7 @@ import trio
 from mesh.errors import ProtocolError, RefusedError, UnreachableError, UsageError
 from mesh.security import identity
 from mesh.security.identity import create_identity
-from mesh.security.tls import STRANGER, TlsContexts, TlsStream, join_context
+from mesh.security.tls import UNKNOWN_PEER, TlsContexts, TlsStream, join_context
 from mesh.security.trust import TrustStore
 from mesh.transports.stream import Stream
 from mesh.transports.tcp import TCP_INFO, TCP_RTO_MAX_MS, TcpStream, dial_tcp, split_address
@@ -110,13 +110,13 @@ async def test_a_server_context_follows_the_members(tmp_path: Path) -> None:
             await stream.aclose()
         return code
 
-    assert await outcome() == STRANGER
+    assert await outcome() == UNKNOWN_PEER
     before = contexts.server()
     trust.update([other.member(), one.member()])
     assert await outcome() is None
     assert contexts.server() is before  # who joins costs one certificate to be read, not those of all members
     trust.update([other.member()])
-    assert await outcome() == STRANGER
+    assert await outcome() == UNKNOWN_PEER
 
 
 def test_a_node_without_a_descriptor_to_spare_loses_a_link_and_not_its_life(tmp_path: Path) -> None:

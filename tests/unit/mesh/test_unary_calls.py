@@ -14,7 +14,7 @@ from mesh.errors import DeadlineError, ExhaustedError, OutcomeUnknown, ProtocolE
 from mesh.link.framing import FrameDecoder, FrameKind, encode_frame
 from mesh.link.methods import Method
 from mesh.link.priorities import Priority
-from mesh.link.unary import ANSWER_BYTES_MAX, QUESTION_BYTES_MAX, UNANSWERED_MAX
+from mesh.link.unary import INCOMING_CALLS_MAX, SMALL_REQUEST_BYTES_MAX, SMALL_RESPONSE_BYTES_MAX
 from mesh.loop.batch import Batch
 from mesh.loop.dedicated_thread import DedicatedThread
 from mesh.names import Role
@@ -24,7 +24,7 @@ from tests.unit.mesh.methods import BEAT, ECHO, TEST, Text
 from tests.unit.mesh.test_link import End, echo, ended, hang, link_pair
 
 PROMPT = Method("test.prompt", Text, Text, TEST, Role.MEMBER, Priority.CONTROL, CallType.UNARY, early=True)
-SIZES = [0, 10, QUESTION_BYTES_MAX - 100, ANSWER_BYTES_MAX, QUESTION_BYTES_MAX + 300, 60_000]
+SIZES = [0, 10, SMALL_REQUEST_BYTES_MAX - 100, SMALL_RESPONSE_BYTES_MAX, SMALL_REQUEST_BYTES_MAX + 300, 60_000]
 
 
 async def slow(caller: Caller, request: Text) -> Text:
@@ -41,7 +41,7 @@ def start(nursery: trio.Nursery, *ends: End) -> None:
 async def test_a_call_of_any_size_is_answered_and_leaves_nothing() -> None:
     here, there = link_pair()
     there.server.register(ECHO, echo)
-    there.server.register_prompt(PROMPT, lambda caller, request, give: give(request))
+    there.server.register_inline(PROMPT, lambda caller, request, give: give(request))
     async with trio.open_nursery() as nursery:
         start(nursery, here, there)
         for size in SIZES:
@@ -71,8 +71,8 @@ async def test_a_long_answer_comes_though_both_ends_were_retired_meanwhile() -> 
         start(nursery, here, there)
         nursery.start_soon(call)
         await trio.testing.wait_all_tasks_blocked()
-        here.link.retire()
-        there.link.retire()
+        here.link.drain()
+        there.link.drain()
         await trio.testing.wait_all_tasks_blocked()
         release.set()
         for end in (here, there):
@@ -104,7 +104,7 @@ async def test_what_was_never_sent_is_told_from_what_may_have_arrived() -> None:
 
         nursery.start_soon(call)
         await trio.testing.wait_all_tasks_blocked()
-        here.link.questions.broke("test")
+        here.link.unary_calls.fail_all("test")
 
 
 @pytest.mark.autojump
@@ -116,8 +116,8 @@ async def test_a_peer_that_asks_without_end_is_refused_what_is_too_much() -> Non
         start(nursery, here, there)
         await trio.testing.wait_all_tasks_blocked()
         request = ECHO.codec.encode(Text("x"))
-        for _ in range(UNANSWERED_MAX + 5):  # more than `call_on` lets anybody ask
-            here.link.questions.put(Priority.CONTROL, ECHO.name_on_the_wire, request, -1, replies.append)
+        for _ in range(INCOMING_CALLS_MAX + 5):  # more than `call_on` lets anybody ask
+            here.link.unary_calls.send(Priority.CONTROL, ECHO.wire_name, request, -1, replies.append)
         await trio.testing.wait_all_tasks_blocked()
         assert len(replies) == 5
         assert all(isinstance(reply, bytes) and ExhaustedError.code.encode() in reply for reply in replies)
@@ -195,10 +195,10 @@ async def test_a_question_that_crosses_the_goaway_is_answered() -> None:
     async with trio.open_nursery() as nursery:
         start(nursery, here, there)
         await trio.testing.wait_all_tasks_blocked()
-        there.link.retire()
+        there.link.drain()
         assert here.link.open  # its GOAWAY is on its way
-        here.link.questions.put(ECHO.lane, ECHO.name_on_the_wire, ECHO.codec.encode(Text("kept")), -1, replies.append)
-        here.link.retire()
+        here.link.unary_calls.send(ECHO.priority, ECHO.wire_name, ECHO.codec.encode(Text("kept")), -1, replies.append)
+        here.link.drain()
         for end in (here, there):
             await ended(end)
     assert isinstance(replies[0], bytes)
@@ -208,7 +208,7 @@ async def test_a_question_that_crosses_the_goaway_is_answered() -> None:
 async def test_a_retired_link_waits_for_prompt_answers_and_closes_at_once_behind_the_last() -> None:
     here, there = link_pair()
     gives: list[Callable[[], None]] = []
-    there.server.register_prompt(PROMPT, lambda caller, request, give: gives.append(lambda: give(request)))
+    there.server.register_inline(PROMPT, lambda caller, request, give: gives.append(lambda: give(request)))
     answers = []
 
     async def call() -> None:
@@ -218,8 +218,8 @@ async def test_a_retired_link_waits_for_prompt_answers_and_closes_at_once_behind
         start(nursery, here, there)
         nursery.start_soon(call)
         await trio.testing.wait_all_tasks_blocked()
-        here.link.retire()
-        there.link.retire()
+        here.link.drain()
+        there.link.drain()
         await trio.testing.wait_all_tasks_blocked()
         assert here.over is None and there.over is None
         began = trio.current_time()
@@ -234,8 +234,8 @@ async def test_a_retired_link_waits_for_prompt_answers_and_closes_at_once_behind
 @pytest.mark.parametrize("count", [1, 5])
 async def test_what_is_asked_in_one_read_is_answered_in_one_write(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     here, there = link_pair()
-    here.server.register_prompt(PROMPT, lambda caller, request, give: give(request))
-    request = PROMPT.name_on_the_wire + PROMPT.codec.encode(Text("x"))
+    here.server.register_inline(PROMPT, lambda caller, request, give: give(request))
+    request = PROMPT.wire_name + PROMPT.codec.encode(Text("x"))
     asked = [struct.pack(">BBIi", 0, 1, number, -1) + request for number in range(count)]
     writes: list[bytes] = []
 
@@ -247,7 +247,9 @@ async def test_what_is_asked_in_one_read_is_answered_in_one_write(count: int, mo
         start(nursery, here)
         await trio.testing.wait_all_tasks_blocked()
         monkeypatch.setattr(here.stream, "try_send", take)
-        await there.stream.send_all(b"".join(encode_frame(FrameKind.NOTICE, each, flags=PROMPT.lane) for each in asked))
+        await there.stream.send_all(
+            b"".join(encode_frame(FrameKind.NOTICE, each, flags=PROMPT.priority) for each in asked)
+        )
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
     assert [len(list(FrameDecoder().feed(write))) for write in writes] == [count]
@@ -264,7 +266,7 @@ async def test_notices_of_one_batch_keep_their_order() -> None:
         await trio.testing.wait_all_tasks_blocked()
         with here.link._batch:
             for size in (20_000, 10):  # the first takes two frames, and has to wait for the end of the batch
-                here.link.notify(BEAT.lane, BEAT.encode_notice(Text("x" * size)))
+                here.link.notify(BEAT.priority, BEAT.encode_oneway(Text("x" * size)))
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
     assert heard == [20_000, 10]
@@ -277,9 +279,9 @@ async def test_what_a_dead_link_left_unread_harms_no_other() -> None:
     other, honest = link_pair()
     other.link._batch = here.link._batch  # one node
     gives: list[Callable[[], None]] = []
-    here.server.register_prompt(PROMPT, lambda caller, request, give: gives.append(lambda: give(request)))
+    here.server.register_inline(PROMPT, lambda caller, request, give: gives.append(lambda: give(request)))
     other.server.register(BEAT, lambda caller, text: gives[0]())
-    ask = struct.pack(">BBIi", 0, 1, 7, -1) + PROMPT.name_on_the_wire + PROMPT.codec.encode(Text("x"))
+    ask = struct.pack(">BBIi", 0, 1, 7, -1) + PROMPT.wire_name + PROMPT.codec.encode(Text("x"))
     async with trio.open_nursery() as nursery:
         start(nursery, here, other, honest)
         await enemy.stream.send_all(encode_frame(FrameKind.NOTICE, ask, flags=Priority.CONTROL))
@@ -287,10 +289,10 @@ async def test_what_a_dead_link_left_unread_harms_no_other() -> None:
         bad = encode_frame(FrameKind.NOTICE, b"\0\x09\0\0\0\0", flags=Priority.CONTROL)
         await enemy.stream.send_all(bad + encode_frame(FrameKind.OPEN, b"", stream=1))
         await ended(here)
-        honest.link.notify(BEAT.lane, BEAT.encode_notice(Text("committed")))
+        honest.link.notify(BEAT.priority, BEAT.encode_oneway(Text("committed")))
         await trio.testing.wait_all_tasks_blocked()
         assert other.over is None
-        assert not here.link._batch.later(lambda: None)  # the batch is over
+        assert not here.link._batch.defer(lambda: None)  # the batch is over
         nursery.cancel_scope.cancel()
 
 
@@ -322,24 +324,24 @@ def test_a_batch_does_what_is_due_once_and_at_its_end() -> None:
 
     def first() -> None:
         done.append("first")
-        batch.later(second)
+        batch.defer(second)
 
     def second() -> None:
         done.append("second")
 
-    assert not batch.later(first)
+    assert not batch.defer(first)
     with batch:
         with batch:
-            assert batch.later(first) and batch.later(first)
+            assert batch.defer(first) and batch.defer(first)
         assert not done
     assert done == ["first", "second"]
     with pytest.raises(ValueError), batch:
-        batch.later(second)
+        batch.defer(second)
         raise ValueError
     assert done == ["first", "second", "second"]
     with pytest.raises(ZeroDivisionError), batch:
-        batch.later(lambda: 1 // 0)  # type: ignore[arg-type, return-value]
-    assert not batch.later(first)
+        batch.defer(lambda: 1 // 0)  # type: ignore[arg-type, return-value]
+    assert not batch.defer(first)
 
 
 async def test_an_own_thread_gives_back_results_and_errors_and_ends_what_it_began() -> None:
@@ -367,10 +369,10 @@ async def test_an_own_thread_passes_on_what_is_routine_and_leaves_a_failure_to_t
 
     async with DedicatedThread("test") as thread:
         divide()
-        await thread.pass_on(lambda: True, divide)
+        await thread.forward_completions(lambda: True, divide)
         assert not divisors
         with pytest.raises(ZeroDivisionError):
-            await thread.finished()
+            await thread.wait_result()
         thread.start(lambda: 7)
-        await thread.pass_on(lambda: False, divide)
-        assert await thread.finished() == 7
+        await thread.forward_completions(lambda: False, divide)
+        assert await thread.wait_result() == 7

@@ -220,7 +220,7 @@ async def test_a_node_that_cannot_take_part_says_why(
     async with running([a, b]) as nursery:
         await nursery.start(ours.run)
         await nursery.start(theirs.run)
-        a.peers.reach(b.id)
+        a.peers.connect_soon(b.id)
         await wait_linked(a, b)
         with pytest.raises(error, match=words):
             await ours.open(b.id)

@@ -13,7 +13,7 @@ from mesh.http.server import HttpServer
 from mesh.transports.dial import dial_any
 from mesh.transports.stream import Stream
 from mesh.transports.websocket import accept_websocket
-from mesh.transports.ws_framing import FRAMES_PER_TURN, StreamFraming
+from mesh.transports.ws_framing import FRAMES_PER_ITERATION, StreamFraming
 from tests.unit.mesh.stream_suite import Pair, check_stream
 
 
@@ -66,4 +66,4 @@ def test_a_read_full_of_tiny_frames_is_decoded_in_turns() -> None:
     turns = []
     while framing.has_backlog:
         turns.append(len(framing.decode()))
-    assert (sum(turns), max(turns)) == (1000, FRAMES_PER_TURN)
+    assert (sum(turns), max(turns)) == (1000, FRAMES_PER_ITERATION)

@@ -11,7 +11,7 @@ from consensus.raft.outputs import ReadReady
 from consensus.replica.group_effects import Mode
 from consensus.replica.pull import PullRequest
 from mesh.errors import UnavailableError
-from mesh.machine import ASLEEP
+from mesh.machine import NO_DEADLINE
 from tests.unit.consensus.cluster import MESH
 from tests.unit.consensus.groups.sleepers import Sleepers
 
@@ -20,7 +20,7 @@ def test_an_idle_group_has_no_timer_anywhere_and_a_write_wakes_it() -> None:
     mesh = Sleepers("abc", "o")
     mesh.fall_asleep()
     lull = mesh.group(mesh.leader()).idle_position
-    assert not mesh.run(20, lambda: any(group.next_deadline() != ASLEEP for group in mesh.all()))
+    assert not mesh.run(20, lambda: any(group.next_deadline() != NO_DEADLINE for group in mesh.all()))
     mesh.write(7)
     assert mesh.run(0.5, lambda: all(mesh.group(name).state.key_floor == (1, 7) for name in "abc"))
     mesh.fall_asleep()

@@ -25,8 +25,8 @@ def for_api(limits: NodeLimits) -> HttpLimits:
     """On the API's port."""
     return replace(
         _for_http(limits),
-        ahead_max=0,  # an answer of the API costs ten times one of the ingress
-        speaks_for_itself=True,
+        pipelined_max=0,  # an answer of the API costs ten times one of the ingress
+        is_origin=True,
         body_bytes_max=OBJECT_BYTES_MAX,
         body_read_bytes=CHUNK_BYTES,
     )
@@ -42,7 +42,7 @@ def for_ingress(limits: NodeLimits, trusted_proxies: tuple[Network, ...] = ()) -
         uploads_bytes_a_second=limits.ingress_uploads_mib_per_second * MIB,
         http=replace(_for_http(limits), trusted_proxies=trusted_proxies),
         relay=RelayLimits(
-            answer_s=limits.http_answer_s, idle_s=limits.http_stream_idle_s, upgraded_idle_s=limits.websocket_idle_s
+            response_s=limits.http_answer_s, idle_s=limits.http_stream_idle_s, upgraded_idle_s=limits.websocket_idle_s
         ),
     )
 
@@ -71,15 +71,15 @@ def _for_http(limits: NodeLimits) -> HttpLimits:
         chunk_extension_bytes_max=limits.http_chunk_extension_bytes,
         trailer_bytes_max=limits.http_trailer_kib * KIB,
         body_bytes_max=limits.http_body_mib * MIB,
-        ahead_max=limits.http_pipelined,
+        pipelined_max=limits.http_pipelined,
         head_time_s=limits.http_head_s,
         body_idle_s=limits.http_body_idle_s,
         keep_alive_s=limits.http_keep_alive_s,
-        body_bytes_a_second_min=limits.http_body_bytes_per_second,
+        body_bytes_per_second_min=limits.http_body_bytes_per_second,
         backlog_s=limits.http_backlog_ms / 1000,
         connections_max=limits.connections,
-        connections_an_address_max=limits.connections_per_address,
-        descriptors_kept=limits.reserved_descriptors,
+        connections_per_address_max=limits.connections_per_address,
+        reserved_descriptors=limits.reserved_descriptors,
         websocket_message_bytes_max=limits.websocket_message_kib * KIB,
         websocket_queue_max=limits.websocket_queue,
         websocket_ping_s=limits.websocket_ping_s,

@@ -243,7 +243,7 @@ def by_http(figures: HttpStatistics) -> Mapping[RefusalKind, int]:
 
 def _limits_of_http(figures: HttpStatistics) -> Mapping[str, int]:
     found = {code: count for code, count in _by_code(figures).items() if code.startswith(LIMIT)}
-    return found | {SLOWED: figures.slowed}
+    return found | {SLOWED: figures.throttled}
 
 
 def _by_code(figures: HttpStatistics) -> Mapping[str, int]:

@@ -20,7 +20,7 @@ from daemon.postgres.sessions import connect_port
 from daemon.postgres.tunnels import carry_client, carry_server
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, UnavailableError
-from mesh.http.reactor import Reactor, ReactorStream, reacting
+from mesh.http.reactor import Reactor, ReactorStream, open_reactor
 from mesh.loop.accepting import accept_all
 from mesh.names import NodeId
 from mesh.rpc.tunnel import Tunnel
@@ -64,7 +64,7 @@ class Replication:
         with trio.socket.from_stdlib_socket(socket.create_server(("127.0.0.1", 0))) as listening:
             self.port = listening.getsockname()[1]
             try:
-                async with reacting() as self._reactor, trio.open_nursery() as nursery:
+                async with open_reactor() as self._reactor, trio.open_nursery() as nursery:
                     nursery.start_soon(accept_all, [trio.SocketListener(listening)], admit)
                     task_status.started()
                     while True:

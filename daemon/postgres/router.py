@@ -25,7 +25,7 @@ from daemon.postgres.sessions import Session, connect_port, superuser_session
 from daemon.postgres.tunnels import carry_client, carry_server
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FreecloudError, UnavailableError
-from mesh.http.reactor import Reactor, ReactorStream, reacting
+from mesh.http.reactor import Reactor, ReactorStream, open_reactor
 from mesh.loop.accepting import ACCEPT_RETRY_S, OUT_OF_RESOURCES
 from mesh.names import NodeId
 from mesh.rpc.tunnel import Tunnel
@@ -69,7 +69,7 @@ class Router:
         """Serve the SQL process, and end the connections to former primaries, until cancelled."""
         wait = self._context.core.change_signal.reader()
         try:
-            async with reacting() as self._reactor, trio.open_nursery() as nursery:
+            async with open_reactor() as self._reactor, trio.open_nursery() as nursery:
                 nursery.start_soon(self._accept, nursery)
                 while True:
                     await wait(inf)

@@ -19,7 +19,7 @@ import trio
 
 from mesh.errors import FreecloudError
 from mesh.http.reactor import ReactorStream
-from mesh.http.streams import BROKEN, PIECE_BYTES
+from mesh.http.streams import BROKEN, COPY_BYTES
 from mesh.rpc.tunnel import RemoteTunnel, Tunnel
 from scheduler.services.streams import abort
 
@@ -99,25 +99,25 @@ async def _pass_to_tunnel(stream: ReactorStream, tunnel: Tunnel, may_pass: Calla
         may_pass: Is called after each piece was received.
     """
     if stream.readable or not isinstance(tunnel, RemoteTunnel):
-        return await stream.receive_some(PIECE_BYTES)
+        return await stream.receive_some(COPY_BYTES)
     left = b""
 
     def look() -> None:
         nonlocal left
         try:
-            piece = stream.receive_now(PIECE_BYTES)
+            piece = stream.receive_now(COPY_BYTES)
         except OSError:
             piece = b""  # the task's own read ends too
         if piece and may_pass() and (link := tunnel.queue(piece)) is not None:
             stream.reactor.send_soon(link)
             if stream.readable:
-                stream.rouse()
+                stream.unpark()
         elif piece is not None:
             left = piece
-            stream.rouse()
+            stream.unpark()
 
-    await stream.rest(look, inf)
-    return left or await stream.receive_some(PIECE_BYTES)
+    await stream.park(look, inf)
+    return left or await stream.receive_some(COPY_BYTES)
 
 
 async def _copy_to_socket(tunnel: Tunnel, stream: ReactorStream) -> None:
@@ -134,6 +134,6 @@ async def _copy_to_socket(tunnel: Tunnel, stream: ReactorStream) -> None:
         return True
 
     receive = partial(tunnel.receive_declined, take) if isinstance(tunnel, RemoteTunnel) else tunnel.receive_some
-    while piece := await receive(PIECE_BYTES):
+    while piece := await receive(COPY_BYTES):
         await stream.send_all(piece)
     await stream.send_all(b"")

@@ -228,7 +228,7 @@ class AppServices:
         tls = self.api_tls.choose if self.api_tls.is_enabled else None
         http = [trio_listener(listeners.http)]
         limits, room = for_api(self._mesh.config.limits), self._headroom
-        by_tcp = partial(serve_asgi, limits=limits, tls=tls, shed=room.refusal, is_tight=room.is_tight)
+        by_tcp = partial(serve_asgi, limits=limits, tls=tls, shed=room.refusal, is_memory_low=room.is_tight)
         server = await nursery.start(by_tcp, self._api, http)
         self._mesh.refusals.ask_http(server.statistics)
         self._mesh.refusals.ask_http(self._ingress.http_statistics)

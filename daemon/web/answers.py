@@ -14,7 +14,7 @@ from daemon.documents.problem import BrokenOff
 from daemon.web.problems import MEDIA_TYPE, problem
 from mesh.errors import FreecloudError
 from mesh.http.asgi import Receive, Scope, Send
-from mesh.http.limits import SOON_BYTES_MAX
+from mesh.http.limits import BATCHED_WRITE_BYTES_MAX
 from mesh.http.messages import BROKEN_OFF, PeerGone
 from mesh.rpc.failures import sole_error
 
@@ -135,7 +135,7 @@ class Content(Response):
         self.raw_headers = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in told.items()]
         self._left = int(told.get("content-length", "0"))
         self._read = read
-        self.is_large = self._is_open or self._left > SOON_BYTES_MAX
+        self.is_large = self._is_open or self._left > BATCHED_WRITE_BYTES_MAX
         """Whether it leaves at its reader's pace."""
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:

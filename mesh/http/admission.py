@@ -23,158 +23,162 @@ from mesh.http.connection import HttpConnection
 from mesh.http.limits import HttpLimits
 from mesh.loop.descriptors import is_unreserved
 
-LOOKED_AT_MAX = 32
+EVICTION_SCAN_MAX = 32
 """Maximum number of connections examined to find one to evict."""
 
-SPARE = 32
+DESCRIPTOR_HEADROOM = 32
 """Eviction starts when this many descriptors are left for clients, because a request needs another to reach its app."""
 
-SCARCE_S = 5.0
+SHORTAGE_S = 5.0
 """For this long after file descriptors ran low, each new connection evicts an existing one."""
 
-TIGHT_SHARE = 10
-TIGHT_LEAVING = 16
+LOW_MEMORY_DIVISOR = 10
+LOW_MEMORY_EVICTIONS = 16
 """Connections evicted per new one under memory pressure, until only a tenth of the slots are in use."""
 
-FEW = 6
+BROWSER_CONNECTIONS = 6
 """Connections that a browser opens. An address with no more than this loses only idle ones to memory pressure."""
 
 
 class AdmittedConnection:
     """An accepted HTTP connection that counts toward the server's limits. Cancelling `scope` evicts it."""
 
-    __slots__ = ("address", "connection", "has_left", "scope")
+    __slots__ = ("address", "connection", "is_released", "scope")
 
     def __init__(self, address: str) -> None:
         self.address = address
         self.connection: HttpConnection | None = None  # None during the handshake
-        self.has_left = False
+        self.is_released = False
         self.scope = trio.CancelScope()
 
 
 class Admission:
-    """Enforces one server's connection limits. Every successful `enter` must be followed by `leave`.
+    """Enforces one server's connection limits. Every successful `acquire` must be followed by `release`.
 
     Args:
         refused: Counts rejected and evicted connections by the limit's error code.
-        is_tight: Returns whether the process is near its memory limit.
+        is_memory_low: Returns whether the process is near its memory limit.
     """
 
-    def __init__(self, limits: HttpLimits, refused: Counter[str], is_tight: Callable[[], bool] | None = None) -> None:
-        self._is_tight = is_tight
+    def __init__(
+        self, limits: HttpLimits, refused: Counter[str], is_memory_low: Callable[[], bool] | None = None
+    ) -> None:
+        self._is_memory_low = is_memory_low
         self._limits = limits
         self._refused = refused
         self._by_address: Counter[str] = Counter()
-        self._staying_of: dict[
+        self._active_by_address: dict[
             str, dict[AdmittedConnection, None]
         ] = {}  # by address, oldest first; omits the address ""
-        self._greediest = ""  # the busiest address among those admitted or examined; a full scan is too slow
+        self._busiest = ""  # the busiest address among those admitted or examined; a full scan is too slow
         self._descriptors: _Descriptors | None = None
-        self.staying: OrderedDict[AdmittedConnection, None] = OrderedDict()
+        self.active: OrderedDict[AdmittedConnection, None] = OrderedDict()
         """The connections that have not been evicted, least recently examined first."""
         self.open = 0
-        self.turned_away = 0
+        self.rejected = 0
 
     @contextmanager
-    def for_outsiders(self) -> Iterator[None]:
+    def share_descriptor_budget(self) -> Iterator[None]:
         """Treat this server as open to outside clients during the block.
 
         All such servers in the process share one budget of file descriptors.
         """
         shared = self._descriptors = _DESCRIPTORS.get(None) or _Descriptors()
         _DESCRIPTORS.set(shared)
-        shared.doors.append(self)
+        shared.servers.append(self)
         try:
             yield
         finally:
-            shared.doors.remove(self)
+            shared.servers.remove(self)
 
-    def enter(self, address: str, descriptor: int) -> AdmittedConnection | None:
+    def acquire(self, address: str, descriptor: int) -> AdmittedConnection | None:
         """Admit a connection, evicting another if needed, or return None. The address "" has no per-address limit."""
-        limits, has = self._limits, self._by_address[address] if address else 0
-        if has >= limits.connections_an_address_max:
-            self.turn_away("limit.connections-an-address")
-        elif self._descriptors is not None and not self._descriptors.allow(descriptor, limits.descriptors_kept, has):
-            self.turn_away("limit.descriptors")
-        elif len(self.staying) >= limits.connections_max and not self.make_room("limit.connections", has):
-            self.turn_away("limit.connections")
+        limits, existing = self._limits, self._by_address[address] if address else 0
+        if existing >= limits.connections_per_address_max:
+            self.count_rejection("limit.connections-an-address")
+        elif self._descriptors is not None and not self._descriptors.allow(
+            descriptor, limits.reserved_descriptors, existing
+        ):
+            self.count_rejection("limit.descriptors")
+        elif len(self.active) >= limits.connections_max and not self.evict_one("limit.connections", existing):
+            self.count_rejection("limit.connections")
         else:
-            self._spare_memory()
-            visitor = AdmittedConnection(address)
-            self.staying[visitor] = None
+            self._evict_for_memory()
+            admitted = AdmittedConnection(address)
+            self.active[admitted] = None
             self._by_address[address] += 1
             if address:
-                self._staying_of.setdefault(address, {})[visitor] = None
-                self._weigh(address)
+                self._active_by_address.setdefault(address, {})[admitted] = None
+                self._update_busiest(address)
             self.open += 1
-            return visitor
+            return admitted
         return None
 
-    def leave(self, visitor: AdmittedConnection) -> None:
+    def release(self, admitted: AdmittedConnection) -> None:
         """Stop counting a closed or exempted connection toward the server's limits. A second call does nothing."""
-        if visitor.has_left:
+        if admitted.is_released:
             return
-        visitor.has_left = True
+        admitted.is_released = True
         self.open -= 1
-        self._part_with(visitor)
-        self._by_address[visitor.address] -= 1
-        if not self._by_address[visitor.address]:
-            del self._by_address[visitor.address]
+        self._remove(admitted)
+        self._by_address[admitted.address] -= 1
+        if not self._by_address[admitted.address]:
+            del self._by_address[admitted.address]
 
-    def turn_away(self, code: str) -> None:
+    def count_rejection(self, code: str) -> None:
         """Record in the server's statistics that a connection was closed unanswered because of the limit `code`."""
-        self.turned_away += 1
+        self.rejected += 1
         self._refused[code] += 1
 
-    def _spare_memory(self) -> None:
-        beyond = len(self.staying) - self._limits.connections_max // TIGHT_SHARE
-        if beyond > 0 and self._is_tight is not None and self._is_tight():
-            for _ in range(min(beyond, TIGHT_LEAVING)):
-                self.make_room("limit.memory", 0, spared=FEW)
+    def _evict_for_memory(self) -> None:
+        excess = len(self.active) - self._limits.connections_max // LOW_MEMORY_DIVISOR
+        if excess > 0 and self._is_memory_low is not None and self._is_memory_low():
+            for _ in range(min(excess, LOW_MEMORY_EVICTIONS)):
+                self.evict_one("limit.memory", 0, protected=BROWSER_CONNECTIONS)
 
-    def make_room(self, code: str, newcomer_has: int, *, spared: int = 0) -> bool:
+    def evict_one(self, code: str, existing: int, *, protected: int = 0) -> bool:
         """Evict one connection because of the limit named by `code`. Return False if no candidate was found.
 
         Args:
-            newcomer_has: The number of connections that the new client's address already has.
-            spared: An address with at most this many connections loses only idle ones.
+            existing: The number of connections that the new client's address already has.
+            protected: An address with at most this many connections loses only idle ones.
         """
-        for _ in range(min(LOOKED_AT_MAX, len(self.staying))):
-            visitor = next(iter(self.staying))
-            connection = visitor.connection
+        for _ in range(min(EVICTION_SCAN_MAX, len(self.active))):
+            admitted = next(iter(self.active))
+            connection = admitted.connection
             if connection is not None and connection.is_idle:
-                self._part_with(visitor)
+                self._remove(admitted)
                 connection.drain()  # no request is pending, so this does not count as a refusal
                 return True
-            is_spared = 0 < self._staying_count(visitor.address) <= spared
-            if not is_spared and (connection is None or connection.keeps_waiting):
-                self._cut(visitor, code)
+            is_protected = 0 < self._active_count(admitted.address) <= protected
+            if not is_protected and (connection is None or connection.is_stalled):
+                self._evict(admitted, code)
                 return True
-            self.staying.move_to_end(visitor)
-            self._weigh(visitor.address)
-        if self._staying_count(self._greediest) <= max(newcomer_has + 1, spared):
+            self.active.move_to_end(admitted)
+            self._update_busiest(admitted.address)
+        if self._active_count(self._busiest) <= max(existing + 1, protected):
             return False
-        self._cut(next(iter(self._staying_of[self._greediest])), code)
+        self._evict(next(iter(self._active_by_address[self._busiest])), code)
         return True
 
-    def _staying_count(self, address: str) -> int:
-        return len(self._staying_of.get(address, ()))
+    def _active_count(self, address: str) -> int:
+        return len(self._active_by_address.get(address, ()))
 
-    def _weigh(self, address: str) -> None:
-        if self._staying_count(address) > self._staying_count(self._greediest):
-            self._greediest = address
+    def _update_busiest(self, address: str) -> None:
+        if self._active_count(address) > self._active_count(self._busiest):
+            self._busiest = address
 
-    def _cut(self, visitor: AdmittedConnection, code: str) -> None:
-        self._part_with(visitor)
+    def _evict(self, admitted: AdmittedConnection, code: str) -> None:
+        self._remove(admitted)
         self._refused[code] += 1
-        visitor.scope.cancel()
+        admitted.scope.cancel()
 
-    def _part_with(self, visitor: AdmittedConnection) -> None:
-        self.staying.pop(visitor, None)
-        if (same := self._staying_of.get(visitor.address)) is not None:
-            same.pop(visitor, None)
+    def _remove(self, admitted: AdmittedConnection) -> None:
+        self.active.pop(admitted, None)
+        if (same := self._active_by_address.get(admitted.address)) is not None:
+            same.pop(admitted, None)
             if not same:
-                del self._staying_of[visitor.address]
+                del self._active_by_address[admitted.address]
 
 
 class _Descriptors:
@@ -186,24 +190,24 @@ class _Descriptors:
     """
 
     def __init__(self) -> None:
-        self.doors: list[Admission] = []
-        self._room = 0
-        self._scarce_until = -inf
+        self.servers: list[Admission] = []
+        self._capacity = 0
+        self._shortage_until = -inf
 
-    def allow(self, descriptor: int, kept: int, newcomer_has: int) -> bool:
+    def allow(self, descriptor: int, reserved: int, existing: int) -> bool:
         """Return whether a new connection may keep its descriptor. In a shortage, evict others to make room."""
         now = trio.current_time()
-        is_high = not is_unreserved(descriptor + SPARE, kept)
-        if not is_high and now >= self._scarce_until:
+        is_high = not is_unreserved(descriptor + DESCRIPTOR_HEADROOM, reserved)
+        if not is_high and now >= self._shortage_until:
             return True
         if is_high:
-            self._room = max(SPARE, sum(door.open for door in self.doors) - SPARE)
-            self._scarce_until = now + SCARCE_S
-        fullest_first = sorted(self.doors, key=lambda door: -len(door.staying))
-        for _ in range(sum(len(door.staying) for door in self.doors) + 1 - self._room):
-            if not any(door.make_room("limit.descriptors", newcomer_has) for door in fullest_first):
+            self._capacity = max(DESCRIPTOR_HEADROOM, sum(server.open for server in self.servers) - DESCRIPTOR_HEADROOM)
+            self._shortage_until = now + SHORTAGE_S
+        fullest_first = sorted(self.servers, key=lambda server: -len(server.active))
+        for _ in range(sum(len(server.active) for server in self.servers) + 1 - self._capacity):
+            if not any(server.evict_one("limit.descriptors", existing) for server in fullest_first):
                 break
-        return is_unreserved(descriptor, kept)
+        return is_unreserved(descriptor, reserved)
 
 
 _DESCRIPTORS: trio.lowlevel.RunVar[_Descriptors | None] = trio.lowlevel.RunVar("descriptors")

@@ -16,9 +16,9 @@ from urllib.parse import unquote
 import trio
 
 from mesh.http.exchange import Exchange, Handler
-from mesh.http.limits import DEFAULT_LIMITS, SEND_PIECE_BYTES, HttpLimits
+from mesh.http.limits import DEFAULT_LIMITS, SEND_BLOCK_BYTES, HttpLimits
 from mesh.http.messages import BROKEN_OFF, PeerGone
-from mesh.http.responses import BadAnswer
+from mesh.http.responses import BadResponse
 from mesh.http.server import HttpServer, Shed, Tls
 from mesh.http.streams import BROKEN
 from mesh.http.ws_handshake import asks_for_websocket
@@ -39,12 +39,14 @@ async def serve_asgi(
     limits: HttpLimits = DEFAULT_LIMITS,
     tls: Tls | None = None,
     shed: Shed | None = None,
-    is_tight: Callable[[], bool] | None = None,
+    is_memory_low: Callable[[], bool] | None = None,
     is_exempt: Callable[[str], bool] | None = None,
     task_status: trio.TaskStatus[HttpServer] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Serve an application until cancelled or drained. `nursery.start` returns the `HttpServer`."""
-    server = HttpServer(asgi_handler(application), limits, tls=tls, shed=shed, is_tight=is_tight, is_exempt=is_exempt)
+    server = HttpServer(
+        asgi_handler(application), limits, tls=tls, shed=shed, is_memory_low=is_memory_low, is_exempt=is_exempt
+    )
     async with trio.open_nursery() as nursery:
         await nursery.start(server.run, listeners)
         task_status.started(server)
@@ -64,10 +66,10 @@ def asgi_handler(application: Application) -> Handler:
         await application(scope, cycle.receive, cycle.send)
         if exchange.finished:
             return
-        if cycle.told_gone:
+        if cycle.disconnect_delivered:
             raise PeerGone("the client disconnected before the response was complete")
         if exchange.started and BROKEN_OFF not in scope:
-            raise BadAnswer("the application returned before completing its response")
+            raise BadResponse("the application returned before completing its response")
 
     return handle
 
@@ -101,7 +103,7 @@ def _is_large_view(body: object) -> bool:
 
     That is safe because the application waits until the kernel has accepted the bytes.
     """
-    return type(body) is memoryview and len(body) == body.nbytes > SEND_PIECE_BYTES and body.c_contiguous
+    return type(body) is memoryview and len(body) == body.nbytes > SEND_BLOCK_BYTES and body.c_contiguous
 
 
 class _Cycle:
@@ -110,8 +112,8 @@ class _Cycle:
     def __init__(self, exchange: Exchange) -> None:
         self._exchange = exchange
         self._head: tuple[int, list[tuple[bytes, bytes]]] | None = None
-        self._body_told = False
-        self.told_gone = False
+        self._body_delivered = False
+        self.disconnect_delivered = False
         """Whether the application was notified of the client's disconnect, and so need not respond."""
 
     async def receive(self) -> Message:
@@ -120,14 +122,14 @@ class _Cycle:
         if exchange.finished:
             return {"type": "http.disconnect"}
         try:
-            if self._body_told:
+            if self._body_delivered:
                 await exchange.wait_disconnect()
                 return self._disconnect()
-            piece = await exchange.receive()
+            data = await exchange.receive()
         except (PeerGone, *BROKEN):
             return self._disconnect()
-        self._body_told = exchange.body_complete or not piece
-        return {"type": "http.request", "body": piece, "more_body": not self._body_told}
+        self._body_delivered = exchange.body_complete or not data
+        return {"type": "http.request", "body": data, "more_body": not self._body_delivered}
 
     async def send(self, message: Message) -> None:
         """Send an ASGI response event. `http.response.start` is held back until the first `http.response.body`.
@@ -141,7 +143,7 @@ class _Cycle:
             self._head = (int(message["status"]), list(message.get("headers", ())))
             return
         if kind != "http.response.body" or exchange.finished or not (self._head or exchange.started):
-            raise BadAnswer(f"the application sent an unexpected {kind!r} message")
+            raise BadResponse(f"the application sent an unexpected {kind!r} message")
         body, more = message.get("body", b""), message.get("more_body", False)
         if type(body) is not bytes and not _is_large_view(body):
             body = bytes(body)
@@ -152,13 +154,13 @@ class _Cycle:
             else:
                 await self._send_body(body, more=more)
         except (PeerGone, *BROKEN) as error:
-            self.told_gone = True
+            self.disconnect_delivered = True
             if isinstance(error, PeerGone):
                 raise
             raise PeerGone("the client disconnected") from error
 
     def _disconnect(self) -> Message:
-        self.told_gone = True
+        self.disconnect_delivered = True
         return {"type": "http.disconnect"}
 
     async def _send_body(self, body: bytes, *, more: bool) -> None:

@@ -20,10 +20,10 @@ import trio
 
 from mesh.transports.tcp import TCP_INFO
 
-GIVEN_UP_MIN = 64
+ABANDONED_MIN = 64
 """Abandoned connections needed to start shedding. A few may just be half-closed (RFC 9112 section 9.6)."""
 
-REMEMBERED_S = 2.0
+OVERLOAD_S = 2.0
 
 _INFO = struct.Struct("=B43xI80xQ")
 """Three fields of Linux's `tcp_info`: the state, milliseconds since the last send, and bytes received (a FIN is one).
@@ -45,14 +45,14 @@ class Backlog:
     def __init__(self, wait_s_max: float, count: Callable[[], None] = lambda: None) -> None:
         self._wait_s_max = wait_s_max
         self._count = count
-        self._given_up = 0
+        self._abandoned = 0
         self._until = -inf
         self._first_at = self._last_at = 0.0  # when the first and the latest abandoned connection were shed
 
     def should_shed(self, sock: socket.socket) -> bool:
         """Return whether to close this connection unread."""
-        waited_s, has_left = wait_of(sock)
-        if is_stale := self.is_stale(trio.current_time(), waited_s, has_left=has_left):
+        waited_s, is_abandoned = queue_wait(sock)
+        if is_stale := self.is_stale(trio.current_time(), waited_s, is_abandoned=is_abandoned):
             self._count()
         return is_stale
 
@@ -60,21 +60,21 @@ class Backlog:
         """Reset overload detection, because the accept queue is empty."""
         self._until = -inf
 
-    def is_stale(self, now: float, waited_s: float, *, has_left: bool) -> bool:
+    def is_stale(self, now: float, waited_s: float, *, is_abandoned: bool) -> bool:
         """Record a connection that waited `waited_s` in the accept queue, and return whether to shed it."""
         if waited_s <= self._wait_s_max:
             return False
         if now >= self._until:
-            self._given_up = 0
-        if has_left:
-            self._given_up += 1
-            self._until, self._last_at = now + REMEMBERED_S, now
-            if self._given_up == GIVEN_UP_MIN:
+            self._abandoned = 0
+        if is_abandoned:
+            self._abandoned += 1
+            self._until, self._last_at = now + OVERLOAD_S, now
+            if self._abandoned == ABANDONED_MIN:
                 self._first_at = now
-        return self._given_up >= GIVEN_UP_MIN and (has_left or self._last_at - self._first_at >= self._wait_s_max)
+        return self._abandoned >= ABANDONED_MIN and (is_abandoned or self._last_at - self._first_at >= self._wait_s_max)
 
 
-def wait_of(sock: socket.socket) -> tuple[float, bool]:
+def queue_wait(sock: socket.socket) -> tuple[float, bool]:
     """Return a connection's seconds in the accept queue, and whether its client sent data and then closed.
 
     Return (0.0, False) if the system does not report this.

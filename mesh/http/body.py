@@ -26,29 +26,29 @@ _TRAILER_BYTES = bytes([9, *range(0x20, 0x7F), *range(0x80, 0x100)])
 class Inbox:
     """A buffer of received bytes that are not parsed yet. The caller bounds it by not reading while it holds enough."""
 
-    __slots__ = ("bytes_held", "ended")
+    __slots__ = ("buffer", "ended")
 
     def __init__(self) -> None:
-        self.bytes_held = bytearray()
+        self.buffer = bytearray()
         self.ended = False
 
-    def feed(self, piece: bytes) -> None:
+    def feed(self, data: bytes) -> None:
         """Append received bytes; b"" means EOF."""
-        if piece:
-            self.bytes_held += piece
+        if data:
+            self.buffer += data
         else:
             self.ended = True
 
     def take(self, count: int) -> bytes:
         """Remove and return up to `count` bytes from the start of the buffer."""
-        held = self.bytes_held
-        if count >= len(held):
-            self.bytes_held = bytearray()
-            return bytes(held)
-        with memoryview(held) as view:
-            piece = bytes(view[:count])
-        del held[:count]
-        return piece
+        buffer = self.buffer
+        if count >= len(buffer):
+            self.buffer = bytearray()
+            return bytes(buffer)
+        with memoryview(buffer) as view:
+            data = bytes(view[:count])
+        del buffer[:count]
+        return data
 
     def line(self, bytes_max: int, too_long: Callable[[], HttpRefused]) -> bytes | None:
         """Remove and return the next line without its CRLF, or return None if it is incomplete.
@@ -56,16 +56,16 @@ class Inbox:
         Raises:
             HttpRefused: The line has a bare LF, or exceeds `bytes_max` (then `too_long` creates the error).
         """
-        held = self.bytes_held
-        end = held.find(b"\r\n", 0, bytes_max + 2)
+        buffer = self.buffer
+        end = buffer.find(b"\r\n", 0, bytes_max + 2)
         if end < 0:
-            if held.find(b"\n", 0, bytes_max + 2) >= 0:
+            if buffer.find(b"\n", 0, bytes_max + 2) >= 0:
                 raise HttpRefused("invalid line ending in the chunked body")
-            if len(held) > bytes_max + 1:
+            if len(buffer) > bytes_max + 1:
                 raise too_long()
             return None
-        line = bytes(held[:end])
-        del held[: end + 2]
+        line = bytes(buffer[:end])
+        del buffer[: end + 2]
         return line
 
 
@@ -95,14 +95,14 @@ class LengthBody:
         """
         if not self.remaining:
             return Signal.END
-        piece = inbox.take(self.remaining)
-        if not piece:
-            return _wait(inbox)
-        self.remaining -= len(piece)
-        return piece
+        data = inbox.take(self.remaining)
+        if not data:
+            return _need_data(inbox)
+        self.remaining -= len(data)
+        return data
 
 
-class _At(Enum):
+class _State(Enum):
     SIZE = "size"
     DATA = "data"
     DATA_END = "data-end"
@@ -114,13 +114,13 @@ class ChunkedBody:
     """The decoder for a chunked body. Chunk extensions and trailers are read and discarded."""
 
     __slots__ = (
-        "_at",
         "_chunk_left",
         "_extension_bytes",
         "_limits",
         "_received",
         "_size_hint",
         "_size_max",
+        "_state",
         "_trailer_bytes",
         "_trailer_fields",
     )
@@ -130,7 +130,7 @@ class ChunkedBody:
         self._limits = limits
         self._size_max = size_max
         self._size_hint = ""
-        self._at = _At.SIZE
+        self._state = _State.SIZE
         self._chunk_left = 0
         self._received = 0
         self._extension_bytes = 0
@@ -148,25 +148,25 @@ class ChunkedBody:
             PeerGone: The peer closed before the end.
         """
         while True:
-            match self._at:
-                case _At.SIZE:
+            match self._state:
+                case _State.SIZE:
                     if not self._read_size(inbox):
-                        return _wait(inbox)
-                case _At.DATA:
-                    piece = inbox.take(self._chunk_left)
-                    if not piece:
-                        return _wait(inbox)
-                    self._chunk_left -= len(piece)
+                        return _need_data(inbox)
+                case _State.DATA:
+                    data = inbox.take(self._chunk_left)
+                    if not data:
+                        return _need_data(inbox)
+                    self._chunk_left -= len(data)
                     if not self._chunk_left:
-                        self._at = _At.DATA_END
-                    return piece
-                case _At.DATA_END:
+                        self._state = _State.DATA_END
+                    return data
+                case _State.DATA_END:
                     if not self._read_data_end(inbox):
-                        return _wait(inbox)
-                case _At.TRAILER:
+                        return _need_data(inbox)
+                case _State.TRAILER:
                     if not self._read_trailer(inbox):
-                        return _wait(inbox)
-                case _At.DONE:
+                        return _need_data(inbox)
+                case _State.DONE:
                     return Signal.END
 
     def _read_size(self, inbox: Inbox) -> bool:
@@ -182,7 +182,7 @@ class ChunkedBody:
         if self._received > self._size_max:
             raise body_too_large(self._size_max, self._size_hint)
         self._chunk_left = size
-        self._at = _At.DATA if size else _At.TRAILER
+        self._state = _State.DATA if size else _State.TRAILER
         return True
 
     def _count_extension(self, extension: bytes | None) -> None:
@@ -196,13 +196,13 @@ class ChunkedBody:
             raise _long_extensions()
 
     def _read_data_end(self, inbox: Inbox) -> bool:
-        held = inbox.bytes_held
-        if not b"\r\n".startswith(held[:2]):
+        buffer = inbox.buffer
+        if not b"\r\n".startswith(buffer[:2]):
             raise HttpRefused("chunk length does not match its declared size")
-        if len(held) < 2:
+        if len(buffer) < 2:
             return False
-        del held[:2]
-        self._at = _At.SIZE
+        del buffer[:2]
+        self._state = _State.SIZE
         return True
 
     def _read_trailer(self, inbox: Inbox) -> bool:
@@ -210,7 +210,7 @@ class ChunkedBody:
         if line is None:
             return False
         if not line:
-            self._at = _At.DONE
+            self._state = _State.DONE
             return True
         self._trailer_bytes += len(line) + 2
         self._trailer_fields += 1
@@ -230,10 +230,10 @@ class UntilCloseBody:
     remaining: None = None
 
     def next(self, inbox: Inbox) -> bytes | Signal:
-        piece = inbox.take(len(inbox.bytes_held))
-        if not piece:
+        data = inbox.take(len(inbox.buffer))
+        if not data:
             return Signal.END if inbox.ended else Signal.NEED_DATA
-        return piece
+        return data
 
 
 Body = NoBody | LengthBody | ChunkedBody | UntilCloseBody
@@ -261,7 +261,7 @@ def _long_trailer() -> HttpRefused:
     return HttpRefused("the trailer section is too large", status=431, code="limit.trailer")
 
 
-def _wait(inbox: Inbox) -> Signal:
+def _need_data(inbox: Inbox) -> Signal:
     if inbox.ended:
         raise PeerGone("the connection closed before the body was complete")
     return Signal.NEED_DATA

@@ -13,7 +13,7 @@ from mesh.http.messages import PeerGone
 T = TypeVar("T")
 
 
-async def while_waited_for(exchange: Exchange, work: Callable[[], Awaitable[T]]) -> T:
+async def cancel_on_disconnect(exchange: Exchange, work: Callable[[], Awaitable[T]]) -> T:
     """Return the result of `work`, unless the client disconnects first.
 
     Raises:

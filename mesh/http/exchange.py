@@ -13,14 +13,14 @@ from wsgiref.handlers import format_date_time
 import trio
 
 from mesh.http.http1 import RequestReader
-from mesh.http.limits import SEND_PIECE_BYTES, HttpLimits
+from mesh.http.limits import SEND_BLOCK_BYTES, HttpLimits
 from mesh.http.messages import (
-    AnswerHeaders,
     Endpoints,
     Headers,
     HttpRefused,
     PeerGone,
     RequestHead,
+    ResponseHeaders,
     Signal,
     StoppedReading,
 )
@@ -32,7 +32,7 @@ from mesh.http.streams import (
     ByteStream,
     PrefixedStream,
     finish_sending,
-    receive_much,
+    receive_bulk,
     receive_until,
     send_within,
 )
@@ -42,8 +42,8 @@ CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 CREDIT_S = 10.0
 """The longest pause that a request body can earn by exceeding the minimum transfer rate, before it counts as slow."""
 
-CRUMB_BYTES = 4096
-CRUMBS_A_TURN = 24
+SMALL_CHUNK_BYTES = 4096
+SMALL_CHUNK_BURST = 24
 """Small body chunks (0.2 ms of work) that a client may send before each wait in the penalty queue.
 
 A chunk costs the same at any size, and one read may hold ten thousand, so small ones are also merged for the handler.
@@ -53,7 +53,7 @@ Handler = Callable[["Exchange"], Awaitable[None]]
 
 
 class FastPathRequest(Protocol):
-    """An unanswered HTTP request that a callback (`connection.Shortcut`) is serving in place of the normal handler."""
+    """An unanswered HTTP request that a callback (`connection.FastPath`) is serving in place of the normal handler."""
 
     request: RequestHead
 
@@ -69,7 +69,7 @@ class ExchangeConnection(Protocol):
     draining: bool
     reached: Counter[str]
 
-    async def take_turn(self) -> None:
+    async def throttle(self) -> None:
         """Wait in the server's penalty queue, which throttles expensive clients."""
 
     async def pause(self) -> None:
@@ -86,16 +86,16 @@ class Exchange:
     kernel has accepted the bytes.
     """
 
-    _asked_at: float | None = None  # when the pending read of the body began
-    _crumbs = 0  # small chunks since the last wait in the penalty queue
+    _read_started_at: float | None = None  # when the pending read of the body began
+    _small_chunks = 0  # small chunks since the last wait in the penalty queue
     _pause_at = PAUSE_EVERY_BYTES
-    _credit_s = 0.0  # how far the body was ahead of the minimum rate at `_asked_at`
+    _credit_s = 0.0  # how far the body was ahead of the minimum rate at `_read_started_at`
 
     def __init__(
         self, connection: ExchangeConnection, stream: ByteStream, reader: RequestReader, request: RequestHead
     ) -> None:
         self.request = request
-        self.underway: FastPathRequest | None = None
+        self.fast_request: FastPathRequest | None = None
         """Work that the fast path began for this request. It is cancelled unless the handler takes and clears it."""
         self.endpoints = connection.endpoints
         self.upgraded = False
@@ -113,16 +113,16 @@ class Exchange:
         """The response's status code, or 0 before the response starts."""
         self.refused = False
         """Whether this server rejected the request itself, with `HttpRefused`."""
-        self.sent_on = False
+        self.kept_sending = False
         """Whether the client kept sending a large body after the response, or violated the WebSocket protocol."""
 
-    async def take_turn(self) -> None:
+    async def throttle(self) -> None:
         """Wait in the server's rate-limiting queue, because the client caused much work with few bytes.
 
         Raises PeerGone if the client has disconnected.
         """
         try:
-            await self.connection.take_turn()
+            await self.connection.throttle()
         except BROKEN as error:
             raise self._reader.fail(PeerGone("the client disconnected")) from error
 
@@ -152,51 +152,51 @@ class Exchange:
     @property
     def lag_s(self) -> float:
         """Seconds that the body is behind the minimum transfer rate, with no grace period; 0 if no read is pending."""
-        if self._asked_at is None:
+        if self._read_started_at is None:
             return 0.0
-        return max(0.0, trio.current_time() - self._asked_at - self._credit_s)
+        return max(0.0, trio.current_time() - self._read_started_at - self._credit_s)
 
     def limit_body(self, bytes_max: int, hint: str) -> None:
         """Give this request its own body limit. See `RequestReader.limit_body`."""
         self._reader.limit_body(bytes_max, hint)
 
-    def receive_arrived(self, bytes_max: int) -> bytes:
+    def receive_buffered(self, bytes_max: int) -> bytes:
         """Return the part of the request body that arrived with the headers, without waiting for more.
 
         Return b"" if more than `bytes_max` bytes are buffered. Raises the same errors as `receive`.
         """
-        pieces = []
-        while self._reader.unread <= bytes_max and (piece := self._next_crumb()):
-            pieces.append(piece)
-        return b"".join(pieces)
+        parts = []
+        while self._reader.unread <= bytes_max and (data := self._next_buffered_chunk()):
+            parts.append(data)
+        return b"".join(parts)
 
-    def _next_crumb(self) -> bytes:
+    def _next_buffered_chunk(self) -> bytes:
         """Return the next buffered chunk of the request body, or b"" if there is none.
 
-        Tiny chunks ("crumbs") are costly to parse, so after too many this returns b"" until the client has waited in
+        Small chunks are costly to parse, so after too many this returns b"" until the client has waited in
         the throttling queue.
         """
-        if self._crumbs >= CRUMBS_A_TURN or not isinstance(piece := self._reader.next_body(), bytes):
+        if self._small_chunks >= SMALL_CHUNK_BURST or not isinstance(data := self._reader.next_body(), bytes):
             return b""
-        self._crumbs += len(piece) < CRUMB_BYTES
-        self._note_received(piece)
-        return piece
+        self._small_chunks += len(data) < SMALL_CHUNK_BYTES
+        self._note_received(data)
+        return data
 
-    def _with_further_crumbs(self, first: bytes) -> bytes:
-        """Join the request body chunk `first` with the tiny chunks ("crumbs") that are already buffered after it.
+    def _merge_small_chunks(self, first: bytes) -> bytes:
+        """Join the request body chunk `first` with the small chunks that are already buffered after it.
 
-        A client is throttled for sending many tiny chunks. `first` is not counted, because one per read is normal for a
+        A client is throttled for many small chunks. `first` is not counted, because one per read is normal for a
         slow sender.
         """
-        pieces = [first]
+        parts = [first]
         with suppress(HttpRefused, PeerGone):  # the reader raises it again after these chunks are consumed
-            while len(pieces[-1]) < CRUMB_BYTES and (piece := self._next_crumb()):
-                pieces.append(piece)
-        return b"".join(pieces)
+            while len(parts[-1]) < SMALL_CHUNK_BYTES and (data := self._next_buffered_chunk()):
+                parts.append(data)
+        return b"".join(parts)
 
-    def _note_received(self, piece: bytes) -> None:
-        self._received += len(piece)
-        self._credit_s = min(CREDIT_S, self._credit_s + len(piece) / self.limits.body_bytes_a_second_min)
+    def _note_received(self, data: bytes) -> None:
+        self._received += len(data)
+        self._credit_s = min(CREDIT_S, self._credit_s + len(data) / self.limits.body_bytes_per_second_min)
 
     async def receive(self) -> bytes:
         """Return the next bytes of the request body, or b"" at its end.
@@ -205,26 +205,26 @@ class Exchange:
             HttpRefused: The body is invalid, too large or too slow. Let it propagate: the connection responds.
             PeerGone: The client disconnected.
         """
-        if self._crumbs >= CRUMBS_A_TURN:
-            await self.take_turn()
-            self._crumbs = 0
+        if self._small_chunks >= SMALL_CHUNK_BURST:
+            await self.throttle()
+            self._small_chunks = 0
         while True:
-            piece = self._reader.next_body()
-            if piece is Signal.END:
+            data = self._reader.next_body()
+            if data is Signal.END:
                 return b""
-            if isinstance(piece, bytes):
-                self._note_received(piece)
-                is_crumb = len(piece) < CRUMB_BYTES and self._reader.remaining is None
-                return self._with_further_crumbs(piece) if is_crumb else piece
+            if isinstance(data, bytes):
+                self._note_received(data)
+                is_small_chunk = len(data) < SMALL_CHUNK_BYTES and self._reader.remaining is None
+                return self._merge_small_chunks(data) if is_small_chunk else data
             if self._continue_due:
                 self._continue_due = False
                 await send_bounded(self._stream, (CONTINUE,), self.limits)
             if self._received >= self._pause_at:
                 self._pause_at = self._received + PAUSE_EVERY_BYTES
                 await self.connection.pause()
-            if piece := await self._fill():
-                self._note_received(piece)
-                return piece
+            if data := await self._fill():
+                self._note_received(data)
+                return data
 
     async def wait_disconnect(self) -> None:
         """Wait until the client closes its side. Up to one read of pipelined data is buffered meanwhile."""
@@ -236,34 +236,34 @@ class Exchange:
             except BROKEN:
                 return
 
-    async def respond(self, status: int, headers: AnswerHeaders, body: bytes = b"") -> None:
+    async def respond(self, status: int, headers: ResponseHeaders, body: bytes = b"") -> None:
         """Send a complete response, in one write if it is small."""
-        self._prepare_answer()
+        self._prepare_response()
         self.status = status
-        if len(body) > SEND_PIECE_BYTES:
-            head = self._writer.head(status, headers, date=date(), whole=len(body))
+        if len(body) > SEND_BLOCK_BYTES:
+            head = self._writer.head(status, headers, date=date(), body_bytes=len(body))
             await self._send(head, self._writer.data(body))
             await self.finish()
             return
-        block = self._writer.whole(status, headers, body, date=date())
+        block = self._writer.encode(status, headers, body, date=date())
         if not (isinstance(self._stream, ReactorStream) and self._stream.send_soon(block)):
             await self._send(block)
         self.finished = True
 
-    async def start(self, status: int, headers: AnswerHeaders, first: bytes = b"") -> None:
+    async def start(self, status: int, headers: ResponseHeaders, first: bytes = b"") -> None:
         """Start a streamed response with its headers and first bytes. Without a Content-Length it is chunked."""
-        self._prepare_answer()
+        self._prepare_response()
         self.status = status
-        head = self._writer.head(status, headers, date=date(), whole=None)
+        head = self._writer.head(status, headers, date=date(), body_bytes=None)
         await self._send(head, self._writer.data(first))
 
-    async def send(self, piece: bytes) -> None:
+    async def send(self, data: bytes) -> None:
         """Send more of the response body.
 
         Raises:
             PeerGone: The client disconnected or stopped reading.
         """
-        framed = self._writer.data(piece)
+        framed = self._writer.data(data)
         if framed:
             await self._send(framed)
 
@@ -279,7 +279,7 @@ class Exchange:
         assert self._reader.complete and not self.started, "an upgrade answers a request without a body"
         self.upgraded = True
         if isinstance(self._stream, ReactorStream):
-            self._stream.keep_unsent_below(SEND_PIECE_BYTES)
+            self._stream.limit_unsent(SEND_BLOCK_BYTES)
         await self._send(b"HTTP/1.1 101 Switching Protocols\r\n" + encode_fields(headers))
         return PrefixedStream(self._reader.take_rest(), self._stream)
 
@@ -292,21 +292,21 @@ class Exchange:
         self.refused = True
         if not self.started:
             status, headers, body = refusal(error)
-            await self._answer_and_close(status, headers, body)
+            await self._respond_and_close(status, headers, body)
 
     async def fail(self) -> None:
         """Send 500 for a failed handler. If a response has started, only disable keep-alive."""
         self._writer.keep_alive = False
         if not self.started and not self.upgraded:
             headers, body = problem(500, "internal server error", code="failed")
-            await self._answer_and_close(500, headers, body)
+            await self._respond_and_close(500, headers, body)
 
     @property
-    def settled(self) -> bool:
+    def is_reusable(self) -> bool:
         """Whether the request is fully read, the response is fully sent, and the connection can be reused now."""
         return self.finished and self._writer.keep_alive and self._reader.complete
 
-    async def settle(self) -> bool:
+    async def prepare_reuse(self) -> bool:
         """Discard a small unread request body after the response, and return whether the connection is reusable."""
         if not self.finished or not self._writer.keep_alive or self._reader.failed:
             await self._end()
@@ -325,55 +325,55 @@ class Exchange:
             return False
         return True
 
-    async def _answer_and_close(self, status: int, headers: Headers, body: bytes) -> None:
+    async def _respond_and_close(self, status: int, headers: Headers, body: bytes) -> None:
         self.status = status
         writer = ResponseWriter(self.request, keep_alive=False)
-        block = writer.head(status, headers, date=date(), whole=len(body)) + writer.data(body)
+        block = writer.head(status, headers, date=date(), body_bytes=len(body)) + writer.data(body)
         await self._send(block)
         self.finished = True
 
     async def _end(self) -> None:
         if self.finished:
-            await see_off(self._stream, self.limits)
-            self.sent_on = await linger(self._stream, self.limits, self.pause)
+            await flush_before_close(self._stream, self.limits)
+            self.kept_sending = await linger(self._stream, self.limits, self.pause)
 
     async def _fill(self) -> bytes:
         """Read from the client once, enforcing the body's idle timeout and minimum transfer rate.
 
         Return the data if all of it is body content. Otherwise feed it to the parser and return b"".
         """
-        limits, passed, left = self.limits, b"", self._reader.remaining or 0
+        limits, content, left = self.limits, b"", self._reader.remaining or 0
         # Request one byte more than remains. A read that fills its buffer suggests more data, and the client would be
         # mistaken for one that pipelines.
         bytes_max = max(limits.read_bytes, left + 1 if left <= limits.body_read_bytes else limits.body_read_bytes)
-        asked_at = self._asked_at = trio.current_time()
+        started_at = self._read_started_at = trio.current_time()
         try:
             # The rate is unknown while data accumulates in the kernel, so wait only within the client's credit.
-            piece, gather_s = None, min(self._credit_s / 2, limits.body_idle_s)
+            data, gather_s = None, min(self._credit_s / 2, limits.body_idle_s)
             if isinstance(self._stream, ReactorStream) and bytes_max > limits.read_bytes and gather_s > SWEEP_S:
-                piece = await receive_much(self._stream, bytes_max, asked_at + gather_s)
-            if piece is None:
-                piece = await receive_until(self._stream, bytes_max, asked_at + limits.body_idle_s)
+                data = await receive_bulk(self._stream, bytes_max, started_at + gather_s)
+            if data is None:
+                data = await receive_until(self._stream, bytes_max, started_at + limits.body_idle_s)
         except BROKEN as error:
             raise self._reader.fail(PeerGone("the client disconnected during its request")) from error
         finally:
-            self._asked_at = None
-        if piece is not None:
-            passed = self._reader.receive_body(piece)
-        waited_s = trio.current_time() - asked_at
+            self._read_started_at = None
+        if data is not None:
+            content = self._reader.receive_body(data)
+        waited_s = trio.current_time() - started_at
         self._waited_s += waited_s
         self._credit_s -= waited_s
-        bytes_due = (self._waited_s - limits.body_idle_s) * limits.body_bytes_a_second_min
-        too_slow = self._received + len(passed) + self._reader.unread < bytes_due
-        if piece is None or too_slow:
-            rate, pause_s = limits.body_bytes_a_second_min, limits.body_idle_s
+        bytes_due = (self._waited_s - limits.body_idle_s) * limits.body_bytes_per_second_min
+        too_slow = self._received + len(content) + self._reader.unread < bytes_due
+        if data is None or too_slow:
+            rate, pause_s = limits.body_bytes_per_second_min, limits.body_idle_s
             why = f"it must arrive at {rate} bytes/s or more, with no pause over {pause_s:g} s"
             raise self._reader.fail(
                 HttpRefused("the request body arrived too slowly", status=408, why=why, code="limit.body-time")
             )
-        return passed
+        return content
 
-    def _prepare_answer(self) -> None:
+    def _prepare_response(self) -> None:
         """Before responding, raise if the request failed, and disable keep-alive if the connection is not reusable."""
         if self._reader.failed:
             self._reader.next_body()  # raises, because a response to a truncated request would look like success
@@ -381,7 +381,7 @@ class Exchange:
             # Without 100 Continue the client may or may not send its body, so reuse would allow request smuggling.
             self._writer.keep_alive = False
         elif not self._reader.complete and (self._reader.remaining or 0) > self.limits.drain_bytes_max:
-            self._writer.keep_alive = False  # `settle` will not discard this much, so announce the close now
+            self._writer.keep_alive = False  # `prepare_reuse` will not discard this much, so announce the close now
 
     async def _send(self, *blocks: bytes) -> None:
         await send_bounded(self._stream, blocks, self.limits)
@@ -394,13 +394,13 @@ async def send_bounded(stream: ByteStream, blocks: Sequence[bytes], limits: Http
         PeerGone: The peer stopped reading.
     """
     size = sum(map(len, blocks))
-    if isinstance(stream, ReactorStream) and size > SEND_PIECE_BYTES:
+    if isinstance(stream, ReactorStream) and size > SEND_BLOCK_BYTES:
         if not await send_large(stream, blocks, limits.body_idle_s):
             raise StoppedReading
         return
-    for block in blocks if size > SEND_PIECE_BYTES else (b"".join(blocks),):
-        for start in range(0, len(block), SEND_PIECE_BYTES):
-            if not await send_within(stream, bytes(block[start : start + SEND_PIECE_BYTES]), limits.body_idle_s):
+    for block in blocks if size > SEND_BLOCK_BYTES else (b"".join(blocks),):
+        for start in range(0, len(block), SEND_BLOCK_BYTES):
+            if not await send_within(stream, bytes(block[start : start + SEND_BLOCK_BYTES]), limits.body_idle_s):
                 raise StoppedReading
 
 
@@ -408,19 +408,19 @@ async def send_large(stream: ReactorStream, blocks: Sequence[bytes], idle_s: flo
     """Send large blocks with vectored writes, which avoids copying them.
 
     Returns:
-        False if the peer read less than `SEND_PIECE_BYTES` in `idle_s`. The connection is then unusable.
+        False if the peer read less than `SEND_BLOCK_BYTES` in `idle_s`. The connection is then unusable.
     """
-    deadline, taken = trio.current_time() + idle_s, 0
+    deadline, progress = trio.current_time() + idle_s, 0
     if not await stream.send_before(b"", deadline):
         return False
     rest = [memoryview(block) for block in blocks if block]
     while rest:
         sent = stream.send_now(rest)
-        if not sent and not await stream.wait_room(deadline):
+        if not sent and not await stream.wait_writable(deadline):
             return False
-        taken += sent
-        if taken >= SEND_PIECE_BYTES:
-            deadline, taken = trio.current_time() + idle_s, 0
+        progress += sent
+        if progress >= SEND_BLOCK_BYTES:
+            deadline, progress = trio.current_time() + idle_s, 0
         while rest and sent >= len(rest[0]):
             sent -= len(rest.pop(0))
         if rest:
@@ -428,7 +428,7 @@ async def send_large(stream: ReactorStream, blocks: Sequence[bytes], idle_s: flo
     return True
 
 
-async def see_off(stream: ByteStream, limits: HttpLimits) -> None:
+async def flush_before_close(stream: ByteStream, limits: HttpLimits) -> None:
     """Flush the last response before a close, waiting at most `limits.body_idle_s`.
 
     Raises:
@@ -449,9 +449,9 @@ async def linger(stream: ByteStream, limits: HttpLimits, pause: Callable[[], Awa
             await finish_sending(stream)
             while left > 0:
                 await pause()
-                if not (piece := await stream.receive_some(limits.read_bytes)):
+                if not (data := await stream.receive_some(limits.read_bytes)):
                     break
-                left -= len(piece)
+                left -= len(data)
     except BROKEN:
         pass  # the client has already disconnected
     return left <= 0

@@ -22,8 +22,8 @@ SAFE_METHODS = frozenset(("GET", "HEAD", "OPTIONS"))
 """Read-only HTTP methods, which are safe to retry (RFC 9110 9.2.1)."""
 
 _PLAIN_PATH = re.compile(rb"(/[A-Za-z0-9._~%-]+)+")
-_TOLD_BY_RELAYS = (b"x-forwarded", b"x-freecloud-", b"x-original-", b"x-rewrite-")
-_NOT_TAKEN_OVER = HOP_BY_HOP | {b"host", b"content-length", b"expect", b"forwarded", b"x-real-ip", b"via"}
+_PROXY_HEADER_PREFIXES = (b"x-forwarded", b"x-freecloud-", b"x-original-", b"x-rewrite-")
+_NOT_FORWARDED = HOP_BY_HOP | {b"host", b"content-length", b"expect", b"forwarded", b"x-real-ip", b"via"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,48 +43,50 @@ def passes_upgrade(request: RequestHead) -> bool:
 def upstream_head(request: RequestHead, endpoints: Endpoints, address: Address, body: tuple[Framing, int]) -> bytes:
     """Serialise the request line and headers for the upstream."""
     fields = request.fields
-    if fields.onward is None:
-        fields.onward = encode_lines(_passed_on(fields.headers))
+    if fields.forwarded is None:
+        fields.forwarded = encode_lines(_forwarded_request_headers(fields.headers))
     client = endpoints.client[0] if endpoints.client is not None else "127.0.0.1"
     if client.startswith("::ffff:") and "." in client:  # an IPv4 client of a dual-stack listener
         client = client.removeprefix("::ffff:")
     if endpoints.is_proxy:
-        told = _told_for_proxy(request, ", ".join(endpoints.forwarded_for) or client, endpoints.scheme, address)
+        added = _chained_proxy_headers(request, ", ".join(endpoints.forwarded_for) or client, endpoints.scheme, address)
     else:
-        told = _told(client, endpoints.scheme, request.host, address.prefix, address.extra)
+        added = _proxy_headers(client, endpoints.scheme, request.host, address.prefix, address.extra)
     framing, length = body
     if framing is Framing.CHUNKED:
-        told += b"transfer-encoding: chunked\r\n"
+        added += b"transfer-encoding: chunked\r\n"
     elif framing is Framing.LENGTH or request.method in ("POST", "PUT", "PATCH"):
-        told += b"content-length: %d\r\n" % length
+        added += b"content-length: %d\r\n" % length
     if request.upgrade and passes_upgrade(request):
-        told += b"connection: Upgrade\r\nupgrade: websocket\r\n"
+        added += b"connection: Upgrade\r\nupgrade: websocket\r\n"
     target = request.target.removeprefix(address.prefix)
-    return b"".join((request.method.encode(), b" ", target, b" HTTP/1.1\r\n", fields.onward, told, b"\r\n"))
+    return b"".join((request.method.encode(), b" ", target, b" HTTP/1.1\r\n", fields.forwarded, added, b"\r\n"))
 
 
-def _passed_on(headers: Headers) -> Headers:
+def _forwarded_request_headers(headers: Headers) -> Headers:
     """Return the client's headers that are forwarded to the upstream.
 
     CGI and WSGI treat `Transfer_Encoding` or `X_Forwarded_For` as the hyphenated header, so the filter does too.
     """
-    dropped = _NOT_TAKEN_OVER | set(tokens_of(headers, b"connection"))
+    dropped = _NOT_FORWARDED | set(tokens_of(headers, b"connection"))
     return [
         (name, value)
         for name, value in headers
         if (hyphened := name.replace(b"_", b"-")) not in dropped
         and name not in dropped
-        and not hyphened.startswith(_TOLD_BY_RELAYS)
+        and not hyphened.startswith(_PROXY_HEADER_PREFIXES)
     ]
 
 
 @lru_cache(maxsize=256)
-def _told(client: str, scheme: str, host: bytes, prefix: bytes, extra: tuple[tuple[bytes, bytes], ...]) -> bytes:
+def _proxy_headers(
+    client: str, scheme: str, host: bytes, prefix: bytes, extra: tuple[tuple[bytes, bytes], ...]
+) -> bytes:
     """Encode the headers that this proxy adds: Host, X-Forwarded-* and `extra`."""
     return encode_lines([*_own_fields(client, scheme, host, prefix).items(), *extra])
 
 
-def _told_for_proxy(request: RequestHead, clients: str, scheme: str, address: Address) -> bytes:
+def _chained_proxy_headers(request: RequestHead, clients: str, scheme: str, address: Address) -> bytes:
     """Encode the headers added to a request from a trusted proxy, whose other X-Forwarded-* values are kept."""
     fields = _own_fields(clients, scheme, request.host, b"") | forwarded_fields(request)
     fields[b"x-forwarded-for"] = clients.encode()
@@ -115,9 +117,9 @@ def public_prefix(request: RequestHead, endpoints: Endpoints, prefix: bytes) -> 
 
 def downstream_fields(response: ResponseHead) -> ResponseFields:
     """Return the upstream's response headers to send to the client. `ResponseWriter` adds the framing headers."""
-    if response.onward is None:
-        response.onward = fields_of(_passed_back(response))
-    return response.onward
+    if response.forwarded is None:
+        response.forwarded = fields_of(_forwarded_response_headers(response))
+    return response.forwarded
 
 
 def prefixed_fields(
@@ -132,10 +134,12 @@ def prefixed_fields(
         return fields
     forwarded = forwarded_fields(request) if endpoints.is_proxy else {}
     hosts = (request.host.lower(), forwarded.get(b"x-forwarded-host", request.host).lower())
-    return fields_of(with_prefix(_passed_back(response), public_prefix(request, endpoints, prefix), hosts))
+    return fields_of(
+        with_prefix(_forwarded_response_headers(response), public_prefix(request, endpoints, prefix), hosts)
+    )
 
 
-def _passed_back(response: ResponseHead) -> Headers:
+def _forwarded_response_headers(response: ResponseHead) -> Headers:
     named = set(tokens_of(response.headers, b"connection"))
     dropped = named - {b"content-length"}  # keep the length even if the upstream lists it in Connection
     return [
@@ -147,4 +151,4 @@ def _passed_back(response: ResponseHead) -> Headers:
 
 def upgrade_headers(response: ResponseHead) -> Headers:
     """Return the headers of an upstream's 101 response to send to the client."""
-    return [*_passed_back(response), (b"connection", b"Upgrade"), (b"upgrade", response.upgrade)]
+    return [*_forwarded_response_headers(response), (b"connection", b"Upgrade"), (b"upgrade", response.upgrade)]

@@ -47,15 +47,15 @@ _QUERY = re.compile(rb"[!$-;=?-~]*")
 _RAW_TARGET = re.compile(rb"(?:[^\x00-\x20\x7f#?%]++|%[0-9A-Fa-f]{2})*+(?:\?[^\x00-\x20\x7f#]*)?")
 """A target that a proxy passes on: no control character, space or fragment, and no broken escape in the path."""
 
-_USUAL_LINE = re.compile(
+_COMMON_LINE = re.compile(
     rb"(GET|HEAD|POST|PUT|DELETE) ((%b)(?:\?(%b))?) HTTP/1\.1\r\n" % (_PATH.pattern, _QUERY.pattern)
 )
 """The fast path for common request lines: a single match validates and splits the line."""
 
-_TELLING = frozenset((b"host", b"content-length", b"transfer-encoding", b"connection", b"expect", b"upgrade"))
+_CONTROL_HEADERS = frozenset((b"host", b"content-length", b"transfer-encoding", b"connection", b"expect", b"upgrade"))
 """Headers that affect how a request is parsed. They are extracted first, so that the others are scanned only once."""
 
-REMEMBERED_BYTES_MAX = 2 * 1024
+CACHED_BYTES_MAX = 2 * 1024
 """The largest header block whose parsed form is cached. The limit keeps clients from inflating the cache."""
 
 _DIGITS = re.compile(rb"[0-9]{1,4096}")
@@ -101,17 +101,17 @@ def parse_request_head(head: bytes, limits: HttpLimits) -> RequestHead:
     """
     if len(head) > limits.request_line_bytes_max:
         _check_size(head, limits)
-    if usual := _USUAL_LINE.match(head):
-        method, target, path, query = usual.groups(b"")
-        http_1_0, block = False, head[usual.end() :]
+    if common := _COMMON_LINE.match(head):
+        method, target, path, query = common.groups(b"")
+        http_1_0, block = False, head[common.end() :]
     else:
         method, target, http_1_0, block = _request_line(head)
-    read = _read_fields if len(block) <= REMEMBERED_BYTES_MAX else _read_fields.__wrapped__
+    read = _read_fields if len(block) <= CACHED_BYTES_MAX else _read_fields.__wrapped__
     fields = read(method, http_1_0, block, limits.fields_max)
     if fields.content_length > limits.body_bytes_max:
         raise body_too_large(limits.body_bytes_max)
     host = fields.host
-    if not usual:
+    if not common:
         host, path, query = _target(method, target, host, limits)
         target = path + b"?" + query if b"?" in target else path
     return RequestHead(
@@ -151,21 +151,21 @@ def _read_fields(method: bytes, http_1_0: bool, block: bytes, fields_max: int) -
     lines = _Lines()
     _feed(httptools.HttpRequestParser(lines), b"%b / HTTP/1.%d\r\n%b" % (method, not http_1_0, block))
     headers = _canonical(lines.fields)
-    telling = tuple(field for field in headers if field[0] in _TELLING)
-    framing, length = _request_framing(telling, http_1_0)
-    connection = tokens_of(telling, b"connection")
-    expectation = _single(telling, b"expect", b"").lower()
+    control = tuple(field for field in headers if field[0] in _CONTROL_HEADERS)
+    framing, length = _request_framing(control, http_1_0)
+    connection = tokens_of(control, b"connection")
+    expectation = _single(control, b"expect", b"").lower()
     if expectation and not http_1_0 and expectation != b"100-continue":
         raise HttpRefused("unsupported Expect header", status=417)
     return RequestFields(
         method=method.decode(),
         headers=headers,
-        host=_only_host(telling, http_1_0),
+        host=_only_host(control, http_1_0),
         keep_alive=not http_1_0 and b"close" not in connection,
         expects_continue=bool(expectation) and not http_1_0 and framing is not Framing.NONE,
         framing=framing,
         content_length=length,
-        upgrade=_upgrade(telling, connection) if not http_1_0 else b"",
+        upgrade=_upgrade(control, connection) if not http_1_0 else b"",
     )
 
 
@@ -177,7 +177,7 @@ def parse_response_head(head: bytes, method: str, limits: HttpLimits) -> Respons
     """
     if len(head) > limits.request_line_bytes_max:
         _check_size(head, limits)
-    read = _read_response if len(head) <= REMEMBERED_BYTES_MAX else _read_response.__wrapped__
+    read = _read_response if len(head) <= CACHED_BYTES_MAX else _read_response.__wrapped__
     return read(head, method, limits.fields_max)
 
 

@@ -28,29 +28,29 @@ class _Reader:
         """Whether parsing has failed. `failure` holds the error."""
         self._body: Body = NO_BODY
         self._checked = 0
-        self._passed_over = False  # whether the one empty line allowed before a head was skipped
+        self._skipped_empty_line = False  # whether the one empty line allowed before a head was skipped
         self.failure: HttpRefused | PeerGone | None = None
 
-    def receive(self, piece: bytes) -> None:
+    def receive(self, data: bytes) -> None:
         """Buffer bytes from the peer; b"" means EOF."""
-        self._inbox.feed(piece)
+        self._inbox.feed(data)
 
-    def receive_body(self, piece: bytes) -> bytes:
+    def receive_body(self, data: bytes) -> bytes:
         """Accept bytes from the peer, and skip the parser's buffer if possible to save a copy.
 
         If they all belong to a fixed-length body, return them as body data. Otherwise buffer them and return b"".
         """
-        body, count = self._body, len(piece)
-        if type(body) is not LengthBody or not self._in_body or self._inbox.bytes_held:
-            self._inbox.feed(piece)
+        body, count = self._body, len(data)
+        if type(body) is not LengthBody or not self._in_body or self._inbox.buffer:
+            self._inbox.feed(data)
             return b""
         if not 0 < count <= body.remaining:
-            self._inbox.feed(piece)
+            self._inbox.feed(data)
             return b""
         body.remaining -= count
         if not body.remaining:
             self._in_body, self.complete = False, True
-        return piece
+        return data
 
     @property
     def remaining(self) -> int | None:
@@ -60,7 +60,7 @@ class _Reader:
     @property
     def unread(self) -> int:
         """The number of buffered bytes that have not been consumed."""
-        return len(self._inbox.bytes_held)
+        return len(self._inbox.buffer)
 
     @property
     def ended(self) -> bool:
@@ -80,12 +80,12 @@ class _Reader:
             return Signal.END
         assert self._in_body, "a body follows a head"
         try:
-            piece = self._body.next(self._inbox)
+            data = self._body.next(self._inbox)
         except (HttpRefused, PeerGone) as error:
             raise self.fail(error) from None
-        if piece is Signal.END or self._body.remaining == 0:
+        if data is Signal.END or self._body.remaining == 0:
             self._in_body, self.complete = False, True
-        return piece
+        return data
 
     def fail(self, error: HttpRefused | PeerGone) -> HttpRefused | PeerGone:
         """Make every later parse raise `error`, and return it. The I/O layer also uses this for timeouts."""
@@ -95,25 +95,25 @@ class _Reader:
 
     def take_rest(self) -> bytes:
         """Remove and return the bytes buffered after the current message: the start of an upgraded connection."""
-        return self._inbox.take(len(self._inbox.bytes_held))
+        return self._inbox.take(len(self._inbox.buffer))
 
     def _cut_head(self) -> bytes | Signal:
         """Remove and return the next head from the buffer, skipping one leading empty line (RFC 9112 2.2)."""
-        held = self._inbox.bytes_held
-        if self._checked == 0 and not self._passed_over and held.startswith(b"\r\n"):
-            self._passed_over = True
-            del held[:2]
-        end = held.find(b"\r\n\r\n", max(0, self._checked - 3))
+        buffer = self._inbox.buffer
+        if self._checked == 0 and not self._skipped_empty_line and buffer.startswith(b"\r\n"):
+            self._skipped_empty_line = True
+            del buffer[:2]
+        end = buffer.find(b"\r\n\r\n", max(0, self._checked - 3))
         if end >= 0:
             self._checked = 0
-            self._passed_over = False
+            self._skipped_empty_line = False
             return self._inbox.take(end + 4)
-        if held != b"\r":  # a lone CR may begin the empty line that is skipped
-            check_partial_head(held, self._checked, self._limits)
-            self._checked = len(held)
+        if buffer != b"\r":  # a lone CR may begin the empty line that is skipped
+            check_partial_head(buffer, self._checked, self._limits)
+            self._checked = len(buffer)
         if not self._inbox.ended:
             return Signal.NEED_DATA
-        if held:
+        if buffer:
             raise PeerGone("the connection closed before the headers were complete")
         return Signal.CLOSED
 
@@ -155,16 +155,16 @@ class RequestReader(_Reader):
         elif (self._body.remaining or 0) > bytes_max:
             raise self.fail(body_too_large(bytes_max, hint))
 
-    def read_whole(self, piece: bytes) -> RequestHead | None:
+    def read_whole(self, data: bytes) -> RequestHead | None:
         """Parse received bytes without buffering them, if they are exactly one HTTP request without a body.
 
         Otherwise return None, and the caller must buffer them with `receive`.
         """
         inbox = self._inbox
-        if not self.complete or inbox.bytes_held or inbox.ended or piece.find(b"\r\n\r\n") != len(piece) - 4:
+        if not self.complete or inbox.buffer or inbox.ended or data.find(b"\r\n\r\n") != len(data) - 4:
             return None
         try:
-            request = parse_request_head(piece, self._limits)
+            request = parse_request_head(data, self._limits)
         except HttpRefused:
             return None
         return request if request.framing is Framing.NONE else None
@@ -199,19 +199,19 @@ class ResponseReader(_Reader):
         self._in_body = not self.complete
         return response
 
-    def read_whole(self, piece: bytes) -> tuple[ResponseHead, bytes] | None:
+    def read_whole(self, data: bytes) -> tuple[ResponseHead, bytes] | None:
         """Parse received bytes without buffering them, if they are exactly one response. Return its head and body.
 
         This fast path handles only a keep-alive response to a GET, with a Content-Length. For anything else return
         None, and the caller must buffer the bytes with `receive`.
         """
-        end, inbox = piece.find(b"\r\n\r\n") + 4, self._inbox
-        if end < 4 or not self.complete or inbox.bytes_held or inbox.ended:
+        end, inbox = data.find(b"\r\n\r\n") + 4, self._inbox
+        if end < 4 or not self.complete or inbox.buffer or inbox.ended:
             return None
         try:
-            head = parse_response_head(piece[:end], "GET", self._limits)
+            head = parse_response_head(data[:end], "GET", self._limits)
         except HttpRefused:
             return None
-        if head.framing is not Framing.LENGTH or head.content_length != len(piece) - end or not head.keep_alive:
+        if head.framing is not Framing.LENGTH or head.content_length != len(data) - end or not head.keep_alive:
             return None
-        return head, piece[end:]
+        return head, data[end:]

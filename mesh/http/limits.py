@@ -10,10 +10,10 @@ from mesh.loop.descriptors import RESERVED_DESCRIPTORS
 KIB = 1024
 MIB = 1024 * KIB
 
-SEND_PIECE_BYTES = 64 * KIB
+SEND_BLOCK_BYTES = 64 * KIB
 """Bytes sent under one deadline. A client that reads less in `body_idle_s` (2 KiB/s) is treated as stalled."""
 
-SOON_BYTES_MAX = 64 * KIB
+BATCHED_WRITE_BYTES_MAX = 64 * KIB
 """The largest response that is buffered for a batched write. Larger ones are sent directly, with backpressure."""
 
 
@@ -50,10 +50,10 @@ class HttpLimits:
     buffer for each of thousands of slow connections.
     """
 
-    ahead_max: int = 16
+    pipelined_max: int = 16
     """Consecutive pipelined requests that are served without delay. Further ones wait in the penalty queue."""
 
-    speaks_for_itself: bool = False
+    is_origin: bool = False
     """Whether responses are this server's own, not a proxied app's, so that 400, 401 and the like penalise a client."""
 
     allows_raw_targets: bool = False
@@ -65,18 +65,20 @@ class HttpLimits:
     head_time_s: float = 10.0  # from the first byte (or from the connection's opening) to the end of the head
     body_idle_s: float = 30.0  # between two reads or two writes of a body
     keep_alive_s: float = 75.0  # between two requests
-    body_bytes_a_second_min: int = KIB  # counts only time spent waiting for the client, beyond `body_idle_s`
+    body_bytes_per_second_min: int = KIB  # counts only time spent waiting for the client, beyond `body_idle_s`
     linger_s: float = 2.0  # keep reading after a rejection, so that a reset does not lose the response
     linger_bytes_max: int = 256 * KIB
     drain_bytes_max: int = 64 * KIB  # the largest unread request body that is discarded to reuse its connection
 
     backlog_s: float = 0.25  # the longest wait in the accept queue while clients are abandoning it
     connections_max: int = 10_000
-    connections_an_address_max: int = 100  # loopback and trusted proxies are exempt
+    connections_per_address_max: int = 100  # loopback and trusted proxies are exempt
     visitor_wait_s: float = 30.0  # on a gateway, a proxied request's wait while its visitor has that many open
     trusted_proxies: tuple[IPv4Network | IPv6Network, ...] = ()  # their X-Forwarded-* headers are trusted
     gateway: GatewayMode | None = None
-    descriptors_kept: int = RESERVED_DESCRIPTORS  # reserved file descriptors, which this server's connections never use
+    reserved_descriptors: int = (
+        RESERVED_DESCRIPTORS  # reserved file descriptors, which this server's connections never use
+    )
 
     websocket_message_bytes_max: int = MIB
     websocket_queue_max: int = 64

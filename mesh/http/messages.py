@@ -33,7 +33,7 @@ class Signal(Enum):
 class RequestFields:
     """An HTTP request's parsed headers. They are cached, so requests with identical headers share one instance.
 
-    Do not modify it, except for `onward`, where the proxy caches the header lines that it forwards.
+    Do not modify it, except for `forwarded`, where the proxy caches the header lines that it forwards.
     """
 
     method: str
@@ -44,7 +44,7 @@ class RequestFields:
     framing: Framing
     content_length: int
     upgrade: bytes
-    onward: bytes | None = None  # caches the header lines that the proxy forwards
+    forwarded: bytes | None = None  # caches the header lines that the proxy forwards
 
 
 @dataclass(slots=True)
@@ -80,7 +80,7 @@ class ResponseFields:
     dated: bool
 
 
-AnswerHeaders = Iterable[tuple[bytes, bytes]] | ResponseFields
+ResponseHeaders = Iterable[tuple[bytes, bytes]] | ResponseFields
 """The response headers that a handler passes: name-value pairs, or already encoded."""
 
 
@@ -88,7 +88,7 @@ AnswerHeaders = Iterable[tuple[bytes, bytes]] | ResponseFields
 class ResponseHead:
     """An HTTP response's parsed status line and headers. They are cached, so identical responses share one instance.
 
-    Do not modify it, except for `onward`, where the proxy caches the headers that it forwards.
+    Do not modify it, except for `forwarded`, where the proxy caches the headers that it forwards.
     """
 
     status: int
@@ -98,7 +98,7 @@ class ResponseHead:
     framing: Framing
     content_length: int
     upgrade: bytes
-    onward: ResponseFields | None = None  # caches the headers that the proxy forwards
+    forwarded: ResponseFields | None = None  # caches the headers that the proxy forwards
 
     def header(self, name: bytes) -> bytes | None:
         return first_value(self.headers, name)

@@ -14,12 +14,12 @@ from weakref import WeakValueDictionary
 
 import trio
 
-TURN_EVERY_S = 0.004
+SLOT_S = 0.004
 
-REFUSED_TURNS = 2
+REFUSED_SLOTS = 2
 """Penalty-queue time slots charged for a rejected request. With the reconnect, it costs over a millisecond."""
 
-COSTLY_TURNS = 10
+COSTLY_SLOTS = 10
 """Penalty-queue time slots charged for a wasted body, which costs up to a megabyte of reads or an app connection."""
 
 PAUSE_S = 0.002
@@ -30,13 +30,13 @@ Reading a megabyte at once takes as long as three requests. Pausing on every rea
 would have data ready after each pause and never count as slow.
 """
 
-REMEMBERED_S = 10.0
+PENALTY_S = 10.0
 ADDRESSES_MAX = 10_000
 
-DEBT, DEBT_MAX = 4, 64
+PENALTY_POINTS, PENALTY_POINTS_MAX = 4, 64
 """Successful requests needed to cancel one rejected request, and the cap on that total. A busy proxy recovers fast."""
 
-UNWELCOME = frozenset((400, 401, 403, 408, 411, 413, 414, 429, 431))
+PENALIZED_STATUSES = frozenset((400, 401, 403, 408, 411, 413, 414, 429, 431))
 """Statuses that penalise a client if the server itself sends them. Well-behaved clients rarely repeat them."""
 
 
@@ -45,7 +45,7 @@ class _Penalty:
     """The throttling of one client address: when it expires, and how many successful requests would end it."""
 
     until: float = 0.0
-    debt: int = 0
+    points: int = 0
 
 
 class PenaltyQueue:
@@ -55,62 +55,62 @@ class PenaltyQueue:
     """
 
     def __init__(self) -> None:
-        self.held: dict[str, _Penalty] = {}
+        self.penalties: dict[str, _Penalty] = {}
         """Penalties by client address, oldest first. Almost always empty, so callers test it as a cheap first check."""
-        self._places: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()  # one lock per waiting address
-        self._next = trio.Lock()
+        self._address_locks: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()  # one lock per waiting address
+        self._lock = trio.Lock()
         self._next_at = -inf
-        self._next_counts = 1  # time slots that the next waiter uses up
-        self.turns = 0
-        self.is_open = False
+        self._next_slots = 1  # time slots that the next waiter uses up
+        self.waits = 0
+        self.is_disabled = False
         """Whether throttling is disabled, because the server is shutting down."""
 
-    def send(self, address: str, turns: int = REFUSED_TURNS) -> None:
+    def penalize(self, address: str, slots: int = REFUSED_SLOTS) -> None:
         """Throttle a client address for ten seconds, or until it makes enough successful requests. "" is ignored."""
         if address:
-            self._next_counts = max(self._next_counts, turns)
-            held = self.held.pop(address, None) or _Penalty()
-            held.until = trio.current_time() + REMEMBERED_S
-            held.debt = min(held.debt + DEBT, DEBT_MAX)
-            self.held[address] = held
-            if len(self.held) > ADDRESSES_MAX:
-                del self.held[next(iter(self.held))]
+            self._next_slots = max(self._next_slots, slots)
+            penalty = self.penalties.pop(address, None) or _Penalty()
+            penalty.until = trio.current_time() + PENALTY_S
+            penalty.points = min(penalty.points + PENALTY_POINTS, PENALTY_POINTS_MAX)
+            self.penalties[address] = penalty
+            if len(self.penalties) > ADDRESSES_MAX:
+                del self.penalties[next(iter(self.penalties))]
 
-    def redeem(self, address: str) -> None:
+    def credit(self, address: str) -> None:
         """Credit a throttled client address with a successful request. Enough of them end the throttling."""
-        held = self.held.get(address)
-        if held is not None:
-            held.debt -= 1
-            if held.debt <= 0:
-                del self.held[address]
+        penalty = self.penalties.get(address)
+        if penalty is not None:
+            penalty.points -= 1
+            if penalty.points <= 0:
+                del self.penalties[address]
 
-    def holds(self, address: str) -> bool:
+    def is_penalized(self, address: str) -> bool:
         """Return whether requests from this client address are currently throttled."""
-        held = self.held.get(address)
-        if held is None:
+        penalty = self.penalties.get(address)
+        if penalty is None:
             return False
-        if held.until > trio.current_time():
+        if penalty.until > trio.current_time():
             return True
-        del self.held[address]
+        del self.penalties[address]
         return False
 
     async def pause(self, address: str) -> bool:
         """Sleep briefly if the client address is throttled, and return whether it was."""
-        if self.is_open or not self.holds(address):
+        if self.is_disabled or not self.is_penalized(address):
             return False
         await trio.sleep(PAUSE_S)
         return True
 
-    async def take_turn(self, address: str) -> float:
+    async def throttle(self, address: str) -> float:
         """Wait until the rate limit lets this client proceed, or its throttling ends. Return the seconds waited."""
         began = trio.current_time()
-        held = self.held.get(address)
-        async with self._places.setdefault(address, trio.Lock()):
-            if held is None or self.holds(address):
-                async with self._next:
-                    if not self.is_open and (held is None or self.holds(address)):
+        penalty = self.penalties.get(address)
+        async with self._address_locks.setdefault(address, trio.Lock()):
+            if penalty is None or self.is_penalized(address):
+                async with self._lock:
+                    if not self.is_disabled and (penalty is None or self.is_penalized(address)):
                         await trio.sleep_until(self._next_at)
-                        self._next_at = trio.current_time() + self._next_counts * TURN_EVERY_S
-                        self._next_counts = 1
-                        self.turns += 1
+                        self._next_at = trio.current_time() + self._next_slots * SLOT_S
+                        self._next_slots = 1
+                        self.waits += 1
         return trio.current_time() - began

@@ -20,14 +20,14 @@ from typing import Protocol
 
 import trio
 
-from mesh.http.batch_sizing import ROW_S, BatchSizer
-from mesh.http.limits import SOON_BYTES_MAX
+from mesh.http.batch_sizing import BATCH_S, BatchSizer
+from mesh.http.limits import BATCHED_WRITE_BYTES_MAX
 from mesh.loop.clock import reader, watch_readable
 from mesh.transports.tcp import TCP_NOTSENT_LOWAT
 
 EPOLL = hasattr(select, "epoll")
 
-TURNS = 16
+OPERATIONS_PER_YIELD = 16
 """Consecutive I/O operations (about 100 µs) that one connection may do before it yields to other tasks."""
 
 SWEEP_S = 0.2
@@ -43,16 +43,16 @@ class Flushable(Protocol):
 class Reactor:
     """Owns the epoll set and dispatches its events to streams. `run` must outlive every use of those streams."""
 
-    def __init__(self, row_s: float = ROW_S) -> None:
+    def __init__(self, batch_s: float = BATCH_S) -> None:
         self._epoll = select.epoll()
         self._streams: dict[int, ReactorStream] = {}
         self._outgoing: list[Flushable] = []
         self._flusher: trio.lowlevel.Task | None = None  # flushes writes that are queued outside callbacks
-        self._is_telling = False
-        self._rows = BatchSizer(row_s)
+        self._is_batching = False
+        self._sizer = BatchSizer(batch_s)
         self._clock = reader()
         self._sweep = trio.CancelScope()
-        self.nearest = inf
+        self.next_sweep_at = inf
         """The time of the next scan for expired read deadlines."""
         self.now = 0.0
         """The cached current time, updated at each poll."""
@@ -73,60 +73,60 @@ class Reactor:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._flush)
                 nursery.start_soon(self._expire)
-                await watch_readable(self._epoll.fileno(), self._take)
+                await watch_readable(self._epoll.fileno(), self._poll)
         finally:
             trio.lowlevel.notify_closing(self._epoll.fileno())
             self._epoll.close()
 
-    def _take(self) -> bool:
+    def _poll(self) -> bool:
         """Serve one batch of ready connections, unless this event-loop iteration is reserved for other tasks."""
-        rows = self._rows
-        if rows.others_turns:
-            rows.pass_turn(self._clock())
+        sizer = self._sizer
+        if sizer.iterations_to_yield:
+            sizer.note_yield(self._clock())
             return True
         self.now = self._clock()
-        ready = self._epoll.poll(0, rows.length)
-        self._is_telling = True
+        ready = self._epoll.poll(0, sizer.length)
+        self._is_batching = True
         for descriptor, events in ready:
             if (stream := self._streams.get(descriptor)) is not None:  # a callback may have closed it
                 stream.signal(events)
         self._send_all()
-        self._is_telling = False
-        if len(ready) == rows.length:
-            rows.note_full(self.now)
+        self._is_batching = False
+        if len(ready) == sizer.length:
+            sizer.note_full(self.now)
         return True
 
     def send_soon(self, stream: Flushable) -> None:
         """Schedule a flush of the stream for after all ready connections have been served."""
         self._outgoing.append(stream)
-        if self._flusher is not None and not self._is_telling:
+        if self._flusher is not None and not self._is_batching:
             flusher, self._flusher = self._flusher, None
             trio.lowlevel.reschedule(flusher)
 
     @contextmanager
-    def together(self) -> Iterator[None]:
+    def batch_writes(self) -> Iterator[None]:
         """Collect the socket writes that `send_soon` queues inside the block, and flush them together at its end.
 
         For use outside epoll callbacks, whose writes are already batched.
         """
-        self._is_telling = True
+        self._is_batching = True
         try:
             yield
         finally:
             self._send_all()
-            self._is_telling = False
+            self._is_batching = False
 
-    def wait_until(self, deadline: float) -> None:
+    def schedule_sweep(self, deadline: float) -> None:
         """Schedule the next check for timed-out socket reads no later than `deadline`. This does not block."""
-        if deadline < self.nearest:
-            self.nearest = self._sweep.deadline = deadline
+        if deadline < self.next_sweep_at:
+            self.next_sweep_at = self._sweep.deadline = deadline
 
-    def watch_room(self, sock: socket.socket) -> None:
+    def watch_writable(self, sock: socket.socket) -> None:
         """Also watch the socket for writability, because it has unsent data."""
         if not self._epoll.closed:
             self._epoll.modify(sock, select.EPOLLIN | select.EPOLLOUT | select.EPOLLRDHUP | select.EPOLLET)
 
-    def forget(self, sock: socket.socket) -> None:
+    def unregister(self, sock: socket.socket) -> None:
         """Unregister a socket before it is closed.
 
         Closing alone would leave it in the epoll set while a forked child holds a copy of the descriptor before exec.
@@ -155,33 +155,35 @@ class Reactor:
     async def _expire(self) -> None:
         """Wake readers whose deadline has passed. They share one timer, because they are many and few time out."""
         while True:
-            with trio.CancelScope(deadline=self.nearest) as self._sweep:
+            with trio.CancelScope(deadline=self.next_sweep_at) as self._sweep:
                 await trio.sleep_forever()
             now = trio.current_time()
-            self.nearest = max(now + SWEEP_S, min((each.expire(now) for each in self._streams.values()), default=inf))
+            self.next_sweep_at = max(
+                now + SWEEP_S, min((each.expire(now) for each in self._streams.values()), default=inf)
+            )
 
 
 @asynccontextmanager
-async def reacting(row_s: float = ROW_S) -> AsyncIterator[Reactor | None]:
+async def open_reactor(batch_s: float = BATCH_S) -> AsyncIterator[Reactor | None]:
     """Run and yield an epoll dispatcher for HTTP connections, or yield None if the system has no epoll.
 
     It runs until the block ends, even during cancellation.
 
     Args:
-        row_s: The time budget for one batch of ready connections.
+        batch_s: The time budget for one batch of ready connections.
     """
     if not EPOLL:
         yield None
         return
-    reactor = Reactor(row_s)
+    reactor = Reactor(batch_s)
     scope = trio.CancelScope(shield=True)
 
-    async def react() -> None:
+    async def run_reactor() -> None:
         with scope:
             await reactor.run()
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(react)
+        nursery.start_soon(run_reactor)
         try:
             yield reactor
         finally:
@@ -195,18 +197,18 @@ class ReactorStream:
     """
 
     __slots__ = (
+        "_deadline",
         "_ending",
-        "_has_come",
+        "_has_data",
         "_interrupted",
+        "_operations",
         "_queued",
         "_sock",
-        "_turns",
-        "_until",
         "_waiter",
+        "is_parked",
         "on_ready",
         "reactor",
         "readable",
-        "resting",
         "unsent",
     )
 
@@ -218,17 +220,17 @@ class ReactorStream:
         """Whether a read might return data or EOF."""
         self._ending = False  # the peer closed its side or the connection broke; a read shows which
         self._waiter: trio.lowlevel.Task | None = None
-        self._until = inf
-        self._has_come = False
+        self._deadline = inf
+        self._has_data = False
         self._interrupted = False
         self.unsent = b""
         """Buffered output that the kernel has not accepted yet. Callers must not modify it."""
         self._queued = False  # the reactor has a flush scheduled
-        self._turns = 0
+        self._operations = 0
         self.on_ready: Callable[[], None] | None = None
         """Called whenever the socket becomes readable. It may be set only while no task is waiting to read."""
-        self.resting = False
-        """Whether a task is parked in `rest` while a callback handles incoming data."""
+        self.is_parked = False
+        """Whether a task is parked in `park` while a callback handles incoming data."""
         try:
             reactor.watch(self, sock)
         except OSError:
@@ -238,37 +240,37 @@ class ReactorStream:
     # --- reading ----------------------------------------------------------------------------------------------
 
     async def receive_some(self, max_bytes: int, /) -> bytes:
-        while (piece := await self.receive_before(max_bytes, inf)) is None:
+        while (data := await self.receive_before(max_bytes, inf)) is None:
             continue
-        return piece
+        return data
 
     async def receive_before(self, max_bytes: int, deadline: float) -> bytes | None:
         """Read like `receive_some`, but return None at the deadline or after `interrupt`."""
         self._interrupted = False
-        await self._take_turn()
+        await self._maybe_yield()
         while True:
-            if (piece := self.receive_now(max_bytes)) is not None:
-                return piece
-            if self._interrupted or not await self.rest(None, deadline):
+            if (data := self.receive_now(max_bytes)) is not None:
+                return data
+            if self._interrupted or not await self.park(None, deadline):
                 return None
 
-    def wait_for(self, least_bytes: int) -> None:
-        """Wake the reader only when `least_bytes` are available, or at EOF (SO_RCVLOWAT)."""
+    def set_low_watermark(self, size_bytes: int) -> None:
+        """Wake the reader only when `size_bytes` are available, or at EOF (SO_RCVLOWAT)."""
         with contextlib.suppress(OSError):  # the socket is closed or does not support the option
-            self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least_bytes)
+            self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size_bytes)
 
     def receive_now(self, max_bytes: int) -> bytes | None:
         """Read without blocking. Return None if no data is available."""
         if not self.readable:
             return None
         try:
-            piece = self._sock.recv(max_bytes)
+            data = self._sock.recv(max_bytes)
         except BlockingIOError:
             self.readable = False
             return None
         # A short read has drained the socket (epoll(7), Q9), although an EOF may still be pending.
-        self.readable = self._ending or len(piece) == max_bytes or not piece
-        return piece
+        self.readable = self._ending or len(data) == max_bytes or not data
+        return data
 
     def receive_last(self, max_bytes: int) -> bytes | None:
         """Read without blocking even if epoll reported nothing, as a last check before closing an idle connection."""
@@ -280,31 +282,31 @@ class ReactorStream:
         """Whether the peer closed its side or the connection broke. Earlier data may still be readable."""
         return self._ending
 
-    async def rest(self, on_ready: Callable[[], None] | None, deadline: float) -> bool:
+    async def park(self, on_ready: Callable[[], None] | None, deadline: float) -> bool:
         """Suspend the calling task while the callback `on_ready` handles the socket's incoming data.
 
         Without a callback, data or EOF wakes the task.
 
         Returns:
-            True if woken by data or `rouse`. False after `interrupt` or at the deadline, which `prolong` can move.
+            True if woken by data or `unpark`. False after `interrupt` or at the deadline, which `set_deadline` moves.
         """
-        assert self._waiter is None, "one task reads"
-        self.on_ready, self.resting = on_ready, on_ready is not None
+        assert self._waiter is None, "only one task may read at a time"
+        self.on_ready, self.is_parked = on_ready, on_ready is not None
         self._waiter = trio.lowlevel.current_task()
-        self._until = deadline
-        self.reactor.wait_until(deadline)
+        self._deadline = deadline
+        self.reactor.schedule_sweep(deadline)
         await trio.lowlevel.wait_task_rescheduled(self._abort)
-        return self._has_come
+        return self._has_data
 
-    def rouse(self) -> None:
-        """Wake the task that is waiting on this socket, as if data had arrived: its `rest` call returns True."""
+    def unpark(self) -> None:
+        """Wake the task that is waiting on this socket, as if data had arrived: its `park` call returns True."""
         self._wake(True)
 
-    def prolong(self, deadline: float) -> None:
+    def set_deadline(self, deadline: float) -> None:
         """Change the deadline of the task that is waiting to read from this socket."""
-        self._until = deadline
-        if deadline < self.reactor.nearest:
-            self.reactor.wait_until(deadline)
+        self._deadline = deadline
+        if deadline < self.reactor.next_sweep_at:
+            self.reactor.schedule_sweep(deadline)
 
     def interrupt(self) -> None:
         """Wake the task that is waiting to read from this socket, as if its deadline had passed."""
@@ -314,14 +316,14 @@ class ReactorStream:
     def _abort(self, _: object) -> trio.lowlevel.Abort:
         """Clear the wait state when trio cancels the waiting reader."""
         self._waiter = self.on_ready = None
-        self.resting = False
+        self.is_parked = False
         return trio.lowlevel.Abort.SUCCEEDED
 
-    def _wake(self, has_come: bool) -> None:
+    def _wake(self, has_data: bool) -> None:
         waiter, self._waiter = self._waiter, None
-        self.on_ready, self.resting = None, False  # the woken task handles input from here on
+        self.on_ready, self.is_parked = None, False  # the woken task handles input from here on
         if waiter is not None:
-            self._has_come = has_come
+            self._has_data = has_data
             trio.lowlevel.reschedule(waiter)
 
     # --- writing ----------------------------------------------------------------------------------------------
@@ -331,7 +333,7 @@ class ReactorStream:
 
     async def send_before(self, data: bytes, deadline: float) -> bool:
         """Send like `send_all`, but return False at the deadline. The connection is then unusable."""
-        await self._take_turn()
+        await self._maybe_yield()
         self.unsent += data
         self._send()
         return not self.unsent or await self._send_rest(deadline)
@@ -349,7 +351,7 @@ class ReactorStream:
         self._send()
         return not self.unsent
 
-    async def wait_room(self, deadline: float) -> bool:
+    async def wait_writable(self, deadline: float) -> bool:
         """Wait until the socket is writable. Return False at the deadline."""
         with trio.move_on_at(deadline) as scope:
             await trio.lowlevel.wait_writable(self._sock)
@@ -362,19 +364,19 @@ class ReactorStream:
             False if the block is too large or output is already queued, as with pipelining. The caller must then
             send the block itself.
         """
-        if self._queued or self.unsent or len(block) > SOON_BYTES_MAX:
+        if self._queued or self.unsent or len(block) > BATCHED_WRITE_BYTES_MAX:
             return False
         self.unsent = block
         self._queued = True
         self.reactor.send_soon(self)
         return True
 
-    def keep_unsent_below(self, size_bytes: int) -> None:
+    def limit_unsent(self, size_bytes: int) -> None:
         """Limit the unsent data in the kernel's buffer, which by default grows to megabytes if the peer never reads."""
         with contextlib.suppress(OSError):  # the socket is closed or is not TCP
             self._sock.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, size_bytes)
 
-    def take_back(self) -> None:
+    def discard_unsent(self) -> None:
         """Cancel a queued write to this socket: discard the bytes that have not been sent yet."""
         self.unsent = b""
 
@@ -392,7 +394,7 @@ class ReactorStream:
             with contextlib.suppress(OSError):
                 self._send()
             trio.lowlevel.notify_closing(self._sock)
-            self.reactor.forget(self._sock)
+            self.reactor.unregister(self._sock)
             self._sock.close()
             self.readable = True
             self._wake(True)  # the waiting reader gets an error
@@ -412,10 +414,10 @@ class ReactorStream:
                 self._send()
         return not self.unsent
 
-    async def _take_turn(self) -> None:
-        self._turns += 1
-        if self._turns >= TURNS:
-            self._turns = 0
+    async def _maybe_yield(self) -> None:
+        self._operations += 1
+        if self._operations >= OPERATIONS_PER_YIELD:
+            self._operations = 0
             await trio.lowlevel.checkpoint()
 
     # --- called by the reactor ----------------------------------------------------------------------------------
@@ -449,7 +451,7 @@ class ReactorStream:
             self.unsent = b""
             self.signal(select.EPOLLERR)
         if self.unsent:
-            self.reactor.watch_room(self._sock)
+            self.reactor.watch_writable(self._sock)
 
     def expire(self, now: float) -> float:
         """Time out the task that waits to read from this socket, if its deadline has passed.
@@ -458,7 +460,7 @@ class ReactorStream:
         """
         if self._waiter is None:
             return inf
-        if self._until <= now:
+        if self._deadline <= now:
             self._wake(False)
             return inf
-        return self._until
+        return self._deadline

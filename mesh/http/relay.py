@@ -15,7 +15,7 @@ from functools import partial
 import trio
 
 from mesh.dataclass import dataclass
-from mesh.http.disconnects import while_waited_for
+from mesh.http.disconnects import cancel_on_disconnect
 from mesh.http.exchange import Exchange
 from mesh.http.forwarding import SAFE_METHODS, Address, passes_upgrade, prefixed_fields, upgrade_headers, upstream_head
 from mesh.http.http1 import ResponseReader
@@ -24,9 +24,9 @@ from mesh.http.messages import Framing, HttpRefused, PeerGone, ResponseHead, Sig
 from mesh.http.reactor import ReactorStream
 from mesh.http.responses import encode_lines
 from mesh.http.streams import BROKEN, ByteStream, receive_until, send_within
-from mesh.http.upgraded import converse
+from mesh.http.upgraded import proxy_upgraded
 
-HINTS_MAX = 32
+INTERIM_RESPONSES_MAX = 32
 """The most 1xx responses that an upstream may send before the final one. Go's client allowed 5."""
 
 REPLAY_BYTES_MAX = 64 * 1024
@@ -53,7 +53,7 @@ Otherwise abandoned requests would pile up at an app that hangs.
 class RelayLimits:
     """Upstream timeouts. Source: nginx's proxy_read_timeout of 60 s, raised for streams that are often idle."""
 
-    answer_s: float = 60.0  # from the end of the request to the response headers; also for each write
+    response_s: float = 60.0  # from the end of the request to the response headers; also for each write
     idle_s: float = 300.0  # between two reads of a response body; event streams have long gaps
     upgraded_idle_s: float = 3600.0  # in a WebSocket, both ways
     http: HttpLimits = DEFAULT_LIMITS
@@ -63,9 +63,9 @@ class RelayStatus(Enum):
     """How a proxied request ended: served, or the stage at which the upstream failed."""
 
     SERVED = "served"
-    NO_ANSWER = "no-answer"  # written, at least in part; nothing came back, or only the start of a held response
-    TIMED_OUT = "timed-out"  # nothing came back within `answer_s`
-    BAD_ANSWER = "bad-answer"  # the response was invalid; none of it was forwarded
+    NO_RESPONSE = "no-answer"  # written, at least in part; nothing came back, or only the start of a held response
+    TIMED_OUT = "timed-out"  # nothing came back within `response_s`
+    BAD_RESPONSE = "bad-answer"  # the response was invalid; none of it was forwarded
     BROKEN = "broken"  # the response started but did not finish; the client sees it truncated
 
 
@@ -73,10 +73,10 @@ class RelayStatus(Enum):
 class Outcome:
     """The result of one attempt to proxy a request to an upstream."""
 
-    fate: RelayStatus
+    result: RelayStatus
     status: int = 0
     bytes_sent: int = 0  # body bytes sent to the client
-    answered_s: float = 0.0  # from the last write of the request to the response headers
+    response_time_s: float = 0.0  # from the last write of the request to the response headers
     upgraded: bool = False
     detail: str = ""
 
@@ -89,8 +89,8 @@ class RequestBody:
 
     def __init__(self, exchange: Exchange) -> None:
         self._exchange = exchange
-        self._kept: list[bytes] = []
-        self._kept_bytes = 0
+        self._buffered: list[bytes] = []
+        self._buffered_bytes = 0
         self.replayable = True
         self.complete = exchange.body_complete
 
@@ -105,25 +105,25 @@ class RequestBody:
             request.framing is Framing.LENGTH and request.content_length <= REPLAY_BYTES_MAX
         )
 
-    async def whole(self) -> bytes:
+    async def read_all(self) -> bytes:
         """Read and return the entire request body, which must be small enough to keep in memory for a retry."""
         while not self.complete:
             await self.next()
-        return b"".join(self._kept)
+        return b"".join(self._buffered)
 
-    def take_arrived(self) -> None:
+    def buffer_received(self) -> None:
         """Buffer the request body bytes that came with the headers, before the first attempt to proxy the request.
 
         They may be the whole body.
         """
-        if piece := self._exchange.receive_arrived(REPLAY_BYTES_MAX):
-            self._kept, self._kept_bytes = [piece], len(piece)
+        if data := self._exchange.receive_buffered(REPLAY_BYTES_MAX):
+            self._buffered, self._buffered_bytes = [data], len(data)
         self.complete = self._exchange.body_complete
 
-    def kept(self) -> list[bytes]:
+    def buffered(self) -> list[bytes]:
         """Return the request body bytes that earlier proxy attempts read, which a retry must send first."""
-        assert self.replayable, "a body that was not kept cannot be sent again"
-        return list(self._kept)
+        assert self.replayable, "a body that was not buffered cannot be sent again"
+        return list(self._buffered)
 
     async def next(self) -> bytes:
         """Read the next bytes of the body from the client. Return b"" at its end.
@@ -131,19 +131,19 @@ class RequestBody:
         Raises:
             HttpRefused, PeerGone: The client is at fault, not the upstream. Do not retry.
         """
-        piece = b"" if self.complete else await self._exchange.receive()
+        data = b"" if self.complete else await self._exchange.receive()
         await trio.lowlevel.checkpoint_if_cancelled()  # do not serve a client that was evicted during its last read
-        if not piece:
+        if not data:
             self.complete = True
             return b""
-        self._kept_bytes += len(piece)
-        if self._kept_bytes > REPLAY_BYTES_MAX:
-            self.replayable, self._kept = False, []
+        self._buffered_bytes += len(data)
+        if self._buffered_bytes > REPLAY_BYTES_MAX:
+            self.replayable, self._buffered = False, []
             if self.pace is not None:
-                await self.pace(len(piece))
+                await self.pace(len(data))
         elif self.replayable:
-            self._kept.append(piece)
-        return piece
+            self._buffered.append(data)
+        return data
 
 
 class Upstream:
@@ -161,16 +161,16 @@ class Upstream:
     def close(self) -> None:
         """Close the connection synchronously. The stream must be a `ReactorStream`."""
         assert isinstance(self.stream, ReactorStream)
-        self._tell_closed()
+        self._notify_closed()
         self.stream.close()
 
-    def _tell_closed(self) -> None:
+    def _notify_closed(self) -> None:
         on_closed, self._on_closed = self._on_closed, None
         if on_closed is not None:
             on_closed()
 
     async def aclose(self) -> None:
-        self._tell_closed()
+        self._notify_closed()
         with trio.CancelScope(shield=True, deadline=trio.current_time() + CLOSE_S):
             await self.stream.aclose()
 
@@ -178,9 +178,9 @@ class Upstream:
 class UpstreamFailed(Exception):
     """Ends a proxy attempt because the upstream failed. `relay` converts it to an `Outcome`."""
 
-    def __init__(self, fate: RelayStatus, detail: str) -> None:
+    def __init__(self, result: RelayStatus, detail: str) -> None:
         super().__init__(detail)
-        self.fate = fate
+        self.result = result
         self.detail = detail
 
 
@@ -190,7 +190,7 @@ async def relay(
     body: RequestBody,
     address: Address,
     limits: RelayLimits,
-    on_answer: Callable[[], None] = lambda: None,
+    on_response: Callable[[], None] = lambda: None,
 ) -> Outcome:
     """Send the exchange's request to the upstream and its response to the client.
 
@@ -198,18 +198,18 @@ async def relay(
     responded before the whole request was sent, because the start of the next request would be ambiguous.
 
     Args:
-        on_answer: Called once if a response begins.
+        on_response: Called once if a response begins.
 
     Raises:
         HttpRefused: The client's request is invalid. The client's connection sends the error response.
         PeerGone: The client disconnected.
     """
-    relaying = _RelayAttempt(exchange, upstream, body, limits, on_answer)
+    relaying = _RelayAttempt(exchange, upstream, body, limits, on_response)
     upstream.reusable = False
     try:
         await relaying.run(address)
     except UpstreamFailed as error:
-        relaying.outcome.fate = RelayStatus.BROKEN if exchange.started else error.fate
+        relaying.outcome.result = RelayStatus.BROKEN if exchange.started else error.result
         relaying.outcome.detail = error.detail
     return relaying.outcome
 
@@ -223,9 +223,9 @@ class _RelayAttempt:
         upstream: Upstream,
         body: RequestBody,
         limits: RelayLimits,
-        on_answer: Callable[[], None],
+        on_response: Callable[[], None],
     ) -> None:
-        self._on_answer = on_answer
+        self._on_response = on_response
         self._exchange = exchange
         self._upstream = upstream
         self._reader = upstream.reader
@@ -241,7 +241,7 @@ class _RelayAttempt:
     async def run(self, address: Address) -> None:
         request, self._prefix, self._cookie = self._exchange.request, address.prefix, address.cookie
         if self._body.small:
-            content = await self._body.whole()
+            content = await self._body.read_all()
             sent_at, self._upstream.sent_at = self._upstream.sent_at, None
             if sent_at is not None:
                 self._began = sent_at
@@ -251,11 +251,11 @@ class _RelayAttempt:
                 self._began = trio.current_time()
                 await self._send(head + content)
             self._all_sent = True
-            await self._answer()
+            await self._forward_response()
         else:
             size = request.content_length
             head = upstream_head(request, self._exchange.endpoints, address, (request.framing, size))
-            await self._both_ways(head)
+            await self._run_duplex(head)
         self._upstream.reusable = (
             self._all_sent
             and request.framing is not Framing.CHUNKED  # a naive upstream would parse the chunks as a request
@@ -266,13 +266,13 @@ class _RelayAttempt:
             and self._keep_alive
         )
 
-    async def _both_ways(self, head: bytes) -> None:
+    async def _run_duplex(self, head: bytes) -> None:
         failure: UpstreamFailed | None = None
         self._is_sending = True
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._send_body, head, nursery.cancel_scope)
             try:
-                await self._answer()
+                await self._forward_response()
             except UpstreamFailed as error:
                 failure = error
             except PeerGone as error:
@@ -292,12 +292,12 @@ class _RelayAttempt:
         may already have responded.
         """
         chunked = self._exchange.request.framing is Framing.CHUNKED
-        kept = self._body.kept()
+        buffered = self._body.buffered()
         try:
-            await self._send(head + b"".join(_framed(piece, chunked) for piece in kept))
-            while piece := await self._body.next():
+            await self._send(head + b"".join(_framed(data, chunked) for data in buffered))
+            while data := await self._body.next():
                 self._began = trio.current_time()
-                await self._send(_framed(piece, chunked))
+                await self._send(_framed(data, chunked))
             if chunked:
                 await self._send(b"0\r\n\r\n")
             self._all_sent, self._began = True, trio.current_time()
@@ -312,22 +312,22 @@ class _RelayAttempt:
         finally:
             self._is_sending = False
 
-    async def _answer(self) -> None:
+    async def _forward_response(self) -> None:
         exchange = self._exchange
         head = await self._next_head()
-        self.outcome.answered_s = trio.current_time() - self._began
+        self.outcome.response_time_s = trio.current_time() - self._began
         if head.framing is Framing.LENGTH and self._reader.unread < head.content_length <= GATHER_BYTES_MAX:
             await self._gather(head.content_length)
-        self._on_answer()
+        self._on_response()
         self.outcome.status = head.status
         self._keep_alive = head.keep_alive
         if head.status == 101:
-            await self._converse(head)
+            await self._proxy_upgraded(head)
             return
         headers = prefixed_fields(head, exchange.request, exchange.endpoints, self._prefix)
         if self._cookie:  # on a copy, because equal responses share their fields
             headers = replace(headers, lines=headers.lines + encode_lines([(b"set-cookie", self._cookie)]))
-        first = self._next_piece()
+        first = self._next_body()
         if first is Signal.NEED_DATA:
             await exchange.start(head.status, headers)
         elif self._reader.complete:
@@ -351,23 +351,23 @@ class _RelayAttempt:
         while self._reader.unread < length:
             if failure is not None or self._reader.ended:
                 raise UpstreamFailed(
-                    RelayStatus.NO_ANSWER, "the app closed the connection before the end of its response"
+                    RelayStatus.NO_RESPONSE, "the app closed the connection before the end of its response"
                 )
             failure = await self._read(deadline)
-            if failure is not None and failure.fate is RelayStatus.TIMED_OUT:
+            if failure is not None and failure.result is RelayStatus.TIMED_OUT:
                 return
 
     async def _stream_body(self) -> None:
         while True:
-            piece = self._next_piece()
-            if piece is Signal.END:
+            data = self._next_body()
+            if data is Signal.END:
                 await self._exchange.finish()
                 return
-            if isinstance(piece, bytes):
-                self.outcome.bytes_sent += len(piece)
-                await self._exchange.send(piece)
+            if isinstance(data, bytes):
+                self.outcome.bytes_sent += len(data)
+                await self._exchange.send(data)
             elif self._is_sending:
-                await self._listen()
+                await self._poll_early_response()
             else:
                 await self._fill_stream()
 
@@ -375,87 +375,88 @@ class _RelayAttempt:
         try:
             await self._fill(trio.current_time() + self._limits.idle_s)
         except UpstreamFailed as error:
-            if error.fate is RelayStatus.TIMED_OUT:
+            if error.result is RelayStatus.TIMED_OUT:
                 self._exchange.note_reached("http_stream_idle_s")
             raise
 
-    def _next_piece(self) -> bytes | Signal:
+    def _next_body(self) -> bytes | Signal:
         try:
             return self._reader.next_body()
         except (HttpRefused, PeerGone) as error:  # wrapped, because these errors would blame the client
-            raise UpstreamFailed(RelayStatus.BAD_ANSWER, str(error)) from error
+            raise UpstreamFailed(RelayStatus.BAD_RESPONSE, str(error)) from error
 
     async def _next_head(self) -> ResponseHead:
         """Read the upstream's final response head, or a 101. Drop other 1xx responses: the proxy sends its own."""
-        method, hints = self._exchange.request.method, 0
+        method, interim = self._exchange.request.method, 0
         while True:
             try:
                 head = self._reader.next_response(method)
             except (HttpRefused, PeerGone) as error:
-                raise UpstreamFailed(RelayStatus.BAD_ANSWER, str(error)) from error
+                raise UpstreamFailed(RelayStatus.BAD_RESPONSE, str(error)) from error
             if isinstance(head, ResponseHead):
                 if head.status == 101 and not passes_upgrade(self._exchange.request):
                     raise UpstreamFailed(
-                        RelayStatus.BAD_ANSWER, "the app switched protocols without an upgrade request"
+                        RelayStatus.BAD_RESPONSE, "the app switched protocols without an upgrade request"
                     )
                 if head.status >= 200 or head.status == 101:
                     return head
-                if (hints := hints + 1) > HINTS_MAX:
+                if (interim := interim + 1) > INTERIM_RESPONSES_MAX:
                     raise UpstreamFailed(
-                        RelayStatus.BAD_ANSWER, f"the app sent more than {HINTS_MAX} informational responses"
+                        RelayStatus.BAD_RESPONSE,
+                        f"the app sent more than {INTERIM_RESPONSES_MAX} informational responses",
                     )
             elif head is Signal.CLOSED:
-                raise UpstreamFailed(RelayStatus.NO_ANSWER, "the app closed the connection without responding")
+                raise UpstreamFailed(RelayStatus.NO_RESPONSE, "the app closed the connection without responding")
             elif self._is_sending:
-                await self._listen()
+                await self._poll_early_response()
             else:
-                await self._fill(self._began + self._limits.answer_s)
+                await self._fill(self._began + self._limits.response_s)
 
-    async def _listen(self) -> None:
+    async def _poll_early_response(self) -> None:
         """Check briefly for an early response from the upstream while the request is still being sent to it.
 
         A timeout is not an error at this stage.
         """
         failure = await self._read(trio.current_time() + WATCH_AFTER_S)
-        if failure is not None and failure.fate is not RelayStatus.TIMED_OUT:
+        if failure is not None and failure.result is not RelayStatus.TIMED_OUT:
             raise failure
 
     async def _fill(self, deadline: float) -> None:
         """Read once from the upstream. A slow read is cancelled if the client disconnects."""
         failure = await self._read(min(deadline, trio.current_time() + WATCH_AFTER_S))
-        if failure is not None and failure.fate is RelayStatus.TIMED_OUT and trio.current_time() < deadline:
+        if failure is not None and failure.result is RelayStatus.TIMED_OUT and trio.current_time() < deadline:
             read = partial(self._read, deadline)
-            failure = await (while_waited_for(self._exchange, read) if self._all_sent else read())
+            failure = await (cancel_on_disconnect(self._exchange, read) if self._all_sent else read())
         if failure is not None:
             raise failure
 
     async def _read(self, deadline: float) -> UpstreamFailed | None:
         try:
-            piece = await receive_until(self._upstream.stream, self._limits.http.read_bytes, deadline)
+            data = await receive_until(self._upstream.stream, self._limits.http.read_bytes, deadline)
         except BROKEN as error:
-            fate = RelayStatus.BAD_ANSWER if self._reader.unread else RelayStatus.NO_ANSWER
-            return UpstreamFailed(fate, str(error) or "the app reset the connection")
-        if piece is None:
+            result = RelayStatus.BAD_RESPONSE if self._reader.unread else RelayStatus.NO_RESPONSE
+            return UpstreamFailed(result, str(error) or "the app reset the connection")
+        if data is None:
             return UpstreamFailed(RelayStatus.TIMED_OUT, "the app did not respond in time")
-        self._reader.receive(bytes(piece))
+        self._reader.receive(bytes(data))
         return None
 
     async def _send(self, block: bytes) -> None:
         try:
-            taken = await send_within(self._upstream.stream, block, self._limits.answer_s)
+            is_sent = await send_within(self._upstream.stream, block, self._limits.response_s)
         except BROKEN as error:
             if self._body.small:
                 return  # the upstream may have responded before it closed, so try to read first
-            raise UpstreamFailed(RelayStatus.NO_ANSWER, str(error)) from error
-        if not taken:
+            raise UpstreamFailed(RelayStatus.NO_RESPONSE, str(error)) from error
+        if not is_sent:
             raise UpstreamFailed(RelayStatus.TIMED_OUT, "the app stopped reading the request")
 
-    async def _converse(self, head: ResponseHead) -> None:
+    async def _proxy_upgraded(self, head: ResponseHead) -> None:
         """Forward the 101 response, then copy bytes both ways until both sides finish."""
         self.outcome.upgraded = True
         cookies = [(b"set-cookie", self._cookie)] if self._cookie else []
         client = await self._exchange.upgrade([*upgrade_headers(head), *cookies])
-        was_idle = await converse(
+        was_idle = await proxy_upgraded(
             client,
             self._upstream.stream,
             first=self._reader.take_rest(),
@@ -467,5 +468,5 @@ class _RelayAttempt:
             self._exchange.note_reached("websocket_idle_s")
 
 
-def _framed(piece: bytes, chunked: bool) -> bytes:
-    return b"%x\r\n%b\r\n" % (len(piece), piece) if chunked else piece
+def _framed(data: bytes, chunked: bool) -> bytes:
+    return b"%x\r\n%b\r\n" % (len(data), data) if chunked else data

@@ -14,8 +14,8 @@ from functools import lru_cache
 from http import HTTPStatus
 
 from mesh.errors import FailedError
-from mesh.http.head import REMEMBERED_BYTES_MAX, field_name
-from mesh.http.messages import AnswerHeaders, Framing, Headers, HttpRefused, RequestHead, ResponseFields, tokens_of
+from mesh.http.head import CACHED_BYTES_MAX, field_name
+from mesh.http.messages import Framing, Headers, HttpRefused, RequestHead, ResponseFields, ResponseHeaders, tokens_of
 
 HOP_BY_HOP = frozenset(
     (b"connection", b"keep-alive", b"proxy-connection", b"te", b"trailer", b"transfer-encoding", b"upgrade")
@@ -25,7 +25,7 @@ HOP_BY_HOP = frozenset(
 _STATUS_LINES = {status.value: f"HTTP/1.1 {status.value} {status.phrase}\r\n".encode() for status in HTTPStatus}
 
 
-class BadAnswer(FailedError):
+class BadResponse(FailedError):
     """The application produced a response that is not valid HTTP."""
 
 
@@ -47,26 +47,26 @@ class ResponseWriter:
         self._framing = Framing.NONE
         self._left = 0
 
-    def whole(self, status: int, headers: AnswerHeaders, body: bytes, *, date: bytes) -> bytes:
+    def encode(self, status: int, headers: ResponseHeaders, body: bytes, *, date: bytes) -> bytes:
         """Serialise a complete response. Equivalent to `head`, `data` and `end`, including their errors, but faster."""
         fields = headers if isinstance(headers, ResponseFields) else fields_of(headers)
         plain = self._method == "GET" and status >= 200 and status not in (204, 304)
         if plain and self.keep_alive and not fields.close and fields.length in (None, len(body)):
             self.started = True
-            return whole_answer(status, fields, date, body)
-        return self.head(status, fields, date=date, whole=len(body)) + self.data(body) + self.end()
+            return encode_response(status, fields, date, body)
+        return self.head(status, fields, date=date, body_bytes=len(body)) + self.data(body) + self.end()
 
-    def head(self, status: int, headers: AnswerHeaders, *, date: bytes, whole: int | None) -> bytes:
+    def head(self, status: int, headers: ResponseHeaders, *, date: bytes, body_bytes: int | None) -> bytes:
         """Serialise the status line and headers, and choose the body's framing.
 
         Args:
             date: The value of the Date header.
-            whole: The body's size if the whole body is available, otherwise None.
+            encode: The body's size if the whole body is available, otherwise None.
 
         Raises:
             BadAnswer: A header is invalid.
         """
-        assert not self.started, "one response a request"
+        assert not self.started, "a request gets only one response"
         fields = headers if isinstance(headers, ResponseFields) else fields_of(headers)
         lines, length = fields.lines, fields.length
         if fields.close:
@@ -75,8 +75,8 @@ class ResponseWriter:
             self._framing = Framing.NONE
             if status == 204:
                 length = None
-        elif length is not None or whole is not None:
-            length = whole if length is None else length
+        elif length is not None or body_bytes is not None:
+            length = body_bytes if length is None else length
             self._framing, self._left = Framing.LENGTH, length or 0
         elif self._http_1_0:
             self._framing, self.keep_alive = Framing.UNTIL_CLOSE, False
@@ -92,7 +92,7 @@ class ResponseWriter:
         self.started = True
         return (_STATUS_LINES.get(status) or f"HTTP/1.1 {status:03d} \r\n".encode()) + lines + b"\r\n"
 
-    def data(self, piece: bytes) -> bytes:
+    def data(self, data: bytes) -> bytes:
         """Frame part of the body. Return b"" if the response has no body (HEAD, 204, 304).
 
         Raises:
@@ -102,14 +102,14 @@ class ResponseWriter:
             case Framing.NONE:
                 return b""
             case Framing.LENGTH:
-                if len(piece) > self._left:
-                    raise BadAnswer("the response is longer than its Content-Length")
-                self._left -= len(piece)
-                return piece
+                if len(data) > self._left:
+                    raise BadResponse("the response is longer than its Content-Length")
+                self._left -= len(data)
+                return data
             case Framing.CHUNKED:
-                return b"%x\r\n%b\r\n" % (len(piece), piece) if piece else b""
+                return b"%x\r\n%b\r\n" % (len(data), data) if data else b""
             case Framing.UNTIL_CLOSE:
-                return piece
+                return data
 
     def end(self) -> bytes:
         """Return the bytes that terminate the body, if its framing needs any.
@@ -120,11 +120,11 @@ class ResponseWriter:
         if self._framing is Framing.CHUNKED:
             return b"0\r\n\r\n"
         if self._left:
-            raise BadAnswer("the response is shorter than its Content-Length")
+            raise BadResponse("the response is shorter than its Content-Length")
         return b""
 
 
-def whole_answer(status: int, fields: ResponseFields, date: bytes, body: bytes) -> bytes:
+def encode_response(status: int, fields: ResponseFields, date: bytes, body: bytes) -> bytes:
     """Serialise a complete keep-alive response to a GET, giving the same bytes as `ResponseWriter`."""
     line = _STATUS_LINES.get(status) or f"HTTP/1.1 {status:03d} \r\n".encode()
     dated = b"" if fields.dated else b"date: %b\r\n" % date
@@ -141,7 +141,7 @@ def fields_of(headers: Iterable[tuple[bytes, bytes]]) -> ResponseFields:
     for name, value in headers:  # ASGI allows lists as pairs, and lists cannot be cache keys
         pairs.append((name, value))
         size += len(value)
-    read = _read_fields if size <= REMEMBERED_BYTES_MAX else _read_fields.__wrapped__
+    read = _read_fields if size <= CACHED_BYTES_MAX else _read_fields.__wrapped__
     return read(tuple(pairs))
 
 
@@ -154,10 +154,10 @@ def _read_fields(headers: tuple[tuple[bytes, bytes], ...]) -> ResponseFields:
         try:
             name = field_name(raw_name)
         except HttpRefused as error:
-            raise BadAnswer("the response has a malformed header name") from error
+            raise BadResponse("the response has a malformed header name") from error
         if name == b"content-length":
             if not value.isdigit() or length not in (None, int(value)):
-                raise BadAnswer("the response's Content-Length is not a single number")
+                raise BadResponse("the response's Content-Length is not a single number")
             length = int(value)
         elif name not in HOP_BY_HOP:
             fields.append((name, value))
@@ -174,7 +174,7 @@ def encode_lines(fields: Headers) -> bytes:
     """
     lines = b"".join([b"%b: %b\r\n" % field for field in fields])
     if lines.count(b"\n") != len(fields) or lines.count(b"\r") != len(fields) or b"\0" in lines:
-        raise BadAnswer("a response header contains a line break or NUL character")
+        raise BadResponse("a response header contains a line break or NUL character")
     return lines
 
 

@@ -18,13 +18,13 @@ from mesh.errors import ExhaustedError
 from mesh.faults import Isolation
 from mesh.http.admission import Admission, AdmittedConnection
 from mesh.http.backlog import Backlog
-from mesh.http.connection import Counts, HttpConnection, Shortcut
+from mesh.http.connection import Counts, FastPath, HttpConnection
 from mesh.http.exchange import Exchange, FastPathRequest, Handler
 from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
 from mesh.http.messages import Endpoints, HttpRefused, RequestHead, Via
 from mesh.http.penalty_queue import PenaltyQueue
 from mesh.http.proxies import is_within
-from mesh.http.reactor import Reactor, reacting
+from mesh.http.reactor import Reactor, open_reactor
 from mesh.http.streams import ByteStream, SocketByteStream, TlsStream, endpoints_of
 from mesh.http.tls_choice import ChooseContext, choose_context, is_local_plain
 from mesh.http.visitor_limit import VisitorLimit
@@ -43,12 +43,12 @@ class HttpStatistics:
 
     connections: int
     accepted: int
-    turned_away: int  # rejected by a connection limit
+    rejected: int  # rejected by a connection limit
     requests: int
     refused: tuple[tuple[str, int], ...]  # by error code, which names the limit that was hit
-    slowed: int  # waits in the penalty queues
+    throttled: int  # waits in the penalty queues
     timed_out: int
-    gone: int
+    disconnected: int
     failed: int
     reached: tuple[tuple[str, int], ...] = ()  # hits of limits that reject no request, by setting name
 
@@ -60,8 +60,8 @@ class HttpServer:
         handler: Called for each request with its `Exchange`.
         tls: A TLS context, or a function that chooses one per connection. `head_time_s` limits the handshake.
         shed: Called before each request. Returns the error to reject it with, or None to serve it.
-        is_tight: Returns whether the process is near its memory limit; see `mesh.http.admission`.
-        shortcut: A fast path that answers some requests instead of the handler.
+        is_memory_low: Returns whether the process is near its memory limit; see `mesh.http.admission`.
+        fast_path: A fast path that answers some requests instead of the handler.
         reserved: Handles the paths under `RESERVED_PREFIX`, which are never shed. The fast path must not take them.
         is_exempt: Whether a peer's address stands for many clients, as a CDN's does. It is then exempt from the limit
             of connections per address and from the penalty queue, but its headers are not trusted.
@@ -74,26 +74,26 @@ class HttpServer:
         *,
         tls: Tls | None = None,
         shed: Shed | None = None,
-        is_tight: Callable[[], bool] | None = None,
-        shortcut: Shortcut | None = None,
+        is_memory_low: Callable[[], bool] | None = None,
+        fast_path: FastPath | None = None,
         reserved: Handler | None = None,
         is_exempt: Callable[[str], bool] | None = None,
     ) -> None:
         self._is_exempt = is_exempt
         if limits.gateway is not None:
             visitors = VisitorLimit(handler, limits)
-            handler, shortcut = visitors.handle, shortcut and visitors.guard(shortcut)
+            handler, fast_path = visitors.handle, fast_path and visitors.guard(fast_path)
         handler = handler if shed is None else _shedding(handler, shed)
         self._handler = handler if reserved is None else _reserving(handler, reserved)
-        self._shortcut = shortcut if shortcut is None or shed is None else _unless(shed, shortcut)
+        self._fast_path = fast_path if fast_path is None or shed is None else _shedding_fast_path(shed, fast_path)
         self._limits = limits
         self._tls = tls
         self.reactor: Reactor | None = None
         """The running server's epoll reactor, which handlers may use for upstreams. None with TLS or without epoll."""
         self._counts = Counts()
-        self._lane, self._overdue = PenaltyQueue(), PenaltyQueue()
+        self._penalty_queue, self._timeout_queue = PenaltyQueue(), PenaltyQueue()
         self._connections: dict[HttpConnection, None] = {}
-        self._admission = Admission(limits, self._counts.refused, is_tight)
+        self._admission = Admission(limits, self._counts.refused, is_memory_low)
         self._accepted = 0
         self._draining = False
         self._accepting = trio.CancelScope()
@@ -121,9 +121,9 @@ class HttpServer:
         }
         listeners = list(contexts)
         is_public = any(listener.socket.family != socket.AF_UNIX for listener in listeners)
-        with self._scope, self._admission.for_outsiders() if is_public else nullcontext():
+        with self._scope, self._admission.share_descriptor_budget() if is_public else nullcontext():
             try:
-                async with self._reacting(), trio.open_nursery() as nursery:
+                async with self._run_reactor(), trio.open_nursery() as nursery:
                     nursery.start_soon(self._accept_all, contexts, nursery)
                     task_status.started()
             finally:
@@ -131,12 +131,12 @@ class HttpServer:
                     listener.socket.close()
 
     @asynccontextmanager
-    async def _reacting(self) -> AsyncIterator[None]:
+    async def _run_reactor(self) -> AsyncIterator[None]:
         """Run the epoll dispatcher for this server's sockets during the block. A TLS server cannot use it."""
         if self._tls is not None:
             yield
             return
-        async with reacting() as self.reactor:
+        async with open_reactor() as self.reactor:
             try:
                 yield
             finally:
@@ -153,7 +153,7 @@ class HttpServer:
         None is cut off. Upgraded connections, and the never-ending requests that `is_endless` selects, are not waited
         for.
         """
-        self._draining = self._lane.is_open = self._overdue.is_open = True
+        self._draining = self._penalty_queue.is_disabled = self._timeout_queue.is_disabled = True
         self._accepting.cancel()
         for connection in tuple(self._connections):
             connection.drain()
@@ -173,22 +173,22 @@ class HttpServer:
         return HttpStatistics(
             self._admission.open,
             self._accepted,
-            self._admission.turned_away,
+            self._admission.rejected,
             counts.requests,
             tuple(sorted(counts.refused.items())),
-            self._lane.turns + self._overdue.turns,
+            self._penalty_queue.waits + self._timeout_queue.waits,
             counts.timed_out,
-            counts.gone,
+            counts.disconnected,
             counts.failed,
             tuple(sorted(counts.reached.items())),
         )
 
     async def serve_stream(
-        self, stream: ByteStream, endpoints: Endpoints, *, visitor: AdmittedConnection | None = None
+        self, stream: ByteStream, endpoints: Endpoints, *, admitted: AdmittedConnection | None = None
     ) -> None:
         """Serve HTTP on one connection until it closes.
 
-        It counts toward the connection limits only if its admission record is passed as `visitor`.
+        It counts toward the connection limits only if its admission record is passed as `admitted`.
         """
         connection = HttpConnection(
             stream,
@@ -196,15 +196,15 @@ class HttpServer:
             self._handler,
             self._limits,
             self._counts,
-            self._shortcut,
-            lane=self._lane,
-            overdue=self._overdue,
+            self._fast_path,
+            penalty_queue=self._penalty_queue,
+            timeout_queue=self._timeout_queue,
             address=self._counted_address(endpoints),
-            detach=lambda: None if visitor is None else self._leave(visitor),
+            detach=lambda: None if admitted is None else self._release(admitted),
         )
         self._connections[connection] = None
-        if visitor is not None:
-            visitor.connection = connection
+        if admitted is not None:
+            admitted.connection = connection
         if self._draining:
             connection.drain()
         try:
@@ -218,14 +218,14 @@ class HttpServer:
         Raises:
             ExhaustedError: The server has no room for it, or is stopping.
         """
-        visitor = None if self._draining else self._admission.enter("", 0)
-        if visitor is None:
+        admitted = None if self._draining else self._admission.acquire("", 0)
+        if admitted is None:
             raise ExhaustedError("this node accepts no more requests now", code="limit.connections")
         try:
-            with visitor.scope:
-                await self.serve_stream(stream, endpoints, visitor=visitor)
+            with admitted.scope:
+                await self.serve_stream(stream, endpoints, admitted=admitted)
         finally:
-            self._leave(visitor)
+            self._release(admitted)
 
     async def _accept_all(self, contexts: Mapping[trio.SocketListener, Tls | None], nursery: trio.Nursery) -> None:
         def admit(listener: trio.SocketListener, stream: trio.SocketStream) -> None:
@@ -233,7 +233,7 @@ class HttpServer:
             nursery.start_soon(self._admit, stream, contexts[listener])
 
         def shedder() -> Backlog:
-            return Backlog(self._limits.backlog_s, lambda: self._admission.turn_away("limit.backlog"))
+            return Backlog(self._limits.backlog_s, lambda: self._admission.count_rejection("limit.backlog"))
 
         with self._accepting:
             await accept_all(list(contexts), admit, shedder)
@@ -248,24 +248,24 @@ class HttpServer:
             stream.socket.close()
             return
         endpoints = _with_proxies(endpoints, self._limits)
-        visitor = self._admission.enter(self._counted_address(endpoints), stream.socket.fileno())
-        if visitor is None:
+        admitted = self._admission.acquire(self._counted_address(endpoints), stream.socket.fileno())
+        if admitted is None:
             stream.socket.close()
             return
         try:
-            with Isolation("an HTTP connection"), visitor.scope:
+            with Isolation("an HTTP connection"), admitted.scope:
                 try:
                     secured = await self._secure(stream, tls)
                 except OSError:  # this user's limit of epoll watches is reached
-                    self._admission.turn_away("limit.descriptors")
+                    self._admission.count_rejection("limit.descriptors")
                     return
                 if secured is not None:
                     if tls is not None and not isinstance(secured, TlsStream):
                         endpoints = replace(endpoints, scheme="http")
-                    await self.serve_stream(secured, endpoints, visitor=visitor)
+                    await self.serve_stream(secured, endpoints, admitted=admitted)
         finally:
             stream.socket.close()  # still open if it was evicted during the handshake
-            self._leave(visitor)
+            self._release(admitted)
 
     def _counted_address(self, endpoints: Endpoints) -> str:
         address = counted_address(endpoints)
@@ -273,8 +273,8 @@ class HttpServer:
             return ""
         return address
 
-    def _leave(self, visitor: AdmittedConnection) -> None:
-        self._admission.leave(visitor)
+    def _release(self, admitted: AdmittedConnection) -> None:
+        self._admission.release(admitted)
         if not self._admission.open:
             self._empty.set()
 
@@ -326,15 +326,15 @@ def _reserving(handler: Handler, reserved: Handler) -> Handler:
 
 def _shedding(handler: Handler, shed: Shed) -> Handler:
     async def handle(exchange: Exchange) -> None:
-        if exchange.underway is None and (refused := shed()) is not None:
+        if exchange.fast_request is None and (refused := shed()) is not None:
             raise refused
         await handler(exchange)
 
     return handle
 
 
-def _unless(shed: Shed, shortcut: Shortcut) -> Shortcut:
-    def take(connection: HttpConnection, request: RequestHead) -> FastPathRequest | None:
-        return shortcut(connection, request) if shed() is None else None
+def _shedding_fast_path(shed: Shed, fast_path: FastPath) -> FastPath:
+    def guarded(connection: HttpConnection, request: RequestHead) -> FastPathRequest | None:
+        return fast_path(connection, request) if shed() is None else None
 
-    return take
+    return guarded

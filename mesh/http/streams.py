@@ -9,7 +9,7 @@ from typing import Protocol
 import trio
 
 from mesh.http.messages import Endpoints, PeerCredentials
-from mesh.http.reactor import TURNS, ReactorStream
+from mesh.http.reactor import OPERATIONS_PER_YIELD, ReactorStream
 
 
 class ByteStream(Protocol):
@@ -57,8 +57,8 @@ class PrefixedStream:
 
     async def receive_some(self, max_bytes: int) -> bytes:
         if self._first:
-            piece, self._first = self._first[:max_bytes], self._first[max_bytes:]
-            return piece
+            data, self._first = self._first[:max_bytes], self._first[max_bytes:]
+            return data
         return await self._stream.receive_some(max_bytes)
 
     async def send_eof(self) -> None:
@@ -94,16 +94,16 @@ class SocketByteStream:
     """A `ByteStream` over a socket that tries each operation before it waits for readiness.
 
     trio's stream costs a checkpoint and two context managers per operation, and a deadline's cancel scope doubles that.
-    Here an operation that does not block costs only its system call. For fairness, every `TURNS`th operation yields to
-    other tasks.
+    Here an operation that does not block costs only its system call. For fairness, it yields to other tasks once in
+    `OPERATIONS_PER_YIELD` operations.
     """
 
-    __slots__ = ("_sock", "_turns")
+    __slots__ = ("_operations", "_sock")
 
     def __init__(self, sock: socket.socket) -> None:
         sock.setblocking(False)
         self._sock = sock
-        self._turns = 0
+        self._operations = 0
 
     @classmethod
     def over(cls, stream: trio.SocketStream) -> SocketByteStream:
@@ -112,15 +112,15 @@ class SocketByteStream:
         return cls(socket.socket(family, socket.SOCK_STREAM, fileno=stream.socket.detach()))
 
     async def send_all(self, data: bytes, /) -> None:
-        sent = await self.send_at_once(data)
+        sent = await self.send_nowait(data)
         with memoryview(data) as rest:
             while sent < len(data):
                 await trio.lowlevel.wait_writable(self._sock)
                 sent += self._send(rest[sent:])
 
     async def receive_some(self, max_bytes: int, /) -> bytes:
-        piece = await self.receive_at_once(max_bytes)
-        return piece if piece is not None else await self.receive_later(max_bytes)
+        data = await self.receive_nowait(max_bytes)
+        return data if data is not None else await self.receive_when_ready(max_bytes)
 
     async def send_eof(self) -> None:
         self._sock.shutdown(socket.SHUT_WR)
@@ -137,28 +137,28 @@ class SocketByteStream:
         if self._sock.fileno() >= 0:
             self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
-    async def send_at_once(self, data: bytes) -> int:
+    async def send_nowait(self, data: bytes) -> int:
         """Write without blocking and return the number of bytes sent."""
-        await self._take_turn()
+        await self._maybe_yield()
         return self._send(data)
 
-    async def receive_at_once(self, max_bytes: int) -> bytes | None:
+    async def receive_nowait(self, max_bytes: int) -> bytes | None:
         """Read without blocking. Return None if no data is available."""
-        await self._take_turn()
+        await self._maybe_yield()
         return self._receive(max_bytes)
 
-    async def receive_later(self, max_bytes: int) -> bytes:
-        """Wait until the socket is readable, then read. For use after `receive_at_once` returned None."""
+    async def receive_when_ready(self, max_bytes: int) -> bytes:
+        """Wait until the socket is readable, then read. For use after `receive_nowait` returned None."""
         while True:
             await trio.lowlevel.wait_readable(self._sock)
-            piece = self._receive(max_bytes)
-            if piece is not None:
-                return piece
+            data = self._receive(max_bytes)
+            if data is not None:
+                return data
 
-    async def _take_turn(self) -> None:
-        self._turns += 1
-        if self._turns >= TURNS:
-            self._turns = 0
+    async def _maybe_yield(self) -> None:
+        self._operations += 1
+        if self._operations >= OPERATIONS_PER_YIELD:
+            self._operations = 0
             await trio.lowlevel.checkpoint()
 
     def _send(self, data: bytes | memoryview) -> int:
@@ -180,29 +180,29 @@ async def receive_until(stream: ByteStream, max_bytes: int, deadline: float) -> 
         return await stream.receive_before(max_bytes, deadline)
     read = stream.receive_some
     if isinstance(stream, SocketByteStream):
-        piece = await stream.receive_at_once(max_bytes)
-        if piece is not None:
-            return piece
-        read = stream.receive_later
+        data = await stream.receive_nowait(max_bytes)
+        if data is not None:
+            return data
+        read = stream.receive_when_ready
     with trio.CancelScope(deadline=deadline):
         return await read(max_bytes)
     return None
 
 
-async def receive_much(stream: ReactorStream, max_bytes: int, deadline: float) -> bytes | None:
+async def receive_bulk(stream: ReactorStream, max_bytes: int, deadline: float) -> bytes | None:
     """Read part of a large transfer with few wake-ups, because a wake-up costs more than copying the data.
 
     Return any available data immediately. Otherwise sleep until `max_bytes` - 1 bytes have accumulated, EOF or the
     deadline, and return what arrived.
     """
-    if (piece := stream.receive_now(max_bytes)) is not None:
-        return piece
-    stream.wait_for(max_bytes - 1)
+    if (data := stream.receive_now(max_bytes)) is not None:
+        return data
+    stream.set_low_watermark(max_bytes - 1)
     try:
-        piece = await stream.receive_before(max_bytes, deadline)
-        return stream.receive_last(max_bytes) if piece is None else piece
+        data = await stream.receive_before(max_bytes, deadline)
+        return stream.receive_last(max_bytes) if data is None else data
     finally:
-        stream.wait_for(1)  # the kernel raises an event if data is already buffered
+        stream.set_low_watermark(1)  # the kernel raises an event if data is already buffered
 
 
 async def send_within(stream: ByteStream, block: bytes, seconds: float) -> bool:
@@ -210,7 +210,7 @@ async def send_within(stream: ByteStream, block: bytes, seconds: float) -> bool:
     if isinstance(stream, ReactorStream):
         return await stream.send_before(block, trio.current_time() + seconds)
     if isinstance(stream, SocketByteStream):
-        sent = await stream.send_at_once(block)
+        sent = await stream.send_nowait(block)
         if sent == len(block):
             return True
         block = block[sent:]
@@ -223,7 +223,7 @@ async def send_within(stream: ByteStream, block: bytes, seconds: float) -> bool:
 BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
 """The exceptions that a stream, including a tunnel between nodes, raises when its peer is gone."""
 
-PIECE_BYTES = 64 * 1024
+COPY_BYTES = 64 * 1024
 
 HALF_CLOSED_S = 60.0
 """How long a tunnel stays open after one side's EOF. An abandoned tunnel looks the same as a half-closed one."""
@@ -232,14 +232,14 @@ HALF_CLOSED_S = 60.0
 async def join_streams(one: ByteStream, other: ByteStream) -> None:
     """Copy bytes both ways until both sides finish, either breaks, or `HALF_CLOSED_S` passes after the first EOF."""
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_carry, one, other, nursery.cancel_scope)
-        nursery.start_soon(_carry, other, one, nursery.cancel_scope)
+        nursery.start_soon(_copy, one, other, nursery.cancel_scope)
+        nursery.start_soon(_copy, other, one, nursery.cancel_scope)
 
 
-async def _carry(source: ByteStream, sink: ByteStream, both: trio.CancelScope) -> None:
+async def _copy(source: ByteStream, sink: ByteStream, both: trio.CancelScope) -> None:
     try:
-        while piece := await source.receive_some(PIECE_BYTES):
-            await sink.send_all(piece)
+        while data := await source.receive_some(COPY_BYTES):
+            await sink.send_all(data)
         await finish_sending(sink)
         both.deadline = trio.current_time() + HALF_CLOSED_S
     except BROKEN:

@@ -39,9 +39,9 @@ class ReplayedStream(trio.abc.HalfCloseableStream):
         if not self._received:
             return await self._stream.receive_some(max_bytes)
         await trio.lowlevel.checkpoint()
-        piece = self._received[:max_bytes]
-        self._received = self._received[len(piece) :]
-        return piece
+        data = self._received[:max_bytes]
+        self._received = self._received[len(data) :]
+        return data
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
         await self._stream.send_all(data)
@@ -64,9 +64,9 @@ async def choose_context(stream: trio.SocketStream, choose: ChooseContext) -> tu
     """
     reader, hello = HelloReader(), None
     while hello is None:
-        if not (piece := await stream.receive_some(HELLO_BYTES_MAX)):
+        if not (data := await stream.receive_some(HELLO_BYTES_MAX)):
             raise trio.BrokenResourceError("the client disconnected before the TLS handshake")
-        hello = reader.feed(piece)
+        hello = reader.feed(data)
     if reader.received[:1].isupper():  # the first letter of an HTTP method
         await _refuse_plain_http(stream)
         raise trio.BrokenResourceError("the client sent plain HTTP")

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import trio
 
-from mesh.http.limits import SEND_PIECE_BYTES
+from mesh.http.limits import SEND_BLOCK_BYTES
 from mesh.http.messages import StoppedReading
 from mesh.http.streams import BROKEN, ByteStream, finish_sending, send_within
 
 
-async def converse(
+async def proxy_upgraded(
     client: ByteStream, upstream: ByteStream, *, first: bytes, idle_s: float, client_s: float, upstream_s: float
 ) -> bool:
     """Copy bytes both ways until both sides finish, or until either breaks or stops reading.
@@ -29,15 +29,15 @@ async def converse(
     both = trio.CancelScope(deadline=trio.current_time() + idle_s)
     stopped: list[ByteStream] = []
 
-    async def pump(source: ByteStream, sink: ByteStream, piece: bytes, send_s: float) -> None:
+    async def pump(source: ByteStream, sink: ByteStream, data: bytes, send_s: float) -> None:
         try:
-            while piece := piece or await source.receive_some(SEND_PIECE_BYTES):
+            while data := data or await source.receive_some(SEND_BLOCK_BYTES):
                 both.deadline = trio.current_time() + idle_s
-                if not await send_within(sink, bytes(piece), send_s):
+                if not await send_within(sink, bytes(data), send_s):
                     stopped.append(sink)
                     both.cancel()
                     return
-                piece = b""
+                data = b""
             await finish_sending(sink)
         except BROKEN:
             both.cancel()

@@ -16,7 +16,7 @@ import trio
 
 from mesh.http.exchange import Exchange, send_bounded
 from mesh.http.messages import PeerGone, StoppedReading
-from mesh.http.responses import BadAnswer, problem
+from mesh.http.responses import BadResponse, problem
 from mesh.http.streams import BROKEN, ByteStream, finish_sending
 from mesh.http.ws_handshake import accept_headers, refused_handshake, subprotocols
 from mesh.http.wsframes import (
@@ -59,10 +59,10 @@ class _WebSocketSession:
         self._queued_bytes = 0
         self._changed = trio.lowlevel.ParkingLot()
         self._accepted = trio.Event()
-        self._over = trio.Event()
-        self._connect_told = False
+        self._closed = trio.Event()
+        self._connect_delivered = False
         self._stopped_reading = False
-        self._closed_told: Closed | None = None
+        self._close_delivered: Closed | None = None
         self._denial: tuple[int, list[tuple[bytes, bytes]]] | None = None
 
     async def run(self, application: Application, scope: MutableMapping[str, Any]) -> None:
@@ -73,15 +73,15 @@ class _WebSocketSession:
                 await application(scope, self._receive, self._send)
             except Exception as error:  # raised again below, for the connection to report
                 failure = error
-            await self._part(1000 if failure is None else 1011)
+            await self._finish(1000 if failure is None else 1011)
             nursery.cancel_scope.cancel()
-        self._exchange.sent_on = self._machine.has_failed
+        self._exchange.kept_sending = self._machine.has_failed
         if self._stopped_reading:
             raise StoppedReading
-        if failure is not None and not self._over.is_set():
+        if failure is not None and not self._closed.is_set():
             raise failure
 
-    async def _part(self, code: int) -> None:
+    async def _finish(self, code: int) -> None:
         """End the WebSocket after the ASGI application returns.
 
         Reject a handshake that is still pending, or send a close frame and wait briefly for the client's reply.
@@ -94,23 +94,23 @@ class _WebSocketSession:
         try:
             await self._transmit(self._machine.close(code))
             with trio.move_on_after(self._limits.websocket_close_s):
-                await self._over.wait()
+                await self._closed.wait()
         except (PeerGone, *BROKEN):
             return
 
     async def _receive(self) -> Message:
-        if not self._connect_told:
-            self._connect_told = True
+        if not self._connect_delivered:
+            self._connect_delivered = True
             return {"type": "websocket.connect"}
         while not self._queue:
-            if self._closed_told is not None:
-                return _disconnect(self._closed_told)
+            if self._close_delivered is not None:
+                return _disconnect(self._close_delivered)
             await self._changed.park()
         received = self._queue.popleft()
         self._queued_bytes -= _size(received)
         self._changed.unpark_all()
         if isinstance(received, Closed):
-            self._closed_told = received
+            self._close_delivered = received
             return _disconnect(received)
         if isinstance(received, str):
             return {"type": "websocket.receive", "text": received}
@@ -125,7 +125,7 @@ class _WebSocketSession:
     async def _send_message(self, message: Message) -> None:
         kind = message["type"]
         if self._stream is None:
-            await self._answer_handshake(kind, message)
+            await self._respond_to_handshake(kind, message)
         elif kind == "websocket.send":
             await self._exchange.pause()
             if not self._machine.may_send:
@@ -136,9 +136,9 @@ class _WebSocketSession:
         elif kind == "websocket.close":
             await self._transmit(self._machine.close(message.get("code", 1000), message.get("reason") or ""))
         else:
-            raise BadAnswer(f"the application sent {kind!r} on an open WebSocket")
+            raise BadResponse(f"the application sent {kind!r} on an open WebSocket")
 
-    async def _answer_handshake(self, kind: str, message: Message) -> None:
+    async def _respond_to_handshake(self, kind: str, message: Message) -> None:
         exchange = self._exchange
         if kind == "websocket.accept":
             headers = [*accept_headers(exchange.request)]
@@ -157,7 +157,7 @@ class _WebSocketSession:
         elif kind == "websocket.http.response.body" and (self._denial is not None or exchange.started):
             await self._deny(bytes(message.get("body", b"")), more=bool(message.get("more_body", False)))
         else:
-            raise BadAnswer(f"the application sent {kind!r} before it accepted the WebSocket")
+            raise BadResponse(f"the application sent {kind!r} before it accepted the WebSocket")
 
     async def _deny(self, body: bytes, *, more: bool) -> None:
         exchange = self._exchange
@@ -174,14 +174,14 @@ class _WebSocketSession:
         await self._accepted.wait()
         assert self._stream is not None
         try:
-            while not self._machine.over:
-                await self._wait_for_room()
-                if self._machine.wants_turn:
-                    await self._exchange.take_turn()
-                    self._machine.go_on()
+            while not self._machine.is_closed:
+                await self._wait_for_queue_space()
+                if self._machine.is_paused:
+                    await self._exchange.throttle()
+                    self._machine.resume()
                 else:
                     await self._exchange.pause()
-                    self._machine.receive(await self._next_piece(self._stream))
+                    self._machine.receive(await self._read_or_ping(self._stream))
                 self._enqueue(self._machine.take_received())
                 if self._machine.has_failed:
                     await self._exchange.pause()  # closing a WebSocket costs as much as opening it
@@ -192,9 +192,9 @@ class _WebSocketSession:
         except (PeerGone, *BROKEN):
             self._machine.receive(b"")
             self._enqueue(self._machine.take_received())
-        self._over.set()
+        self._closed.set()
 
-    async def _next_piece(self, stream: ByteStream) -> bytes:
+    async def _read_or_ping(self, stream: ByteStream) -> bytes:
         """Read once. Ping an idle client, and raise `PeerGone` if it stays silent."""
         for _ in range(2):
             with trio.move_on_after(self._limits.websocket_ping_s):
@@ -204,7 +204,7 @@ class _WebSocketSession:
         self._exchange.note_reached("websocket_ping_s")
         raise PeerGone("the client did not respond to a ping")
 
-    async def _wait_for_room(self) -> None:
+    async def _wait_for_queue_space(self) -> None:
         if self._is_full():
             self._exchange.note_reached("websocket_queue")
         while self._is_full():

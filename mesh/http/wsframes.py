@@ -17,7 +17,7 @@ from wsproto.frame_protocol import CloseReason, FrameDecoder, FrameProtocol, Opc
 from mesh.dataclass import dataclass
 
 SMALL_BYTES = 4096
-SMALL_FRAMES_A_TURN = 16
+SMALL_FRAME_BURST = 16
 """Small frames parsed before each wait in the penalty queue. One costs 25 µs, and a read may hold ten thousand."""
 
 ABNORMAL = 1006
@@ -49,56 +49,56 @@ class WebSocketMachine:
         self._parts_bytes = 0
         self._outgoing = bytearray()
         self._received: list[Received] = []
-        self._over = False
+        self._is_closed = False
         self.has_failed = False
         """Whether the peer violated the protocol or exceeded a limit."""
         self._small_frames = 0
-        self.wants_turn = False
-        """Whether parsing has paused after many small frames, to let other connections run. `go_on` resumes it."""
+        self.is_paused = False
+        """Whether parsing has paused after many small frames, to let other connections run. `resume` resumes it."""
 
     @property
-    def over(self) -> bool:
+    def is_closed(self) -> bool:
         """Whether further input is ignored, because the peer closed or violated the protocol."""
-        return self._over
+        return self._is_closed
 
     @property
     def may_send(self) -> bool:
         return self._frames.state is ConnectionState.OPEN
 
-    def receive(self, piece: bytes) -> None:
+    def receive(self, data: bytes) -> None:
         """Parse received bytes; b"" means EOF. Collect the results with `take_received` and `take_outgoing`."""
-        if self._over:
+        if self._is_closed:
             return
-        if not piece:
+        if not data:
             self._end(Closed(ABNORMAL, ""))
             return
-        self._frames.receive_data(piece)
-        if not self.wants_turn:
-            self._take_events()
+        self._frames.receive_data(data)
+        if not self.is_paused:
+            self._handle_events()
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Resume parsing buffered WebSocket frames. Parsing pauses after many small frames, to let other tasks run."""
-        self.wants_turn = False
-        if not self._over:
-            self._take_events()
+        self.is_paused = False
+        if not self._is_closed:
+            self._handle_events()
 
-    def _take_events(self) -> None:
-        for place, event in enumerate(self._frames.events()):
+    def _handle_events(self) -> None:
+        for index, event in enumerate(self._frames.events()):
             match event:
                 case TextMessage() | BytesMessage():
-                    self._take_part(event)
+                    self._handle_fragment(event)
                 case Ping() if self.may_send:
                     self._outgoing += self._frames.send(event.response())
                 case CloseConnection():
-                    self._take_close(event)
+                    self._handle_close(event)
                 case _:
                     pass  # a pong needs no handling
-            if self.over:
+            if self.is_closed:
                 return
             is_small = not isinstance(event, TextMessage | BytesMessage) or len(event.data) < SMALL_BYTES
-            self._small_frames += is_small and place > 0  # one small frame per read is normal for a slow sender
-            if self._small_frames >= SMALL_FRAMES_A_TURN:
-                self._small_frames, self.wants_turn = 0, True
+            self._small_frames += is_small and index > 0  # one small frame per read is normal for a slow sender
+            if self._small_frames >= SMALL_FRAME_BURST:
+                self._small_frames, self.is_paused = 0, True
                 return
 
     def take_received(self) -> list[Received]:
@@ -113,7 +113,7 @@ class WebSocketMachine:
 
     def message(self, content: str | bytes) -> bytes:
         """Encode a text or binary message as WebSocket frames."""
-        assert self.may_send, "a closed conversation takes no message"
+        assert self.may_send, "cannot send on a closed WebSocket"
         return bytes(self._frames.send(TextMessage(content) if isinstance(content, str) else BytesMessage(content)))
 
     def ping(self) -> bytes:
@@ -125,7 +125,7 @@ class WebSocketMachine:
             return b""
         return bytes(self._frames.send(CloseConnection(code, reason)))
 
-    def _take_part(self, event: TextMessage | BytesMessage) -> None:
+    def _handle_fragment(self, event: TextMessage | BytesMessage) -> None:
         part = event.data
         self._parts_bytes += len(part.encode()) if isinstance(part, str) else len(part)
         if self._parts_bytes > self._message_bytes_max:
@@ -138,7 +138,7 @@ class WebSocketMachine:
             self._received.append(whole)
             self._parts, self._parts_bytes = [], 0
 
-    def _take_close(self, event: CloseConnection) -> None:
+    def _handle_close(self, event: CloseConnection) -> None:
         if self._frames.state is ConnectionState.OPEN:  # not a close frame: wsproto reports protocol errors this way
             self._fail(event.code, event.reason or "")
             return
@@ -153,7 +153,7 @@ class WebSocketMachine:
         self._end(Closed(int(code), reason))
 
     def _end(self, closed: Closed) -> None:
-        self._over = True
+        self._is_closed = True
         self._parts = []
         self._received.append(closed)
 

@@ -97,7 +97,7 @@ class Forwarder:
             return
         else:
             self._has_client_left = True
-        client.rouse()
+        client.unpark()
 
     def _send_request(self, chunk: bytes) -> bool:
         """Return whether the server's socket took all of it."""
@@ -127,7 +127,7 @@ class Forwarder:
                 self._on_request()
                 await trio.lowlevel.checkpoint()
             else:
-                await client.rest(self._on_request, inf)
+                await client.park(self._on_request, inf)
         if self._has_client_left:
             with suppress(OSError):  # the server has closed already
                 socket.socket.shutdown(self._server_socket, socket.SHUT_WR)  # `SSLSocket.shutdown` stops decrypting
@@ -151,7 +151,7 @@ class Forwarder:
         if self._receive_answer():
             self._server.reactor.send_soon(self)
         elif self._has_server_left:
-            self._server.rouse()
+            self._server.unpark()
 
     def _receive_answer(self) -> bool:
         try:
@@ -171,7 +171,7 @@ class Forwarder:
         gate = self._gate
         is_open = gate is None or gate.database in gate.cleared or gate.is_open()
         if not (is_open and self._send_answer()) or self._server.readable:
-            self._server.rouse()
+            self._server.unpark()
 
     def _send_answer(self) -> bool:
         """Return whether the client's socket took all of it."""
@@ -198,7 +198,7 @@ class Forwarder:
                 elif client.unsent:
                     await self._wait_for_reader()
                 elif not server.readable:
-                    await server.rest(self._on_answer, inf)
+                    await server.park(self._on_answer, inf)
         except (ClientGone, FreecloudError) as error:
             self.end(error)
         else:

@@ -20,7 +20,7 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
-from mesh.http.reactor import Reactor, reacting
+from mesh.http.reactor import Reactor, open_reactor
 from mesh.loop.accepting import accept_all
 from query.backend import Session
 from query.channel.statement_counts import private_counter
@@ -158,7 +158,7 @@ class PgServer:
         with self._scope:
             try:
                 # No member's call waits in this process, and what comes in one row is committed together.
-                async with reacting(row_s=inf) as self._reactor, trio.open_nursery() as nursery:
+                async with open_reactor(batch_s=inf) as self._reactor, trio.open_nursery() as nursery:
                     nursery.start_soon(self._accept_all, listeners, nursery)
                     task_status.started()
             finally:
@@ -179,7 +179,7 @@ class PgServer:
 
     def answering(self) -> AbstractContextManager[None]:
         """What sessions are told within is answered at its end, to all clients at once."""
-        return nullcontext() if self._reactor is None else self._reactor.together()
+        return nullcontext() if self._reactor is None else self._reactor.batch_writes()
 
     def statistics(self) -> WireStatistics:
         return WireStatistics(

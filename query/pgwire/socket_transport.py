@@ -165,9 +165,9 @@ class SocketTransport:
     async def _answer(self, stream: ReactorStream, seconds: float, answer: Answer) -> None:
         """Sleep while what comes has an answer."""
         answering = _FastPathResponder(stream, seconds, answer, lambda: self._is_ending)
-        await stream.rest(answering.look, inf if seconds == inf else trio.current_time() + seconds)
+        await stream.park(answering.look, inf if seconds == inf else trio.current_time() + seconds)
         while answering.asked:  # the server ends, but not before this client has its answer
-            await stream.rest(answering.look, inf)
+            await stream.park(answering.look, inf)
         self._came = answering.left
 
     def end(self, why: FatalError | None = None) -> None:
@@ -220,16 +220,16 @@ class _FastPathResponder:
             return
         stream = self._stream
         if stream.unsent:  # the client does not read what it was told: from now on it is answered at its own pace
-            stream.rouse()
+            stream.unpark()
             return
         try:
             piece = stream.receive_now(RECEIVE_BYTES)
         except OSError:
-            stream.rouse()  # the task meets the same, and says so
+            stream.unpark()  # the task meets the same, and says so
             return
         if not piece:
             if piece is not None:
-                stream.rouse()
+                stream.unpark()
             return
         try:
             said = self._answer(piece, self.tell)
@@ -238,7 +238,7 @@ class _FastPathResponder:
             said = None
         if said == b"":
             self.asked = piece
-            stream.prolong(inf)
+            stream.set_deadline(inf)
         else:
             self._say(piece, said)
 
@@ -247,14 +247,14 @@ class _FastPathResponder:
         piece, self.asked = self.asked, b""
         self._say(piece, said)
         if self._is_ending():
-            self._stream.rouse()
-        elif self._stream.resting and self._stream.readable:
+            self._stream.unpark()
+        elif self._stream.is_parked and self._stream.readable:
             self.look()
 
     def _say(self, piece: bytes, said: bytes | None) -> None:
         stream = self._stream
         if said is None or not stream.send_soon(said):  # what changes something has a short answer
             self.left = piece
-            stream.rouse()
+            stream.unpark()
         elif self._seconds < inf:
-            stream.prolong(trio.current_time() + self._seconds)
+            stream.set_deadline(trio.current_time() + self._seconds)

@@ -11,9 +11,9 @@ import ssl
 from contextlib import suppress
 
 from mesh.http.client_hello import HELLO_BYTES_MAX, HelloReader
-from mesh.http.limits import SOON_BYTES_MAX
+from mesh.http.limits import BATCHED_WRITE_BYTES_MAX
 from mesh.http.reactor import Reactor, ReactorStream
-from mesh.http.streams import BROKEN, PIECE_BYTES, SocketByteStream
+from mesh.http.streams import BROKEN, COPY_BYTES, SocketByteStream
 from mesh.http.tls_choice import ChooseContext
 
 RECORD_BYTES = 16 * 1024
@@ -65,8 +65,8 @@ class TlsSession:
         return data[:max_bytes]
 
     def encrypt(self, data: bytes) -> bytes:
-        if len(data) > PIECE_BYTES:  # the buffer never shrinks
-            return b"".join(self.encrypt(data[at : at + PIECE_BYTES]) for at in range(0, len(data), PIECE_BYTES))
+        if len(data) > COPY_BYTES:  # the buffer never shrinks
+            return b"".join(self.encrypt(data[at : at + COPY_BYTES]) for at in range(0, len(data), COPY_BYTES))
         while data:
             data = data[self._tls.write(data) :]
         return self._outgoing.read()
@@ -94,7 +94,7 @@ class EncryptedStream:
     async def receive_some(self, max_bytes: int, /) -> bytes:
         session = self._session
         while not session.has_more or (piece := session.decrypt(max_bytes)) is None:
-            session.receive(await self._stream.receive_some(PIECE_BYTES))
+            session.receive(await self._stream.receive_some(COPY_BYTES))
         return piece
 
     async def send_eof(self) -> None:
@@ -104,7 +104,7 @@ class EncryptedStream:
     async def aclose(self) -> None:
         try:
             with suppress(*BROKEN):  # the client has gone
-                await self._stream.send_at_once(self._session.close_notify())
+                await self._stream.send_nowait(self._session.close_notify())
         finally:
             await self._stream.aclose()
 
@@ -121,7 +121,7 @@ class EncryptedReactorStream(ReactorStream):
     def receive_now(self, max_bytes: int) -> bytes | None:
         session = self._session
         while not session.has_more or (piece := session.decrypt(max_bytes)) is None:
-            if (encrypted := super().receive_now(PIECE_BYTES)) is None:
+            if (encrypted := super().receive_now(COPY_BYTES)) is None:
                 return None
             session.receive(encrypted)
         self.readable |= session.has_more
@@ -135,7 +135,7 @@ class EncryptedReactorStream(ReactorStream):
         return super().push(self._session.encrypt(block))
 
     def send_soon(self, block: bytes) -> bool:
-        if len(block) > SOON_BYTES_MAX or not super().send_soon(b""):
+        if len(block) > BATCHED_WRITE_BYTES_MAX or not super().send_soon(b""):
             return False
         try:
             self.unsent = self._session.encrypt(block)
@@ -164,9 +164,9 @@ async def accept_tls(stream: SocketByteStream, choose: ChooseContext) -> TlsSess
     try:
         while not session.advance_handshake():
             await stream.send_all(session.take_output())
-            session.receive(await stream.receive_some(PIECE_BYTES))
+            session.receive(await stream.receive_some(COPY_BYTES))
     except ssl.SSLError:
-        await stream.send_at_once(session.take_output())  # the alert tells the client why
+        await stream.send_nowait(session.take_output())  # the alert tells the client why
         raise
     await stream.send_all(session.take_output())
     return session

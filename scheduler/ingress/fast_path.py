@@ -184,12 +184,12 @@ class FastPathRequest:
         stream, upstream = self._stream, self._upstream
         assert stream is not None and upstream is not None
         if stream.unsent:  # it speaks before it was asked, so nobody knows whose answer comes next
-            stream.take_back()
+            stream.discard_unsent()
             upstream.close()
             self._stream = self._upstream = None
             self._client.hand_over()
             return
-        if not self._client.rests:
+        if not self._client.is_parked:
             return  # its task has been woken, and will read this
         try:
             piece = stream.receive_now(ANSWER_BYTES_MAX)
@@ -211,7 +211,7 @@ class FastPathRequest:
 
     def _pass_on(self, stream: ReplicaStream, upstream: Upstream, head: ResponseHead, body: bytes) -> None:
         fields = prefixed_fields(head, self.request, self._endpoints, self.asked.prefix)
-        self._client.answer(head.status, fields, body)
+        self._client.respond(head.status, fields, body)
         shortcut, now = self._shortcut, stream.reactor.now
         stream.on_ready = None
         shortcut.balancer.end(now, self.target, now - self.began)

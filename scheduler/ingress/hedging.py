@@ -23,7 +23,7 @@ import trio
 
 from mesh.errors import FreecloudError
 from mesh.faults import Isolation, report_logged
-from mesh.http.disconnects import while_waited_for
+from mesh.http.disconnects import cancel_on_disconnect
 from mesh.http.exchange import Exchange
 from mesh.http.relay import RelayLimits, Upstream
 from mesh.http.streams import BROKEN, receive_until, send_within
@@ -122,8 +122,8 @@ class Hedging:
             if not first.over.is_set() and (other := second()) is not None:
                 self._balancer.begin(other.target)
                 self._start(other, race)
-                until = trio.current_time() + self._limits.answer_s
-                await while_waited_for(exchange, partial(race.wait, race.is_decided, until))
+                until = trio.current_time() + self._limits.response_s
+                await cancel_on_disconnect(exchange, partial(race.wait, race.is_decided, until))
             else:
                 await race.wait(lambda: first.asked or first.over.is_set(), math.inf)  # connecting has its deadline
             best = max(race.runners, key=lambda runner: runner.merit)
@@ -180,7 +180,7 @@ class Hedging:
         if upstream.sent_at is None:
             upstream.sent_at = trio.current_time()
             with contextlib.suppress(*BROKEN):
-                await send_within(upstream.stream, runner.head, self._limits.answer_s)
+                await send_within(upstream.stream, runner.head, self._limits.response_s)
         runner.since = upstream.sent_at
         runner.asked = True
 

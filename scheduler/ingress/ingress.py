@@ -87,7 +87,7 @@ class Ingress:
         # The body limit depends on the app, so `ProxyRequest` applies it.
         limits = replace(config.http, body_bytes_max=LENGTH_MAX, allows_raw_targets=True)
         self._server = HttpServer(
-            self.handle, limits, shed=shed, is_tight=is_tight, shortcut=self._shortcut.take, reserved=gateway
+            self.handle, limits, shed=shed, is_memory_low=is_tight, fast_path=self._shortcut.take, reserved=gateway
         )
 
     @property
@@ -195,7 +195,7 @@ class Ingress:
 
     async def handle(self, exchange: Exchange) -> None:
         """One request, to its account."""
-        taken, exchange.underway = exchange.underway, None
+        taken, exchange.fast_request = exchange.fast_request, None
         assert taken is None or isinstance(taken, FastPathRequest)
         if taken is None:
             self.accounts.begin()

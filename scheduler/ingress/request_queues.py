@@ -15,7 +15,7 @@ import trio
 
 from mesh.errors import FreecloudError, NoQuorumError, OutcomeUnknown
 from mesh.faults import Isolation
-from mesh.http.disconnects import while_waited_for
+from mesh.http.disconnects import cancel_on_disconnect
 from mesh.http.exchange import Exchange
 from mesh.http.relay import WATCH_AFTER_S
 from scheduler.ingress.context import IngressContext, WakeApp
@@ -257,7 +257,7 @@ class Hold:
             with trio.move_on_after(inf if self.is_upload else WATCH_AFTER_S):
                 await self.released.wait()
                 return
-            await while_waited_for(self._exchange, self.released.wait)
+            await cancel_on_disconnect(self._exchange, self.released.wait)
 
     def _skipped_at(self, now: float) -> list[Target]:
         return [target for target, until in self._skipped.items() if until > now]

@@ -38,10 +38,10 @@ class IngressResponder:
         limits = self._context.config.relay
         if (http := self._http) is None:
             return limits
-        is_raised = http.docker_defaults and limits.answer_s == RelayLimits().answer_s
+        is_raised = http.docker_defaults and limits.response_s == RelayLimits().response_s
         if not (timeout_s := http.timeout_s or (ANSWER_S if is_raised else 0.0)):
             return limits
-        return replace(limits, answer_s=timeout_s, idle_s=max(limits.idle_s, timeout_s))
+        return replace(limits, response_s=timeout_s, idle_s=max(limits.idle_s, timeout_s))
 
     def _body_limit(self) -> tuple[int, str]:
         """Return the largest request body of the app, and the hint for a larger one."""
@@ -66,7 +66,7 @@ class IngressResponder:
         """Report the outcome of the last try to the client and to the log."""
         self._detail = outcome.detail
         app = f"app {self._app}" if self._app else "the app"
-        match outcome.fate:
+        match outcome.result:
             case RelayStatus.SERVED:
                 self._status = outcome.status
                 self.end = End.UPGRADED if outcome.upgraded else End.SERVED
@@ -74,13 +74,13 @@ class IngressResponder:
                 self._status, self.end = outcome.status, End.BROKEN
             case RelayStatus.TIMED_OUT:
                 place = (self._http or Http()).settings_file
-                hint = f"the limit is {self._app_limits().answer_s:g} s; raise `http.timeout` in {place}"
+                hint = f"the limit is {self._app_limits().response_s:g} s; raise `http.timeout` in {place}"
                 await self._answer(End.TIMED_OUT, 504, f"{app} did not respond in time", "ingress.timeout", hint=hint)
-            case RelayStatus.NO_ANSWER:
+            case RelayStatus.NO_RESPONSE:
                 hint = "" if self._safe else "the request may have been processed; check before you retry"
                 title = f"{app} closed the connection without responding"
                 await self._answer(End.NO_ANSWER, 502, title, "ingress.no-answer", hint=hint)
-            case RelayStatus.BAD_ANSWER:
+            case RelayStatus.BAD_RESPONSE:
                 await self._answer(End.BAD_ANSWER, 502, f"{app} sent an invalid HTTP response", "ingress.bad-answer")
 
     async def _answer_later(self, end: End, title: str, code: str, hint: str = "try again later") -> None:

@@ -154,9 +154,9 @@ class ProxyRequest(IngressResponder):
         self._apply_settings()
         body = RequestBody(self._exchange)
         if body.small:
-            await body.whole()  # a slow client holds no replica's place meanwhile
+            await body.read_all()  # a slow client holds no replica's place meanwhile
         else:
-            body.take_arrived()
+            body.buffer_received()
             body.pace = self._context.uploads.pace
         meter = self._meter = self._taken.meter if self._taken else self._context.demands.meters.get(self._app)
         if meter is not None:
@@ -205,8 +205,8 @@ class ProxyRequest(IngressResponder):
                 else:
                     with self._context.uploads.place(target, self._exchange):
                         outcome = await self._try(target, body, asked)
-                if outcome is not None and outcome.fate in (RelayStatus.SERVED, RelayStatus.BROKEN):
-                    latency_s = outcome.answered_s
+                if outcome is not None and outcome.result in (RelayStatus.SERVED, RelayStatus.BROKEN):
+                    latency_s = outcome.response_time_s
             except BaseException:
                 fault = False
                 raise
@@ -322,7 +322,7 @@ class ProxyRequest(IngressResponder):
             outcome = await self._relay(kept, body, asked)
             if (
                 outcome is None
-                or outcome.fate is not RelayStatus.NO_ANSWER
+                or outcome.result is not RelayStatus.NO_RESPONSE
                 or not body.replayable
                 or self._at != target
             ):
@@ -398,7 +398,7 @@ class ProxyRequest(IngressResponder):
 
     def _may_retry(self, outcome: Outcome, body: RequestBody) -> bool:
         """Written, and not a byte came back: only what may be done twice is sent again, and only from the budget."""
-        if outcome.fate is not RelayStatus.NO_ANSWER or not self._safe or not body.replayable:
+        if outcome.result is not RelayStatus.NO_RESPONSE or not self._safe or not body.replayable:
             return False
         if self._retries >= self._context.config.retries_max or not self._may_send_again:
             self._context.not_retried["ingress_retries"] += 1

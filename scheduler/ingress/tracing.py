@@ -116,7 +116,7 @@ class TracedProxyRequest(ProxyRequest):
         outcome, result = None, "cancelled"
         try:
             outcome = await super()._relay(upstream, body, asked)
-            result = "unreachable" if outcome is None else outcome.fate.value
+            result = "unreachable" if outcome is None else outcome.result.value
             return outcome
         finally:
             for target, span in self._open_tries.items():
@@ -151,4 +151,4 @@ class TracedProxyRequest(ProxyRequest):
 def _drop_headers(request: RequestHead, names: tuple[bytes, ...]) -> None:
     """Keep these headers from the app. Equal requests share their fields, so this request gets a copy."""
     headers = [header for header in request.fields.headers if header[0] not in names]
-    request.fields = replace(request.fields, headers=headers, onward=None)
+    request.fields = replace(request.fields, headers=headers, forwarded=None)

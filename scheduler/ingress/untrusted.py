@@ -98,7 +98,7 @@ class GatewayProxyRequest(ProxyRequest):
     def _relay_limits(self) -> RelayLimits:
         """Leave the app's timeout to a trusted node, which may first hold the request."""
         limits = self._app_limits()
-        return limits if self._at.replica_id else replace(limits, answer_s=limits.answer_s + HOLD_S)
+        return limits if self._at.replica_id else replace(limits, response_s=limits.response_s + HOLD_S)
 
     def _address(self, asked: AppMatch, target: Target) -> Address:
         if target.replica_id:

@@ -10,7 +10,7 @@ from typing import Protocol
 
 import trio
 
-from mesh.http.streams import BROKEN, PIECE_BYTES
+from mesh.http.streams import BROKEN, COPY_BYTES
 
 HALF_CLOSED_S = 600.0
 """The idle timeout of a half-closed connection, which cannot be told from one whose client has left."""
@@ -39,7 +39,7 @@ async def splice(a: DuplexStream, b: DuplexStream) -> None:
     async def carry(source: DuplexStream, sink: DuplexStream) -> None:
         nonlocal ended, is_broken
         try:
-            while piece := await source.receive_some(PIECE_BYTES):
+            while piece := await source.receive_some(COPY_BYTES):
                 if ended and not is_broken:
                     scope.deadline = inf  # a slow reader is not silent
                 await sink.send_all(bytes(piece))

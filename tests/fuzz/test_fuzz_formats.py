@@ -230,7 +230,7 @@ def test_any_frames_are_messages_or_a_close(frames: list[bytes]) -> None:
         for received in machine.take_received():
             assert not isinstance(received, str | bytes) or len(received) <= 200
         machine.take_outgoing()
-    assert machine.over
+    assert machine.is_closed
 
 
 # --- gossip -------------------------------------------------------------------------------------------------------

@@ -158,8 +158,8 @@ def websocket(raw: bytes) -> None:
         if piece:
             machine.receive(piece)
         for _ in range(TURNS_MAX):
-            machine.go_on()
-            if not machine.wants_turn:
+            machine.resume()
+            if not machine.is_paused:
                 break
         machine.take_received()
         machine.take_outgoing()

@@ -22,7 +22,7 @@ from daemon.api.apps.websocket_client import WebSocketClient, parse_message
 from daemon.api.services import Services
 from daemon.web.validation import schema
 from mesh.errors import UnreachableError, UsageError
-from mesh.http.streams import PIECE_BYTES
+from mesh.http.streams import COPY_BYTES
 from scheduler.services.streams import splice
 
 START = schema((), port="integer", check="boolean")
@@ -83,7 +83,7 @@ class ClientStream:
                 raise UsageError("invalid message", why="expected eof, or ack with a number of received bytes")
 
     async def receive_some(self, max_bytes: int, /) -> bytearray:
-        if self._consumed_bytes >= PIECE_BYTES:
+        if self._consumed_bytes >= COPY_BYTES:
             consumed, self._consumed_bytes = self._consumed_bytes, 0
             await self._client.send_text({"type": "ack", "bytes": consumed})
         while not (self._inbound or self._has_eof):

@@ -30,7 +30,7 @@ from mesh.errors import (
     OutcomeUnknown,
     RefusedError,
 )
-from mesh.http.connection import LEFT
+from mesh.http.connection import DISCONNECT_ERRORS
 from mesh.http.exchange import Exchange
 from mesh.http.limits import KIB, MIB, HttpLimits
 from mesh.http.messages import HttpRefused, PeerGone
@@ -172,7 +172,7 @@ class _Handler:
             await self._route(exchange)
         except Exception as raised:
             error = _first_leaf(raised)
-            if isinstance(error, (HttpRefused, *LEFT)):
+            if isinstance(error, (HttpRefused, *DISCONNECT_ERRORS)):
                 raise error from None
             is_final = not self._may_retry(attempt, began, error)
             if is_final:

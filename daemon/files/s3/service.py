@@ -61,7 +61,7 @@ class S3Service:
         core = self._core
         limits, room = replace(for_api(core.config.limits), allows_local_plain=True), core.headroom
         tls = None if is_loopback(core.addresses["s3"]) else core.api_tls.choose_for_s3
-        serve = partial(serve_asgi, limits=limits, tls=tls, shed=room.refusal, is_tight=room.is_tight)
+        serve = partial(serve_asgi, limits=limits, tls=tls, shed=room.refusal, is_memory_low=room.is_tight)
         serve = partial(serve, is_exempt=self._cdn.is_exempt)
         async with trio.open_nursery() as nursery:
             server = await nursery.start(serve, self._respond, [trio_listener(bound)])

@@ -63,6 +63,6 @@ class S3TunnelServer:
             application = self._port.restricted(_AssignedKeys(core.ledger, node_id).admits)
             limits = replace(for_api(core.config.limits), connections_max=CONNECTIONS_MAX)
             self._servers[node_id] = HttpServer(
-                asgi_handler(application), limits, shed=core.headroom.refusal, is_tight=core.headroom.is_tight
+                asgi_handler(application), limits, shed=core.headroom.refusal, is_memory_low=core.headroom.is_tight
             )
         await self._servers[node_id].serve_tunnel(tunnel, Endpoints())

@@ -70,4 +70,4 @@ async def test_a_client_that_hangs_up_ends_the_work_without_a_word(
         await wire.ended.wait()
         counts = wire.server.statistics()
     assert caplog.text == ""
-    assert (counts.gone, counts.failed) == (1, 0)
+    assert (counts.disconnected, counts.failed) == (1, 0)

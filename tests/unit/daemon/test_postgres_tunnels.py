@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from daemon.postgres.tunnels import carry_client, carry_server
-from mesh.http.reactor import ReactorStream, reacting
+from mesh.http.reactor import ReactorStream, open_reactor
 from mesh.loop.linux_calls import memory_file
 from mesh.names import Role
 from query.attached.commit_watch import CommitWatch
@@ -56,7 +56,7 @@ async def joined(folder):
             await carry_client(stream, tunnel)
 
     second.server.register_tunnel("session", Role.TRUSTED, serve)
-    async with reacting() as reactor, running([first, second]), trio.open_nursery() as nursery:
+    async with open_reactor() as reactor, running([first, second]), trio.open_nursery() as nursery:
         nursery.start_soon(carry, await first.peers.open_tunnel(second.id, "session", b"", deadline=soon()))
         async with session.client, session.backend:
             await session.exchange()

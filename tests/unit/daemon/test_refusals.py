@@ -73,7 +73,9 @@ async def test_limits_are_counted_by_their_codes_and_each_is_named_once_a_minute
     told: list[str] = []
     refusals = Refusals(lambda kind, text: told.append(f"{kind}: {text}"))
     by_code = (("http.malformed", 1), ("limit.connections", 5), ("limit.head-time", 1))
-    figures = HttpStatistics(0, 20, turned_away=5, requests=9, refused=by_code, slowed=7, timed_out=3, gone=0, failed=0)
+    figures = HttpStatistics(
+        0, 20, rejected=5, requests=9, refused=by_code, throttled=7, timed_out=3, disconnected=0, failed=0
+    )
     refusals.ask_http(lambda: figures)
     for _ in range(2):
         refusals.add_error(ExhaustedError("it follows too much", code="limit.streams"))

@@ -15,7 +15,7 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.http.admission import LOOKED_AT_MAX, TIGHT_LEAVING
+from mesh.http.admission import EVICTION_SCAN_MAX, LOW_MEMORY_EVICTIONS
 from mesh.http.exchange import Exchange
 from mesh.http.http1 import RequestReader
 from mesh.http.limits import HttpLimits
@@ -61,7 +61,7 @@ async def door_of(
     is_exempt: Callable[[str], bool] | None = None,
 ) -> AsyncIterator[Door]:
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    server = HttpServer(answer, limits, tls=tls, is_tight=is_tight, is_exempt=is_exempt)
+    server = HttpServer(answer, limits, tls=tls, is_memory_low=is_tight, is_exempt=is_exempt)
     with ExitStack() as sockets, trio.fail_after(20):
         async with trio.open_nursery() as nursery:
             await nursery.start(server.run, listeners)
@@ -105,7 +105,7 @@ async def test_those_at_work_stay_and_a_newcomer_is_turned_away(said: bytes) -> 
             await door.enter(said)
         assert await heard(await door.enter(GET)) == b""
         figures = door.server.statistics()
-        assert (figures.connections, figures.turned_away, figures.refused) == (2, 1, (("limit.connections", 1),))
+        assert (figures.connections, figures.rejected, figures.refused) == (2, 1, (("limit.connections", 1),))
 
 
 async def test_among_those_at_work_one_gives_way_whose_address_has_more_than_the_newcomers() -> None:
@@ -126,7 +126,7 @@ async def test_while_memory_is_tight_a_crowd_becomes_smaller() -> None:
         for _ in range(30):
             await door.enter(WORK, "127.1.1.1")
         is_tight = True
-        for left in (31 - TIGHT_LEAVING, 11, 11):
+        for left in (31 - LOW_MEMORY_EVICTIONS, 11, 11):
             await door.enter(WORK, "127.1.2.1")
             await trio.testing.wait_all_tasks_blocked()
             assert door.server.statistics().connections == left
@@ -134,8 +134,8 @@ async def test_while_memory_is_tight_a_crowd_becomes_smaller() -> None:
 
 
 async def test_a_row_of_modest_addresses_does_not_give_way_in_place_of_a_greedy_one_behind_it() -> None:
-    async with door_of(HttpLimits(connections_max=2 * LOOKED_AT_MAX + 10)) as door:
-        for number in range(2 * LOOKED_AT_MAX):
+    async with door_of(HttpLimits(connections_max=2 * EVICTION_SCAN_MAX + 10)) as door:
+        for number in range(2 * EVICTION_SCAN_MAX):
             await door.enter(WORK, f"127.1.{number // 2}.1")
         oldest, *_ = [await door.enter(WORK, "127.2.1.1") for _ in range(10)]
         assert (await heard(await door.enter(GET, "127.3.1.1"))).endswith(b"hello")
@@ -153,7 +153,7 @@ async def test_who_has_few_connections_may_finish_its_request_while_memory_is_ti
 
 
 async def test_an_address_has_its_share_and_gets_back_what_it_closes() -> None:
-    async with door_of(HttpLimits(connections_an_address_max=1)) as door:
+    async with door_of(HttpLimits(connections_per_address_max=1)) as door:
         first = await door.enter(b"", "127.1.1.1")
         assert await heard(await door.enter(GET, "127.1.1.1")) == b""
         assert door.server.statistics().refused == (("limit.connections-an-address", 1),)
@@ -165,11 +165,11 @@ async def test_an_address_has_its_share_and_gets_back_what_it_closes() -> None:
 
 
 async def test_an_exempt_address_has_no_limit_of_its_own_and_is_never_slowed() -> None:
-    async with door_of(HttpLimits(connections_an_address_max=1), is_exempt="127.1.1.1".__eq__) as door:
+    async with door_of(HttpLimits(connections_per_address_max=1), is_exempt="127.1.1.1".__eq__) as door:
         for _ in range(3):
             assert (await heard(await door.enter(GET, "127.1.1.1"))).endswith(b"hello")
             assert b" 400 " in await heard(await door.enter(b"not a request\r\n\r\n", "127.1.1.1"))
-        assert door.server.statistics().slowed == 0
+        assert door.server.statistics().throttled == 0
         await door.enter(b"", "127.1.2.1")
         assert await heard(await door.enter(GET, "127.1.2.1")) == b""
 
@@ -177,7 +177,7 @@ async def test_an_exempt_address_has_no_limit_of_its_own_and_is_never_slowed() -
 @pytest.mark.autojump
 @pytest.mark.parametrize(("slowest", "told"), [(10_000, b"hello"), (20_000, b"limit.body-time")])
 async def test_a_body_has_to_keep_the_pace_that_is_set(slowest: int, told: bytes) -> None:
-    async with wire_to(answer, HttpLimits(body_bytes_a_second_min=slowest)) as wire:
+    async with wire_to(answer, HttpLimits(body_bytes_per_second_min=slowest)) as wire:
         await wire.send(POST)
         with suppress(trio.BrokenResourceError):
             for _ in range(100):
@@ -204,8 +204,8 @@ async def test_a_refused_connection_is_freed_without_the_collector(said: bytes) 
 
 
 async def test_who_has_asked_far_ahead_and_waits_in_the_slow_lane_gives_way() -> None:
-    async with door_of(HttpLimits(connections_max=2, ahead_max=0, head_time_s=100)) as door:
-        door.server._lane._next_at = inf  # as behind a crowd
+    async with door_of(HttpLimits(connections_max=2, pipelined_max=0, head_time_s=100)) as door:
+        door.server._penalty_queue._next_at = inf  # as behind a crowd
         for source in ("127.1.1.1", "127.1.2.1"):
             await door.enter(GET * 50, source)
         await trio.testing.wait_all_tasks_blocked(0.01)

@@ -17,7 +17,7 @@ from starlette.websockets import WebSocket, WebSocketDisconnect
 from mesh.http.asgi import asgi_handler, serve_asgi
 from mesh.http.limits import HttpLimits
 from mesh.http.messages import PeerGone
-from mesh.http.wsframes import SMALL_FRAMES_A_TURN
+from mesh.http.wsframes import SMALL_FRAME_BURST
 from tests.unit.http.served import END, Wire, wire_to
 
 GET = b"GET / HTTP/1.1\r\nHost: h\r\n\r\n"
@@ -160,7 +160,7 @@ async def test_a_reset_in_the_middle_of_a_body_is_no_failure_of_the_application(
         client.socket.close()
         await ended.wait()
         await trio.testing.wait_all_tasks_blocked()
-        assert (server.statistics().failed, server.statistics().gone) == (0, 1)
+        assert (server.statistics().failed, server.statistics().disconnected) == (0, 1)
         nursery.cancel_scope.cancel()
 
 
@@ -277,9 +277,9 @@ async def test_a_flood_of_small_frames_takes_turns_and_what_follows_it_arrives()
     async with wire_to(asgi_handler(SOCKETS)) as wire:
         await wire.send(OPEN)
         await wire.receive_until(END)
-        await wire.send(frame(10) * 100 * (1 + SMALL_FRAMES_A_TURN) + frame(1, b"hello"))
+        await wire.send(frame(10) * 100 * (1 + SMALL_FRAME_BURST) + frame(1, b"hello"))
         assert (await read_frame(wire))[0] == 1
-        assert wire.server.statistics().slowed == 100
+        assert wire.server.statistics().throttled == 100
 
 
 @pytest.mark.autojump

@@ -10,7 +10,7 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.http.backlog import GIVEN_UP_MIN, REMEMBERED_S, Backlog
+from mesh.http.backlog import ABANDONED_MIN, OVERLOAD_S, Backlog
 from mesh.http.limits import HttpLimits
 from mesh.http.server import HttpServer
 from tests.unit.http.test_admission import GET, answer, heard
@@ -19,29 +19,29 @@ from tests.unit.http.test_admission import GET, answer, heard
 def test_nobody_is_shed_for_waiting_as_long_as_hardly_anybody_leaves() -> None:
     backlog = Backlog(0.25)
     for now in range(0, 100, 10):
-        assert not any(backlog.is_stale(now, 5.0, has_left=True) for _ in range(GIVEN_UP_MIN - 1))
-        assert not any(backlog.is_stale(now, 5.0, has_left=False) for _ in range(1000))
+        assert not any(backlog.is_stale(now, 5.0, is_abandoned=True) for _ in range(ABANDONED_MIN - 1))
+        assert not any(backlog.is_stale(now, 5.0, is_abandoned=False) for _ in range(1000))
 
 
 def test_who_leaves_at_once_proves_nothing() -> None:
     backlog = Backlog(0.25)
-    assert not any(backlog.is_stale(0.0, 0.01, has_left=True) for _ in range(1000))
-    assert not backlog.is_stale(0.0, 5.0, has_left=False)
+    assert not any(backlog.is_stale(0.0, 0.01, is_abandoned=True) for _ in range(1000))
+    assert not backlog.is_stale(0.0, 5.0, is_abandoned=False)
 
 
 def test_shedding_lasts_while_clients_leave_and_ends_by_itself() -> None:
     backlog = Backlog(0.25)
-    assert [backlog.is_stale(0.0, 1.0, has_left=True) for _ in range(GIVEN_UP_MIN)][-1]
-    assert not backlog.is_stale(0.5, 1.0, has_left=False), "they may have left at one stroke"
+    assert [backlog.is_stale(0.0, 1.0, is_abandoned=True) for _ in range(ABANDONED_MIN)][-1]
+    assert not backlog.is_stale(0.5, 1.0, is_abandoned=False), "they may have left at one stroke"
     for now in range(1, 60):
-        assert backlog.is_stale(now, 0.3, has_left=True)
-        assert backlog.is_stale(now + 0.5, 0.3, has_left=False)
-        assert not backlog.is_stale(now, 0.2, has_left=False)
-    assert not backlog.is_stale(59 + REMEMBERED_S, 5.0, has_left=False)
+        assert backlog.is_stale(now, 0.3, is_abandoned=True)
+        assert backlog.is_stale(now + 0.5, 0.3, is_abandoned=False)
+        assert not backlog.is_stale(now, 0.2, is_abandoned=False)
+    assert not backlog.is_stale(59 + OVERLOAD_S, 5.0, is_abandoned=False)
 
 
 @pytest.mark.real_time
-@pytest.mark.parametrize("leaving", [0, 2 * GIVEN_UP_MIN])
+@pytest.mark.parametrize("leaving", [0, 2 * ABANDONED_MIN])
 async def test_a_crowd_that_has_left_is_shed_and_who_waits_behind_it_is_served(leaving: int) -> None:
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     address = listeners[0].socket.getsockname()
@@ -63,7 +63,7 @@ async def test_a_crowd_that_has_left_is_shed_and_who_waits_behind_it_is_served(l
             assert (await heard(trio.SocketStream(trio.socket.from_stdlib_socket(patient)))).endswith(b"hello")
             assert (await heard(trio.SocketStream(trio.socket.from_stdlib_socket(ask())))).endswith(b"hello")
             nursery.cancel_scope.cancel()
-    assert dict(server.statistics().refused).get("limit.backlog", 0) == (leaving and leaving - GIVEN_UP_MIN + 1)
+    assert dict(server.statistics().refused).get("limit.backlog", 0) == (leaving and leaving - ABANDONED_MIN + 1)
 
 
 @pytest.mark.real_time
@@ -71,7 +71,7 @@ async def test_once_the_queue_was_empty_the_next_burst_is_waited_out_again() -> 
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     address = listeners[0].socket.getsockname()
     server = HttpServer(answer, HttpLimits(backlog_s=0.05))
-    for _ in range(2 * GIVEN_UP_MIN):
+    for _ in range(2 * ABANDONED_MIN):
         with socket.create_connection(address) as leaving:
             leaving.sendall(GET)
     await trio.sleep(0.1)  # the fault's own length, by the kernel's clock

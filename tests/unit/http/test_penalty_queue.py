@@ -8,10 +8,18 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.http.exchange import CRUMBS_A_TURN, Exchange
+from mesh.http.exchange import SMALL_CHUNK_BURST, Exchange
 from mesh.http.limits import DEFAULT_LIMITS
 from mesh.http.messages import Endpoints
-from mesh.http.penalty_queue import ADDRESSES_MAX, COSTLY_TURNS, DEBT, PAUSE_S, REMEMBERED_S, TURN_EVERY_S, PenaltyQueue
+from mesh.http.penalty_queue import (
+    ADDRESSES_MAX,
+    COSTLY_SLOTS,
+    PAUSE_S,
+    PENALTY_POINTS,
+    PENALTY_S,
+    SLOT_S,
+    PenaltyQueue,
+)
 from mesh.http.reactor import SWEEP_S
 from mesh.http.server import HttpServer
 from tests.unit.http.served import wire_to
@@ -26,7 +34,7 @@ ENDLESS = b"POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n" + 
     b"4000\r\n" + bytes(0x4000) + b"\r\n"
 )
 
-OWN = replace(DEFAULT_LIMITS, speaks_for_itself=True)
+OWN = replace(DEFAULT_LIMITS, is_origin=True)
 
 
 async def answer(exchange: Exchange) -> None:
@@ -51,14 +59,14 @@ async def ask(server: HttpServer, source: str, said: bytes) -> bytes:
 async def test_whoever_was_refused_takes_a_few_turns_and_others_do_not(offence: bytes) -> None:
     server = HttpServer(answer, OWN)
     await ask(server, "192.0.2.1", offence)
-    assert server.statistics().slowed == 0
-    for source in ("192.0.2.2", "127.0.0.1", *(DEBT + 3) * ["192.0.2.1"]):
+    assert server.statistics().throttled == 0
+    for source in ("192.0.2.2", "127.0.0.1", *(PENALTY_POINTS + 3) * ["192.0.2.1"]):
         assert b" 200 " in await ask(server, source, LAST)
-    assert server.statistics().slowed == DEBT
+    assert server.statistics().throttled == PENALTY_POINTS
     await ask(server, "192.0.2.1", offence)
-    await trio.sleep(REMEMBERED_S)
+    await trio.sleep(PENALTY_S)
     await ask(server, "192.0.2.1", LAST)
-    assert server.statistics().slowed == DEBT
+    assert server.statistics().throttled == PENALTY_POINTS
 
 
 @pytest.mark.autojump
@@ -74,7 +82,7 @@ async def test_a_body_that_was_answered_before_it_was_read_is_no_offence(said: b
     server = HttpServer(answer, OWN)
     for _ in range(2):
         assert b" 200 " in await ask(server, "192.0.2.1", said)
-    assert server.statistics().slowed == 0
+    assert server.statistics().throttled == 0
 
 
 @pytest.mark.autojump
@@ -83,7 +91,7 @@ async def test_an_apps_own_refusals_are_not_held_against_its_visitors() -> None:
     server = HttpServer(answer)
     for _ in range(3):
         assert b" 401 " in await ask(server, "192.0.2.1", WRONG)
-    assert server.statistics().slowed == 0
+    assert server.statistics().throttled == 0
 
 
 @pytest.mark.autojump
@@ -91,16 +99,16 @@ async def test_proxies_on_this_machine_answer_for_nobody() -> None:
     server = HttpServer(answer)
     await ask(server, "127.0.0.1", NONSENSE)
     await ask(server, "127.0.0.1", LAST)
-    assert server.statistics().slowed == 0
+    assert server.statistics().throttled == 0
 
 
 @pytest.mark.autojump
 async def test_a_client_may_ask_ahead_by_so_much_and_then_takes_turns() -> None:
-    server, ahead = HttpServer(answer), DEFAULT_LIMITS.ahead_max
+    server, ahead = HttpServer(answer), DEFAULT_LIMITS.pipelined_max
     assert (await ask(server, "127.0.0.1", ahead * GET + LAST)).count(b" 200 ") == ahead + 1
-    assert server.statistics().slowed == 0
+    assert server.statistics().throttled == 0
     assert (await ask(server, "127.0.0.1", 3 * ahead * GET + LAST)).count(b" 200 ") == 3 * ahead + 1
-    assert server.statistics().slowed == 2 * ahead
+    assert server.statistics().throttled == 2 * ahead
 
 
 @pytest.mark.autojump
@@ -110,8 +118,8 @@ async def test_turns_come_one_after_the_other_with_time_for_others_between() -> 
     came: list[tuple[int, float]] = []
 
     async def wait(number: int) -> None:
-        await lane.take_turn("")
-        came.append((number, round((trio.current_time() - began) / TURN_EVERY_S, 3)))
+        await lane.throttle("")
+        came.append((number, round((trio.current_time() - began) / SLOT_S, 3)))
 
     async with trio.open_nursery() as nursery:
         for number in range(5):
@@ -126,12 +134,12 @@ async def test_an_address_has_one_place_however_many_connections() -> None:
     came: list[str] = []
 
     async def wait(address: str) -> None:
-        await lane.take_turn(address)
+        await lane.throttle(address)
         came.append(address)
 
     async with trio.open_nursery() as nursery:
         for address in ("many", "many", "many", "one"):
-            lane.send(address)
+            lane.penalize(address)
             nursery.start_soon(wait, address)
             await trio.testing.wait_all_tasks_blocked()
     assert came == ["many", "many", "one", "many"]
@@ -142,17 +150,17 @@ async def test_all_connections_of_an_address_go_on_once_it_is_out_of_debt_or_the
     lane = PenaltyQueue()
 
     async def ask_well() -> None:
-        await lane.take_turn("household")
-        lane.redeem("household")
+        await lane.throttle("household")
+        lane.credit("household")
 
-    lane.send("household")
+    lane.penalize("household")
     async with trio.open_nursery() as nursery:
         for _ in range(100):
             nursery.start_soon(ask_well)
-    assert lane.turns == DEBT
-    lane.send("household")
-    lane.is_open = True
-    assert await lane.take_turn("household") == 0.0
+    assert lane.waits == PENALTY_POINTS
+    lane.penalize("household")
+    lane.is_disabled = True
+    assert await lane.throttle("household") == 0.0
 
 
 @pytest.mark.autojump
@@ -160,26 +168,26 @@ async def test_who_says_nothing_takes_no_turn() -> None:
     server = HttpServer(answer)
     await ask(server, "192.0.2.1", NONSENSE)
     await ask(server, "192.0.2.1", b"")
-    assert server.statistics().slowed == 0
+    assert server.statistics().throttled == 0
 
 
 @pytest.mark.autojump
 async def test_only_so_many_addresses_are_remembered() -> None:
     lane = PenaltyQueue()
     for number in range(ADDRESSES_MAX + 1):
-        lane.send(f"address {number}")
-    assert not lane.holds("address 0")
-    assert lane.holds("address 1")
-    assert lane.holds(f"address {ADDRESSES_MAX}")
-    lane.send("")
-    assert not lane.holds("")
+        lane.penalize(f"address {number}")
+    assert not lane.is_penalized("address 0")
+    assert lane.is_penalized("address 1")
+    assert lane.is_penalized(f"address {ADDRESSES_MAX}")
+    lane.penalize("")
+    assert not lane.is_penalized("")
 
 
 @pytest.mark.autojump
 async def test_the_time_for_a_head_does_not_run_while_its_sender_waits_for_a_turn() -> None:
     server = HttpServer(answer)
-    server._lane.send("192.0.2.1")
-    server._lane._next_at = trio.current_time() + DEFAULT_LIMITS.head_time_s - 0.5
+    server._penalty_queue.penalize("192.0.2.1")
+    server._penalty_queue._next_at = trio.current_time() + DEFAULT_LIMITS.head_time_s - 0.5
     client, server_side = trio.testing.memory_stream_pair()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(server.serve_stream, server_side, Endpoints(client=("192.0.2.1", 5)))
@@ -195,7 +203,7 @@ async def test_who_is_far_ahead_takes_turns_from_the_second_request_on() -> None
     server = HttpServer(answer)
     request = GET[:-2] + b"X: " + 1000 * b"x" + b"\r\n\r\n"
     await ask(server, "192.0.2.1", 20 * request + LAST)
-    assert server.statistics().slowed == 20
+    assert server.statistics().throttled == 20
 
 
 async def test_what_a_client_has_asked_ahead_takes_no_more_turns_once_it_is_gone() -> None:
@@ -205,14 +213,12 @@ async def test_what_a_client_has_asked_ahead_takes_no_more_turns_once_it_is_gone
         await client.aclose()
         while server.statistics().connections:
             await trio.testing.wait_all_tasks_blocked()
-        assert server.statistics().slowed < 100
+        assert server.statistics().throttled < 100
 
 
 async def test_who_waits_to_be_closed_is_heard_and_is_in_nobodys_way(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(
-        "mesh.http.penalty_queue.TURN_EVERY_S", 3600.0
-    )  # the first in each lane has a turn, and no other
-    async with connected(answer, replace(DEFAULT_LIMITS, head_time_s=0.05, ahead_max=0)) as (server, first):
+    monkeypatch.setattr("mesh.http.penalty_queue.SLOT_S", 3600.0)  # the first in each lane has a turn, and no other
+    async with connected(answer, replace(DEFAULT_LIMITS, head_time_s=0.05, pipelined_max=0)) as (server, first):
         address = first.socket.getpeername()
         assert await first.receive_some() == b""
         async with await trio.open_tcp_stream(*address) as late, await trio.open_tcp_stream(*address) as stalled:
@@ -221,7 +227,7 @@ async def test_who_waits_to_be_closed_is_heard_and_is_in_nobodys_way(monkeypatch
             await late.send_all(GET + LAST)
             with trio.fail_after(10):
                 assert b"".join([piece async for piece in late]).count(b" 200 ") == 2
-        assert server.statistics().slowed == 2
+        assert server.statistics().throttled == 2
 
 
 @pytest.mark.autojump
@@ -238,7 +244,7 @@ async def test_heads_that_are_overdue_together_are_refused_one_at_a_time() -> No
     async with trio.open_nursery() as nursery:
         for number in range(crowd):
             nursery.start_soon(stall, f"192.0.2.{number}")
-    assert trio.current_time() - began >= DEFAULT_LIMITS.head_time_s + (crowd - 1) * TURN_EVERY_S
+    assert trio.current_time() - began >= DEFAULT_LIMITS.head_time_s + (crowd - 1) * SLOT_S
 
 
 async def test_connections_that_never_spoke_are_closed_one_at_a_time() -> None:
@@ -248,7 +254,7 @@ async def test_connections_that_never_spoke_are_closed_one_at_a_time() -> None:
         for client in (first, *others):
             async with client:
                 assert await client.receive_some() == b""
-        assert server.statistics().slowed == dict(server.statistics().reached)["http_head_s"] == crowd
+        assert server.statistics().throttled == dict(server.statistics().reached)["http_head_s"] == crowd
 
 
 @pytest.mark.autojump
@@ -261,7 +267,7 @@ async def test_a_large_body_that_was_read_in_vain_costs_more_than_one_turn() -> 
     server, began = HttpServer(read_and_refuse, OWN), trio.current_time()
     for _ in range(3):
         await ask(server, "192.0.2.1", ENDLESS.partition(b"4000")[0] + b"0\r\n\r\n")
-    assert COSTLY_TURNS * TURN_EVERY_S <= trio.current_time() - began < (COSTLY_TURNS + 2) * TURN_EVERY_S
+    assert COSTLY_SLOTS * SLOT_S <= trio.current_time() - began < (COSTLY_SLOTS + 2) * SLOT_S
 
 
 @pytest.mark.autojump
@@ -301,11 +307,11 @@ async def test_crumbs_of_a_body_are_handed_on_together_and_take_turns() -> None:
             taken.append(piece)
         await exchange.respond(200, [])
 
-    server, chunks = HttpServer(read), 10 * CRUMBS_A_TURN - 1
+    server, chunks = HttpServer(read), 10 * SMALL_CHUNK_BURST - 1
     head = ENDLESS.partition(b"4000")[0]
     assert b" 200 " in await ask(server, "192.0.2.1", head + b"1\r\nx\r\n" * chunks + b"0\r\n\r\n")
     assert b"".join(taken) == b"x" * chunks
-    assert (len(taken), server.statistics().slowed) == (10, 9)
+    assert (len(taken), server.statistics().throttled) == (10, 9)
 
 
 @pytest.mark.autojump
@@ -313,7 +319,7 @@ async def test_an_address_that_was_never_refused_has_one_place_all_the_same() ->
     lane, served = PenaltyQueue(), []
 
     async def wait(address: str) -> None:
-        await lane.take_turn(address)
+        await lane.throttle(address)
         served.append(address)
 
     async with trio.open_nursery() as nursery:
@@ -328,12 +334,12 @@ async def test_an_address_that_was_never_refused_has_one_place_all_the_same() ->
 async def test_small_chunks_that_come_one_by_one_take_no_turn() -> None:
     async with wire_to(read_all) as wire:
         await wire.send(ENDLESS.partition(b"4000")[0])
-        for _ in range(3 * CRUMBS_A_TURN):
+        for _ in range(3 * SMALL_CHUNK_BURST):
             await wire.send(b"1\r\nx\r\n")
             await trio.sleep(0.005)
         await wire.send(b"0\r\n\r\n")
         assert b" 200 " in await wire.receive()
-        assert wire.server.statistics().slowed == 0
+        assert wire.server.statistics().throttled == 0
 
 
 @pytest.mark.autojump

@@ -13,9 +13,9 @@ import trio
 import trio.testing
 
 from mesh.http.exchange import send_large
-from mesh.http.limits import SOON_BYTES_MAX
-from mesh.http.reactor import EPOLL, TURNS, Reactor, ReactorStream
-from mesh.http.streams import receive_much
+from mesh.http.limits import BATCHED_WRITE_BYTES_MAX
+from mesh.http.reactor import EPOLL, OPERATIONS_PER_YIELD, Reactor, ReactorStream
+from mesh.http.streams import receive_bulk
 
 pytestmark = pytest.mark.skipif(not EPOLL, reason="this system has no epoll")
 
@@ -112,11 +112,11 @@ async def test_what_is_kept_leaves_before_the_connection_closes() -> None:
 
 async def test_an_answer_that_does_not_fit_leaves_by_itself_and_holds_up_no_request() -> None:
     async with pairs() as [(stream, theirs)]:
-        assert stream.send_soon(bytes(SOON_BYTES_MAX))
+        assert stream.send_soon(bytes(BATCHED_WRITE_BYTES_MAX))
         await theirs.send_all(b"next")
         assert await stream.receive_some(10) == b"next"
         got = 0
-        while got < SOON_BYTES_MAX:  # meanwhile nobody uses our end
+        while got < BATCHED_WRITE_BYTES_MAX:  # meanwhile nobody uses our end
             got += len(await theirs.receive_some(1000))
 
 
@@ -160,7 +160,7 @@ async def test_one_task_reads_while_another_one_writes() -> None:
 
 async def test_who_is_interrupted_just_before_it_waits_does_not_wait() -> None:
     async with pairs() as [(stream, _)], trio.open_nursery() as nursery:
-        for _ in range(TURNS + 1):  # one of these has a checkpoint first
+        for _ in range(OPERATIONS_PER_YIELD + 1):  # one of these has a checkpoint first
             nursery.start_soon(interrupt_when_idle, stream)
             assert await stream.receive_before(10, trio.current_time() + 600) is None
             stream.interrupt()  # nobody waits, and the next one is not meant
@@ -175,7 +175,7 @@ async def test_closing_a_connection_wakes_who_reads_it() -> None:
 
 async def test_one_who_always_has_something_to_say_lets_others_have_their_turn() -> None:
     async with pairs() as [(busy, other)], trio.open_nursery() as nursery:
-        await other.send_all(bytes(100 * TURNS))
+        await other.send_all(bytes(100 * OPERATIONS_PER_YIELD))
         seen_at: list[int] = []
         read = 0
 
@@ -185,10 +185,10 @@ async def test_one_who_always_has_something_to_say_lets_others_have_their_turn()
                 await trio.lowlevel.checkpoint()
 
         nursery.start_soon(look)
-        while read < 100 * TURNS:
+        while read < 100 * OPERATIONS_PER_YIELD:
             read += len(await busy.receive_some(1))
         nursery.cancel_scope.cancel()
-    assert max(later - earlier for earlier, later in pairwise([0, *seen_at, read])) <= 2 * TURNS
+    assert max(later - earlier for earlier, later in pairwise([0, *seen_at, read])) <= 2 * OPERATIONS_PER_YIELD
 
 
 async def test_who_waits_for_much_is_not_woken_for_little_but_has_that_in_time() -> None:
@@ -201,7 +201,7 @@ async def test_who_waits_for_much_is_not_woken_for_little_but_has_that_in_time()
         stream = reactor.adopt(await listener.accept())
 
         async def read(seconds: float) -> None:
-            came.append(await receive_much(stream, 201, trio.current_time() + seconds))
+            came.append(await receive_bulk(stream, 201, trio.current_time() + seconds))
 
         async with trio.open_nursery() as reading:
             reading.start_soon(read, 600.0)

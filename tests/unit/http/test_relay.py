@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from mesh.http.exchange import Exchange
-from mesh.http.relay import HINTS_MAX, Outcome, RelayLimits, RelayStatus, RequestBody, Upstream, relay
+from mesh.http.relay import INTERIM_RESPONSES_MAX, Outcome, RelayLimits, RelayStatus, RequestBody, Upstream, relay
 from scheduler.ingress.fast_path import address_of
 from scheduler.ingress.routes import AppMatch, find_app
 from tests.unit.http.served import END, Wire, wire_to
@@ -19,7 +19,7 @@ from tests.unit.ingress.replicas import target_of
 
 pytestmark = pytest.mark.autojump
 
-LIMITS = RelayLimits(answer_s=4, idle_s=15, upgraded_idle_s=500)
+LIMITS = RelayLimits(response_s=4, idle_s=15, upgraded_idle_s=500)
 PIECE = b"x" * 49_999 + b"."
 UPLOAD = b"POST / HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length: 1000000\r\n\r\n"
 
@@ -35,7 +35,7 @@ async def relayed(head: bytes) -> AsyncIterator[tuple[Wire, Wire, list[Outcome]]
     async def handle(exchange: Exchange) -> None:
         address = address_of(asked.prefix, target_of("web-1").assignment_index)
         outcomes.append(await relay(exchange, Upstream(ours, LIMITS), RequestBody(exchange), address, LIMITS))
-        if outcomes[0].fate in (RelayStatus.TIMED_OUT, RelayStatus.BAD_ANSWER):
+        if outcomes[0].result in (RelayStatus.TIMED_OUT, RelayStatus.BAD_RESPONSE):
             await exchange.respond(504, [])
 
     with trio.fail_after(1000):
@@ -59,7 +59,7 @@ async def test_the_time_of_an_upload_is_not_held_against_the_app() -> None:
         await trio.sleep(3)
         await app.send(b"HTTP/1.1 204 No Content\r\n\r\n")
         assert (await client.receive_to_end()).startswith(b"HTTP/1.1 204 ")
-    assert outcomes[0].answered_s == pytest.approx(3)
+    assert outcomes[0].response_time_s == pytest.approx(3)
 
 
 async def test_an_answer_that_has_begun_may_be_silent_while_the_upload_goes_on() -> None:
@@ -79,7 +79,7 @@ async def test_an_app_that_is_silent_after_the_last_piece_it_took_is_given_up(ta
         if taken < 20:
             await client.send(PIECE)
         assert (await client.receive()).startswith(b"HTTP/1.1 504 ")
-        assert trio.current_time() - began == pytest.approx(LIMITS.answer_s, abs=1)
+        assert trio.current_time() - began == pytest.approx(LIMITS.response_s, abs=1)
 
 
 @asynccontextmanager
@@ -123,9 +123,12 @@ async def test_a_websocket_ends_when_nothing_has_passed_for_its_idle_time() -> N
         assert client.server.statistics().reached == (("websocket_idle_s", 1),)
 
 
-@pytest.mark.parametrize(("hints", "fate"), [(HINTS_MAX, RelayStatus.SERVED), (HINTS_MAX + 1, RelayStatus.BAD_ANSWER)])
+@pytest.mark.parametrize(
+    ("hints", "fate"),
+    [(INTERIM_RESPONSES_MAX, RelayStatus.SERVED), (INTERIM_RESPONSES_MAX + 1, RelayStatus.BAD_RESPONSE)],
+)
 async def test_hints_without_an_end_are_a_bad_answer(hints: int, fate: RelayStatus) -> None:
     async with relayed(b"GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n") as (client, app, outcomes):
         await app.send(b"HTTP/1.1 103 Early Hints\r\n\r\n" * hints + b"HTTP/1.1 204 No Content\r\n\r\n")
         await client.receive_to_end()
-        assert outcomes[0].fate is fate
+        assert outcomes[0].result is fate

@@ -7,7 +7,7 @@ import pytest
 from mesh.http.head import parse_request_head
 from mesh.http.limits import DEFAULT_LIMITS
 from mesh.http.messages import Framing
-from mesh.http.responses import BadAnswer, ResponseWriter, encode_request
+from mesh.http.responses import BadResponse, ResponseWriter, encode_request
 
 DATE = b"Thu, 01 Jan 1970 00:00:00 GMT"
 
@@ -18,7 +18,7 @@ def writer_for(method: bytes = b"GET", version: bytes = b"1.1", *, keep_alive: b
 
 
 def written(writer: ResponseWriter, status: int, headers: list[tuple[bytes, bytes]], *pieces: bytes) -> bytes:
-    out = writer.head(status, headers, date=DATE, whole=None)
+    out = writer.head(status, headers, date=DATE, body_bytes=None)
     return out + b"".join(writer.data(piece) for piece in pieces) + writer.end()
 
 
@@ -44,7 +44,7 @@ def test_answers_without_a_body_have_none_whatever_the_application_sends(method:
 
 @pytest.mark.parametrize("pieces", [(b"a",), (b"abc",)])
 def test_an_application_is_held_to_its_content_length(pieces: tuple[bytes, ...]) -> None:
-    with pytest.raises(BadAnswer):
+    with pytest.raises(BadResponse):
         written(writer_for(), 200, [(b"content-length", b"2")], *pieces)
 
 
@@ -61,8 +61,8 @@ def test_an_application_is_held_to_its_content_length(pieces: tuple[bytes, ...])
     ],
 )
 def test_no_answer_can_hold_a_line_that_nobody_meant(header: tuple[bytes, bytes]) -> None:
-    with pytest.raises(BadAnswer):
-        writer_for().head(200, [header], date=DATE, whole=None)
+    with pytest.raises(BadResponse):
+        writer_for().head(200, [header], date=DATE, body_bytes=None)
 
 
 def test_fields_of_the_connection_are_the_engines_alone() -> None:

@@ -254,7 +254,7 @@ async def test_a_client_that_stops_reading_is_given_up() -> None:
         began = trio.current_time()
         await wire.ended.wait()
         assert gave_up[0] - began == pytest.approx(30, abs=0.1)
-        assert wire.server.statistics().gone == 1
+        assert wire.server.statistics().disconnected == 1
 
 
 @pytest.mark.autojump
@@ -393,7 +393,7 @@ async def test_idle_connections_give_way_to_those_who_ask(asked: bytes) -> None:
         await another.send_all(GET)
         assert (await another.receive_some(1000)).startswith(b"HTTP/1.1 200 ")
         assert await idle[0].receive_some(10) == b""
-        assert server.statistics().turned_away == 0
+        assert server.statistics().rejected == 0
         nursery.cancel_scope.cancel()
 
 
@@ -530,7 +530,7 @@ async def test_a_large_body_that_ends_with_a_read_is_not_taken_for_one_with_more
             continue
         await exchange.respond(200, [], b"taken")
 
-    limits = HttpLimits(ahead_max=0, body_read_bytes=len(body))
+    limits = HttpLimits(pipelined_max=0, body_read_bytes=len(body))
     async with connected(take, limits) as (server, client):
         for _ in range(3):
             await client.send_all(b"PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 100000\r\n\r\n")
@@ -540,4 +540,4 @@ async def test_a_large_body_that_ends_with_a_read_is_not_taken_for_one_with_more
             while not answer.endswith(b"taken"):
                 answer += await client.receive_some(1000)
             has_come = trio.Event()
-        assert server.statistics().slowed == 0
+        assert server.statistics().throttled == 0

@@ -219,7 +219,7 @@ async def test_a_gateway_lets_a_visitors_burst_wait_up_to_a_limit():
         if len(statuses) == 2:
             go.set()
 
-    async with node_of(is_gateway=True, connections_an_address_max=2) as field:
+    async with node_of(is_gateway=True, connections_per_address_max=2) as field:
         await field.replica(SHOP, slow)
         for _ in range(2):  # the second round finds all places free again
             go, statuses = trio.Event(), []

@@ -231,7 +231,7 @@ async def after_seconds(exchange):
 
 @pytest.mark.autojump
 @pytest.mark.parametrize(
-    ("config", "status"), [(IngressConfig(), 200), (IngressConfig(relay=RelayLimits(answer_s=2)), 504)]
+    ("config", "status"), [(IngressConfig(), 200), (IngressConfig(relay=RelayLimits(response_s=2)), 504)]
 )
 async def test_a_container_has_more_time_unless_the_nodes_owner_has_set_the_limit(config, status):
     async with field_of(config) as field, ClientConnection(await field.connect()) as connection:
@@ -253,7 +253,7 @@ async def test_a_compose_service_has_a_high_body_limit_and_a_hint_for_its_file()
 
 @pytest.mark.parametrize(("own_s", "status"), [(0, 504), (1, 504), (8, 200)])
 async def test_an_app_sets_its_timeout_above_or_below_the_nodes(own_s, status):
-    async with field_of(IngressConfig(relay=RelayLimits(answer_s=2))) as field:
+    async with field_of(IngressConfig(relay=RelayLimits(response_s=2))) as field:
         await field.replica(ONE, after_seconds)
         publish(field, Http(timeout_s=own_s), table_of(ONE))
         async with ClientConnection(await field.connect()) as connection:

@@ -216,7 +216,7 @@ async def test_what_happens_while_the_replica_thinks(
     taken: list[FastPathRequest], monkeypatch: pytest.MonkeyPatch, how: str
 ) -> None:
     """A client that leaves frees the replica; who drains answers first; an ingress that ends leaves nothing open."""
-    monkeypatch.setattr("mesh.http.connection.SHORTCUT_S", 0.01)
+    monkeypatch.setattr("mesh.http.connection.FAST_PATH_S", 0.01)
     thinking, freed, go_on = trio.Event(), trio.Event(), trio.Event()
 
     async def think(stream: trio.SocketStream) -> None:

@@ -303,7 +303,7 @@ async def test_only_the_header_of_the_nodes_own_provider_names_the_visitor(
 
 
 async def test_behind_a_trusted_proxy_each_visitor_has_a_limit_of_its_own(tmp_path: Path) -> None:
-    limits = {"trusted_proxies": LOOPBACK, "connections_an_address_max": 2, "visitor_wait_s": 0.2}
+    limits = {"trusted_proxies": LOOPBACK, "connections_per_address_max": 2, "visitor_wait_s": 0.2}
     async with gateway_of(tmp_path, **limits) as gateway, AsyncExitStack() as stack:
         for forged in (b"1.1.1.1", b"2.2.2.2"):
             connection = await stack.enter_async_context(ClientConnection(await gateway.field.connect()))

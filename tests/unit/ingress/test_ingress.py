@@ -241,7 +241,7 @@ async def test_no_more_of_a_body_is_kept_than_may_be_sent_again() -> None:
     async def keep(exchange: Exchange) -> None:
         body = RequestBody(exchange)
         while await body.next():
-            held.append(len(b"".join(body.kept())) if body.replayable else 0)
+            held.append(len(b"".join(body.buffered())) if body.replayable else 0)
         await exchange.respond(200, [])
 
     held: list[int] = []
@@ -471,7 +471,7 @@ async def test_a_replica_that_says_nothing_is_given_up_by_name() -> None:
         await read_request(stream)
         await trio.sleep_forever()
 
-    config = IngressConfig(relay=RelayLimits(answer_s=0.05))
+    config = IngressConfig(relay=RelayLimits(response_s=0.05))
     async with field_of(config) as field:
         await field.raw_replica(ONE, silent)
         field.ingress.set_routes(table_of(ONE))

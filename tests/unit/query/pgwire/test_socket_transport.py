@@ -10,7 +10,7 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.http.reactor import reacting
+from mesh.http.reactor import open_reactor
 from query.pgwire.framing import FatalError
 from query.pgwire.socket_transport import SocketTransport
 from query.pgwire.transport import Tell
@@ -25,7 +25,7 @@ async def connected() -> AsyncIterator[tuple[SocketTransport, socket.socket, tri
     mine.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1)
     with its:
         its.settimeout(0)
-        async with reacting() as reactor, trio.open_nursery() as nursery:
+        async with open_reactor() as reactor, trio.open_nursery() as nursery:
             line = SocketTransport(trio.SocketStream(trio.socket.from_stdlib_socket(mine)), 60)
             line.settle(reactor)
             its.send(b"hello")

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from mesh.http.client_hello import ClientHello
-from mesh.http.reactor import reacting
+from mesh.http.reactor import open_reactor
 from mesh.security.identity import create_identity
 from mesh.security.tls import join_context
 from query.pgwire import certificates, requests
@@ -107,7 +107,7 @@ async def test_a_failed_handshake_ends_only_that_connection(tmp_path, pinned, se
 async def connected(pinned):
     """Yield the server's end of an encrypted connection in the reactor, and the client's."""
     mine, its = (trio.SocketStream(trio.socket.from_stdlib_socket(each)) for each in socket.socketpair())
-    async with its, reacting() as reactor:
+    async with its, open_reactor() as reactor:
         line, client = SocketTransport(mine, 60), trio.SSLStream(its, join_context())
         async with trio.open_nursery() as nursery:
             nursery.start_soon(line.encrypt, lambda hello: pinned.choose(ClientHello(accepts_ed25519=True)))

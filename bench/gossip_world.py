@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from math import inf
 
-from gossip.encryption import SEAL_OVERHEAD_BYTES
+from gossip.encryption import ENCRYPTION_OVERHEAD_BYTES
 from gossip.events import MemberDown
 from gossip.members import MemberState
 from gossip.messages import GOSSIP, Claim, Packet, RecordAdvert, Update, WirePacket
@@ -36,13 +36,13 @@ PLAIN = Profile(
     probe_timeout_s=0.5,
     urgent_round_s=0.75,
     suspicion_factor=4.0,
-    suspicion_stretch=1.0,
+    suspicion_max_factor=1.0,
     gossip_interval_s=0.2,
     gossip_fanout=3,
     push_pull_interval_s=30.0,
     lost_probe_interval_s=30.0,
     unknown_down_s=inf,
-    slow_facts_s=10.0,
+    gauge_interval_s=10.0,
     awareness_start=0,
     lag_s=inf,
 )
@@ -60,10 +60,10 @@ def without_lifeguard(swim: Swim) -> None:
     """Leave plain SWIM: no local health, no buddy system, nobody looks into another's suspicion, and who hears nobody
     does not doubt itself; the profile does the rest (a suspicion that nothing shortens)."""
     swim._awareness._limit = swim._awareness._score = 0
-    swim._postman.__class__ = PlainPostman
+    swim._packet_builder.__class__ = PlainPostman
     swim._prober.check_suspect = lambda now, member: None  # type: ignore[method-assign]
-    swim._judgement._heard_at = inf
-    swim._judgement.hear = lambda now: None  # type: ignore[method-assign]
+    swim._suspicion_handler._heard_at = inf
+    swim._suspicion_handler.note_contact = lambda now: None  # type: ignore[method-assign]
 
 
 @lru_cache(maxsize=4096)
@@ -138,13 +138,13 @@ class World:
         members = {node.node_id: node.node_id.encode().ljust(32, b".") for node in self.nodes}
         for node in self.nodes:
             node.swim.set_members(0.0, members)
-            node.swim._prober._greet.clear()
+            node.swim._prober._early_pings.clear()
         first = self.nodes[0]
         for node in self.nodes[1:] * 2:
             self._converse(node, first, Exchange(first.node_id, ()))
         for node in self.nodes:
             node.swim.take_output()
-            node.swim._dissemination._rumours.clear()
+            node.swim._dissemination._broadcasts.clear()
             node.swim.tick(0.0)
             self._carry_out(node)
         self.bytes_sent = 0
@@ -233,7 +233,7 @@ class World:
         return node.up and peer.up and node.held_until <= self.now and peer.held_until <= self.now
 
     def _send(self, node: Node, target: Node, payload: bytes) -> None:
-        self.bytes_sent += len(payload) + SEAL_OVERHEAD_BYTES
+        self.bytes_sent += len(payload) + ENCRYPTION_OVERHEAD_BYTES
         self._soon(lambda: self._receive(target, node, payload))
 
     def _receive(self, node: Node, sender: Node, payload: bytes) -> None:
@@ -265,7 +265,7 @@ class World:
     def _converse(self, node: Node, peer: Node, exchange: Exchange) -> None:
         conversation = node.swim.begin_exchange(self.now, exchange)
         while (request := conversation.request) is not None:
-            reply = peer.swim.answer(self.now, request)
+            reply = peer.swim.handle_push_pull(self.now, request)
             self.bytes_sent += len(GOSSIP.encode(request)) + len(GOSSIP.encode(reply))
             node.swim.receive_reply(self.now, conversation, reply)
 

@@ -40,7 +40,7 @@ REPLY_BYTES_MAX = 40 * 1024
 """Byte budget for the member states in one push-pull message. One node record takes up to 4 KiB."""
 
 FETCH_MAX = 64
-CONVERSATION_CALLS_MAX = 256
+EXCHANGE_CALLS_MAX = 256
 """RPC limit per exchange, to stop a broken peer. A full sync of 10,000 members and their records needs fewer."""
 
 
@@ -76,28 +76,28 @@ class PushPullState:
         return total.digest()
 
     def facts(self, node_id: NodeId) -> MemberFacts:
-        held = self._records.get(node_id)
-        return MemberFacts(node_id, self.statement(node_id), None if held is None else held.signed)
+        stored = self._records.get(node_id)
+        return MemberFacts(node_id, self.statement(node_id), None if stored is None else stored.signed)
 
     def page(self, node_ids: Sequence[NodeId]) -> tuple[MemberFacts, ...]:
         """Return these members' gossip states in order, stopping when one push-pull message is full."""
-        facts = within(REPLY_BYTES_MAX, map(self.facts, node_ids))
+        facts = take_within(REPLY_BYTES_MAX, map(self.facts, node_ids))
         self.pages_full += len(facts) < len(node_ids)
         return facts
 
-    def better(self, theirs: FactsDigest) -> MemberFacts | None:
+    def newer_than(self, theirs: FactsDigest) -> MemberFacts | None:
         """Return what this node knows about a member that is newer than the peer's digest shows, or None."""
         node_id = theirs.node_id
         statement = self.statement(node_id)
         if rank(statement) <= (theirs.incarnation, theirs.weight):
             statement = None
         record = None
-        held = self._records.get(node_id)
-        if held is not None and self._records.version(node_id) > (theirs.record_boot, theirs.record_version):
-            record = held.signed
+        stored = self._records.get(node_id)
+        if stored is not None and self._records.version(node_id) > (theirs.record_boot, theirs.record_version):
+            record = stored.signed
         return None if statement is None and record is None else MemberFacts(node_id, statement, record)
 
-    def worse(self, theirs: FactsDigest) -> bool:
+    def is_behind(self, theirs: FactsDigest) -> bool:
         """Return whether the peer's digest shows newer liveness or metadata for a member than this node has."""
         return rank(self.statement(theirs.node_id)) < (theirs.incarnation, theirs.weight) or (
             self._records.version(theirs.node_id) < (theirs.record_boot, theirs.record_version)
@@ -106,7 +106,7 @@ class PushPullState:
     def knows(self, node_id: NodeId) -> bool:
         return node_id == self._members.me or node_id in self._members
 
-    def answer(self, request: PushPull, merge: Callable[[MemberFacts], None]) -> PushPullReply:
+    def handle(self, request: PushPull, merge: Callable[[MemberFacts], None]) -> PushPullReply:
         """Handle one push-pull request from a peer and return the reply."""
         match request.step:
             case CompareAll(summary=summary):
@@ -126,18 +126,18 @@ class PushPullState:
         facts: list[MemberFacts] = []
         wanted: list[NodeId] = []
         through = ""
-        room = REPLY_BYTES_MAX
+        budget_bytes = REPLY_BYTES_MAX
         for theirs in digests[:PAGE_DIGESTS_MAX]:
             if self.knows(theirs.node_id):
-                better = self.better(theirs)
-                size = 0 if better is None else size_of(better)
-                if size > room and facts:
+                newer = self.newer_than(theirs)
+                size = 0 if newer is None else size_of(newer)
+                if size > budget_bytes and facts:
                     self.pages_full += 1
                     break
-                room -= size
-                if better is not None:
-                    facts.append(better)
-                if self.worse(theirs):
+                budget_bytes -= size
+                if newer is not None:
+                    facts.append(newer)
+                if self.is_behind(theirs):
                     wanted.append(theirs.node_id)
             through = theirs.node_id
         return PageFacts(through, tuple(facts), tuple(wanted))
@@ -152,15 +152,15 @@ class PushPullInitiator:
     """
 
     def __init__(
-        self, knowledge: PushPullState, merge: Callable[[MemberFacts], None], *, wanted: tuple[NodeId, ...] = ()
+        self, state: PushPullState, merge: Callable[[MemberFacts], None], *, wanted: tuple[NodeId, ...] = ()
     ) -> None:
-        self._knowledge = knowledge
+        self._push_pull_state = state
         self._merge = merge
         self._to_fetch = list(wanted)
         self._to_push: list[NodeId] = []
         self._after: str | None = None  # the last node id compared; None before paging starts
         self._calls = 0
-        self.request: PushPull | None = self._fetch() if wanted else PushPull(CompareAll(knowledge.summary()))
+        self.request: PushPull | None = self._fetch() if wanted else PushPull(CompareAll(state.summary()))
 
     def receive(self, reply: PushPullReply) -> None:
         """Process the peer's reply to `request`, and set `request` to the next one.
@@ -168,11 +168,11 @@ class PushPullInitiator:
         Raises:
             ProtocolError: The reply does not match the request. This ends the exchange.
         """
-        asked, self.request = self.request, None
+        sent, self.request = self.request, None
         self._calls += 1
-        if asked is None or self._calls > CONVERSATION_CALLS_MAX:
+        if sent is None or self._calls > EXCHANGE_CALLS_MAX:
             raise ProtocolError("the gossip state exchange did not finish within its message limit")
-        match asked.step, reply.step:
+        match sent.step, reply.step:
             case CompareAll(), Compared(equal=equal):
                 if equal:
                     return
@@ -193,21 +193,21 @@ class PushPullInitiator:
             case PushFacts(), Merged():
                 pass
             case _:
-                raise ProtocolError(f"{type(reply.step).__name__} is not a valid reply to {type(asked.step).__name__}")
+                raise ProtocolError(f"{type(reply.step).__name__} is not a valid reply to {type(sent.step).__name__}")
         self.request = self._next()
 
     def _next(self) -> PushPull | None:
         if self._to_push:
-            facts = self._knowledge.page(self._to_push)
+            facts = self._push_pull_state.page(self._to_push)
             del self._to_push[: len(facts)]
             return PushPull(PushFacts(facts))
         if self._to_fetch:
             return self._fetch()
         if self._after is not None:
             after = self._after
-            rest = [node_id for node_id in self._knowledge.ids() if node_id > after][:PAGE_DIGESTS_MAX]
+            rest = [node_id for node_id in self._push_pull_state.ids() if node_id > after][:PAGE_DIGESTS_MAX]
             if rest:
-                return PushPull(ComparePage(tuple(self._knowledge.digest(node_id) for node_id in rest)))
+                return PushPull(ComparePage(tuple(self._push_pull_state.digest(node_id) for node_id in rest)))
         return None
 
     def _fetch(self) -> PushPull:
@@ -221,7 +221,7 @@ def size_of(facts: MemberFacts) -> int:
     return 48 + statement + record
 
 
-def within(budget_bytes: int, facts: Iterable[MemberFacts]) -> tuple[MemberFacts, ...]:
+def take_within(budget_bytes: int, facts: Iterable[MemberFacts]) -> tuple[MemberFacts, ...]:
     """Return the leading member states that fit in `budget_bytes`, but at least one, so that push-pull progresses."""
     taken: list[MemberFacts] = []
     for fact in facts:

@@ -29,6 +29,6 @@ class Awareness:
     def multiplier(self) -> int:
         return self._score + 1
 
-    def note(self, change: int) -> None:
+    def apply_delta(self, delta: int) -> None:
         """Adjust the score: -1 for an acked probe; positive if this node was suspected, paused, or missed nacks."""
-        self._score = max(0, min(self._limit, self._score + change))
+        self._score = max(0, min(self._limit, self._score + delta))

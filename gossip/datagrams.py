@@ -25,7 +25,7 @@ READ_BYTES = 2048
 
 LOOKUPS_MAX = 8
 NAMES_MAX = 1024
-NAME_KEPT_S = 5.0
+DNS_TTL_S = 5.0
 """The lifetime of a cached DNS result. A container gets a new address, under its old name, at each restart."""
 
 
@@ -72,7 +72,7 @@ class Datagrams:
                     raise
                 continue
             self._received += 1
-            yield datagram, joined(source[0], source[1])
+            yield datagram, join_address(source[0], source[1])
 
     def send_nowait(self, address: str, datagram: bytes) -> bool:
         """Send a datagram without blocking. Return False if it was dropped locally."""
@@ -90,7 +90,7 @@ class Datagrams:
 
     def look_up(self, address: str, nursery: trio.Nursery) -> None:
         """Resolve the address's host name in the background unless it is cached, so that no send waits for DNS."""
-        if numeric(address) is not None or address in self._resolving or len(self._resolving) >= LOOKUPS_MAX:
+        if numeric_address(address) is not None or address in self._resolving or len(self._resolving) >= LOOKUPS_MAX:
             return
         known = self._names.get(address)
         if known is None or trio.current_time() >= known[0]:
@@ -100,7 +100,7 @@ class Datagrams:
     async def _resolve(self, address: str) -> None:
         found: tuple[str, int] | None = None
         try:
-            host, port = split(address)
+            host, port = split_address(address)
             with trio.move_on_after(5.0):
                 answers = await trio.socket.getaddrinfo(host, port, family=self._socket.family, type=socket.SOCK_DGRAM)
                 found = (str(answers[0][4][0]), port)
@@ -110,21 +110,21 @@ class Datagrams:
             self._resolving.discard(address)
         if len(self._names) >= NAMES_MAX:
             self._names.clear()
-        self._names[address] = (trio.current_time() + NAME_KEPT_S, found)
+        self._names[address] = (trio.current_time() + DNS_TTL_S, found)
 
     def _resolved(self, address: str) -> tuple[str, int] | None:
-        target = numeric(address)
+        target = numeric_address(address)
         if target is None and address in self._names:
             target = self._names[address][1]
         return target
 
 
-def joined(host: str, port: int) -> str:
+def join_address(host: str, port: int) -> str:
     """Format host:port, with brackets around an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def split(address: str) -> tuple[str, int]:
+def split_address(address: str) -> tuple[str, int]:
     """Return the host and port of an address that takes datagrams.
 
     Raises:
@@ -137,10 +137,10 @@ def split(address: str) -> tuple[str, int]:
 
 
 @lru_cache(maxsize=NAMES_MAX)
-def numeric(address: str) -> tuple[str, int] | None:
+def numeric_address(address: str) -> tuple[str, int] | None:
     """Return (IP address, port), or None if the address needs a DNS lookup or is not HOST:PORT."""
     try:
-        host, port = split(address)
+        host, port = split_address(address)
         ipaddress.ip_address(host)
     except (UsageError, ValueError):
         return None

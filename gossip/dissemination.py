@@ -22,22 +22,22 @@ _Key = tuple[NodeId, str]
 
 
 @dataclass(slots=True)
-class _Rumour:
+class _Broadcast:
     key: _Key
     encoded: bytes
     order: int  # arrival order
     sent: int = 0
-    turn: int = field(init=False)  # sort key: fewest transmissions first, then newest first
+    sort_key: int = field(init=False)  # sort key: fewest transmissions first, then newest first
 
     def __post_init__(self) -> None:
-        self.turn = -self.order
+        self.sort_key = -self.order
 
-    def told(self) -> None:
+    def count_transmission(self) -> None:
         self.sent += 1
-        self.turn = (self.sent << 48) - self.order
+        self.sort_key = (self.sent << 48) - self.order
 
 
-_TURN = attrgetter("turn")
+_SORT_KEY = attrgetter("sort_key")
 
 
 class Dissemination:
@@ -48,14 +48,14 @@ class Dissemination:
     """
 
     def __init__(self) -> None:
-        self._rumours: dict[_Key, _Rumour] = {}
+        self._broadcasts: dict[_Key, _Broadcast] = {}
         self._confirming: dict[NodeId, list[_Key]] = {}  # confirmations; dropped together with their suspicion
         self._order = 0
-        self.left_over = 0
+        self.deferred = 0
         """Number of times that an update did not fit in a packet and had to wait for the next one."""
 
     def __len__(self) -> int:
-        return len(self._rumours)
+        return len(self._broadcasts)
 
     def push(self, update: Update) -> None:
         """Queue an update for broadcast, replacing the queued updates that it supersedes."""
@@ -75,17 +75,17 @@ class Dissemination:
 
     def _put(self, key: _Key, update: Update) -> None:
         self._order += 1
-        self._rumours[key] = _Rumour(key, GOSSIP.encode(update), self._order)
+        self._broadcasts[key] = _Broadcast(key, GOSSIP.encode(update), self._order)
 
     def _supersede(self, subject: NodeId) -> None:
         """Drop the queued alive, suspect or dead message about a member, and any confirmations of a suspicion."""
         for key in (*self._confirming.pop(subject, ()), (subject, "state")):
-            self._rumours.pop(key, None)
+            self._broadcasts.pop(key, None)
 
     def forget(self, node_id: NodeId) -> None:
         """Drop all queued updates about a removed member."""
         self._supersede(node_id)
-        self._rumours.pop((node_id, "record"), None)
+        self._broadcasts.pop((node_id, "record"), None)
 
     def take(self, budget_bytes: int, *, transmissions: int, first: tuple[bytes, ...] = ()) -> tuple[bytes, ...]:
         """Return the encoded updates to piggyback on one packet, and count one transmission for each.
@@ -97,22 +97,22 @@ class Dissemination:
         """
         taken = list(first)
         budget_bytes -= sum(len(encoded) + UPDATE_OVERHEAD_BYTES for encoded in first)
-        for rumour in sorted(self._rumours.values(), key=_TURN):
-            size = len(rumour.encoded) + UPDATE_OVERHEAD_BYTES
+        for broadcast in sorted(self._broadcasts.values(), key=_SORT_KEY):
+            size = len(broadcast.encoded) + UPDATE_OVERHEAD_BYTES
             if size > budget_bytes:
-                self.left_over += 1
+                self.deferred += 1
                 continue
-            if rumour.encoded not in taken:
-                taken.append(rumour.encoded)
+            if broadcast.encoded not in taken:
+                taken.append(broadcast.encoded)
                 budget_bytes -= size
-            rumour.told()
-            if rumour.sent >= transmissions:
-                del self._rumours[rumour.key]
+            broadcast.count_transmission()
+            if broadcast.sent >= transmissions:
+                del self._broadcasts[broadcast.key]
         return tuple(taken)
 
-    def telling(self, node_id: NodeId) -> bool:
+    def is_broadcasting(self, node_id: NodeId) -> bool:
         """Return whether a liveness update about the member is still queued for broadcast."""
-        return (node_id, "state") in self._rumours
+        return (node_id, "state") in self._broadcasts
 
 
 def subject_of(update: Update) -> NodeId:

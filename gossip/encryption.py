@@ -39,7 +39,7 @@ from mesh.names import NodeId, base32
 FORMAT = 1
 _HEADER = struct.Struct(">BI16sQ8sQ")
 HEADER_BYTES = _HEADER.size
-SEAL_OVERHEAD_BYTES = HEADER_BYTES + 16
+ENCRYPTION_OVERHEAD_BYTES = HEADER_BYTES + 16
 
 WINDOW_BITS = 1024
 """Size of the replay window, in datagrams. At 5,000 per second it tolerates 0.2 s of reordering."""
@@ -81,13 +81,13 @@ class _Window:
     newest: int = -1
     seen: int = 0
 
-    def fresh(self, counter: int) -> bool:
+    def is_fresh(self, counter: int) -> bool:
         if counter > self.newest:
             return True
         behind = self.newest - counter
         return behind < WINDOW_BITS and not self.seen >> behind & 1
 
-    def note(self, counter: int) -> None:
+    def mark_seen(self, counter: int) -> None:
         if counter > self.newest:
             shift = counter - self.newest
             self.seen = (self.seen << shift if shift < WINDOW_BITS else 0) | 1
@@ -97,7 +97,7 @@ class _Window:
             self.seen |= 1 << self.newest - counter
 
 
-_Start = tuple[int, bytes]
+_Boot = tuple[int, bytes]
 """Identifies one boot of a node: (boot counter, boot nonce as it appears in the header)."""
 
 FORMER_MAX = 8
@@ -108,7 +108,7 @@ FORMER_MAX = 8
 class _Sender:
     """The decryption state for one run of a peer's process: a cipher and a replay window per gossip key."""
 
-    start: _Start
+    boot: _Boot
     heard_at: float
     windows: dict[int, _Window] = field(default_factory=dict)  # keyed by key generation, like `ciphers`
     ciphers: dict[int, AESGCM] = field(default_factory=dict)
@@ -130,7 +130,7 @@ class CipherStatistics:
     refused_tag: int
     refused_replay: int
     refused_sender: int
-    twins: int  # datagrams from a cloned node: same boot counter, different nonce
+    clones: int  # datagrams from a cloned node: same boot counter, different nonce
 
 
 class DatagramCipher:
@@ -161,9 +161,9 @@ class DatagramCipher:
         self._outgoing: GossipKey | None = None
         self._outgoing_until = 0.0
         self._senders: dict[NodeId, _Sender] = {}  # the currently accepted boot of each sender
-        self._former: dict[NodeId, dict[_Start, _Sender]] = {}  # superseded boots, oldest first
-        self._named: dict[NodeId, _Start] = {}
-        self._awaited: dict[NodeId, _Start] = {}  # boots newly recorded in the cluster state and not yet heard from
+        self._former: dict[NodeId, dict[_Boot, _Sender]] = {}  # superseded boots, oldest first
+        self._recorded: dict[NodeId, _Boot] = {}
+        self._awaited: dict[NodeId, _Boot] = {}  # boots newly recorded in the cluster state and not yet heard from
         self._refused = {"key": 0, "tag": 0, "replay": 0, "sender": 0, "twin": 0}
 
     def statistics(self) -> CipherStatistics:
@@ -186,23 +186,23 @@ class DatagramCipher:
             for sender in former.values():
                 sender.keep_only(kept)
 
-    def set_starts(self, starts: Mapping[NodeId, tuple[int, bytes]]) -> None:
+    def set_boots(self, boots: Mapping[NodeId, tuple[int, bytes]]) -> None:
         """Record each member's latest startup, as a (boot counter, nonce) from the cluster state, for replay checks.
 
         Datagrams from a newly recorded startup are accepted immediately even if its counter is lower, because a disk
         wipe resets the counter.
         """
-        named = {node_id: (counter, _wire_nonce(nonce)) for node_id, (counter, nonce) in starts.items()}
-        self._awaited |= {node_id: start for node_id, start in named.items() if self._named.get(node_id) != start}
-        self._named = named
+        recorded = {node_id: (counter, _wire_nonce(nonce)) for node_id, (counter, nonce) in boots.items()}
+        self._awaited |= {node_id: boot for node_id, boot in recorded.items() if self._recorded.get(node_id) != boot}
+        self._recorded = recorded
 
     def keep_only(self, node_ids: frozenset[NodeId]) -> None:
         """Drop the replay state of every node that is not in `node_ids`."""
-        self._awaited = {node_id: start for node_id, start in self._awaited.items() if node_id in node_ids}
+        self._awaited = {node_id: boot for node_id, boot in self._awaited.items() if node_id in node_ids}
         self._senders = {node_id: sender for node_id, sender in self._senders.items() if node_id in node_ids}
         self._former = {node_id: former for node_id, former in self._former.items() if node_id in node_ids}
 
-    def seal(self, now: float, plaintext: bytes) -> bytes:
+    def encrypt(self, now: float, plaintext: bytes) -> bytes:
         """Encrypt a payload and return the datagram.
 
         Raises:
@@ -216,23 +216,23 @@ class DatagramCipher:
         if self._cipher is None or self._cipher[0] != first:
             self._cipher = (first, _cipher(first, self._me, self._boot_counter, self._boot_nonce))
         header = _HEADER.pack(FORMAT, first.generation, self._me, self._boot_counter, self._boot_nonce, self._counter)
-        sealed = self._cipher[1].encrypt(_nonce(self._counter), plaintext, header)
+        ciphertext = self._cipher[1].encrypt(_nonce(self._counter), plaintext, header)
         self._counter += 1
-        return header + sealed
+        return header + ciphertext
 
     def is_own(self, datagram: bytes) -> bool:
         """Return whether the datagram's header names this run of this node as its sender."""
         own = (self._me, self._boot_counter, self._boot_nonce)
         return len(datagram) >= HEADER_BYTES and _HEADER.unpack_from(datagram)[2:5] == own
 
-    def open(self, now: float, datagram: bytes) -> tuple[NodeId, bytes]:
+    def decrypt(self, now: float, datagram: bytes) -> tuple[NodeId, bytes]:
         """Decrypt a datagram and return its sender and payload. Each datagram is accepted only once.
 
         Raises:
             ProtocolError: The datagram is corrupt, replayed, from a non-member, or uses an unknown or outdated key.
                 Only a statistics counter has changed.
         """
-        if len(datagram) < SEAL_OVERHEAD_BYTES or datagram[0] != FORMAT:
+        if len(datagram) < ENCRYPTION_OVERHEAD_BYTES or datagram[0] != FORMAT:
             raise self._refuse("tag", "the datagram is not in the encrypted gossip format")
         _, generation, raw_id, boot_counter, boot_nonce, counter = _HEADER.unpack_from(datagram)
         node_id = NodeId(base32(raw_id))
@@ -244,12 +244,12 @@ class DatagramCipher:
         known = self._senders.get(node_id)
         if known is not None and generation < known.generation:
             raise self._refuse("key", "the datagram uses an outdated key")
-        start = (boot_counter, boot_nonce)
+        boot = (boot_counter, boot_nonce)
         sender = known
-        if sender is None or sender.start != start:
-            sender = self._other_start(now, node_id, start, generation)
+        if sender is None or sender.boot != boot:
+            sender = self._sender_for_boot(now, node_id, boot, generation)
         window = sender.windows.get(generation) or _Window()
-        if not window.fresh(counter):
+        if not window.is_fresh(counter):
             raise self._refuse("replay", "the datagram is a duplicate")
         cipher = sender.ciphers.get(generation) or _cipher(key, raw_id, boot_counter, boot_nonce)
         try:
@@ -258,13 +258,13 @@ class DatagramCipher:
             raise self._refuse("tag", "the datagram failed authentication") from None
         sender.ciphers[generation] = cipher
         sender.windows[generation] = window
-        window.note(counter)
+        window.mark_seen(counter)
         sender.heard_at = now
         if sender is not known:
-            self._take_place(node_id, sender)
+            self._replace_sender(node_id, sender)
         return node_id, plaintext
 
-    def _other_start(self, now: float, node_id: NodeId, start: _Start, generation: int) -> _Sender:
+    def _sender_for_boot(self, now: float, node_id: NodeId, boot: _Boot, generation: int) -> _Sender:
         """Return the decryption state for a sender that seems to have restarted, or raise `ProtocolError`.
 
         The caller must still authenticate the datagram. Datagrams from the sender's earlier processes are rejected,
@@ -273,26 +273,26 @@ class DatagramCipher:
         only mistaken for an earlier one.
         """
         known = self._senders.get(node_id)
-        former = self._former.get(node_id, {}).get(start)
-        if known is None or self._awaited.get(node_id) == start:
-            return former or _Sender(start, now)
-        is_over = former is not None and self._named.get(node_id) != start
-        is_earlier = start[0] <= known.start[0] and now - known.heard_at <= QUIET_S
-        if is_over or (is_earlier and generation <= known.generation):
-            if start[0] == known.start[0]:
+        former = self._former.get(node_id, {}).get(boot)
+        if known is None or self._awaited.get(node_id) == boot:
+            return former or _Sender(boot, now)
+        is_superseded = former is not None and self._recorded.get(node_id) != boot
+        is_earlier = boot[0] <= known.boot[0] and now - known.heard_at <= QUIET_S
+        if is_superseded or (is_earlier and generation <= known.generation):
+            if boot[0] == known.boot[0]:
                 raise self._refuse("twin", "two instances of one node use the same boot counter")
             raise self._refuse("replay", "the datagram is from an earlier run of the node")
-        return former or _Sender(start, now)
+        return former or _Sender(boot, now)
 
-    def _take_place(self, node_id: NodeId, sender: _Sender) -> None:
+    def _replace_sender(self, node_id: NodeId, sender: _Sender) -> None:
         """Switch to a restarted peer's new decryption state, and remember its previous run to reject replays."""
         before = self._senders.get(node_id)
         if before is not None:
             before.ciphers.clear()
-            former = self._former.get(node_id, {}) | {before.start: before}
+            former = self._former.get(node_id, {}) | {before.boot: before}
             self._former[node_id] = dict(list(former.items())[-FORMER_MAX:])
         self._senders[node_id] = sender
-        if self._awaited.get(node_id) == sender.start:
+        if self._awaited.get(node_id) == sender.boot:
             del self._awaited[node_id]
 
     def _refuse(self, kind: str, what: str) -> ProtocolError:

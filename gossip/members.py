@@ -32,14 +32,14 @@ from gossip.messages import (
     CLAIM_DOMAIN,
     Claim,
     Dead,
-    Standing,
+    NodeStatus,
     Statement,
     Suspect,
     signed_bytes,
 )
 from mesh.names import NodeId
 
-DETOURS = 2
+INDIRECT_PROBES_MIN = 2
 """Number of consecutive probes answered only indirectly before the direct path is reported as broken."""
 
 Verify = Callable[[bytes, bytes, bytes, bytes], bool]
@@ -103,12 +103,12 @@ class Member:
     heard_at: float = float("-inf")
     ledger_addresses: tuple[str, ...] = ()
     heard_from: str = ""
-    record_told: tuple[int, int] | None = None  # (boot counter, version) of its record, from its latest packet
+    advertised_version: tuple[int, int] | None = None  # (boot counter, version) of its record, from its latest packet
     failures: int = 0  # consecutive failed probes; selects the address to try
-    detours: int = 0  # consecutive probes answered only through another node
-    takes_datagrams: bool = False  # it acknowledges them, and none was lost recently
+    indirect_probes: int = 0  # consecutive probes answered only through another node
+    acks_datagrams: bool = False  # it acknowledges them, and none was lost recently
     datagram_lost_at: float = float("-inf")
-    is_elsewhere: bool = False  # its latest link was not TCP, so its private addresses belong to another network
+    is_on_other_network: bool = False  # its latest link was not TCP, so its private addresses belong to another network
     direct_boot: int = -1  # the boot counter of its latest run that acknowledged a datagram
 
     @property
@@ -122,7 +122,7 @@ class Member:
     @property
     def is_indirect(self) -> bool:
         """Whether the member answers probes only through other nodes. A single such probe may be packet loss."""
-        return self.detours >= DETOURS
+        return self.indirect_probes >= INDIRECT_PROBES_MIN
 
     @property
     def incarnation(self) -> int:
@@ -146,34 +146,34 @@ class Member:
         known = self.addresses
         return known[self.failures % len(known)] if known else ""
 
-    def accusable(self, claim: Claim, now: float) -> bool:
+    def may_be_suspected(self, claim: Claim, now: float) -> bool:
         """Return whether the member may be suspected, given the status (here, away or left) announced in `claim`.
 
         If this node learns of a planned absence only from a suspicion, it trusts the accuser that the absence is over.
         """
-        if claim.body.standing is Standing.AWAY:
+        if claim.body.status is NodeStatus.AWAY:
             return claim != self.claim or now >= self.away_until
-        return claim.body.standing is Standing.HERE
+        return claim.body.status is NodeStatus.HERE
 
-    def probed(self, now: float) -> bool:
+    def is_probe_target(self, now: float) -> bool:
         """Return whether the member is a target of regular probes."""
         claim = self.claim
         if claim is None or isinstance(self.statement, Dead):
             return False
-        return isinstance(self.statement, Suspect) or self.accusable(claim, now)
+        return isinstance(self.statement, Suspect) or self.may_be_suspected(claim, now)
 
 
 STATE_OF = {
-    Standing.HERE: MemberState.ALIVE,
-    Standing.AWAY: MemberState.AWAY,
-    Standing.LEFT: MemberState.LEFT,
+    NodeStatus.HERE: MemberState.ALIVE,
+    NodeStatus.AWAY: MemberState.AWAY,
+    NodeStatus.LEFT: MemberState.LEFT,
 }
 
 
 def state_of(statement: Statement) -> MemberState:
     """Return the member state that a Claim, Suspect or Dead message implies."""
     if isinstance(statement, Claim):
-        return STATE_OF[statement.body.standing]
+        return STATE_OF[statement.body.status]
     return MemberState.SUSPECT if isinstance(statement, Suspect) else MemberState.DOWN
 
 
@@ -217,7 +217,7 @@ class Members:
         """Return the number of alive or suspect members, including this node."""
         return 1 + self._live
 
-    def enter(self, now: float, member: Member, state: MemberState) -> None:
+    def set_state(self, now: float, member: Member, state: MemberState) -> None:
         """Move a member to `state` and update the count of live members."""
         if state is not member.state:
             self._live += (state in LIVE) - (member.state in LIVE)
@@ -230,16 +230,16 @@ class Members:
             The ids of the removed members, and the sorted ids of the added members.
         """
         self.my_key = keys.get(self.me, self.my_key)
-        gone = frozenset(self._members) - frozenset(keys)
-        for node_id in gone:
+        removed = frozenset(self._members) - frozenset(keys)
+        for node_id in removed:
             self._live -= self._members.pop(node_id).state in LIVE
-        self._order = [node_id for node_id in self._order if node_id not in gone]
-        fresh = tuple(sorted(node_id for node_id in keys if node_id not in self._members and node_id != self.me))
-        for node_id in fresh:
+        self._order = [node_id for node_id in self._order if node_id not in removed]
+        added = tuple(sorted(node_id for node_id in keys if node_id not in self._members and node_id != self.me))
+        for node_id in added:
             self._members[node_id] = Member(node_id, keys[node_id], now)
             # Insert at a random position, so that the nodes do not all probe a new member in the same second.
             self._order.insert(self.rng.randint(0, len(self._order)), node_id)
-        return gone, fresh
+        return removed, added
 
     def next_target(self, now: float) -> Member | None:
         """Return the next member to probe: round-robin over a list that is reshuffled after each pass (SWIM §4.3)."""
@@ -249,7 +249,7 @@ class Members:
                 self.rng.shuffle(self._order)
             member = self._members[self._order[self._position]]
             self._position += 1
-            if member.probed(now):
+            if member.is_probe_target(now):
                 return member
         return None
 
@@ -272,15 +272,15 @@ class Members:
         if not isinstance(statement, Claim):
             if statement.accuser != self.me and statement.accuser not in self._members:
                 return self._refuse()
-            accused_already = not isinstance(member.statement, Claim) and member.claim == claim
-            if not accused_already and not member.accusable(claim, now):
+            is_already_suspected = not isinstance(member.statement, Claim) and member.claim == claim
+            if not is_already_suspected and not member.may_be_suspected(claim, now):
                 return self._refuse()
         if new == member.rank:
             return Applied.CONFIRMS if isinstance(statement, Suspect) else Applied.STALE
-        if not self._vouched(member, claim):
+        if not self._is_authentic(member, claim):
             return self._refuse()
         member.statement, member.rank = statement, new
-        self.enter(now, member, state_of(statement))
+        self.set_state(now, member, state_of(statement))
         if isinstance(statement, Claim):
             member.failures = 0
             # Older versions send a wall-clock end time instead of a duration. Treat that as zero.
@@ -291,7 +291,7 @@ class Members:
         """Return whether an alive message is signed with this node's key, by this node or by a clone of it."""
         return self.verify(self.my_key, CLAIM_DOMAIN, signed_bytes(claim.body), claim.signature)
 
-    def _vouched(self, member: Member, claim: Claim) -> bool:
+    def _is_authentic(self, member: Member, claim: Claim) -> bool:
         """Return whether an alive message has the member's valid signature. A stored one is not verified again."""
         if member.claim == claim:
             return True

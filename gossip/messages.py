@@ -35,7 +35,7 @@ def first_incarnation(boot_counter: int) -> int:
     return boot_counter << BOOT_SHIFT
 
 
-class Standing(Enum):
+class NodeStatus(Enum):
     """The status that a node announces for itself: present, temporarily away, or left."""
 
     HERE = 1
@@ -58,7 +58,7 @@ class ClaimBody:
 
     node_id: NodeId
     incarnation: int
-    standing: Standing
+    status: NodeStatus
     away_ms: int  # a duration, because wall clocks may differ by hours; 0 unless away
     address: str  # host:port for datagrams; "" when none is known
 
@@ -246,7 +246,10 @@ def signed_bytes(body: ClaimBody) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class FactsDigest:
-    """The versions of one member's liveness state and metadata record, which push-pull compares."""
+    """The versions of one member's liveness state and metadata record, which push-pull compares.
+
+    `PushPullState.summary` hashes its `repr`, so the names of the class and its fields are part of the protocol.
+    """
 
     node_id: NodeId
     incarnation: int  # 0: unknown

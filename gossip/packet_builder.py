@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gossip.dissemination import Dissemination, transmissions_max
-from gossip.encryption import SEAL_OVERHEAD_BYTES
+from gossip.encryption import ENCRYPTION_OVERHEAD_BYTES
 from gossip.members import Member, Members, MemberState
 from gossip.messages import GOSSIP, PACKET_OVERHEAD_BYTES, Body, Claim, Ping, RecordAdvert, WirePacket
 from gossip.outbox import Outbox, Send
@@ -54,16 +54,16 @@ class PacketBuilder:
             first.append(GOSSIP.encode(member.statement))
         if introduce or member.state in _NEEDS_MY_CLAIM:
             first.append(GOSSIP.encode(self._presence.claim))
-        held = self._records.version(member.node_id)
-        if member.record_told is not None and member.record_told < held:
-            first.append(GOSSIP.encode(RecordAdvert(member.node_id, *held)))
+        stored = self._records.version(member.node_id)
+        if member.advertised_version is not None and member.advertised_version < stored:
+            first.append(GOSSIP.encode(RecordAdvert(member.node_id, *stored)))
         payload = self._fill(body, tuple(first))
         self._outbox.sends.extend(Send(member.node_id, path, payload) for path in paths)
 
     def _fill(self, body: Body, first: tuple[bytes, ...]) -> bytes:
         record_boot, record_version = self._records.own_version
         bare = WirePacket(self._presence.incarnation, record_boot, record_version, body, ())
-        room = DATAGRAM_BYTES_MAX - SEAL_OVERHEAD_BYTES - PACKET_OVERHEAD_BYTES - len(GOSSIP.encode(bare))
+        budget_bytes = DATAGRAM_BYTES_MAX - ENCRYPTION_OVERHEAD_BYTES - PACKET_OVERHEAD_BYTES - len(GOSSIP.encode(bare))
         transmissions = transmissions_max(len(self._members), RETRANSMIT_FACTOR)
-        updates = self._dissemination.take(room, transmissions=transmissions, first=first)
+        updates = self._dissemination.take(budget_bytes, transmissions=transmissions, first=first)
         return GOSSIP.encode(WirePacket(bare.incarnation, record_boot, record_version, body, updates))

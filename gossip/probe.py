@@ -48,7 +48,7 @@ class Probe:
         self.incarnation = incarnation
         self.started = started
         self.regular = regular
-        self.asked = False
+        self.is_indirect = False
         self.stream = StreamOutcome.NOT_TRIED
         self._direct_until = direct_until
         self._round_until = round_until
@@ -57,15 +57,15 @@ class Probe:
         self._nacks: set[NodeId] = set()
 
     def next_deadline(self) -> float:
-        return self._round_until if self.asked else min(self._direct_until, self._round_until)
+        return self._round_until if self.is_indirect else min(self._direct_until, self._round_until)
 
-    def wants_helpers(self, now: float) -> bool:
+    def needs_indirect(self, now: float) -> bool:
         """Return whether the direct ping has timed out and indirect probes have not been requested yet."""
-        return not self.asked and now >= self._direct_until
+        return not self.is_indirect and now >= self._direct_until
 
-    def ask(self, helpers: tuple[NodeId, ...]) -> None:
+    def start_indirect(self, helpers: tuple[NodeId, ...]) -> None:
         """Record that `helpers` were asked for indirect probes and that the TCP fallback ping has started."""
-        self.asked = True
+        self.is_indirect = True
         self.stream = StreamOutcome.PENDING
         self._helpers = frozenset(helpers)
 
@@ -84,7 +84,7 @@ class Probe:
     def stream_result(self, alive: bool) -> None:
         self.stream = StreamOutcome.ALIVE if alive else StreamOutcome.FAILED
 
-    def over(self, now: float) -> bool:
+    def is_expired(self, now: float) -> bool:
         return now >= self._round_until
 
     def verdict(self) -> Verdict:

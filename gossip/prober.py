@@ -13,20 +13,20 @@ from gossip.messages import Ack, Nack, Ping, PingRequest
 from gossip.outbox import Outbox, ProbeByStream
 from gossip.packet_builder import PacketBuilder
 from gossip.probe import Probe, Verdict
-from gossip.profiles import CONFIRMATIONS, HELPERS, Profile
+from gossip.profiles import CONFIRMATIONS, INDIRECT_CHECKS, Profile
 from gossip.rounds import Rounds
 from gossip.routes import LINK, note_datagram_ack, note_datagram_loss
 from gossip.suspicion_handler import SuspicionHandler
 from mesh.names import NodeId
 
-HELPING = frozenset({MemberState.ALIVE})
-HEARING = frozenset({MemberState.ALIVE, MemberState.SUSPECT})
-LOST = frozenset({MemberState.DOWN, MemberState.UNKNOWN})
+HELPER_STATES = frozenset({MemberState.ALIVE})
+LIVE_STATES = frozenset({MemberState.ALIVE, MemberState.SUSPECT})
+LOST_STATES = frozenset({MemberState.DOWN, MemberState.UNKNOWN})
 
-GREETINGS_A_TICK = 16
+EARLY_PINGS_PER_TICK = 16
 """Maximum pings per tick to newly added members. In a large mesh, push-pull discovers the rest."""
 
-DATAGRAMS_AT_LEAST_EVERY_S = 10.0
+DATAGRAM_INTERVAL_S_MAX = 10.0
 """A probe is not skipped after this long without a gossip packet, even if connection traffic shows a member is alive.
 
 This tests the UDP path and keeps its NAT mappings open (RFC 4787 section 4.3: routers may drop them after two minutes,
@@ -51,8 +51,8 @@ class Prober:
         profile: Profile,
         members: Members,
         awareness: Awareness,
-        judgement: SuspicionHandler,
-        postman: PacketBuilder,
+        suspicion_handler: SuspicionHandler,
+        packet_builder: PacketBuilder,
         outbox: Outbox,
         rng: random.Random,
         *,
@@ -65,12 +65,12 @@ class Prober:
         self._profile = profile
         self._members = members
         self._awareness = awareness
-        self._judgement = judgement
-        self._postman = postman
+        self._suspicion_handler = suspicion_handler
+        self._packet_builder = packet_builder
         self._outbox = outbox
         self._rng = rng
         self._rounds = Rounds(profile, awareness, rng)
-        self._greet: list[NodeId] = []
+        self._early_pings: list[NodeId] = []
         # Nodes that started together must not probe in step.
         self._probe_at = now + rng.random() * profile.probe_interval_s
         self._lost_probe_at = now + rng.random() * profile.lost_probe_interval_s
@@ -80,18 +80,20 @@ class Prober:
 
     def tick(self, now: float) -> None:
         for relay in self._rounds.take_nacks(now):
-            self._postman.send(self._members[relay.requester], Nack(relay.requester_sequence), source=relay.source)
-        for probe in self._rounds.take_over(now):
+            self._packet_builder.send(
+                self._members[relay.requester], Nack(relay.requester_sequence), source=relay.source
+            )
+        for probe in self._rounds.take_expired(now):
             self._finish(now, probe)
-        for probe in self._rounds.wanting_helpers(now):
-            self._ask_helpers(probe)
+        for probe in self._rounds.needing_indirect(now):
+            self._probe_indirectly(probe)
         half_s = self._profile.probe_interval_s / 2
         if now >= self._probe_at:
             self._probe_next(now)
             if now + half_s >= self._lost_probe_at:
-                self._look_for_the_lost(now)
+                self._ping_lost_members(now)
         elif now >= self._lost_probe_at:
-            self._look_for_the_lost(now)
+            self._ping_lost_members(now)
             self._lost_probe_at -= half_s  # drift towards the probe timer, so that an idle node wakes once for both
 
     def postpone(self, by_s: float) -> None:
@@ -101,80 +103,82 @@ class Prober:
     def forget(self, node_id: NodeId) -> None:
         """Drop the running and planned probes of a removed member."""
         self._rounds.forget(node_id)
-        self._greet = [greeted for greeted in self._greet if greeted != node_id]
+        self._early_pings = [pending for pending in self._early_pings if pending != node_id]
 
-    def greet(self, now: float, node_ids: tuple[NodeId, ...]) -> None:
+    def ping_soon(self, now: float, node_ids: tuple[NodeId, ...]) -> None:
         """Schedule an early ping to members that are new or have a new address."""
-        self._greet += [node_id for node_id in node_ids if node_id not in self._greet]
-        if self._greet:
+        self._early_pings += [node_id for node_id in node_ids if node_id not in self._early_pings]
+        if self._early_pings:
             self._lost_probe_at = min(self._lost_probe_at, now)
 
     # Incoming probe messages.
 
-    def answer_ping(self, member: Member, ping: Ping, source: str, *, incarnation: int) -> None:
+    def handle_ping(self, member: Member, ping: Ping, source: str, *, incarnation: int) -> None:
         """Ack a ping, unless it was meant for a node that had this address before."""
         if ping.target == self._members.me:
-            self._postman.send(
+            self._packet_builder.send(
                 member, Ack(ping.sequence), source=source, introduce=ping.known_incarnation < incarnation
             )
             if member.is_indirect and source != LINK:  # a direct ping arrived, so the reverse path may work again too
-                self._greet_one(member)
+                self._send_ping(member)
 
-    def probe_for(self, now: float, sender: NodeId, request: PingRequest, source: str) -> None:
+    def handle_ping_request(self, now: float, sender: NodeId, request: PingRequest, source: str) -> None:
         """Handle a ping-req: ping the target on the sender's behalf, to relay its ack or send a nack later."""
         target = self._members.get(request.target)
         if target is None:
             return
         sequence = self._rounds.relay(now, sender, request.sequence, target.node_id, source)
         if sequence is not None:
-            self._postman.send(target, self._ping(target, sequence))
+            self._packet_builder.send(target, self._ping(target, sequence))
 
-    def acked(self, now: float, sender: NodeId, sequence: int, source: str) -> None:
+    def handle_ack(self, now: float, sender: NodeId, sequence: int, source: str) -> None:
         """Handle an ack for a local probe, or relay it if the ping was sent on another member's behalf."""
         member = self._members[sender]
         if source != LINK:
             note_datagram_ack(now, member)
-        is_detour = source == LINK and self._postman.routes.is_detour(member)
-        if not is_detour:
+        is_relayed = source == LINK and self._packet_builder.routes.fell_back_to_relay(member)
+        if not is_relayed:
             self.note_direct(member)
         relay = self._rounds.take_relay(sender, sequence)
         if relay is not None:
-            self._postman.send(self._members[relay.requester], Ack(relay.requester_sequence), source=relay.source)
+            self._packet_builder.send(
+                self._members[relay.requester], Ack(relay.requester_sequence), source=relay.source
+            )
             return
         probe = self._rounds.take_acked(sender, sequence)
         if probe is None:
             return
-        self._awareness.note(-1)
+        self._awareness.apply_delta(-1)
         target = self._members[probe.target]
         # If only an indirect probe succeeded, try another address next time.
         target.failures = 0 if sender == target.node_id else target.failures + 1
         if sender != target.node_id:
             note_datagram_loss(now, target)
-        if sender != target.node_id or is_detour:
-            self._note_detour(now, target, probe, sender)
+        if sender != target.node_id or is_relayed:
+            self._note_indirect(now, target, probe, sender)
         if probe.regular:
             # Apply the improved health score to the round that is already scheduled.
             interval_s = self._profile.probe_interval_s * self._awareness.multiplier
             self._probe_at = max(now, min(self._probe_at, probe.started + interval_s))
 
-    def _note_detour(self, now: float, target: Member, probe: Probe, sender: NodeId) -> None:
+    def _note_indirect(self, now: float, target: Member, probe: Probe, sender: NodeId) -> None:
         """Count a probe that succeeded only through another node, and report the broken direct path if this repeats."""
-        told = target.is_indirect
-        target.detours += 1
-        if target.is_indirect and not told:
+        was_indirect = target.is_indirect
+        target.indirect_probes += 1
+        if target.is_indirect and not was_indirect:
             waited_ms = round((now - probe.started) * 1000)
             helper = None if sender == target.node_id else sender
             how = "relayed its reply" if helper else "it replied through a relay"
-            how += f"; no direct reply in {waited_ms} ms ({target.detours} probes in a row)"
+            how += f"; no direct reply in {waited_ms} ms ({target.indirect_probes} probes in a row)"
             self._outbox.notes.append(Note(target.node_id, "indirect", helper, how))
 
     def note_direct(self, target: Member) -> None:
         """Record that the member answered directly, with an ack or a connection handshake."""
         if target.is_indirect:
             self._outbox.notes.append(Note(target.node_id, "direct", None, "responding directly again"))
-        target.detours = 0
+        target.indirect_probes = 0
 
-    def nacked(self, sender: NodeId, sequence: int) -> None:
+    def handle_nack(self, sender: NodeId, sequence: int) -> None:
         probe = self._rounds.get(sequence)
         if probe is not None:
             probe.nack(sender)
@@ -193,7 +197,7 @@ class Prober:
         """Start a short unscheduled probe, unless an equivalent probe of the member is already running."""
         if not self._rounds.probing(member.node_id, link_closed=link_closed):
             probe = self._rounds.start_urgent(now, member.node_id, member.incarnation, link_closed=link_closed)
-            self._postman.send(member, self._ping(member, probe.sequence))
+            self._packet_builder.send(member, self._ping(member, probe.sequence))
 
     def check_suspect(self, now: float, member: Member) -> None:
         """Probe a member that another node suspects, so that K independent confirmations arrive within one round.
@@ -210,25 +214,25 @@ class Prober:
         member = self._members.next_target(now)
         if member is None:
             return
-        if self._speaks_by_itself(now, member):
-            self._judgement.hear(now)
+        if self._has_recent_traffic(now, member):
+            self._suspicion_handler.note_contact(now)
             return
         if self._is_watched_by_link(now, member):
             return
         probe = self._rounds.start(now, member.node_id, member.incarnation)
-        self._postman.send(member, self._ping(member, probe.sequence))
+        self._packet_builder.send(member, self._ping(member, probe.sequence))
 
-    def _speaks_by_itself(self, now: float, member: Member) -> bool:
+    def _has_recent_traffic(self, now: float, member: Member) -> bool:
         """Return whether a probe can be skipped because data has just arrived on the member's connection.
 
         This is common between a Raft leader and its voters. A node with degraded local health never skips a probe, and
         all nodes still ping occasionally.
         """
-        is_well = member.state is MemberState.ALIVE and not member.detours and not member.failures
-        is_near = now - member.heard_at < DATAGRAMS_AT_LEAST_EVERY_S
+        is_healthy = member.state is MemberState.ALIVE and not member.indirect_probes and not member.failures
+        is_recent = now - member.heard_at < DATAGRAM_INTERVAL_S_MAX
         return (
-            is_well
-            and is_near
+            is_healthy
+            and is_recent
             and self._awareness.score == 0
             and self._silent_s(member.node_id) < self._profile.probe_interval_s
         )
@@ -238,15 +242,15 @@ class Prober:
 
         Probes go on until acks have restored this node's health, and until a lost direct path has been reported.
         """
-        is_news = self._postman.routes.is_detour(member) and not member.is_indirect
-        is_well = member.state is MemberState.ALIVE and self._awareness.score == 0 and not is_news
-        return is_well and now - member.heard_at < METERED_EVERY_S and self._is_metered(member.node_id)
+        is_unreported = self._packet_builder.routes.fell_back_to_relay(member) and not member.is_indirect
+        is_healthy = member.state is MemberState.ALIVE and self._awareness.score == 0 and not is_unreported
+        return is_healthy and now - member.heard_at < METERED_EVERY_S and self._is_metered(member.node_id)
 
-    def _ask_helpers(self, probe: Probe) -> None:
-        helpers = self._members.sample(HELPERS, states=HELPING, without=probe.target)
+    def _probe_indirectly(self, probe: Probe) -> None:
+        helpers = self._members.sample(INDIRECT_CHECKS, states=HELPER_STATES, without=probe.target)
         for helper in helpers:
-            self._postman.send(helper, PingRequest(probe.sequence, probe.target))
-        probe.ask(tuple(helper.node_id for helper in helpers))
+            self._packet_builder.send(helper, PingRequest(probe.sequence, probe.target))
+        probe.start_indirect(tuple(helper.node_id for helper in helpers))
         self._outbox.stream_probes.append(ProbeByStream(probe.target, probe.sequence, probe.next_deadline()))
 
     def _finish(self, now: float, probe: Probe) -> None:
@@ -259,56 +263,56 @@ class Prober:
                 )
             member.failures += 1
             return
-        self._awareness.note(probe.health_change())
+        self._awareness.apply_delta(probe.health_change())
         member.failures += 1
         if member.incarnation > probe.incarnation:
             return  # the member refuted or restarted during the round, so the result is stale
-        if not probe.link_closed and not self._may_judge(now, probe.started):
+        if not probe.link_closed and not self._may_suspect(now, probe.started):
             return
-        if member.state in HEARING or member.probed(now):
-            self._judgement.accuse(now, member, probe.evidence(now))
+        if member.state in LIVE_STATES or member.is_probe_target(now):
+            self._suspicion_handler.suspect(now, member, probe.evidence(now))
 
-    def _may_judge(self, now: float, since: float) -> bool:
+    def _may_suspect(self, now: float, since: float) -> bool:
         """Return whether a failed probe may raise a suspicion. It may not if this node itself seems to be cut off.
 
         Data received on any peer connection after `since` also shows that it is not cut off.
         """
-        if self._judgement.may_judge(now, since):
+        if self._suspicion_handler.may_suspect(now, since):
             return True
         is_heard = any(self._silent_s(member.node_id) < now - since for member in self._members)
         if is_heard:
-            self._judgement.hear(now)
+            self._suspicion_handler.note_contact(now)
         return is_heard
 
-    def _look_for_the_lost(self, now: float) -> None:
+    def _ping_lost_members(self, now: float) -> None:
         """Ping new members, one dead or unknown member, and the members that are reachable only indirectly.
 
         Otherwise the sides of a healed partition would never reconnect, and a restored direct path would be noticed a
         round late.
         """
         self._lost_probe_at = now + self._profile.lost_probe_interval_s
-        greeted, self._greet = self._greet[:GREETINGS_A_TICK], self._greet[GREETINGS_A_TICK:]
-        if self._greet:
+        node_ids, self._early_pings = self._early_pings[:EARLY_PINGS_PER_TICK], self._early_pings[EARLY_PINGS_PER_TICK:]
+        if self._early_pings:
             self._lost_probe_at = now + self._profile.gossip_interval_s
-        targets = [member for member in map(self._members.get, greeted) if member is not None]
-        targets += self._members.sample(1, states=LOST)
-        bridged = (member for member in self._members if member.is_indirect and member.state in HELPING)
-        for member in islice(bridged, GREETINGS_A_TICK):
+        targets = [member for member in map(self._members.get, node_ids) if member is not None]
+        targets += self._members.sample(1, states=LOST_STATES)
+        indirect = (member for member in self._members if member.is_indirect and member.state in HELPER_STATES)
+        for member in islice(indirect, EARLY_PINGS_PER_TICK):
             if not self._is_metered(member.node_id):
                 targets.append(member)
-            elif (path := self._postman.routes.choose(member, is_ping=True)[0]) != LINK:
-                self._postman.send(member, self._ping(member, self._rounds.next_sequence()), source=path)
+            elif (path := self._packet_builder.routes.choose(member, is_ping=True)[0]) != LINK:
+                self._packet_builder.send(member, self._ping(member, self._rounds.next_sequence()), source=path)
         for member in targets:
-            self._greet_one(member)
+            self._send_ping(member)
             if member.state is not MemberState.ALIVE:
                 member.failures += 1  # the next ping tries another address; an answer sets it to zero
         for member in self._members:
             if member.state is MemberState.UNKNOWN and now - member.since >= self._profile.unknown_down_s:
-                self._judgement.give_up(now, member)
+                self._suspicion_handler.mark_never_seen(now, member)
 
-    def _greet_one(self, member: Member) -> None:
+    def _send_ping(self, member: Member) -> None:
         """Send a ping outside any probe round, so that a missing ack raises no suspicion."""
-        self._postman.send(member, self._ping(member, self._rounds.next_sequence()))
+        self._packet_builder.send(member, self._ping(member, self._rounds.next_sequence()))
 
     def _ping(self, member: Member, sequence: int) -> Ping:
         return Ping(sequence, member.node_id, member.incarnation)

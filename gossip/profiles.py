@@ -20,13 +20,13 @@ DATAGRAM_BYTES_MAX = 1200
 CONFIRMATIONS = 3
 """Lifeguard's K: the number of independent confirmations that reduce a suspicion timeout to its minimum."""
 
-HELPERS = 3
+INDIRECT_CHECKS = 3
 """SWIM's k: members asked for an indirect probe. At 20% loss, all three fail in about one round in a hundred."""
 
 AWARENESS_MAX = 8
 """Lifeguard's S: the worst local health score, at which timeouts are ninefold. More would stall failure detection."""
 
-LINKED_UP_TO = 16
+FULL_MESH_MEMBERS_MAX = 16
 """The largest mesh in which every pair of members keeps a connection open."""
 
 SUSPENDED_MS = 5_000
@@ -45,13 +45,13 @@ class Profile:
     probe_timeout_s: float  # for the direct ack; at most half the interval, or helpers have no time; × (awareness + 1)
     urgent_round_s: float  # length of a probe triggered by a closed link or by another node's suspicion
     suspicion_factor: float  # shortest suspicion = factor × max(1, log10 n) × interval
-    suspicion_stretch: float  # longest = stretch × shortest: the timeout without confirmations
+    suspicion_max_factor: float  # longest = stretch × shortest: the timeout without confirmations
     gossip_interval_s: float  # time between broadcasts; the timer runs only while updates are queued
     gossip_fanout: int
     push_pull_interval_s: float  # full sync with one random member, in case broadcasts were missed
     lost_probe_interval_s: float  # one random dead or unknown member is pinged this often, for ever
     unknown_down_s: float  # a member not heard from within this time is marked down, locally only
-    slow_facts_s: float  # minimum time between records that differ only in load and similar gauges
+    gauge_interval_s: float  # minimum time between records that differ only in load and similar gauges
     awareness_start: int  # initial local health score; falls by one with each ack
     lag_s: float = 0.5 + TIMER_SLACK_S  # a timer that fires later than this means that this node was paused
 
@@ -62,13 +62,13 @@ LAN = Profile(
     probe_timeout_s=0.5,  # round trips are under 1 ms; the rest is for a neighbour's garbage collection
     urgent_round_s=0.75,
     suspicion_factor=1.5,  # memberlist: 4. Urgent rounds confirm immediately, so the minimum is reached quickly
-    suspicion_stretch=4.0,  # memberlist: 6. One accuser alone waits 6 s
+    suspicion_max_factor=4.0,  # memberlist: 6. One accuser alone waits 6 s
     gossip_interval_s=0.2,
     gossip_fanout=3,
     push_pull_interval_s=30.0,
     lost_probe_interval_s=2.0,  # a healed partition reconnects within two intervals
     unknown_down_s=10.0,
-    slow_facts_s=10.0,
+    gauge_interval_s=10.0,
     awareness_start=2,
 )
 

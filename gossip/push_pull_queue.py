@@ -15,7 +15,7 @@ from mesh.names import NodeId
 WANTED_MAX = 64
 """Maximum members fetched individually from one peer. Above this, a full push-pull runs instead."""
 
-UNANSWERED_S = 30.0
+ABANDONED_S = 30.0
 """A push-pull exchange that has not reported its end after this long is considered abandoned."""
 
 AFTER_FAILURE_S = 1.0
@@ -23,13 +23,13 @@ AFTER_FAILURE_S = 1.0
 
 @dataclass(slots=True)
 class _Peer:
-    whole: bool = False
+    is_full_sync: bool = False
     wanted: set[NodeId] = field(default_factory=set)
     busy_until: float = -inf
 
     @property
-    def wishes(self) -> bool:
-        return self.whole or bool(self.wanted)
+    def has_requests(self) -> bool:
+        return self.is_full_sync or bool(self.wanted)
 
 
 class PushPullQueue:
@@ -38,34 +38,34 @@ class PushPullQueue:
     def __init__(self) -> None:
         self._peers: dict[NodeId, _Peer] = {}
 
-    def want(self, peer: NodeId, node_id: NodeId) -> None:
+    def request_member(self, peer: NodeId, node_id: NodeId) -> None:
         """Queue a fetch of `node_id`'s gossip state from `peer`."""
         self._peers.setdefault(peer, _Peer()).wanted.add(node_id)
 
-    def want_all(self, peer: NodeId) -> None:
+    def request_full_sync(self, peer: NodeId) -> None:
         """Queue a full push-pull with `peer`."""
-        self._peers.setdefault(peer, _Peer()).whole = True
+        self._peers.setdefault(peer, _Peer()).is_full_sync = True
 
     def take(self, now: float) -> tuple[Exchange, ...]:
         """Return the push-pull exchanges to start now, and mark their peers as busy."""
-        begun: list[Exchange] = []
+        started: list[Exchange] = []
         for node_id in sorted(self._peers):
             entry = self._peers[node_id]
-            if entry.wishes and now >= entry.busy_until:
-                is_whole = entry.whole or len(entry.wanted) > WANTED_MAX
-                wanted = () if is_whole else tuple(sorted(entry.wanted))
-                begun.append(Exchange(node_id, wanted))
-                entry.whole, entry.wanted = False, set()
-                entry.busy_until = now + UNANSWERED_S
-        return tuple(begun)
+            if entry.has_requests and now >= entry.busy_until:
+                is_full_sync = entry.is_full_sync or len(entry.wanted) > WANTED_MAX
+                wanted = () if is_full_sync else tuple(sorted(entry.wanted))
+                started.append(Exchange(node_id, wanted))
+                entry.is_full_sync, entry.wanted = False, set()
+                entry.busy_until = now + ABANDONED_S
+        return tuple(started)
 
     def finished(self, now: float, peer: NodeId, *, complete: bool) -> None:
         """Record the end of the exchange with `peer`. After a failure, drop its pending requests and back off."""
         entry = self._peers.get(peer, _Peer())
         if not complete:
             entry.busy_until = now + AFTER_FAILURE_S
-            entry.whole, entry.wanted = False, set()
-        elif entry.wishes:
+            entry.is_full_sync, entry.wanted = False, set()
+        elif entry.has_requests:
             entry.busy_until = now
         else:
             self._peers.pop(peer, None)
@@ -77,4 +77,4 @@ class PushPullQueue:
             entry.wanted.discard(node_id)
 
     def next_deadline(self) -> float:
-        return min((entry.busy_until for entry in self._peers.values() if entry.wishes), default=inf)
+        return min((entry.busy_until for entry in self._peers.values() if entry.has_requests), default=inf)

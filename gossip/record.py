@@ -151,7 +151,7 @@ Version = tuple[int, int]
 Sign = Callable[[bytes, bytes], bytes]
 """(domain, message) -> this node's signature."""
 
-NOTHING: Version = (0, 0)
+NO_VERSION: Version = (0, 0)
 
 
 def first_version(boot_nonce: bytes) -> int:
@@ -168,7 +168,7 @@ def version_of(record: SignedRecord) -> Version:
 
 
 @dataclass(frozen=True, slots=True)
-class HeldRecord:
+class StoredRecord:
     """A node's gossiped metadata record, already verified and decoded, with the time at which it arrived."""
 
     signed: SignedRecord
@@ -182,7 +182,7 @@ class RecordStore:
     Args:
         me: This node's id. Its record is created here, never adopted from a peer.
         boot_nonce, boot_counter: Identify the current boot.
-        slow_facts_s: Minimum time between own records that differ only in gauges such as load.
+        gauge_interval_s: Minimum time between own records that differ only in gauges such as load.
         verify: (public key, domain, message, signature) -> whether the signature is valid.
     """
 
@@ -192,29 +192,29 @@ class RecordStore:
         boot_nonce: bytes = b"",
         *,
         boot_counter: int,
-        slow_facts_s: float,
+        gauge_interval_s: float,
         sign: Sign,
         verify: Callable[[bytes, bytes, bytes, bytes], bool],
     ) -> None:
         self._me = me
         self._sign = sign
         self._verify = verify
-        self._slow_facts_s = slow_facts_s
+        self._gauge_interval_s = gauge_interval_s
         self._first_version = first_version(boot_nonce)
         self._version: Version = (boot_counter, 0)
         self._issued_at = -inf
         self._pending: NodeRecord | None = None
         self._due = inf
-        self._held: dict[NodeId, HeldRecord] = {}
+        self._stored: dict[NodeId, StoredRecord] = {}
         self.refused = 0
 
-    def get(self, node_id: NodeId) -> HeldRecord | None:
-        return self._held.get(node_id)
+    def get(self, node_id: NodeId) -> StoredRecord | None:
+        return self._stored.get(node_id)
 
     def version(self, node_id: NodeId) -> Version:
-        """Return the version of a node's stored metadata record, or the constant `NOTHING` if none is stored."""
-        held = self._held.get(node_id)
-        return NOTHING if held is None else version_of(held.signed)
+        """Return the version of a node's stored metadata record, or the constant `NO_VERSION` if none is stored."""
+        stored = self._stored.get(node_id)
+        return NO_VERSION if stored is None else version_of(stored.signed)
 
     @property
     def own_version(self) -> Version:
@@ -222,27 +222,29 @@ class RecordStore:
         return self._version
 
     def forget(self, node_id: NodeId) -> None:
-        self._held.pop(node_id, None)
+        self._stored.pop(node_id, None)
 
-    def publish(self, now: float, record: NodeRecord, *, calm_s: float = 0.0) -> None:
+    def publish(self, now: float, record: NodeRecord, *, min_interval_s: float = 0.0) -> None:
         """Schedule `record` to be signed and gossiped as this node's metadata, unless nothing changed.
 
         Args:
-            calm_s: A longer minimum time between records that differ only in the node's own gauges.
+            min_interval_s: A longer minimum time between records that differ only in the node's own gauges.
 
         Raises:
             ExhaustedError: The record is too large even without its optional fields. The previous one stays in effect.
         """
         record = replace(record, node_id=self._me, boot_counter=0, version=0)
-        held = self._held.get(self._me)
-        known = self._pending or (None if held is None else replace(held.record, boot_counter=0, version=0))
+        stored = self._stored.get(self._me)
+        known = self._pending or (None if stored is None else replace(stored.record, boot_counter=0, version=0))
         if record == known:
             return
-        record = fitted(record)
-        slow = known is not None and _without_slow_facts(record) == _without_slow_facts(known)
+        record = fit_record(record)
+        only_gauges_changed = known is not None and _without_gauges(record) == _without_gauges(known)
         self._pending = record
-        pause_s = max(self._slow_facts_s, calm_s if known is not None and record.pressures == known.pressures else 0.0)
-        self._due = min(self._due, self._issued_at + pause_s if slow else now)
+        pause_s = max(
+            self._gauge_interval_s, min_interval_s if known is not None and record.pressures == known.pressures else 0.0
+        )
+        self._due = min(self._due, self._issued_at + pause_s if only_gauges_changed else now)
 
     def next_deadline(self) -> float:
         return self._due
@@ -259,7 +261,7 @@ class RecordStore:
         encoded = RECORD.encode_oldest(record)
         signature = self._sign(SIGNING_DOMAIN, encoded)
         signed = SignedRecord(self._me, boot_counter, version, encoded, signature)
-        self._held[self._me] = HeldRecord(signed, record, now)
+        self._stored[self._me] = StoredRecord(signed, record, now)
         return signed
 
     def accept(self, now: float, signed: SignedRecord, public_key: bytes) -> bool:
@@ -277,12 +279,12 @@ class RecordStore:
             return False
         if signed.node_id == self._me:
             self._version = version_of(signed)
-            held = self._held.get(self._me)
-            if self._pending is None and held is not None:
-                self._pending = replace(held.record, boot_counter=0, version=0)
+            stored = self._stored.get(self._me)
+            if self._pending is None and stored is not None:
+                self._pending = replace(stored.record, boot_counter=0, version=0)
             self._due = inf if self._pending is None else now
             return False
-        self._held[signed.node_id] = HeldRecord(signed, record, now)
+        self._stored[signed.node_id] = StoredRecord(signed, record, now)
         return True
 
     def _checked(self, signed: SignedRecord, public_key: bytes) -> NodeRecord | None:
@@ -297,7 +299,7 @@ class RecordStore:
         return record if inside == (signed.node_id, signed.boot_counter, signed.version) else None
 
 
-def fitted(record: NodeRecord) -> NodeRecord:
+def fit_record(record: NodeRecord) -> NodeRecord:
     """Shorten a node's metadata record to the gossip size limit.
 
     The app replicas' CPU and memory figures get only the leftover space, so they displace no other field.
@@ -305,15 +307,15 @@ def fitted(record: NodeRecord) -> NodeRecord:
     Raises:
         ExhaustedError: The list of replicas alone exceeds the limit.
     """
-    room = RECORD_BYTES_MAX - 32  # boot counter and version are still to be filled in
-    pressures, record = record.pressures, _shortened(replace(record, pressures=()), room)
-    while pressures and len(RECORD.encode(replace(record, pressures=pressures))) > room:
+    budget_bytes = RECORD_BYTES_MAX - 32  # boot counter and version are still to be filled in
+    pressures, record = record.pressures, _shortened(replace(record, pressures=()), budget_bytes)
+    while pressures and len(RECORD.encode(replace(record, pressures=pressures))) > budget_bytes:
         pressures = pressures[: len(pressures) // 2]
     return replace(record, pressures=pressures)
 
 
-def _shortened(record: NodeRecord, room: int) -> NodeRecord:
-    """Fit a node's metadata record into `room` bytes by dropping optional fields.
+def _shortened(record: NodeRecord, budget_bytes: int) -> NodeRecord:
+    """Fit a node's metadata record into `budget_bytes` bytes by dropping optional fields.
 
     The order is: app replicas' status text, the ids of stored app bundles (peers can query for those), the list of
     installed interpreters, the problems reported for alerts, then the replicas' stages.
@@ -322,19 +324,19 @@ def _shortened(record: NodeRecord, room: int) -> NodeRecord:
         record = replace(
             record, replicas=tuple(replace(report, detail=report.detail[:detail_length]) for report in record.replicas)
         )
-        if len(RECORD.encode(record)) <= room:
+        if len(RECORD.encode(record)) <= budget_bytes:
             return record
     while record.bundles:
         record = replace(record, bundles=record.bundles[: len(record.bundles) // 2])
-        if len(RECORD.encode(record)) <= room:
+        if len(RECORD.encode(record)) <= budget_bytes:
             return record
     if record.programs:
-        return _shortened(replace(record, programs=()), room)
+        return _shortened(replace(record, programs=()), budget_bytes)
     if record.conditions:
-        return _shortened(replace(record, conditions=record.conditions[:-1]), room)
+        return _shortened(replace(record, conditions=record.conditions[:-1]), budget_bytes)
     if any(report.stage is not ReplicaStage.NONE for report in record.replicas):
         replicas = tuple(replace(report, stage=ReplicaStage.NONE) for report in record.replicas)
-        return _shortened(replace(record, replicas=replicas), room)
+        return _shortened(replace(record, replicas=replicas), budget_bytes)
     raise ExhaustedError(
         f"this node's gossip record exceeds {RECORD_BYTES_MAX} bytes",
         why=f"it runs {len(record.replicas)} replicas",
@@ -343,7 +345,7 @@ def _shortened(record: NodeRecord, room: int) -> NodeRecord:
     )
 
 
-def _without_slow_facts(record: NodeRecord) -> NodeRecord:
+def _without_gauges(record: NodeRecord) -> NodeRecord:
     """Return a node's metadata record with its gauges, such as load, zeroed for comparison.
 
     Changes to gauges are rate-limited; a change in any other field is published immediately.

@@ -29,7 +29,7 @@ class Relay:
     requester_sequence: int
     target: NodeId
     nack_at: float
-    forget_at: float
+    expires_at: float
     source: str  # the path of the request, which the answer takes too
     nacked: bool = False
 
@@ -57,15 +57,15 @@ class Rounds:
 
     def start(self, now: float, target: NodeId, incarnation: int) -> Probe:
         """Start a regularly scheduled probe round."""
-        stretch = self._awareness.multiplier
+        multiplier = self._awareness.multiplier
         return self._add(
             Probe(
                 target,
                 self.next_sequence(),
                 incarnation=incarnation,
                 started=now,
-                direct_until=now + self._profile.probe_timeout_s * stretch,
-                round_until=now + self._profile.probe_interval_s * stretch,
+                direct_until=now + self._profile.probe_timeout_s * multiplier,
+                round_until=now + self._profile.probe_interval_s * multiplier,
                 regular=True,
             )
         )
@@ -100,15 +100,17 @@ class Rounds:
             return None
         return self._probes.pop(sequence)
 
-    def wanting_helpers(self, now: float) -> tuple[Probe, ...]:
-        return tuple(probe for probe in self._probes.values() if probe.wants_helpers(now) and not probe.over(now))
+    def needing_indirect(self, now: float) -> tuple[Probe, ...]:
+        return tuple(
+            probe for probe in self._probes.values() if probe.needs_indirect(now) and not probe.is_expired(now)
+        )
 
-    def take_over(self, now: float) -> tuple[Probe, ...]:
+    def take_expired(self, now: float) -> tuple[Probe, ...]:
         """Remove and return the probe rounds that timed out without an ack."""
-        over = tuple(probe for probe in self._probes.values() if probe.over(now))
-        for probe in over:
+        expired = tuple(probe for probe in self._probes.values() if probe.is_expired(now))
+        for probe in expired:
             del self._probes[probe.sequence]
-        return over
+        return expired
 
     def send_failed(self, now: float, target: NodeId) -> None:
         for probe in self._probes.values():
@@ -122,8 +124,8 @@ class Rounds:
         sequence = self.next_sequence()
         # The requester may have the shorter profile, and counts a late nack against its own health.
         nack_at = now + min(self._profile.probe_timeout_s, LAN.probe_timeout_s) * NACK_SHARE
-        forget_at = now + self._profile.probe_timeout_s * 4  # a late ack still helps a requester with longer timeouts
-        self._relays[sequence] = Relay(requester, requester_sequence, target, nack_at, forget_at, source)
+        expires_at = now + self._profile.probe_timeout_s * 4  # a late ack still helps a requester with longer timeouts
+        self._relays[sequence] = Relay(requester, requester_sequence, target, nack_at, expires_at, source)
         return sequence
 
     def take_relay(self, sender: NodeId, sequence: int) -> Relay | None:
@@ -138,7 +140,7 @@ class Rounds:
         due = tuple(relay for relay in self._relays.values() if not relay.nacked and relay.nack_at <= now)
         for relay in due:
             relay.nacked = True
-        self._relays = {sequence: relay for sequence, relay in self._relays.items() if relay.forget_at > now}
+        self._relays = {sequence: relay for sequence, relay in self._relays.items() if relay.expires_at > now}
         return due
 
     def forget(self, node_id: NodeId) -> None:
@@ -157,5 +159,5 @@ class Rounds:
         for probe in self._probes.values():
             due = min(due, probe.next_deadline())
         for relay in self._relays.values():
-            due = min(due, relay.forget_at if relay.nacked else relay.nack_at)
+            due = min(due, relay.expires_at if relay.nacked else relay.nack_at)
         return due

@@ -20,7 +20,7 @@ from mesh.transports.kinds import Transport
 LINK = "link"
 """Takes the place of an address for a packet that travels on the link."""
 
-LOSS_REMEMBERED_S = 60.0
+LOSS_TTL_S = 60.0
 
 TransportOf = Callable[[NodeId], Transport | None]
 """Returns the transport of the link to a member, or None if no link can carry gossip to it."""
@@ -79,27 +79,27 @@ class Routes:
         """Return where to send a gossip packet: a UDP address, `LINK` (the peer connection), both or neither."""
         transport = self._transport_of(member.node_id)
         if transport is not None:
-            member.is_elsewhere = transport is not Transport.TCP
+            member.is_on_other_network = transport is not Transport.TCP
         if transport in (Transport.WEBSOCKET, Transport.WEBRTC):
             return (LINK,)
         usable = [address for address in member.addresses if self._is_usable(member, address)]
         datagram = (usable[member.failures % len(usable)],) if usable else ()
-        if transport is None or (transport is Transport.TCP and datagram and member.takes_datagrams):
+        if transport is None or (transport is Transport.TCP and datagram and member.acks_datagrams):
             return datagram
         return (*datagram, LINK) if is_ping else (LINK,)
 
-    def is_detour(self, member: Member) -> bool:
+    def fell_back_to_relay(self, member: Member) -> bool:
         """Return whether the connection to a member goes through a relay, although a direct path worked earlier."""
         return member.was_direct and self._transport_of(member.node_id) is Transport.RELAY
 
     def _is_usable(self, member: Member, address: str) -> bool:
-        """Return whether a datagram to this address can be expected to reach the member, and nobody else."""
+        """Return whether a datagram to this address can be expected to reach the member, and no other machine."""
         scope = scope_of(address)
         if scope is Scope.NONE or address == self._own_address:
             return False
         if scope in (Scope.PUBLIC, Scope.NAME) or address == member.heard_from:
             return True
-        if member.is_elsewhere:
+        if member.is_on_other_network:
             return False
         return self._own_scope is Scope.LOOPBACK if scope is Scope.LOOPBACK else self._own_scope is not Scope.PUBLIC
 
@@ -107,10 +107,10 @@ class Routes:
 def note_datagram_ack(now: float, member: Member) -> None:
     """Record that the member acknowledged a ping by datagram."""
     member.note_direct_path()
-    member.takes_datagrams = now - member.datagram_lost_at >= LOSS_REMEMBERED_S
+    member.acks_datagrams = now - member.datagram_lost_at >= LOSS_TTL_S
 
 
 def note_datagram_loss(now: float, member: Member) -> None:
     """Record that a probe got no direct ack, so that gossip to the member stops relying on UDP alone."""
     member.datagram_lost_at = now
-    member.takes_datagrams = False
+    member.acks_datagrams = False

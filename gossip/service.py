@@ -20,7 +20,7 @@ from gossip.events import GossipEvent, HeardAt, History, MemberAlive, Observatio
 from gossip.link_packets import LINK_PACKET, gossip_transport, send_on_link
 from gossip.messages import GOSSIP, LinkPacket, PushPull, PushPullReply, StreamAnswer, StreamProbe, decode_packet
 from gossip.outbox import Exchange, Output, ProbeByStream, Send
-from gossip.profiles import LAN, LINKED_UP_TO, Profile
+from gossip.profiles import FULL_MESH_MEMBERS_MAX, LAN, Profile
 from gossip.record import NodeRecord
 from gossip.routes import LINK
 from gossip.stream_probe import STREAM_PROBE
@@ -70,13 +70,13 @@ class GossipConfig:
 @dataclass(frozen=True, slots=True)
 class GossipStatistics:
     swim: SwimStatistics
-    seal: CipherStatistics
+    cipher: CipherStatistics
     datagrams: DatagramStatistics
     undecodable: int
     exchanges: int
     exchanges_failed: int
-    exchanges_put_off: int  # skipped because of `exchanges_max`
-    objections: int  # accusations that this node refuted
+    exchanges_deferred: int  # skipped because of `exchanges_max`
+    refutations: int  # accusations that this node refuted
 
 
 class _WallClockedSwim:
@@ -139,7 +139,7 @@ class Gossip:
             transport_of=lambda node_id: gossip_transport(peers, node_id),
             is_metered=peers.is_metered_relay,
         )
-        self._seal = DatagramCipher(
+        self._cipher = DatagramCipher(
             keyring,
             me=identity.node_id,
             boot_counter=boot_counter,
@@ -152,17 +152,17 @@ class Gossip:
         self._view: Mapping[NodeId, MemberView] | None = None
         self._datagrams: Datagrams | None = None
         self._nursery: trio.Nursery | None = None
-        self._told = trio.Event()
+        self._broadcast_done = trio.Event()
         self._stream_probes = 0
         self._exchanges = self._exchanges_done = self._exchanges_failed = 0
         self._sources: dict[NodeId, str] = {}  # the source address of each member's latest datagram
         self._undecodable = 0
-        self._exchanges_put_off = self._objections = 0
+        self._exchanges_deferred = self._refutations = 0
 
     def register(self, server: RpcServer) -> None:
         """Register the gossip RPC handlers on this node's server."""
-        server.register(STREAM_PROBE, self._answer_stream_probe)
-        server.register(PUSH_PULL, self._answer_push_pull)
+        server.register(STREAM_PROBE, self._handle_stream_probe)
+        server.register(PUSH_PULL, self._handle_push_pull)
         server.register(LINK_PACKET, self._receive_on_link)
 
     async def run(
@@ -183,7 +183,7 @@ class Gossip:
                 self._nursery = nursery
                 nursery.start_soon(self._receive, self._datagrams)
                 nursery.start_soon(self._follow_links)
-                nursery.start_soon(self._keep_links)
+                nursery.start_soon(self._maintain_links)
                 nursery.start_soon(self._driver.run)
                 task_status.started()
         finally:
@@ -198,7 +198,7 @@ class Gossip:
             self._view = self._swim.view()
         return self._view
 
-    def why(self, node_id: NodeId) -> tuple[Observation, ...]:
+    def history(self, node_id: NodeId) -> tuple[Observation, ...]:
         """Return a member's failure-detection history, oldest first: accusers, probe results and confirmations."""
         return self._history.of(node_id)
 
@@ -212,13 +212,13 @@ class Gossip:
         datagrams = DatagramStatistics(0, 0, 0) if self._datagrams is None else self._datagrams.statistics()
         return GossipStatistics(
             self._swim.statistics(),
-            self._seal.statistics(),
+            self._cipher.statistics(),
             datagrams,
             self._undecodable,
             self._exchanges_done,
             self._exchanges_failed,
-            self._exchanges_put_off,
-            self._objections,
+            self._exchanges_deferred,
+            self._refutations,
         )
 
     # Inputs from the rest of the daemon.
@@ -236,14 +236,14 @@ class Gossip:
         """Set the members and their public keys from the cluster state. Gossip ignores all other nodes."""
         self._swim.set_members(trio.current_time(), members)
         node_ids = frozenset(members)
-        self._seal.keep_only(node_ids)
+        self._cipher.keep_only(node_ids)
         self._history.keep_only(node_ids)
         self._sources = {node_id: source for node_id, source in self._sources.items() if node_id in node_ids}
         self._changed()
 
-    def set_starts(self, starts: Mapping[NodeId, tuple[int, bytes]]) -> None:
+    def set_boots(self, boots: Mapping[NodeId, tuple[int, bytes]]) -> None:
         """Set the (counter, nonce) that identifies each member's current process run, to reject replayed datagrams."""
-        self._seal.set_starts(starts)
+        self._cipher.set_boots(boots)
 
     def set_addresses(self, node_id: NodeId, addresses: tuple[str, ...]) -> None:
         """Set a member's addresses from the cluster state. The address that it gossips itself takes precedence."""
@@ -252,12 +252,12 @@ class Gossip:
 
     def set_keyring(self, keyring: KeyRing) -> None:
         """Set the gossip encryption keys from the cluster state, newest first."""
-        self._seal.set_ring(trio.current_time(), keyring)
+        self._cipher.set_ring(trio.current_time(), keyring)
 
     def announce_away(self, until_ms: int) -> None:
         """Announce a planned absence until the wall time `until_ms`, during which this node is not suspected.
 
-        Pass 0 to end it early. Use `told` to wait until the announcement has been broadcast.
+        Pass 0 to end it early. Use `wait_for_broadcast` to wait until the announcement has been broadcast.
         """
         now = trio.current_time()
         self._swim.set_wall_clock(now, self._clock())
@@ -268,15 +268,15 @@ class Gossip:
         """Announce a graceful leave, and wait until the broadcast finishes or the deadline passes."""
         self._swim.leave(trio.current_time())
         self._changed()
-        await self.told(deadline)
+        await self.wait_for_broadcast(deadline)
 
-    async def told(self, deadline: float) -> None:
+    async def wait_for_broadcast(self, deadline: float) -> None:
         """Wait until this node's latest status (here, away or left) is fully broadcast, or the deadline passes."""
-        if self._told.is_set():
-            self._told = trio.Event()
+        if self._broadcast_done.is_set():
+            self._broadcast_done = trio.Event()
         self._driver.wake()
         with trio.move_on_at(deadline):
-            await self._told.wait()
+            await self._broadcast_done.wait()
 
     def _changed(self) -> None:
         self._view = None
@@ -289,17 +289,17 @@ class Gossip:
             await datagrams.wait()
             now = trio.current_time()
             for datagram, source in datagrams.drain():
-                if self._seal.is_own(datagram):
+                if self._cipher.is_own(datagram):
                     continue  # another member announces an address that leads to this node
                 try:
-                    sender, payload = self._seal.open(now, datagram)
+                    sender, payload = self._cipher.decrypt(now, datagram)
                     packet = decode_packet(payload)
                 except (ProtocolError, UpgradeNeeded):
                     self._undecodable += 1
                     continue
                 if self._sources.get(sender) != source:
                     self._sources[sender] = source
-                    self._watchers.tell(HeardAt(sender, source))
+                    self._watchers.publish(HeardAt(sender, source))
                 self._swim.receive(now, sender, packet, source=source)
                 if self._peers.direct_silent_s(sender) == inf:
                     self._peers.peer_seen(sender)  # a partial partition heals without a MemberAlive event
@@ -338,14 +338,14 @@ class Gossip:
 
     def _dial(self, node_id: NodeId) -> None:
         """In a small cluster, connect to a member if not yet connected, because it may be unable to dial this node."""
-        if self._swim.is_member(node_id) and self._swim.statistics().members <= LINKED_UP_TO:
+        if self._swim.is_member(node_id) and self._swim.statistics().members <= FULL_MESH_MEMBERS_MAX:
             self._peers.connect_soon(node_id)
 
-    async def _answer_stream_probe(self, caller: Caller, probe: StreamProbe) -> StreamAnswer:
+    async def _handle_stream_probe(self, caller: Caller, probe: StreamProbe) -> StreamAnswer:
         return StreamAnswer(probe.sequence, self._swim.incarnation)
 
-    async def _answer_push_pull(self, caller: Caller, request: PushPull) -> PushPullReply:
-        reply = self._swim.answer(trio.current_time(), request)
+    async def _handle_push_pull(self, caller: Caller, request: PushPull) -> PushPullReply:
+        reply = self._swim.handle_push_pull(trio.current_time(), request)
         self._changed()
         return reply
 
@@ -367,18 +367,18 @@ class Gossip:
                 self._exchanges += 1
                 self._nursery.start_soon(self._exchange, exchange)
             else:
-                self._exchanges_put_off += 1
+                self._exchanges_deferred += 1
                 self._swim.exchange_finished(now, exchange.peer, complete=False)
         for note in output.notes:
             self._history.add(note, self._clock())
-            self._objections += note.kind == "accused"
+            self._refutations += note.kind == "accused"
         for event in output.events:
             if isinstance(event, MemberAlive):
                 self._peers.peer_seen(event.node_id)
                 self._dial(event.node_id)
-            self._watchers.tell(event)
-        if self._swim.claim_is_told:
-            self._told.set()
+            self._watchers.publish(event)
+        if self._swim.is_status_broadcast:
+            self._broadcast_done.set()
 
     def _send(self, now: float, send: Send) -> bool:
         assert self._datagrams is not None and self._nursery is not None, "the driver runs within run()"
@@ -386,7 +386,7 @@ class Gossip:
             return send_on_link(self._peers, send.to, send.payload)
         self._datagrams.look_up(send.address, self._nursery)
         try:
-            datagram = self._seal.seal(now, send.payload)
+            datagram = self._cipher.encrypt(now, send.payload)
         except FailedError:  # no key yet; until the cluster state provides one, gossip uses only links
             return False
         return self._datagrams.send_nowait(send.address, datagram)
@@ -407,11 +407,11 @@ class Gossip:
         """Run one push-pull exchange with a peer, connecting to it first if necessary."""
         complete = False
         try:
-            conversation = self._swim.begin_exchange(trio.current_time(), exchange)
-            while conversation.request is not None:
+            initiator = self._swim.begin_exchange(trio.current_time(), exchange)
+            while initiator.request is not None:
                 deadline = trio.current_time() + EXCHANGE_CALL_S
-                reply = await self._peers.call(exchange.peer, PUSH_PULL, conversation.request, deadline=deadline)
-                self._swim.receive_reply(trio.current_time(), conversation, reply)
+                reply = await self._peers.call(exchange.peer, PUSH_PULL, initiator.request, deadline=deadline)
+                self._swim.receive_reply(trio.current_time(), initiator, reply)
                 self._changed()
             complete = True
         except FreecloudError:
@@ -423,11 +423,11 @@ class Gossip:
         self._swim.exchange_finished(trio.current_time(), exchange.peer, complete=complete)
         self._changed()
 
-    async def _keep_links(self) -> None:
+    async def _maintain_links(self) -> None:
         """Periodically reopen missing peer connections, even to members that are down, have left or were never seen."""
         while True:
             for node_id in self.view():
                 self._dial(node_id)
             await sleep_on_grid(LINK_CHECK_S * (0.5 + self._rng.random()))
-            self._swim.want_links(trio.current_time(), self._peers.linked())
+            self._swim.request_links(trio.current_time(), self._peers.linked())
             self._driver.step()

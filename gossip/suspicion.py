@@ -11,13 +11,13 @@ from gossip.messages import Evidence
 from mesh.names import NodeId
 
 
-def suspicion_bounds(members: int, factor: float, stretch: float, interval_s: float) -> tuple[float, float]:
+def suspicion_bounds(members: int, factor: float, max_factor: float, interval_s: float) -> tuple[float, float]:
     """Return the minimum and maximum suspicion timeout, in seconds, for a mesh of `members` nodes.
 
     Both grow with log n, because a refutation takes log n gossip rounds to spread.
     """
     shortest = factor * max(1.0, log10(max(1, members))) * interval_s
-    return shortest, shortest * stretch
+    return shortest, shortest * max_factor
 
 
 def suspicion_timeout(confirmations: int, expected: int, shortest_s: float, longest_s: float) -> float:

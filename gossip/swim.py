@@ -27,6 +27,7 @@ from gossip.messages import (
     Claim,
     MemberFacts,
     Nack,
+    NodeStatus,
     Packet,
     Ping,
     PingRequest,
@@ -34,15 +35,14 @@ from gossip.messages import (
     PushPullReply,
     RecordAdvert,
     Rumour,
-    Standing,
     Statement,
     Suspect,
 )
 from gossip.outbox import Exchange, Outbox, Output
 from gossip.packet_builder import PacketBuilder
 from gossip.presence import Presence
-from gossip.prober import HEARING, HELPING, LOST, METERED_EVERY_S, IsMetered, Prober, SilentS
-from gossip.profiles import AWARENESS_MAX, LINKED_UP_TO, SUSPENDED_MS, Profile
+from gossip.prober import HELPER_STATES, LIVE_STATES, LOST_STATES, METERED_EVERY_S, IsMetered, Prober, SilentS
+from gossip.profiles import AWARENESS_MAX, FULL_MESH_MEMBERS_MAX, SUSPENDED_MS, Profile
 from gossip.push_pull_queue import PushPullQueue
 from gossip.record import NodeRecord, RecordStore, Sign
 from gossip.routes import LINK, Routes, TransportOf
@@ -92,33 +92,38 @@ class Swim:
         self._awareness = Awareness(profile.awareness_start, AWARENESS_MAX)
         self._presence = Presence(me, boot_counter=boot_counter, address=address, sign=sign)
         self._dissemination = Dissemination()
-        self._judgement = SuspicionHandler(
+        self._suspicion_handler = SuspicionHandler(
             profile, self._members, self._presence, self._awareness, self._dissemination, self._outbox, now=now
         )
         self._records = RecordStore(
-            me, boot_nonce, boot_counter=boot_counter, slow_facts_s=profile.slow_facts_s, sign=sign, verify=verify
+            me,
+            boot_nonce,
+            boot_counter=boot_counter,
+            gauge_interval_s=profile.gauge_interval_s,
+            sign=sign,
+            verify=verify,
         )
         routes = Routes(address, transport_of)
-        self._postman = PacketBuilder(
+        self._packet_builder = PacketBuilder(
             self._members, self._presence, self._records, self._dissemination, self._outbox, routes
         )
         self._prober = Prober(
             profile,
             self._members,
             self._awareness,
-            self._judgement,
-            self._postman,
+            self._suspicion_handler,
+            self._packet_builder,
             self._outbox,
             rng,
             silent_s=silent_s,
             is_metered=is_metered,
             now=now,
         )
-        self._knowledge = PushPullState(self._members, self._records, self._presence)
-        self._wishes = PushPullQueue()
+        self._push_pull_state = PushPullState(self._members, self._records, self._presence)
+        self._push_pull_queue = PushPullQueue()
         self._started = now
-        self._lags = 0
-        self._runs = False
+        self._pauses = 0
+        self._has_ticked = False
         self._push_pull_at = now + rng.random() * profile.push_pull_interval_s
         self._is_metered = is_metered
         self._metered_push_pull_at = now
@@ -144,21 +149,21 @@ class Swim:
         return self._presence.incarnation
 
     @property
-    def claim_is_told(self) -> bool:
+    def is_status_broadcast(self) -> bool:
         """Whether this node has finished gossiping its status (here, away or left), or has no live peer to inform."""
-        if not self._dissemination.telling(self._me):
+        if not self._dissemination.is_broadcasting(self._me):
             return True
-        return not any(member.state in HEARING for member in self._members)
+        return not any(member.state in LIVE_STATES for member in self._members)
 
     def statistics(self) -> SwimStatistics:
         return SwimStatistics(
             len(self._members),
             self._awareness.score,
             len(self._dissemination),
-            self._lags,
+            self._pauses,
             self._members.refused + self._records.refused,
-            self._dissemination.left_over,
-            self._knowledge.pages_full,
+            self._dissemination.deferred,
+            self._push_pull_state.pages_full,
         )
 
     def next_deadline(self) -> float:
@@ -166,13 +171,13 @@ class Swim:
             self._push_pull_at,
             self._gossip_at,
             self._prober.next_deadline(),
-            self._judgement.next_deadline(),
+            self._suspicion_handler.next_deadline(),
             self._records.next_deadline(),
-            self._wishes.next_deadline(),
+            self._push_pull_queue.next_deadline(),
         )
 
     def take_output(self) -> Output:
-        self._outbox.exchanges.extend(self._wishes.take(self._now))
+        self._outbox.exchanges.extend(self._push_pull_queue.take(self._now))
         return self._outbox.drain()
 
     # Inputs from this node.
@@ -185,19 +190,25 @@ class Swim:
         """
         self._advance(now)
         offset_ms = wall_ms - round(now * 1000)
-        leapt_ms = offset_ms - self._wall_offset_ms
+        jump_ms = offset_ms - self._wall_offset_ms
         self._wall_offset_ms = offset_ms
-        if self._runs and leapt_ms > SUSPENDED_MS:
-            self._stood_still(now, self._profile.probe_interval_s * 2)
+        if self._has_ticked and jump_ms > SUSPENDED_MS:
+            self._handle_pause(now, self._profile.probe_interval_s * 2)
 
     def set_members(self, now: float, keys: Mapping[NodeId, bytes]) -> None:
         """Set the members and their public keys from the cluster state. All other nodes are ignored."""
         self._advance(now)
-        gone, fresh = self._members.replace(now, keys)
-        for node_id in sorted(gone):
-            for part in (self._judgement, self._dissemination, self._prober, self._records, self._wishes):
-                part.forget(node_id)
-        self._prober.greet(now, fresh)
+        removed, added = self._members.replace(now, keys)
+        for node_id in sorted(removed):
+            for component in (
+                self._suspicion_handler,
+                self._dissemination,
+                self._prober,
+                self._records,
+                self._push_pull_queue,
+            ):
+                component.forget(node_id)
+        self._prober.ping_soon(now, added)
 
     def set_addresses(self, now: float, node_id: NodeId, addresses: Iterable[str]) -> None:
         """Set a member's addresses from the cluster state, and ping it soon if it is down or unknown."""
@@ -206,8 +217,8 @@ class Swim:
         if member is None or member.ledger_addresses == tuple(addresses):
             return
         member.ledger_addresses = tuple(addresses)
-        if member.state in LOST:
-            self._prober.greet(now, (node_id,))
+        if member.state in LOST_STATES:
+            self._prober.ping_soon(now, (node_id,))
 
     def publish(self, now: float, record: NodeRecord) -> None:
         """Set this node's metadata record, to be versioned, signed and broadcast when the rate limit allows.
@@ -217,12 +228,12 @@ class Swim:
         """
         self._advance(now)
         is_metered = any(self._is_metered(member.node_id) for member in self._members)
-        self._records.publish(now, record, calm_s=METERED_EVERY_S if is_metered else 0.0)
+        self._records.publish(now, record, min_interval_s=METERED_EVERY_S if is_metered else 0.0)
 
     def leave(self, now: float) -> None:
         """Announce a graceful leave, so that this node is not suspected. It still answers probes until it stops."""
         self._advance(now)
-        self._tell(now, self._presence.stand(Standing.LEFT))
+        self._broadcast_now(now, self._presence.set_status(NodeStatus.LEFT))
 
     def announce_away(self, now: float, until_ms: int) -> None:
         """Announce a planned absence until the wall time `until_ms`. Pass 0 to end it."""
@@ -230,9 +241,9 @@ class Swim:
         wall_ms = self._wall_ms(now)
         if until_ms > wall_ms:
             until_ms = min(until_ms, wall_ms + AWAY_MS_MAX)
-            self._tell(now, self._presence.stand(Standing.AWAY, until_ms, wall_ms=wall_ms))
-        elif self._presence.standing is Standing.AWAY:
-            self._tell(now, self._presence.stand(Standing.HERE))
+            self._broadcast_now(now, self._presence.set_status(NodeStatus.AWAY, until_ms, wall_ms=wall_ms))
+        elif self._presence.status is NodeStatus.AWAY:
+            self._broadcast_now(now, self._presence.set_status(NodeStatus.HERE))
 
     # Inputs from the links.
 
@@ -240,7 +251,7 @@ class Swim:
         """Probe a member immediately after its kernel closed the connection, because it may have just crashed."""
         self._advance(now)
         member = self._members.get(node_id)
-        if member is None or member.state not in HEARING:
+        if member is None or member.state not in LIVE_STATES:
             return
         self._outbox.notes.append(Note(node_id, "link-closed"))
         self._prober.probe_urgently(now, member, link_closed=True)
@@ -255,11 +266,11 @@ class Swim:
             self._prober.note_direct(member)
         self._metered_push_pull_at = now
         if member.state is not MemberState.ALIVE:
-            self._wishes.want_all(node_id)
+            self._push_pull_queue.request_full_sync(node_id)
         elif self._records.get(node_id) is None:
-            self._wishes.want(node_id, node_id)
+            self._push_pull_queue.request_member(node_id, node_id)
 
-    def want_links(self, now: float, linked: Iterable[NodeId]) -> None:
+    def request_links(self, now: float, linked: Iterable[NodeId]) -> None:
         """Request push-pull exchanges that open missing connections and rediscover members considered down.
 
         In a small mesh, fetch from every live member that has no connection, which opens one. A closed connection is
@@ -269,13 +280,13 @@ class Swim:
         address, and one side may not have known the other when the connection opened.
         """
         self._advance(now)
-        have = frozenset(linked)
-        is_small = len(self._members) <= LINKED_UP_TO
+        connected = frozenset(linked)
+        is_small = len(self._members) <= FULL_MESH_MEMBERS_MAX
         for member in self._members:
-            if member.node_id in have and member.state in LOST:
-                self._wishes.want_all(member.node_id)
-            elif is_small and member.state is MemberState.ALIVE and member.node_id not in have:
-                self._wishes.want(member.node_id, member.node_id)
+            if member.node_id in connected and member.state in LOST_STATES:
+                self._push_pull_queue.request_full_sync(member.node_id)
+            elif is_small and member.state is MemberState.ALIVE and member.node_id not in connected:
+                self._push_pull_queue.request_member(member.node_id, member.node_id)
 
     def receive_stream_result(self, now: float, sequence: int, *, alive: bool) -> None:
         """Record the result of a TCP fallback probe. It takes effect only at the end of the probe round."""
@@ -292,28 +303,30 @@ class Swim:
         self._advance(now)
         fetch = bool(exchange.wanted)
         return PushPullInitiator(
-            self._knowledge, lambda facts: self._merge(self._now, facts, news=fetch), wanted=exchange.wanted
+            self._push_pull_state,
+            lambda facts: self._merge(self._now, facts, is_announced=fetch),
+            wanted=exchange.wanted,
         )
 
-    def receive_reply(self, now: float, conversation: PushPullInitiator, reply: PushPullReply) -> None:
+    def receive_reply(self, now: float, initiator: PushPullInitiator, reply: PushPullReply) -> None:
         """Process the peer's reply to the current push-pull request.
 
         Raises:
             ProtocolError: The reply does not match the request. The caller must finish the exchange as incomplete.
         """
         self._advance(now)
-        conversation.receive(reply)
-        self._plan_gossip(now)
+        initiator.receive(reply)
+        self._schedule_gossip(now)
 
     def exchange_finished(self, now: float, peer: NodeId, *, complete: bool) -> None:
         self._advance(now)
-        self._wishes.finished(now, peer, complete=complete)
+        self._push_pull_queue.finished(now, peer, complete=complete)
 
-    def answer(self, now: float, request: PushPull) -> PushPullReply:
+    def handle_push_pull(self, now: float, request: PushPull) -> PushPullReply:
         """Handle a peer's push-pull request and return the reply."""
         self._advance(now)
-        reply = self._knowledge.answer(request, lambda facts: self._merge(now, facts, news=False))
-        self._plan_gossip(now)
+        reply = self._push_pull_state.handle(request, lambda facts: self._merge(now, facts, is_announced=False))
+        self._schedule_gossip(now)
         return reply
 
     # Datagrams.
@@ -328,39 +341,39 @@ class Swim:
         member = self._members.get(sender)
         if member is None:
             return
-        self._judgement.hear(now)
+        self._suspicion_handler.note_contact(now)
         member.heard_at = now
         if source not in ("", LINK):
             member.heard_from = source
         for update in packet.updates:
             if isinstance(update, RecordAdvert):
-                self._hear_of_record(sender, update)
+                self._handle_record_advert(sender, update)
             else:
-                self._hear(now, update)
+                self._apply_statement(now, update)
         if packet.incarnation > member.incarnation:
-            self._wishes.want(sender, sender)
-        member.record_told = (packet.record_boot, packet.record_version)
-        if packet.record_version > 0 and member.record_told > self._records.version(sender):
-            self._wishes.want(sender, sender)
+            self._push_pull_queue.request_member(sender, sender)
+        member.advertised_version = (packet.record_boot, packet.record_version)
+        if packet.record_version > 0 and member.advertised_version > self._records.version(sender):
+            self._push_pull_queue.request_member(sender, sender)
         match packet.body:
             case Ping() as ping:
-                self._prober.answer_ping(member, ping, source, incarnation=self._presence.incarnation)
+                self._prober.handle_ping(member, ping, source, incarnation=self._presence.incarnation)
             case PingRequest() as request:
-                self._prober.probe_for(now, sender, request, source)
+                self._prober.handle_ping_request(now, sender, request, source)
             case Ack(sequence=sequence):
-                self._prober.acked(now, sender, sequence, source)
+                self._prober.handle_ack(now, sender, sequence, source)
             case Nack(sequence=sequence):
-                self._prober.nacked(sender, sequence)
+                self._prober.handle_nack(sender, sequence)
             # A `Rumour` needs no reply.
-        self._plan_gossip(now)
+        self._schedule_gossip(now)
 
     def tick(self, now: float) -> None:
         self._advance(now)
-        self._runs = True  # a delay before the first tick is startup time, not a pause
+        self._has_ticked = True  # a delay before the first tick is startup time, not a pause
         self._prober.tick(now)
-        self._judgement.declare_due(now)
-        if self._presence.standing is Standing.AWAY and self._presence.until_ms <= self._wall_ms(now):
-            self._tell(now, self._presence.stand(Standing.HERE))
+        self._suspicion_handler.expire_suspicions(now)
+        if self._presence.status is NodeStatus.AWAY and self._presence.until_ms <= self._wall_ms(now):
+            self._broadcast_now(now, self._presence.set_status(NodeStatus.HERE))
         signed = self._records.issue(now)
         if signed is not None:
             self._dissemination.push(RecordAdvert(self._me, signed.boot_counter, signed.version))
@@ -369,8 +382,8 @@ class Swim:
             self._push_pull_at = now + self._profile.push_pull_interval_s
             self._push_pull(now)
         if now >= self._gossip_at:
-            self._spread(now)
-        self._plan_gossip(now)
+            self._gossip(now)
+        self._schedule_gossip(now)
 
     # Internals.
 
@@ -380,53 +393,53 @@ class Swim:
         Replies may be unread after a pause, so probes and suspicions are extended and the local health score worsens.
         """
         passed_s = now - self._now
-        if passed_s > self._profile.lag_s and self._runs:
+        if passed_s > self._profile.lag_s and self._has_ticked:
             late_s = min(passed_s, now - self.next_deadline())
             if late_s > self._profile.lag_s:
                 self._now = now
-                self._stood_still(now, late_s)
+                self._handle_pause(now, late_s)
         self._now = max(self._now, now)
 
     def _push_pull(self, now: float) -> None:
         """Sync with a random member, but seldom over a metered link, which loses no broadcasts while it is open."""
-        for member in self._members.sample(1, states=HELPING):
+        for member in self._members.sample(1, states=HELPER_STATES):
             if self._is_metered(member.node_id):
                 if now < self._metered_push_pull_at:
                     return
                 self._metered_push_pull_at = now + METERED_EVERY_S
-            self._wishes.want_all(member.node_id)
+            self._push_pull_queue.request_full_sync(member.node_id)
 
-    def _stood_still(self, now: float, late_s: float) -> None:
-        self._lags += 1
-        self._awareness.note(1 + min(2, int(late_s)))
+    def _handle_pause(self, now: float, late_s: float) -> None:
+        self._pauses += 1
+        self._awareness.apply_delta(1 + min(2, int(late_s)))
         self._prober.postpone(late_s)
-        self._judgement.postpone(late_s)
+        self._suspicion_handler.postpone(late_s)
         for member in self._members:
             if member.state is MemberState.UNKNOWN:
                 member.since += late_s
         self._push_pull_at = self._metered_push_pull_at = min(self._push_pull_at, now)
 
-    def _hear(self, now: float, statement: Statement, *, tell: bool = True) -> None:
+    def _apply_statement(self, now: float, statement: Statement, *, broadcast: bool = True) -> None:
         """Apply an alive, suspect or dead message. A new suspicion of another member may trigger a local probe."""
-        result = self._judgement.apply(now, statement, wall_ms=self._wall_ms(now), tell=tell)
+        result = self._suspicion_handler.apply(now, statement, wall_ms=self._wall_ms(now), broadcast=broadcast)
         if result is Applied.NEWER and isinstance(statement, Suspect):
             member = self._members.get(statement.claim.body.node_id)
             if member is not None:
                 self._prober.check_suspect(now, member)
 
-    def _hear_of_record(self, sender: NodeId, advert: RecordAdvert) -> None:
+    def _handle_record_advert(self, sender: NodeId, advert: RecordAdvert) -> None:
         """Schedule a fetch of a node's metadata record from the sender, if the sender announced a newer version."""
         version = (advert.boot_counter, advert.version)
         mine = advert.node_id == self._me
-        held = self._records.own_version if mine else self._records.version(advert.node_id)
-        if self._knowledge.knows(advert.node_id) and version > held:
-            self._wishes.want(sender, advert.node_id)
+        stored = self._records.own_version if mine else self._records.version(advert.node_id)
+        if self._push_pull_state.knows(advert.node_id) and version > stored:
+            self._push_pull_queue.request_member(sender, advert.node_id)
 
-    def _merge(self, now: float, facts: MemberFacts, *, news: bool) -> None:
+    def _merge(self, now: float, facts: MemberFacts, *, is_announced: bool) -> None:
         """Merge one member's state, received by push-pull.
 
         Args:
-            news: The state was fetched because gossip announced it, so rebroadcast it. Otherwise rebroadcast it only if
+            is_announced: The state was fetched because gossip announced it, so rebroadcast it. Otherwise do so only if
                 it replaces an older state: the other members already have what a starting node learns in bulk.
         """
         statement, signed = facts.statement, facts.record
@@ -434,35 +447,35 @@ class Swim:
         key = self._members.my_key if facts.node_id == self._me else b"" if member is None else member.public_key
         if statement is not None and subject_of(statement) == facts.node_id:
             known = member is not None and member.statement is not None
-            self._hear(now, statement, tell=news or known)
+            self._apply_statement(now, statement, broadcast=is_announced or known)
         if signed is None or signed.node_id != facts.node_id or not key:
             return
         known = self._records.get(facts.node_id) is not None
         if self._records.accept(now, signed, key):
             self._outbox.events.append(RecordChanged(facts.node_id, signed.version))
             # In so small a mesh the owner's own broadcast reaches every member.
-            is_told = self._is_metered(signed.node_id) and len(self._members) <= self._profile.gossip_fanout + 1
-            if (news or known) and not is_told:
+            reaches_all = self._is_metered(signed.node_id) and len(self._members) <= self._profile.gossip_fanout + 1
+            if (is_announced or known) and not reaches_all:
                 self._dissemination.push(RecordAdvert(signed.node_id, signed.boot_counter, signed.version))
 
-    def _tell(self, now: float, claim: Claim) -> None:
+    def _broadcast_now(self, now: float, claim: Claim) -> None:
         """Broadcast this node's new status immediately, because the node may be about to stop."""
         self._dissemination.push(claim)
         self._gossip_at = now
 
-    def _plan_gossip(self, now: float) -> None:
+    def _schedule_gossip(self, now: float) -> None:
         """Schedule a broadcast if updates are queued, with a short random delay so that updates are batched."""
         if len(self._dissemination) == 0:
             self._gossip_at = inf
         elif self._gossip_at == inf:
             self._gossip_at = now + self._rng.random() * self._profile.gossip_interval_s / 4
 
-    def _spread(self, now: float) -> None:
+    def _gossip(self, now: float) -> None:
         self._gossip_at = now + self._profile.gossip_interval_s
-        for member in self._members.sample(self._profile.gossip_fanout, states=HEARING):
+        for member in self._members.sample(self._profile.gossip_fanout, states=LIVE_STATES):
             if len(self._dissemination) == 0:
                 return
-            self._postman.send(member, Rumour())
+            self._packet_builder.send(member, Rumour())
 
     def _wall_ms(self, now: float) -> int:
         return self._wall_offset_ms + round(now * 1000)

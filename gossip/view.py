@@ -30,10 +30,10 @@ class MemberView:
 class SwimStatistics:
     members: int  # this node included
     awareness: int  # 0: healthy
-    rumours: int  # updates queued for broadcast
-    lags: int  # times that this node was paused
+    broadcasts: int  # updates queued for broadcast
+    pauses: int  # times that this node was paused
     refused: int  # statements and records rejected as invalid
-    left_over: int  # times that an update did not fit into a datagram
+    deferred: int  # times that an update did not fit into a datagram
     pages_full: int  # push-pull messages that reached the size limit
 
 
@@ -43,7 +43,7 @@ def view_of(members: Members, records: RecordStore, presence: Presence, *, start
     mine = records.get(members.me)
     me = MemberView(
         members.me,
-        STATE_OF[body.standing],
+        STATE_OF[body.status],
         body.incarnation,
         started,
         None if mine is None else mine.record,
@@ -56,16 +56,16 @@ def view_of(members: Members, records: RecordStore, presence: Presence, *, start
 
 
 def _view(member: Member, records: RecordStore) -> MemberView:
-    held = records.get(member.node_id)
-    heard_at = -inf if held is None else held.heard_at
-    if held is not None and member.record_told == records.version(member.node_id):
+    stored = records.get(member.node_id)
+    heard_at = -inf if stored is None else stored.heard_at
+    if stored is not None and member.advertised_version == records.version(member.node_id):
         heard_at = max(heard_at, member.heard_at)  # its latest packet confirms this record version
     return MemberView(
         member.node_id,
         member.state,
         member.incarnation,
         member.since,
-        None if held is None else held.record,
+        None if stored is None else stored.record,
         heard_at,
         member.address,
         member.heard_at,

@@ -32,7 +32,7 @@ class Watchers:
             send.close()
             receive.close()
 
-    def tell(self, event: GossipEvent) -> None:
+    def publish(self, event: GossipEvent) -> None:
         for send, lagging in self._lagging.items():
             try:
                 if lagging:

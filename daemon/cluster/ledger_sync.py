@@ -110,7 +110,7 @@ class LedgerSync:
             trusted = {node_id: member for node_id, member in members.items() if member.trusted}
             self._gossip.set_members({node_id: member.public_key for node_id, member in trusted.items()})
             boots = {node_id: (member.boot.counter, member.boot.nonce) for node_id, member in trusted.items()}
-            self._gossip.set_starts(boots)
+            self._gossip.set_boots(boots)
             self.addresses.keep_only(members)
             for member in members.values():
                 self.addresses.set_recorded(member.node_id, member.addresses)

@@ -110,7 +110,7 @@ class Shutdown:
                 await self._gossip.leave(deadline_in(SHUTDOWN_S))
             elif reason is ShutdownReason.TEMPORARY:
                 self._gossip.announce_away(wall_ms() + RESTART_MS)
-                await self._gossip.told(deadline_in(ANNOUNCE_S))
+                await self._gossip.wait_for_broadcast(deadline_in(ANNOUNCE_S))
                 await self._hand_over()
         deadline = deadline_in(DRAIN_S)
         await self._ingress.drain(deadline, self._local)

@@ -52,9 +52,9 @@ class MemberViews:
     async def run(self) -> None:
         """Forward gossip events to the watchers until cancelled."""
         with self._gossip.watch() as events:
-            self._watchers.tell(Lagged())
+            self._watchers.publish(Lagged())
             async for event in events:
-                self._watchers.tell(event)
+                self._watchers.publish(event)
 
     def set_untrusted(self, view: MemberView) -> bool:
         """Store the view of an untrusted node. Return whether anything but its timestamps has changed."""
@@ -62,13 +62,13 @@ class MemberViews:
         self._untrusted[view.node_id], self._merged_from = view, None
         if before is not None and view == replace(before, heard_at=view.heard_at, record_heard_at=view.record_heard_at):
             return False
-        self._watchers.tell(Lagged())
+        self._watchers.publish(Lagged())
         return True
 
     def forget(self, node_id: NodeId) -> None:
         if self._untrusted.pop(node_id, None) is not None:
             self._merged_from = None
-            self._watchers.tell(Lagged())
+            self._watchers.publish(Lagged())
 
     def observations(self, state: LedgerState) -> Mapping[NodeId, MemberObservation]:
         """Return each member's liveness, from which the leader decides which nodes have failed.

@@ -213,23 +213,23 @@ def _limits_of_links(links: PeersStatistics) -> Mapping[str, int]:
 def by_gossip(gossip: Gossip) -> Mapping[RefusalKind, int]:
     """Return gossip's counts of rejected datagrams, records and claims that this node is down, by kind."""
     heard = gossip.statistics()
-    seal = heard.seal
-    unsealed = seal.refused_key + seal.refused_sender + seal.refused_replay + seal.refused_tag + seal.twins
+    seal = heard.cipher
+    unsealed = seal.refused_key + seal.refused_sender + seal.refused_replay + seal.refused_tag + seal.clones
     return {
         "stranger": seal.refused_key + seal.refused_sender,
         "replay": seal.refused_replay,
         "datagram": seal.refused_tag + heard.undecodable - unsealed,
         "statement": heard.swim.refused,
-        "accusation": heard.objections,
+        "accusation": heard.refutations,
     }
 
 
 def _reached_in_gossip(gossip: Gossip) -> Mapping[str, int]:
     said = gossip.statistics()
     return {
-        "datagram": said.swim.left_over,
+        "datagram": said.swim.deferred,
         "exchange_page": said.swim.pages_full,
-        "gossip_exchanges": said.exchanges_put_off,
+        "gossip_exchanges": said.exchanges_deferred,
     }
 
 

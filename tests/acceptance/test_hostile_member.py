@@ -76,7 +76,7 @@ async def waits(*arguments: Any) -> None:
 def gossip(member: Insider, *statements: Statement) -> bytes:
     """A datagram of this member."""
     packet = WirePacket(1, 0, 0, Rumour(), tuple(GOSSIP.encode(each) for each in statements))
-    return member.seal.seal(0.0, GOSSIP.encode(packet))
+    return member.seal.encrypt(0.0, GOSSIP.encode(packet))
 
 
 async def test_a_recorded_datagram_opens_once_and_one_that_claims_too_much_never(mesh: Cluster, tmp_path: Path) -> None:
@@ -87,7 +87,7 @@ async def test_a_recorded_datagram_opens_once_and_one_that_claims_too_much_never
         for _ in range(3):
             send_datagram(node, recorded)
         await waits(node, "replay", replays + 2)
-        send_datagram(node, member.seal.seal(0.0, FOUR_BILLION))
+        send_datagram(node, member.seal.encrypt(0.0, FOUR_BILLION))
         await waits(node, "datagram", broken + 1)
         assert refused(node, "replay") == replays + 2
 

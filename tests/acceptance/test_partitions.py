@@ -16,7 +16,7 @@ import pytest
 from bench.meshes import manifest_with
 from consensus.ledger.leader_duties import OUT_AFTER_S
 from gossip.profiles import LAN
-from gossip.suspicion_handler import STILL_TOLD_S
+from gossip.suspicion_handler import PAUSE_EVENT_S_MIN
 from scheduler.planning.model import EXCLUSIVE_WAIT_S
 from tests.e2e.cluster import wait_until
 from tests.e2e.namespaces import NetworkCluster, Resident, missing
@@ -226,7 +226,7 @@ def test_a_daemon_that_stood_still_finds_back_and_says_what_it_was(mesh: Network
     pid = still.pid
     assert pid is not None
     os.kill(pid, signal.SIGSTOP)
-    long_enough = time.monotonic() + STILL_TOLD_S + 2 * LAN.probe_interval_s  # it may have been asleep
+    long_enough = time.monotonic() + PAUSE_EVENT_S_MIN + 2 * LAN.probe_interval_s  # it may have been asleep
     try:
         wait_until("the others see it down", lambda: state(leader, still) == "down")
         wait_until("it is worth telling", lambda: time.monotonic() > long_enough)

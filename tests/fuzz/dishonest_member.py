@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from gossip.anti_entropy import PushPullInitiator
-from gossip.encryption import SEAL_OVERHEAD_BYTES
+from gossip.encryption import ENCRYPTION_OVERHEAD_BYTES
 from gossip.messages import (
     GOSSIP,
     Ack,
@@ -27,6 +27,7 @@ from gossip.messages import (
     MemberFacts,
     Merged,
     Nack,
+    NodeStatus,
     Packet,
     PageFacts,
     Ping,
@@ -36,7 +37,6 @@ from gossip.messages import (
     PushPullReply,
     RecordAdvert,
     Rumour,
-    Standing,
     StreamOutcome,
     Suspect,
     Update,
@@ -97,9 +97,9 @@ def lies(raw: bytes) -> None:
         output = swim.take_output()
         assert swim.incarnation > incarnation or not any(note.kind == "accused" for note in output.notes)
         for send in output.sends:
-            assert len(send.payload) + SEAL_OVERHEAD_BYTES <= DATAGRAM_BYTES_MAX
+            assert len(send.payload) + ENCRYPTION_OVERHEAD_BYTES <= DATAGRAM_BYTES_MAX
             decode_packet(send.payload)
-    GOSSIP.decode(GOSSIP.encode(swim.answer(now, PushPull(FetchFacts(tuple(KEYS))))))
+    GOSSIP.decode(GOSSIP.encode(swim.handle_push_pull(now, PushPull(FetchFacts(tuple(KEYS))))))
 
 
 def _tell(swim: Swim, now: float, conversation: PushPullInitiator, step: bytes) -> None:
@@ -114,7 +114,7 @@ def _tell(swim: Swim, now: float, conversation: PushPullInitiator, step: bytes) 
     elif isinstance(message, Update):
         swim.receive(now, LIAR, Packet(1, 0, 0, Rumour(), (message,)))
     elif isinstance(message, PushPull):
-        GOSSIP.encode(swim.answer(now, message))
+        GOSSIP.encode(swim.handle_push_pull(now, message))
     elif isinstance(message, PushPullReply):
         with suppress(ProtocolError):
             swim.receive_reply(now, conversation, message)
@@ -137,7 +137,7 @@ def with_other_values(raw: bytes, rng: random.Random) -> bytes:
 
 def _facts(name: str, boot_counter: int = 1) -> tuple[MemberFacts, Claim]:
     """What this member has really said of itself."""
-    reply = machine(name, boot_counter).answer(0.0, PushPull(FetchFacts((id_of(name),)))).step
+    reply = machine(name, boot_counter).handle_push_pull(0.0, PushPull(FetchFacts((id_of(name),)))).step
     assert isinstance(reply, PageFacts)
     (facts,) = reply.facts
     assert isinstance(facts.statement, Claim)
@@ -147,7 +147,9 @@ def _facts(name: str, boot_counter: int = 1) -> tuple[MemberFacts, Claim]:
 def _examples() -> tuple[bytes, ...]:
     (mine, my_claim), (later, later_claim), (others, claim), (own, own_claim) = map(_facts, "aaol", (1, 2, 1, 1))
     seen = Evidence(500, 3, 1, StreamOutcome.FAILED, link_closed=True)
-    away, left = (Claim(ClaimBody(LIAR, 1 << 60, how, 5000, ""), bytes(64)) for how in (Standing.AWAY, Standing.LEFT))
+    away, left = (
+        Claim(ClaimBody(LIAR, 1 << 60, how, 5000, ""), bytes(64)) for how in (NodeStatus.AWAY, NodeStatus.LEFT)
+    )
     forged = Claim(later_claim.body, FORGED)
     digests = tuple(FactsDigest(node_id, age, 0, age, age) for node_id in KEYS for age in (0, 1 << 60))
     page = PageFacts(min(KEYS), (others,), tuple(KEYS))

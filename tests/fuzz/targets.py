@@ -33,9 +33,9 @@ from gossip.messages import (
     ClaimBody,
     Dead,
     Evidence,
+    NodeStatus,
     Ping,
     RecordAdvert,
-    Standing,
     StreamOutcome,
     Suspect,
     WirePacket,
@@ -137,7 +137,7 @@ def gossip(raw: bytes) -> None:
     for datagram in raw.split(BETWEEN)[:8]:
         for arrived in sealed(datagram[0], datagram[1:]) if datagram else (b"",):
             try:
-                decode_packet(ours.open(0.0, arrived)[1])
+                decode_packet(ours.decrypt(0.0, arrived)[1])
             except (ProtocolError, UpgradeNeeded):
                 continue
 
@@ -153,13 +153,13 @@ def sealed(how: int, payload: bytes) -> tuple[bytes, ...]:
         boot_nonce=(b"o" if how & 16 else b"m") * 8,
         is_member=lambda other: True,
     )
-    whole = sender.seal(0.0, payload)
+    whole = sender.encrypt(0.0, payload)
     if how & 64:
         whole = whole[:-1] + bytes((whole[-1] ^ 1,))
     return (whole, whole) if how & 32 else (whole,)
 
 
-CLAIM = Claim(ClaimBody(THEIRS, 1 << 24, Standing.AWAY, 5000, "198.51.100.7:6700"), bytes(64))
+CLAIM = Claim(ClaimBody(THEIRS, 1 << 24, NodeStatus.AWAY, 5000, "198.51.100.7:6700"), bytes(64))
 UPDATES = (
     CLAIM,
     Suspect(CLAIM, OURS, Evidence(500, 3, 1, StreamOutcome.FAILED, link_closed=True)),
@@ -394,7 +394,7 @@ TARGETS = (
         MEETINGS,
         (BETWEEN, b"\xff", b"\x92", b"\xc4\x08", b"claim", b"suspect"),
         {
-            "gossip/encryption.py": "DatagramCipher.set_ring DatagramCipher.seal",
+            "gossip/encryption.py": "DatagramCipher.set_ring DatagramCipher.encrypt",
             "gossip/messages.py": "Evidence.__str__",
         },
         0.3,
@@ -407,8 +407,8 @@ TARGETS = (
         (dishonest_member.BETWEEN, *messages.WORDS),
         {
             "gossip/anti_entropy.py": "",
-            "gossip/record.py": "fitted _shortened publish issue",
-            "gossip/suspicion_handler.py": "hear may_judge postpone forget",
+            "gossip/record.py": "fit_record _shortened publish issue",
+            "gossip/suspicion_handler.py": "note_contact may_suspect postpone forget",
         },
         0.05,
         dishonest_member.with_other_values,

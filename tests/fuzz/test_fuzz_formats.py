@@ -246,7 +246,7 @@ def seal_of(node: Any) -> DatagramCipher:
 @given(st.binary(max_size=200))
 def test_any_datagram_is_refused(raw: bytes) -> None:
     try:
-        seal_of(OURS).open(0.0, raw)
+        seal_of(OURS).decrypt(0.0, raw)
     except ProtocolError:
         return
     raise AssertionError("it was opened")
@@ -254,18 +254,18 @@ def test_any_datagram_is_refused(raw: bytes) -> None:
 
 @given(st.binary(max_size=60), st.data())
 def test_a_changed_datagram_is_refused_and_a_whole_one_opens_once(plain: bytes, data: st.DataObject) -> None:
-    whole, ours = seal_of(THEIRS).seal(0.0, plain), seal_of(OURS)
+    whole, ours = seal_of(THEIRS).encrypt(0.0, plain), seal_of(OURS)
     at = data.draw(st.integers(0, len(whole) - 1))
     changed = whole[:at] + bytes([whole[at] ^ data.draw(st.integers(1, 255))]) + whole[at + 1 :]
     for bad in (changed, whole[:at]):
         try:
-            ours.open(0.0, bad)
+            ours.decrypt(0.0, bad)
         except ProtocolError:
             continue
         raise AssertionError("it was opened")
-    assert ours.open(0.0, whole) == (THEIRS, plain)
+    assert ours.decrypt(0.0, whole) == (THEIRS, plain)
     try:
-        ours.open(0.0, whole)
+        ours.decrypt(0.0, whole)
     except ProtocolError:
         return
     raise AssertionError("it was opened twice")

@@ -112,10 +112,10 @@ class GossipWitness:
     def _rule(self, subject: NodeId) -> SuspicionRule:
         members = self._swim.statistics().members
         shortest_s, longest_s = suspicion_bounds(
-            members, self._profile.suspicion_factor, self._profile.suspicion_stretch, self._profile.probe_interval_s
+            members, self._profile.suspicion_factor, self._profile.suspicion_max_factor, self._profile.probe_interval_s
         )
         # How many there were to confirm when it began, as the observer counts them: nobody outside can know better.
-        suspicion = self._swim._judgement._suspicions.get(subject)
+        suspicion = self._swim._suspicion_handler._suspicions.get(subject)
         expected = 0 if suspicion is None else min(CONFIRMATIONS, suspicion._expected)
         return SuspicionRule(shortest_s, longest_s, expected)
 

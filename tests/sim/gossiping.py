@@ -59,13 +59,13 @@ def profile_of(options: Options, node: str) -> Profile:
         probe_timeout_s=min(constants.probe_timeout_s, constants.probe_interval_s / 2),
         urgent_round_s=constants.probe_interval_s * 0.75,
         suspicion_factor=LAN.suspicion_factor,
-        suspicion_stretch=LAN.suspicion_stretch,
+        suspicion_max_factor=LAN.suspicion_max_factor,
         gossip_interval_s=LAN.gossip_interval_s,
         gossip_fanout=LAN.gossip_fanout,
         push_pull_interval_s=constants.push_pull_interval_s,
         lost_probe_interval_s=constants.probe_interval_s * 2,
         unknown_down_s=LAN.unknown_down_s,
-        slow_facts_s=LAN.slow_facts_s,
+        gauge_interval_s=LAN.gauge_interval_s,
         awareness_start=LAN.awareness_start,
     )
 
@@ -138,7 +138,7 @@ class Gossiping:
 
     def set_starts(self, starts: Mapping[NodeId, tuple[int, bytes]]) -> None:
         """The start of each member that the ledger names."""
-        self._seal.set_starts(starts)
+        self._seal.set_boots(starts)
 
     def set_keyring(self, ring: KeyRing) -> None:
         """The mesh's keys as they are shared with this node."""
@@ -201,7 +201,7 @@ class Gossiping:
         self.swim.set_wall_clock(now, self._host.clock.wall_ms())
         if now >= self._links_at:
             self._links_at = now + LINK_CHECK_S * (0.5 + self._host.rng.random())
-            self.swim.want_links(now, [node_id(peer) for peer in self._linked])
+            self.swim.request_links(now, [node_id(peer) for peer in self._linked])
         self.swim.tick(now)
         self.perform(at_a_timer=True)
 
@@ -242,7 +242,7 @@ class Gossiping:
             self.changed()
             if isinstance(event, RecordChanged):
                 self._call_at(event.node_id)
-        if self._told is not None and self.swim.claim_is_told:
+        if self._told is not None and self.swim.is_status_broadcast:
             told, self._told = self._told, None
             self._world.later(self._host, 0.0, told)
         self.due = self.swim.next_deadline()
@@ -256,7 +256,7 @@ class Gossiping:
     def _send(self, send: Send) -> None:
         now = self._host.clock.monotonic()
         try:
-            datagram = self._seal.seal(now, send.payload)
+            datagram = self._seal.encrypt(now, send.payload)
         except FailedError:  # no key yet: the ledger brings one
             self.swim.send_failed(now, send.to)
             return
@@ -265,7 +265,7 @@ class Gossiping:
     def send_datagram(self, address: str, payload: bytes) -> None:
         """Seal whatever this is, and send it there: what a member could do that is not as it should be."""
         try:
-            self._launch(address, self._seal.seal(self._host.clock.monotonic(), payload))
+            self._launch(address, self._seal.encrypt(self._host.clock.monotonic(), payload))
         except FailedError:
             return
 
@@ -327,6 +327,6 @@ class Gossiping:
         assert isinstance(request, PushPull) and callable(answer)
         if self._is_still:
             return
-        reply = self.swim.answer(self._host.clock.monotonic(), request)
+        reply = self.swim.handle_push_pull(self._host.clock.monotonic(), request)
         answer(reply if self.answers is None else self.answers(request, reply))
         self.perform()

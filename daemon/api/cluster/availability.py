@@ -118,6 +118,6 @@ def _suggestions(services: Services, members: Mapping[NodeId, Member]) -> list[s
     found = []
     for node in services.ledger.quorum().voters:
         if node in members and members[node].is_always_on:
-            absences = count_absences(services.gossip.why(node), wall_ms()) if is_steady and node != me else 0
+            absences = count_absences(services.gossip.history(node), wall_ms()) if is_steady and node != me else 0
             found.append(suggestion(members[node].name, battery=battery(node), absences=absences, always_on=always_on))
     return sorted(filter(None, found))

@@ -84,7 +84,7 @@ async def why_node(call: Call) -> NodeStory:
             "text": note.probes,
             "confirmed_by": [names.get(node, node) for node in note.confirmers],
         }
-        for note in services.gossip.why(member.node_id)
+        for note in services.gossip.history(member.node_id)
     ]
     out = services.ledger.state.outs.get(member.node_id)
     summary = f"{member.name} is {state}, as seen from {names[services.identity.node_id]}"

@@ -24,7 +24,7 @@ class Openings:
         """As `DatagramCipher.open`, which it watches."""
         if isinstance(datagram, Forged):
             return self._try_forged(now, datagram)
-        sender, payload = self._seal.open(now, datagram)
+        sender, payload = self._seal.decrypt(now, datagram)
         header = datagram[:HEADER_BYTES]
         if header in self._opened:
             raise Violation("openings", f"{self._observer} opened one datagram of {sender[:6]} twice")
@@ -34,7 +34,7 @@ class Openings:
     def _try_forged(self, now: float, datagram: bytes) -> tuple[NodeId, bytes]:
         before = self._memory()
         try:
-            sender, _ = self._seal.open(now, datagram)
+            sender, _ = self._seal.decrypt(now, datagram)
         except ProtocolError:
             if self._memory() != before:
                 raise Violation("openings", f"{self._observer} remembers a datagram that it refused") from None
@@ -44,6 +44,5 @@ class Openings:
     def _memory(self) -> list[tuple[object, ...]]:
         """What the seal knows of its senders."""
         return [
-            (node_id, known.start, known.heard_at, repr(known.windows))
-            for node_id, known in self._seal._senders.items()
+            (node_id, known.boot, known.heard_at, repr(known.windows)) for node_id, known in self._seal._senders.items()
         ]

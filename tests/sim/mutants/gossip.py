@@ -72,8 +72,8 @@ def _health_never_falls(original: Callable[..., Any]) -> Callable[..., Any]:
 
 
 MUTANTS: tuple[GossipMutant, ...] = (
-    GossipMutant(19, "refutation dropped", replacing(SuspicionHandler, "_about_me", _no_refutation)),
+    GossipMutant(19, "refutation dropped", replacing(SuspicionHandler, "_apply_to_self", _no_refutation)),
     GossipMutant(20, "alive accepted at equal incarnation", replacing(Members, "apply", _equal_incarnation_wins)),
     GossipMutant(21, "one accuser counts thrice", replacing(Suspicion, "confirm", _one_accuser_counts_thrice)),
-    GossipMutant(22, "local health never falls", replacing(Awareness, "note", _health_never_falls)),
+    GossipMutant(22, "local health never falls", replacing(Awareness, "apply_delta", _health_never_falls)),
 )

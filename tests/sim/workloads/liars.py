@@ -39,7 +39,7 @@ class Liars(Operator):
         """In a datagram, by a call, and in what it answers for a while."""
         node = host.process
         assert isinstance(node, Node)
-        gossip, known = node.gossip, node.gossip.swim._knowledge
+        gossip, known = node.gossip, node.gossip.swim._push_pull_state
         liar = Liar(self.rng, node_id(host.name), [known.facts(one) for one in known.ids()])
         target = node_id(other.name)
         gossip.send_datagram(other.name, liar.packet(target))

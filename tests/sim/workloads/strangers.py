@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-from gossip.encryption import SEAL_OVERHEAD_BYTES, DatagramCipher, GossipKey, KeyRing
+from gossip.encryption import ENCRYPTION_OVERHEAD_BYTES, DatagramCipher, GossipKey, KeyRing
 from mesh.names import NodeId
 from tests.sim.checkers.openings import Forged
 from tests.sim.client import Clients
@@ -49,7 +49,7 @@ class Strangers(Workload):
                 case "damage":
                     datagram = self._damaged(datagram)
                 case "noise":
-                    datagram = Forged(self.rng.randbytes(self.rng.randint(0, 2 * SEAL_OVERHEAD_BYTES)))
+                    datagram = Forged(self.rng.randbytes(self.rng.randint(0, 2 * ENCRYPTION_OVERHEAD_BYTES)))
                 case _:
                     datagram = self._foreign(source)
             self.world.note(client, "stranger", f"{trick} {source} {target}")
@@ -71,7 +71,7 @@ class Strangers(Workload):
         seal = DatagramCipher(
             KeyRing((key,)), me=me, boot_counter=self.rng.randint(1, 9), boot_nonce=b"", is_member=_nobody
         )
-        return Forged(seal.seal(0.0, b"let me in"))
+        return Forged(seal.encrypt(0.0, b"let me in"))
 
 
 def _nobody(node: NodeId) -> bool:

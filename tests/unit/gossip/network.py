@@ -14,7 +14,7 @@ from math import inf
 from nacl.exceptions import BadSignatureError
 from nacl.signing import SigningKey, VerifyKey
 
-from gossip.encryption import SEAL_OVERHEAD_BYTES
+from gossip.encryption import ENCRYPTION_OVERHEAD_BYTES
 from gossip.events import GossipEvent, Note
 from gossip.members import MemberState
 from gossip.messages import decode_packet
@@ -216,7 +216,7 @@ class Network:
         node.notes += [(self.now, note) for note in output.notes]
         for send in output.sends:
             self.sent += 1
-            self.bytes_max = max(self.bytes_max, len(send.payload) + SEAL_OVERHEAD_BYTES)
+            self.bytes_max = max(self.bytes_max, len(send.payload) + ENCRYPTION_OVERHEAD_BYTES)
             assert self.bytes_max <= DATAGRAM_BYTES_MAX
             self.paths[node.name, self._name_of[send.to], send.address] += 1
             if send.address == LINK:
@@ -264,7 +264,7 @@ class Network:
         if passes and peer.paused_until <= self.now:
             conversation = node.swim.begin_exchange(self.now, exchange)
             while conversation.request is not None:
-                reply = peer.swim.answer(self.now, conversation.request)
+                reply = peer.swim.handle_push_pull(self.now, conversation.request)
                 node.swim.receive_reply(self.now, conversation, reply)
         node.swim.exchange_finished(self.now, exchange.peer, complete=passes)
         self._settle(peer)

@@ -8,7 +8,7 @@ from gossip.messages import (
     ClaimBody,
     Dead,
     Evidence,
-    Standing,
+    NodeStatus,
     StreamOutcome,
     Suspect,
     signed_bytes,
@@ -21,7 +21,7 @@ NO_EVIDENCE = Evidence(500, 3, 3, StreamOutcome.FAILED, link_closed=False)
 def a_claim(
     name: str,
     incarnation: int,
-    standing: Standing = Standing.HERE,
+    standing: NodeStatus = NodeStatus.HERE,
     *,
     away_ms: int = 0,
     address: str = "",

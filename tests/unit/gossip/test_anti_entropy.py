@@ -14,11 +14,11 @@ from gossip.messages import (
     ComparePage,
     FetchFacts,
     MemberFacts,
+    NodeStatus,
     PageFacts,
     PushFacts,
     PushPull,
     PushPullReply,
-    Standing,
 )
 from gossip.presence import Presence
 from gossip.record import RecordStore
@@ -38,7 +38,9 @@ class Side:
         self.members = Members(id_of(name), verify, random.Random(1))
         self.members.replace(0.0, {id_of(other): public_key(other) for other in names})
         self.presence = Presence(id_of(name), boot_counter=1, address=f"{name}:1", sign=sign_as(name))
-        self.records = RecordStore(id_of(name), boot_counter=1, slow_facts_s=10.0, sign=sign_as(name), verify=verify)
+        self.records = RecordStore(
+            id_of(name), boot_counter=1, gauge_interval_s=10.0, sign=sign_as(name), verify=verify
+        )
         self.knowledge = PushPullState(self.members, self.records, self.presence)
 
     def merge(self, facts: MemberFacts) -> None:
@@ -54,7 +56,7 @@ class Side:
         while conversation.request is not None:
             asked.append(conversation.request)
             request = GOSSIP.decode(GOSSIP.encode(conversation.request), PushPull)
-            reply = GOSSIP.encode(other.knowledge.answer(request, other.merge))
+            reply = GOSSIP.encode(other.knowledge.handle(request, other.merge))
             conversation.receive(GOSSIP.decode(reply, PushPullReply))
         return asked
 
@@ -83,7 +85,7 @@ def test_equal_sides_say_one_thing() -> None:
 
 def test_two_claims_of_one_incarnation_end_as_one_and_their_maker_hears_of_it() -> None:
     """As of a member that lost its counter of starts with its disk, and was away or elsewhere before."""
-    here, away = a_claim("c", 7), a_claim("c", 7, Standing.AWAY, away_ms=1)
+    here, away = a_claim("c", 7), a_claim("c", 7, NodeStatus.AWAY, away_ms=1)
     one, other, maker = Side("a"), Side("b"), Side("c")
     one.members.apply(0.0, here)
     other.members.apply(0.0, away)

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.members import Applied, Members, MemberState, rank
-from gossip.messages import Claim, Standing, Statement
+from gossip.messages import Claim, NodeStatus, Statement
 from tests.unit.gossip.network import WALL_START_MS, id_of, public_key, verify
 from tests.unit.gossip.statements import a_claim, a_death, a_suspect
 
@@ -110,28 +110,28 @@ def test_strangers_neither_exist_nor_accuse() -> None:
 
 def test_who_left_cannot_be_accused() -> None:
     members = members_of_a()
-    members.apply(0.0, a_claim("b", 5, Standing.LEFT))
-    assert members.apply(0.0, a_suspect("b", 5, "c", standing=Standing.LEFT)) is Applied.REFUSED
+    members.apply(0.0, a_claim("b", 5, NodeStatus.LEFT))
+    assert members.apply(0.0, a_suspect("b", 5, "c", standing=NodeStatus.LEFT)) is Applied.REFUSED
     assert members.get(id_of("b")).state is MemberState.LEFT  # type: ignore[union-attr]
 
 
 @pytest.mark.parametrize(("now", "result"), [(7.999, Applied.REFUSED), (8.0, Applied.NEWER)])
 def test_who_is_away_can_be_accused_only_when_the_time_is_over(now: float, result: Applied) -> None:
     members = members_of_a()
-    members.apply(7.0, a_claim("b", 5, Standing.AWAY, away_ms=1000))
-    assert members.apply(now, a_suspect("b", 5, "c", standing=Standing.AWAY, away_ms=1000)) is result
+    members.apply(7.0, a_claim("b", 5, NodeStatus.AWAY, away_ms=1000))
+    assert members.apply(now, a_suspect("b", 5, "c", standing=NodeStatus.AWAY, away_ms=1000)) is result
 
 
 def test_the_end_that_an_older_program_tells_is_no_length() -> None:
     members = members_of_a()
-    members.apply(0.0, a_claim("b", 5, Standing.AWAY, away_ms=WALL_START_MS))
+    members.apply(0.0, a_claim("b", 5, NodeStatus.AWAY, away_ms=WALL_START_MS))
     assert members[id_of("b")].away_until == 0.0
 
 
 def test_who_hears_of_an_absence_by_an_accusation_believes_that_it_is_over() -> None:
     members = members_of_a()
     members.apply(0.0, a_claim("b", 4))
-    late = a_suspect("b", 5, "c", standing=Standing.AWAY, away_ms=1000)
+    late = a_suspect("b", 5, "c", standing=NodeStatus.AWAY, away_ms=1000)
     assert members.apply(0.0, late) is Applied.NEWER
 
 
@@ -149,7 +149,7 @@ def test_every_living_member_is_probed_once_a_round() -> None:
     for name in "bcdef":
         members.apply(0.0, a_claim(name, 1))
     members.apply(0.0, a_death("c", 1, "b"))
-    members.apply(0.0, a_claim("d", 2, Standing.LEFT))
+    members.apply(0.0, a_claim("d", 2, NodeStatus.LEFT))
     first = [members.next_target(0) for _ in range(3)]
     rounds = [members.next_target(0) for _ in range(30)]
     assert {member.node_id for member in first if member} == {id_of(name) for name in "bef"}

@@ -157,7 +157,7 @@ def test_a_node_that_leaves_is_left_and_never_suspected() -> None:
     network = settled()
     network.nodes["c"].swim.leave(network.now)
     network.run_until(lambda: network.all_see("c", MemberState.LEFT), within=2)
-    network.run_until(lambda: network.nodes["c"].swim.claim_is_told, within=5)
+    network.run_until(lambda: network.nodes["c"].swim.is_status_broadcast, within=5)
     network.kill("c", links_close=True)
     network.run(30)
     assert network.all_see("c", MemberState.LEFT)
@@ -191,7 +191,7 @@ def test_a_planned_absence_is_as_long_as_was_said_though_its_clock_is_an_hour_of
 def test_who_leaves_alone_has_told_everybody() -> None:
     network = Network("a")
     network.nodes["a"].swim.leave(network.now)
-    assert network.nodes["a"].swim.claim_is_told
+    assert network.nodes["a"].swim.is_status_broadcast
 
 
 def test_who_comes_back_from_an_absence_says_so() -> None:
@@ -217,10 +217,10 @@ def test_two_that_lost_each_other_and_have_a_link_meet_again_though_no_datagram_
     network = Network("ab")
     network.datagrams = False
     network.run_until(lambda: network.all_see("b", MemberState.DOWN), within=60)
-    network.nodes["a"].swim.want_links(network.now, ())
+    network.nodes["a"].swim.request_links(network.now, ())
     network.run(1)
     assert network.state("a", "b") is MemberState.DOWN, "there is no way to it"
-    network.nodes["a"].swim.want_links(network.now, (id_of("b"),))
+    network.nodes["a"].swim.request_links(network.now, (id_of("b"),))
     assert network.run_until(network.all_alive, within=10) < 1
 
 

@@ -12,10 +12,10 @@ from gossip.messages import (
     GOSSIP,
     Claim,
     ClaimBody,
+    NodeStatus,
     Ping,
     RecordAdvert,
     Rumour,
-    Standing,
     WirePacket,
     decode_packet,
     first_incarnation,
@@ -63,7 +63,7 @@ def test_a_message_that_is_no_update_is_left_out() -> None:
 
 @pytest.mark.parametrize("incarnation", [0, -1, 2**62])
 def test_a_claim_at_an_impossible_incarnation_cannot_be_made(incarnation: int) -> None:
-    body = ClaimBody(id_of("b"), incarnation, Standing.HERE, 0, "b:1")
+    body = ClaimBody(id_of("b"), incarnation, NodeStatus.HERE, 0, "b:1")
     with pytest.raises(ValueError, match="incarnation"):
         Claim(body, b"s" * 64)
 

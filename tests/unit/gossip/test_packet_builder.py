@@ -28,7 +28,7 @@ def packets(kinds: list[int], address_length: int) -> list[bytes]:
     members = Members(id_of("a"), verify, random.Random(1))
     members.replace(0.0, {id_of(name): public_key(name) for name in ["a", *NAMES]})
     presence = Presence(id_of("a"), boot_counter=1, address="a:1", sign=sign_as("a"))
-    records = RecordStore(id_of("a"), boot_counter=1, slow_facts_s=1.0, sign=sign_as("a"), verify=verify)
+    records = RecordStore(id_of("a"), boot_counter=1, gauge_interval_s=1.0, sign=sign_as("a"), verify=verify)
     rumours, outbox = Dissemination(), Outbox()
     postman = PacketBuilder(members, presence, records, rumours, outbox, Routes("me:1"))
     accused = a_suspect(NAMES[0], 1, NAMES[1], address="x" * address_length)
@@ -50,7 +50,7 @@ def packets(kinds: list[int], address_length: int) -> list[bytes]:
         postman.send(member, Ping(2**32, member.node_id, 2**50), source="s:1", introduce=True)
         postman.send(member, Rumour(), source="s:1")
     assert all(decode_packet(send.payload) for send in outbox.sends)
-    return [seal.seal(0.0, send.payload) for send in outbox.sends]
+    return [seal.encrypt(0.0, send.payload) for send in outbox.sends]
 
 
 @settings(max_examples=25, deadline=None)

@@ -13,16 +13,16 @@ def a_probe() -> Probe:
 
 def asked_probe() -> Probe:
     probe = a_probe()
-    probe.ask((id_of("b"), id_of("c"), id_of("d")))
+    probe.start_indirect((id_of("b"), id_of("c"), id_of("d")))
     return probe
 
 
 def test_helpers_are_wanted_after_the_direct_time_and_once() -> None:
     probe = a_probe()
-    assert not probe.wants_helpers(10.4)
-    assert probe.wants_helpers(10.5)
-    probe.ask((id_of("b"),))
-    assert not probe.wants_helpers(10.6)
+    assert not probe.needs_indirect(10.4)
+    assert probe.needs_indirect(10.5)
+    probe.start_indirect((id_of("b"),))
+    assert not probe.needs_indirect(10.6)
     assert probe.next_deadline() == 11.0
 
 
@@ -41,7 +41,7 @@ def test_each_helper_asked_counts_one_nack_and_others_none() -> None:
 
 def test_without_anyone_to_ask_a_failure_is_one_sign_of_bad_health() -> None:
     probe = a_probe()
-    probe.ask(())
+    probe.start_indirect(())
     assert probe.health_change() == 1
 
 
@@ -63,5 +63,5 @@ def test_evidence_reads_as_a_sentence() -> None:
 def test_standing_still_gives_the_round_its_time_back() -> None:
     probe = a_probe()
     probe.postpone(3.0)
-    assert not probe.wants_helpers(13.4)
-    assert probe.over(14.0) and not probe.over(13.9)
+    assert not probe.needs_indirect(13.4)
+    assert probe.is_expired(14.0) and not probe.is_expired(13.9)

@@ -9,7 +9,7 @@ from math import inf
 import pytest
 
 from gossip.messages import Ack, Packet, Ping, Rumour, decode_packet, first_incarnation
-from gossip.prober import DATAGRAMS_AT_LEAST_EVERY_S
+from gossip.prober import DATAGRAM_INTERVAL_S_MAX
 from gossip.profiles import LAN
 from gossip.swim import Swim
 from mesh.names import NodeId
@@ -58,7 +58,7 @@ def test_who_speaks_over_its_link_is_pinged_only_to_keep_the_way_of_datagrams() 
     mesh.run(10)
     mesh.silent_s[id_of("b")] = 0.6
     pinged = mesh.run(120)
-    assert 120 / (DATAGRAMS_AT_LEAST_EVERY_S + 2 * 4) - 1 <= pinged[id_of("b")] <= 120 / DATAGRAMS_AT_LEAST_EVERY_S
+    assert 120 / (DATAGRAM_INTERVAL_S_MAX + 2 * 4) - 1 <= pinged[id_of("b")] <= 120 / DATAGRAM_INTERVAL_S_MAX
     assert min(pinged[id_of(name)] for name in "cde") >= 25
 
 
@@ -77,7 +77,7 @@ def test_who_hears_its_links_alone_is_not_deaf() -> None:
     mesh.run(10)
     mesh.silent_s = {id_of(name): 0.6 for name in "bcde"}
     mesh.run(9)
-    assert mesh.swim._judgement._deaf_until == -inf
+    assert mesh.swim._suspicion_handler._isolated_until == -inf
 
 
 @pytest.mark.parametrize("is_spoken_to", [False, True])
@@ -85,7 +85,7 @@ def test_who_gets_no_datagram_accuses_the_silent_if_a_link_speaks(is_spoken_to: 
     """Else it took itself for cut off, for a minute (seed 1003016)."""
     mesh = Watched()
     mesh.run(10)
-    mesh.swim._awareness.note(+8)
+    mesh.swim._awareness.apply_delta(+8)
     mesh.silent_s = {id_of("b"): 0.1} if is_spoken_to else {}
     while (now := mesh.swim.next_deadline()) < 45:
         mesh.swim.tick(now)
@@ -100,7 +100,7 @@ def test_who_doubts_itself_trusts_no_link() -> None:
         mesh = Watched()
         mesh.run(10)
         mesh.silent_s = {id_of(name): 0.6 for name in "bcde"}
-        mesh.swim._awareness.note(doubt)
+        mesh.swim._awareness.apply_delta(doubt)
         pinged.append(sum(mesh.run(6).values()))
     assert pinged[0] == 0
     assert pinged[1] == 3

@@ -18,14 +18,14 @@ from gossip.record import (
     ReplicaReport,
     ReplicaStage,
     SignedRecord,
-    fitted,
+    fit_record,
 )
 from mesh.errors import ExhaustedError
 from tests.unit.gossip.network import a_record, id_of, public_key, sign_as, verify
 
 
 def a_book(name: str, *, boot: int = 1) -> RecordStore:
-    return RecordStore(id_of(name), boot_counter=boot, slow_facts_s=10.0, sign=sign_as(name), verify=verify)
+    return RecordStore(id_of(name), boot_counter=boot, gauge_interval_s=10.0, sign=sign_as(name), verify=verify)
 
 
 def signed(name: str, boot: int, version: int, *, signer: str | None = None, **changes: object) -> SignedRecord:
@@ -106,7 +106,7 @@ def test_a_forgotten_life_is_outnumbered() -> None:
 def test_stages_never_keep_a_list_of_replicas_from_fitting() -> None:
     def starting(count: int) -> NodeRecord:
         replicas = (replace(a_replica(number), stage=ReplicaStage.PREPARING) for number in range(count))
-        return fitted(a_record("a", replicas=tuple(replicas)))
+        return fit_record(a_record("a", replicas=tuple(replicas)))
 
     assert {report.stage for report in starting(60).replicas} == {ReplicaStage.PREPARING}
     assert {report.stage for report in starting(80).replicas} == {ReplicaStage.NONE}
@@ -114,7 +114,7 @@ def test_stages_never_keep_a_list_of_replicas_from_fitting() -> None:
 
 def test_details_and_then_bundles_make_room() -> None:
     record = a_record("a", replicas=tuple(map(a_replica, range(40))), bundles=("b" * 16,) * 60)
-    small = fitted(record)
+    small = fit_record(record)
     assert len(RECORD.encode(small)) <= RECORD_BYTES_MAX
     assert len(small.replicas) == 40
     assert not any(report.detail for report in small.replicas)
@@ -122,7 +122,7 @@ def test_details_and_then_bundles_make_room() -> None:
 
 def test_the_bundles_that_are_named_first_stay_the_longest() -> None:
     bundles = tuple(f"{number:016x}" for number in range(60))
-    small = fitted(a_record("a", replicas=tuple(map(a_replica, range(66))), bundles=bundles))
+    small = fit_record(a_record("a", replicas=tuple(map(a_replica, range(66))), bundles=bundles))
     assert 0 < len(small.bundles) < 60
     assert small.bundles == bundles[: len(small.bundles)]
 
@@ -168,15 +168,15 @@ def test_a_record_is_sent_in_the_oldest_version_that_holds_it(fields: dict[str, 
 def test_pressures_displace_nothing_and_the_first_ones_stay(count: int) -> None:
     calm = a_record("a", replicas=tuple(map(a_replica, range(count))), bundles=("b" * 16,) * 20)
     pressures = tuple(ReplicaPressure(report.replica_id, 400, 95) for report in calm.replicas)
-    small = fitted(replace(calm, pressures=pressures))
+    small = fit_record(replace(calm, pressures=pressures))
     assert len(RECORD.encode(small)) <= RECORD_BYTES_MAX
-    assert replace(small, pressures=()) == fitted(calm)
+    assert replace(small, pressures=()) == fit_record(calm)
     assert small.pressures == pressures[: len(small.pressures)]
     assert count > 1 or small.pressures == pressures
 
 
 def test_conditions_never_make_a_record_too_large() -> None:
     conditions = tuple(f"{number:096}" for number in range(16))
-    small = fitted(a_record("a", replicas=tuple(map(a_replica, range(66))), conditions=conditions))
+    small = fit_record(a_record("a", replicas=tuple(map(a_replica, range(66))), conditions=conditions))
     assert 0 < len(small.conditions) < 16
     assert small.conditions == conditions[: len(small.conditions)]

@@ -6,7 +6,7 @@ import pytest
 
 from gossip.events import MemberSuspected
 from gossip.members import MemberState
-from gossip.routes import LINK, LOSS_REMEMBERED_S, Scope, scope_of
+from gossip.routes import LINK, LOSS_TTL_S, Scope, scope_of
 from mesh.transports.kinds import Transport
 from tests.unit.gossip.network import Network, id_of
 
@@ -82,14 +82,14 @@ def test_gossip_moves_to_the_link_when_udp_stops_and_returns_a_minute_after_the_
     network.run(10)
     network.datagrams = True
     assert LINK in paths_used(network, "a", "b", 10)
-    network.run(LOSS_REMEMBERED_S)
+    network.run(LOSS_TTL_S)
     assert paths_used(network, "a", "b", 30) == {"b:1"}
     assert alarms(network) == []
 
 
 def test_an_answer_takes_the_path_of_its_packet() -> None:
     network = on_a_lan()
-    network.nodes["a"].swim._members[id_of("b")].takes_datagrams = False
+    network.nodes["a"].swim._members[id_of("b")].acks_datagrams = False
     network.nodes["a"].swim._members[id_of("b")].datagram_lost_at = network.now
     assert paths_used(network, "b", "a", 10) == {"a:1", LINK}
     assert paths_used(network, "b", "c", 10) == {"c:1"}

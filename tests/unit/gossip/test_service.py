@@ -130,7 +130,7 @@ async def test_a_killed_node_is_seen_down_and_the_story_names_accuser_and_probes
                     seen.append(await events.receive())
         assert any(isinstance(event, MemberSuspected) for event in seen)
         assert observer.gossip.view()[victim.node.id].state is MemberState.DOWN
-        story = observer.gossip.why(victim.node.id)
+        story = observer.gossip.history(victim.node.id)
         kinds = [line.kind for line in story if line.kind in ("alive", "suspected", "down")]
         assert kinds[-2:] == ["suspected", "down"]
         suspected = next(line for line in reversed(story) if line.kind == "suspected")
@@ -144,7 +144,7 @@ async def test_only_so_many_exchanges_are_under_way(tmp_path: Path) -> None:
         wanted = tuple(Exchange(other.node.id, ()) for other in others)
         gossip._perform(replace(gossip._swim.take_output(), exchanges=wanted))
         assert gossip._exchanges == 2
-        assert gossip.statistics().exchanges_put_off >= 1
+        assert gossip.statistics().exchanges_deferred >= 1
         await all_alive([asker, *others])
 
 
@@ -158,7 +158,7 @@ async def test_who_wakes_from_a_suspend_calls_nobody_dead_for_what_it_heard_befo
             victim.stop()
             while not isinstance(await events.receive(), MemberSuspected):
                 pass
-            due = observer.gossip._swim._judgement.next_deadline()
+            due = observer.gossip._swim._suspicion_handler.next_deadline()
             woken_at = due + 0.01  # the extra time counts from `due`, also if this process gets the CPU back later
             observer.wall.slept_ms = 3_600_000
             time.sleep(max(0.0, woken_at - trio.current_time()))  # the loop stands still, as all of the machine
@@ -206,7 +206,7 @@ async def test_members_under_different_keys_still_meet_over_links(tmp_path: Path
         with odd.gossip.watch() as events, trio.move_on_after(2):
             async for event in events:
                 assert not isinstance(event, MemberDown)
-        assert gossipers[1].gossip.statistics().seal.refused_key > 0
+        assert gossipers[1].gossip.statistics().cipher.refused_key > 0
 
 
 async def test_nodes_that_announce_one_address_meet_over_links_and_send_no_datagram(tmp_path: Path) -> None:
@@ -223,7 +223,9 @@ async def test_nodes_that_announce_one_address_meet_over_links_and_send_no_datag
 async def test_an_older_node_gets_no_packet_on_its_link(tmp_path: Path) -> None:
     async with gossiping(tmp_path, 2, level=LINK_PACKETS_LEVEL - 1, address="127.0.0.1:6700") as gossipers:
         await all_alive(gossipers)
-        await poll(lambda: "datagrams-lost" in [line.kind for line in gossipers[0].gossip.why(gossipers[1].node.id)])
+        await poll(
+            lambda: "datagrams-lost" in [line.kind for line in gossipers[0].gossip.history(gossipers[1].node.id)]
+        )
         assert [each.node.server._served[LINK_PACKET.name] for each in gossipers] == [0, 0]
 
 
@@ -232,16 +234,16 @@ async def test_a_datagram_that_returns_to_its_sender_is_not_counted_as_refused(t
         gossip = alone.gossip
         assert gossip._send(trio.current_time(), Send(alone.node.id, gossip.view()[alone.node.id].address, b"x"))
         await poll(lambda: gossip.statistics().datagrams.received > 0)
-        assert (gossip.statistics().undecodable, gossip.statistics().seal.refused_sender) == (0, 0)
+        assert (gossip.statistics().undecodable, gossip.statistics().cipher.refused_sender) == (0, 0)
 
 
 async def test_a_slow_watcher_gets_one_lagged_and_then_goes_on() -> None:
     watchers = Watchers(queue_max=2)
     with watchers.watch() as events:
         for incarnation in range(5):
-            watchers.tell(MemberAlive(a_record("x").node_id, incarnation))
+            watchers.publish(MemberAlive(a_record("x").node_id, incarnation))
         first = [events.receive_nowait() for _ in range(2)]
-        watchers.tell(MemberAlive(a_record("x").node_id, 9))
+        watchers.publish(MemberAlive(a_record("x").node_id, 9))
         rest = [events.receive_nowait() for _ in range(2)]
     assert [event.incarnation for event in first if isinstance(event, MemberAlive)] == [0, 1]
     assert isinstance(rest[0], Lagged)

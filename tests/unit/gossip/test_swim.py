@@ -17,13 +17,13 @@ from gossip.messages import (
     Dead,
     MemberFacts,
     Nack,
+    NodeStatus,
     Packet,
     Ping,
     PingRequest,
     PushFacts,
     PushPull,
     Rumour,
-    Standing,
     Suspect,
     Update,
     decode_packet,
@@ -286,7 +286,9 @@ def test_what_a_push_pull_changes_is_told_on_and_what_it_adds_is_not() -> None:
         talk = Dialogue(alive="bcde" if known else "cde")
         talk.at(3.0)
         talk.sent.clear()
-        talk.swim.answer(talk.now, PushPull(PushFacts((MemberFacts(id_of("b"), a_claim("b", START + 3), None),))))
+        talk.swim.handle_push_pull(
+            talk.now, PushPull(PushFacts((MemberFacts(id_of("b"), a_claim("b", START + 3), None),)))
+        )
         talk.at(talk.now + 0.5)
         claims = {claim.body.incarnation for claim in talk.told_of(Claim) if claim.body.node_id == id_of("b")}
         assert len(claims) == told
@@ -446,7 +448,7 @@ def test_a_late_timer_means_that_we_stood_still_and_gives_everyone_time() -> Non
     talk.swim.tick(talk.now)
     talk.drain()
     after = talk.swim.statistics()
-    assert (after.lags, after.awareness) == (before.lags + 1, before.awareness + 3)
+    assert (after.pauses, after.awareness) == (before.pauses + 1, before.awareness + 3)
     assert talk.state("b") is MemberState.SUSPECT
     talk.says("b", Rumour(), a_claim("b", START + 1))
     assert talk.state("b") is MemberState.ALIVE
@@ -467,9 +469,9 @@ def test_waking_from_a_suspend_gives_the_suspected_time_and_compares_with_somebo
 def test_a_slewed_wall_clock_is_no_suspend() -> None:
     talk = Dialogue()
     talk.swim.set_wall_clock(talk.now, 1_000_000)
-    lags = talk.swim.statistics().lags
+    lags = talk.swim.statistics().pauses
     talk.swim.set_wall_clock(talk.now, 1_000_900)
-    assert talk.swim.statistics().lags == lags
+    assert talk.swim.statistics().pauses == lags
 
 
 def test_a_newer_incarnation_in_a_header_has_the_claim_fetched() -> None:
@@ -502,7 +504,7 @@ def test_who_left_answers_still_and_refutes_no_more() -> None:
     talk = Dialogue()
     talk.swim.leave(talk.now)
     incarnation = talk.swim.incarnation
-    talk.says("b", Ping(3, id_of("a"), START), a_suspect("a", incarnation, "c", standing=Standing.LEFT))
+    talk.says("b", Ping(3, id_of("a"), START), a_suspect("a", incarnation, "c", standing=NodeStatus.LEFT))
     assert talk.swim.incarnation == incarnation
     assert talk.sent_of(Ack) == [(id_of("b"), Ack(3))]
 

@@ -8,7 +8,7 @@ from math import inf
 import pytest
 
 from gossip.encryption import DatagramCipher, GossipKey, KeyRing
-from gossip.messages import CLAIM_DOMAIN, Claim, ClaimBody, Standing, signed_bytes
+from gossip.messages import CLAIM_DOMAIN, Claim, ClaimBody, NodeStatus, signed_bytes
 from mesh.errors import ProtocolError
 from tests.sim.checkers.gossip_order import ALIVE, DEAD, SUSPECT, GossipOrder
 from tests.sim.checkers.gossip_signatures import Said
@@ -46,7 +46,7 @@ def test_missing_somebody_who_said_that_it_goes_is_a_violation_until_its_time() 
 
 def test_believing_what_was_never_signed_is_a_violation() -> None:
     said = Said()
-    body = ClaimBody(node_id("n1"), 5, Standing.HERE, 0, "n1:1")
+    body = ClaimBody(node_id("n1"), 5, NodeStatus.HERE, 0, "n1:1")
     claim = Claim(body, said.signer("n1")(CLAIM_DOMAIN, signed_bytes(body)))
     said.check_claim("n2", claim)
     with pytest.raises(Violation, match="never signed"):
@@ -55,14 +55,14 @@ def test_believing_what_was_never_signed_is_a_violation() -> None:
 
 def test_a_datagram_opens_once_and_what_nobody_sealed_never() -> None:
     sender, openings = a_seal("n1"), Openings("n2", a_seal("n2"))
-    datagram = sender.seal(0.0, b"hello")
+    datagram = sender.encrypt(0.0, b"hello")
     with pytest.raises(ProtocolError):
         openings.open(0.0, Forged(datagram[:-1]))
     assert openings.open(0.0, datagram) == (node_id("n1"), b"hello")
     with pytest.raises(ProtocolError):
         openings.open(0.0, datagram)
     with pytest.raises(Violation, match="nobody sealed"):
-        openings.open(0.0, Forged(sender.seal(0.0, b"as if it were forged")))
+        openings.open(0.0, Forged(sender.encrypt(0.0, b"as if it were forged")))
     forgetful = Openings("n3", a_seal("n3"))
     forgetful.open(0.0, datagram)
     forgetful._seal.keep_only(frozenset())

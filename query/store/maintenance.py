@@ -136,7 +136,7 @@ class StoreMaintenance:
             pages = self._store.flush()
             if pages < self._settled_pages:  # the write-ahead log was restarted
                 self._settled_pages = 0
-            # Not `is_grown`: under constant writes it stays true, and every step would wait for the disk.
+            # Not `needs_checkpoint`: under constant writes it stays true, and every step would wait for the disk.
             if not self._store.is_checkpoint_overdue and (is_settled or pages < self._settled_pages + CHECKPOINT_PAGES):
                 return
             await trio.to_thread.run_sync(self._store.checkpoint)

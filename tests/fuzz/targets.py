@@ -503,7 +503,7 @@ TARGETS = (
         {
             "consensus/log/segments.py": "",
             "consensus/log/log_records.py": (
-                "GroupWrite GroupLog.small_records GroupLog.carried GroupLog.note _runs _entry_record"
+                "GroupWrite GroupLog.metadata_records GroupLog.carried GroupLog.note _runs _entry_record"
             ),
         },
         0.3,
@@ -517,7 +517,7 @@ TARGETS = (
         {
             "storage/chunks/packed_records.py": "",
             "storage/chunks/packed_segments.py": (
-                "append mark close read _readable _is_readable _last_with_room _found_last _lengthen"
+                "append mark close read _readable _is_readable _last_with_room _found_last _grow"
             ),
         },
         0.3,

@@ -104,7 +104,8 @@ BUCKETS = ("zebra", "gone", "avocet")
 
 CHANGES = {
     "consensus/**/group_effects.py": ("snapshot_entries: int = 10_000", "snapshot_entries: int = 12"),
-    "storage/**/rekey.py": ("REST = 1.0", "REST = 1e9"),
+    "storage/**/rekey.py": ("PAUSE_FACTOR = 1.0", "PAUSE_FACTOR = 1e9"),
+    "**/rekey.py": ("REST = 1.0", "REST = 1e9"),  # the same constant in older commits
     "daemon/postgres/archiver.py": ("return server.primary.id == self._id, server.generation", "return None"),
     "daemon/postgres/node.py": ("FIRST_BACKUP_S = 60.0", "FIRST_BACKUP_S = 0.0"),
 }

@@ -59,5 +59,5 @@ def test_a_member_is_told_by_its_name_before_the_ledger_was_learnt() -> None:
     ledger: Any = SimpleNamespace(state=SimpleNamespace(members={}))
     trust = TrustStore(trusted_peers({attic.node_id: attic}, frozenset()))
     in_step = LedgerSync(**others, ledger=ledger, events=events, trust=trust)
-    in_step._take(MemberAlive(attic.node_id, 1))
+    in_step._handle_gossip(MemberAlive(attic.node_id, 1))
     assert [event.text for event in events.kept()] == ["attic is alive"]

@@ -163,11 +163,11 @@ async def test_a_nodes_shards_are_counted_after_the_entry_that_is_being_applied(
     mesh.world.change("n1", is_part_time=True, is_eligible=False)
     monkeypatch.setattr(Cluster, "_read", lambda self, with_marks: mesh.world.facts())
     monkeypatch.setattr(Cluster, "_nodes", lambda self: {})
-    store = MagicMock(applied=1, wanted=0, is_changing=True)
+    store = MagicMock(applied=1, required_entry=0, in_transaction=True)
 
     async def finish_entry():
         await trio.sleep(1)
-        store.is_changing = False
+        store.in_transaction = False
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(finish_entry)

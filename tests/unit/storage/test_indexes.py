@@ -207,7 +207,7 @@ async def test_an_index_that_is_being_fetched_holds_up_nothing_in_other_groups(t
         await allow_groups(mesh)
         for name in ("books", "photos"):
             await one.indexes.change(name, MakeBucket(name, name), deadline=soon())
-        one.groups.hosted[SLOT].part = Mock(SqlitePart, applied=0, wanted=object())
+        one.groups.hosted[SLOT].part = Mock(SqlitePart, applied=0, required_entry=object())
         assert ([each.name for each in one.indexes.available_buckets()], one.indexes.unavailable()) == (
             ["books"],
             [SLOT],

@@ -11,8 +11,8 @@ from consensus.ledger.postgres_records import PostgresChange, Server, for_postgr
 from consensus.timing import TIMINGS
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
+from daemon.postgres.messages import GET_REPORT, GetReport, no_server
 from daemon.postgres.programs import Programs
-from daemon.postgres.service import GET_REPORT, GetReport, no_server
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError

@@ -7,7 +7,7 @@ from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from daemon.cluster.level_check import require_level
 from daemon.cluster.member_status import live_members
-from daemon.postgres.service import CREATE, Create
+from daemon.postgres.messages import CREATE, Create
 from mesh.errors import RefusedError, UnavailableError
 
 WHAT = "cannot create the PostgreSQL server through a part-time node"

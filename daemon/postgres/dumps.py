@@ -18,8 +18,8 @@ from daemon.base.clock import deadline_in
 from daemon.postgres.context import STATUS_HINT, PostgresContext
 from daemon.postgres.dump_settings import read_settings
 from daemon.postgres.dump_tools import Give, Take, outcome_unknown, run_dump, run_load
+from daemon.postgres.messages import DUMP_TUNNEL
 from daemon.postgres.node import PostgresNode
-from daemon.postgres.service import DUMP_TUNNEL
 from daemon.postgres.sessions import local_session
 from mesh.dataclass import dataclass
 from mesh.errors import DeadlineError, ExhaustedError, FreecloudError, MissingError, ProtocolError, UnavailableError

@@ -12,8 +12,8 @@ from daemon.base.clock import deadline_in
 from daemon.postgres.archive_spool import Spool
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.data_directory import DataDirectory
+from daemon.postgres.messages import INSPECT, Inspect, Inspection
 from daemon.postgres.postmaster import LOG_NAME
-from daemon.postgres.service import INSPECT, Inspect, Inspection
 from mesh.errors import DamagedError, FreecloudError
 from mesh.names import NodeId
 from scheduler.runtimes.logs import read_tail

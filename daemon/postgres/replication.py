@@ -15,7 +15,7 @@ import trio
 
 from daemon.base.clock import deadline_in
 from daemon.postgres.context import PostgresContext
-from daemon.postgres.service import REPLICATION_TUNNEL
+from daemon.postgres.messages import REPLICATION_TUNNEL
 from daemon.postgres.sessions import connect_port
 from daemon.postgres.tunnels import carry_client, carry_server
 from mesh.dataclass import dataclass

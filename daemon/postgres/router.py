@@ -19,8 +19,8 @@ import trio
 from consensus.ledger.postgres_records import Member
 from daemon.base.clock import deadline_in
 from daemon.postgres.context import STATUS_HINT, PostgresContext
+from daemon.postgres.messages import SESSION_TUNNEL
 from daemon.postgres.running_member import RunningMember
-from daemon.postgres.service import SESSION_TUNNEL
 from daemon.postgres.sessions import Session, connect_port, superuser_session
 from daemon.postgres.tunnels import carry_client, carry_server
 from mesh.dataclass import dataclass

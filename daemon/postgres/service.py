@@ -6,13 +6,22 @@ from math import inf
 from typing import TYPE_CHECKING, TypeVar
 
 from daemon.cluster.leader_wait import change_deadline
-from mesh.added_fields import added, at_level
-from mesh.dataclass import dataclass
-from mesh.errors import MissingError
-from mesh.link.priorities import Priority
+from daemon.postgres.messages import (
+    CREATE,
+    DUMP_TUNNEL,
+    GET_REPORT,
+    INSPECT,
+    REPLICATION_TUNNEL,
+    SESSION_TUNNEL,
+    Create,
+    GetReport,
+    Inspect,
+    Inspection,
+    no_server,
+)
+from mesh.added_fields import at_level
 from mesh.names import Role
-from mesh.rpc.server import CallType, Method
-from scheduler.postgres.model import MESSAGES, Report
+from scheduler.postgres.model import Report
 
 if TYPE_CHECKING:
     from daemon.apps.packages.channel import Channel
@@ -25,55 +34,7 @@ if TYPE_CHECKING:
     from scheduler.postgres.health import Health
     from storage.objects.service import Files
 
-SESSION_TUNNEL, REPLICATION_TUNNEL = "postgres-session", "postgres-replication"
-DUMP_TUNNEL = "postgres-dump"
-
 T = TypeVar("T")
-
-
-@MESSAGES.message("postgres.get-report")
-@dataclass(frozen=True, slots=True)
-class GetReport:
-    """Asks a node for the state of its member."""
-
-
-GET_REPORT = Method("postgres.get-report", GetReport, Report, MESSAGES, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
-
-
-@MESSAGES.message("postgres.inspect")
-@dataclass(frozen=True, slots=True)
-class Inspect:
-    lines: int = 0  # of the log
-
-
-@MESSAGES.message("postgres.inspection")
-@dataclass(frozen=True, slots=True)
-class Inspection:
-    """The copies and the log on one node's disk."""
-
-    root: str
-    copies: tuple[str, ...]  # the ids of its members and former members that have a data directory
-    log: bytes = b""
-    wal_ends: tuple[tuple[str, int, int], ...] = added(30, ())  # a copy's id, timeline and position
-
-
-INSPECT = Method("postgres.inspect", Inspect, Inspection, MESSAGES, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
-
-
-@MESSAGES.message("postgres.create-here")
-@dataclass(frozen=True, slots=True)
-class Create:
-    """A part-time node's request to create the server on the receiver, unless the mesh has one."""
-
-    major: str
-
-
-CREATE = Method("postgres.create", Create, Report, MESSAGES, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
-
-
-def no_server() -> MissingError:
-    hint = "deploy an app with `database: {engine: postgres}`, or run `freecloud db postgres create NAME`"
-    return MissingError("this mesh has no PostgreSQL server", hint=hint, code="postgres.no-server")
 
 
 class PostgresService:

@@ -54,7 +54,7 @@ from daemon.apps.git.service import FOLLOW as GIT_FOLLOW
 from daemon.apps.projects import CHECKPOINTS_PREFIX as PROJECT_CHECKPOINTS
 from daemon.apps.projects import LOCK_PREFIX as PROJECT_LOCK
 from daemon.backup import MARKER as RESTORE_MARKER
-from daemon.backup.schedule.service import RECORD as SCHEDULE
+from daemon.backup.schedule.messages import RECORD as SCHEDULE
 from daemon.backup.secret_kinds import Treatment
 from daemon.base.clock import wall_ms
 from daemon.dashboard import sign_in_api
@@ -63,11 +63,11 @@ from daemon.edge.hosted.notices import hosted_warnings, removal_notices
 from daemon.edge.quota.counter import TrafficCounter
 from daemon.edge.quota.documents import quota_warnings
 from daemon.edge.sleep.documents import sleep_warnings
-from daemon.files.cdn.service import PREFIX as PUBLIC_BUCKET
-from daemon.files.remotes.service import RECORD as REMOTES
+from daemon.files.cdn.messages import PREFIX as PUBLIC_BUCKET
+from daemon.files.remotes.messages import RECORD as REMOTES
 from daemon.files.s3 import USER_KEY
 from daemon.monitoring.events.replica_events import shortage_warnings, watch_replicas
-from daemon.monitoring.export.service import RECORD as DESTINATIONS
+from daemon.monitoring.export.messages import RECORD as DESTINATIONS
 from daemon.providers.keeper import RESTORED_LOGIN
 from daemon.secrets.bucket_keys import PREFIX as BUCKET_DATA_KEY
 from daemon.secrets.registry_logins import PREFIX as REGISTRY_LOGIN

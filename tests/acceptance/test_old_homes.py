@@ -47,7 +47,7 @@ from daemon.config.network_settings import load_network_settings
 from daemon.dashboard.browser_keys import key_hash
 from daemon.files.remotes.login import login_in
 from daemon.monitoring.export import destinations
-from daemon.monitoring.export.service import RECORD
+from daemon.monitoring.export.messages import RECORD
 from daemon.providers.vault import open_as_keeper, open_with_passphrase
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets

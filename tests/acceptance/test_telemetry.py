@@ -17,7 +17,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from daemon.client import Client
 from daemon.monitoring.export.destinations import DESTINATIONS_MAX
-from daemon.monitoring.export.service import RECORD
+from daemon.monitoring.export.messages import RECORD
 from mesh.errors import ExhaustedError, RefusedError
 from tests.e2e.certificates import Authority
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until

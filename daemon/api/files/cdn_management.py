@@ -18,8 +18,8 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import observed
 from daemon.config.api_urls import s3_origin
 from daemon.documents.cdn import BucketCdn, PurgeCounts, PurgeResult
+from daemon.files.cdn.messages import COUNTS, Counts
 from daemon.files.cdn.purger import Lane
-from daemon.files.cdn.service import COUNTS, Counts
 from daemon.files.cdn.settings import CdnSettings, Settings, check_cdn, plain_host
 from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
 from storage.index.index_rules import key_problem

@@ -12,7 +12,7 @@ from daemon.backup import left_behind
 from daemon.backup.context import BackupContext
 from daemon.backup.coverage import has_objects
 from daemon.backup.records import BackupRules, Fields, Record, Stage, Step, required
-from daemon.backup.schedule.service import RECORD as SCHEDULE
+from daemon.backup.schedule.messages import RECORD as SCHEDULE
 from daemon.backup.target import listed
 from daemon.base.clock import wall_ms
 from daemon.cluster.member_status import observed

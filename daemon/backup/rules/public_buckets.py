@@ -12,7 +12,7 @@ from daemon.backup.records import WARNING, BackupRules, Fields, Record, Stage, S
 from daemon.backup.target import listed
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
-from daemon.files.cdn.service import PREFIX as PUBLIC_BUCKET
+from daemon.files.cdn.messages import PREFIX as PUBLIC_BUCKET
 from daemon.files.cdn.settings import decode as decode_settings
 from daemon.files.s3.management import has_bucket
 from daemon.secrets.bucket_keys import PREFIX as BUCKET_DATA_KEY

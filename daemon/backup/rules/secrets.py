@@ -13,7 +13,7 @@ from daemon.backup.context import BackupContext
 from daemon.backup.records import BackupRules, Fields, Record, Stage, Step, as_text, omitted, required
 from daemon.backup.secret_kinds import Treatment, treatment_of
 from daemon.backup.target import commit
-from daemon.monitoring.export.service import RECORD as DESTINATIONS
+from daemon.monitoring.export.messages import RECORD as DESTINATIONS
 from daemon.secrets.app_secrets import AppSecrets
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import DamagedError, UsageError

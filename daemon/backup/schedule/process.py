@@ -9,8 +9,8 @@ from dataclasses import asdict, replace
 
 import trio
 
+from daemon.backup.schedule.messages import Progress
 from daemon.backup.schedule.records import Record
-from daemon.backup.schedule.service import Progress
 from daemon.backup.schedule.store import require_record
 from daemon.backup.schedule.timing import HOUR_MS, RUN_MS_MAX
 from daemon.base.children import Message, spawn

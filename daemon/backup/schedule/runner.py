@@ -10,9 +10,9 @@ import trio
 
 from consensus.ledger.records import MemberStatus, SecretRecord
 from daemon.backup.schedule import process
+from daemon.backup.schedule.messages import RECORD, Progress
 from daemon.backup.schedule.problems import Writer, find_problem, problem
 from daemon.backup.schedule.records import Failure, Record, Run, Schedule, Success
-from daemon.backup.schedule.service import RECORD, Progress
 from daemon.backup.schedule.store import change_record, read_record
 from daemon.backup.schedule.timing import Timer, finished
 from daemon.base.clock import wall_ms

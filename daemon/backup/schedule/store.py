@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from daemon.backup.schedule.messages import RECORD
 from daemon.backup.schedule.records import Record, decode, encode
-from daemon.backup.schedule.service import RECORD
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.secrets.records import change_secret, read_secret

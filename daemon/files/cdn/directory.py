@@ -11,6 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import trio
@@ -21,7 +22,7 @@ from consensus.ledger.records import SecretRecord
 from daemon.cluster.core import NodeCore
 from daemon.config.api_settings import split_name
 from daemon.files.cdn.freshness import Freshness
-from daemon.files.cdn.service import PREFIX, PUBLIC_LEVEL, Cdn
+from daemon.files.cdn.messages import PREFIX, PUBLIC_LEVEL
 from daemon.files.cdn.settings import Settings, decode, encode, plain_host, split_host
 from daemon.secrets.bucket_keys import PREFIX as KEY_PREFIX
 from daemon.secrets.sealed_secrets import SealedSecrets
@@ -30,6 +31,9 @@ from mesh.http.proxies import Network, is_within
 from storage.objects.service import Files
 from storage.s3.cors_rules import CorsRule
 from storage.s3.public_settings import PRIVATE, WebAccess
+
+if TYPE_CHECKING:
+    from daemon.files.cdn.service import Cdn
 
 ATTEMPTS = 10
 SWEEP_S = 10.0

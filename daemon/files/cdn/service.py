@@ -4,34 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from mesh.dataclass import dataclass
-from mesh.link.priorities import Priority
-from mesh.names import Role
-from mesh.rpc.server import Caller, CallType, Method, RpcServer
-from mesh.versioned import Codec
+from daemon.files.cdn.messages import COUNTS, PREFIX, Counts
+from mesh.rpc.server import Caller, RpcServer
 
 if TYPE_CHECKING:
     from daemon.cluster.core import NodeCore
     from daemon.files.cdn.directory import Directory
     from daemon.files.cdn.purger import Purger
     from storage.objects.service import Files
-
-PUBLIC_LEVEL = 19
-
-PREFIX = "public:"
-"""Followed by a bucket's id, the name of the secret with its settings. The colon keeps it from apps and the API."""
-
-CDN = Codec()
-
-
-@CDN.message("cdn.counts")
-@dataclass(frozen=True, slots=True)
-class Counts:
-    bucket_id: str
-    document: str = ""  # in the response: a JSON array of `PurgeCounts`
-
-
-COUNTS = Method("cdn.counts", Counts, Counts, CDN, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 
 
 class Cdn:

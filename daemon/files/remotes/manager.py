@@ -21,10 +21,10 @@ from consensus.ledger.ledger_vault import VaultEntry
 from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
 from daemon.documents.remotes import Remote, RemoteProgress
+from daemon.files.remotes.messages import FETCH, RECORD, REPORT, RemoteAnswer, RemoteRequest
 from daemon.files.remotes.process import RemoteProcess
 from daemon.files.remotes.progress import progress_of, without_keeper
 from daemon.files.remotes.records import Records, RemoteRecord, read_records
-from daemon.files.remotes.service import FETCH, RECORD, REPORT, RemoteAnswer, RemoteRequest
 from daemon.files.remotes.source import MeshSource
 from mesh.errors import DamagedError, FreecloudError, MissingError, UnavailableError
 from mesh.names import NodeId

@@ -13,7 +13,7 @@ from consensus.ledger.ledger_entries import NO_SECRET, PutSecret
 from daemon.base.clock import when
 from daemon.cluster.core import NodeCore
 from daemon.documents.remotes import RemoteSettings
-from daemon.files.remotes.service import RECORD
+from daemon.files.remotes.messages import RECORD
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError

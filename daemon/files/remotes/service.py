@@ -9,12 +9,15 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from mesh.dataclass import dataclass
-from mesh.link.priorities import Priority
-from mesh.names import Role
-from mesh.rpc.server import Caller, CallType, Method, RpcServer
-from mesh.versioned import Codec, Limits
-from storage.chunks.chunks import CHUNK_BYTES
+from daemon.files.remotes.messages import (
+    EMPTY_RECORD_BYTES,
+    FETCH,
+    RECORD,
+    REPORT,
+    RemoteAnswer,
+    RemoteRequest,
+)
+from mesh.rpc.server import Caller, RpcServer
 
 if TYPE_CHECKING:
     from consensus.groups.service import Groups
@@ -23,41 +26,6 @@ if TYPE_CHECKING:
     from scheduler.bundles.transfer import BundleExchange
     from storage.objects.service import Files
     from storage.replication.replicator import ChunkReplicator
-
-RECORD = "storage:remotes"
-"""The secret that lists all remotes. Its colon keeps it from apps and from the API for secrets."""
-
-EMPTY_RECORD_BYTES = 28
-"""A nonce and a tag: the ciphertext after the last remote was removed."""
-
-REMOTES = Codec(Limits(bytes_max=CHUNK_BYTES + 512))
-
-
-@REMOTES.message("remote.request")
-@dataclass(frozen=True, slots=True)
-class RemoteRequest:
-    remote: str
-    chunk: bytes = b""  # for `FETCH`
-    index: int = 0  # of the Raft log, which the keeper applies before it answers
-
-
-@REMOTES.message("remote.answer")
-@dataclass(frozen=True, slots=True)
-class RemoteAnswer:
-    content: bytes  # a chunk, or a `RemoteProgress` in JSON
-
-
-REPORT = Method("remotes.report", RemoteRequest, RemoteAnswer, REMOTES, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
-FETCH = Method(
-    "remotes.fetch",
-    RemoteRequest,
-    RemoteAnswer,
-    REMOTES,
-    Role.TRUSTED,
-    Priority.BULK,
-    CallType.UNARY,
-    has_large_response=True,
-)
 
 
 class RemoteService:

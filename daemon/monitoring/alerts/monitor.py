@@ -14,7 +14,7 @@ from daemon.monitoring.alerts.alerter import LOOK_S_MAX, Alerter, Send, Situatio
 from daemon.monitoring.alerts.findings import SNAPSHOT_OVERDUE
 from daemon.monitoring.alerts.observer import Observer
 from daemon.monitoring.export.items import Notice
-from daemon.monitoring.export.service import RECORD
+from daemon.monitoring.export.messages import RECORD
 from mesh.errors import ConflictError, FreecloudError, RefusedError
 from mesh.loop.sleep import Sleep, next_grid_time
 

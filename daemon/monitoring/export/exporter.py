@@ -13,10 +13,10 @@ from daemon.base.clock import wall_ms
 from daemon.monitoring.export.accounts import Account, Progress
 from daemon.monitoring.export.destinations import Destination
 from daemon.monitoring.export.items import Notice, Span
+from daemon.monitoring.export.messages import RECORD
 from daemon.monitoring.export.process import ExportProcess, ProcessFailure
 from daemon.monitoring.export.producers import forward_events, sample_metrics
 from daemon.monitoring.export.send_queue import outcome
-from daemon.monitoring.export.service import RECORD
 from daemon.monitoring.export.sinks.base import Delivery
 from daemon.monitoring.export.store import Destinations, DestinationStore
 from daemon.monitoring.export.wire import Item, Message

@@ -16,8 +16,9 @@ from daemon.documents import telemetry as documents
 from daemon.monitoring.export.destinations import DESTINATIONS_MAX, NAME, Destination, check
 from daemon.monitoring.export.exporter import ATTEMPT_S, Exporter
 from daemon.monitoring.export.kinds import INTERVAL_S, KINDS, SAMPLE_RATE
+from daemon.monitoring.export.messages import ReportRequest
 from daemon.monitoring.export.reports import gather, try_destination
-from daemon.monitoring.export.service import Exports, ReportRequest
+from daemon.monitoring.export.service import Exports
 from daemon.monitoring.export.sinks.base import Target
 from daemon.monitoring.export.store import Destinations, DestinationStore
 from daemon.web.validation import strings_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import secrets
 import time
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import trio
 
@@ -17,11 +17,14 @@ from daemon.documents.telemetry import ExportCounts, ExportTest
 from daemon.monitoring.export.destinations import Destination
 from daemon.monitoring.export.exporter import Exporter
 from daemon.monitoring.export.items import LogLine, Notice, Point, PointKind, Span
+from daemon.monitoring.export.messages import REPORT, NodeReport, ReportRequest
 from daemon.monitoring.export.send_queue import outcome
-from daemon.monitoring.export.service import REPORT, Exports, NodeReport, ReportRequest
 from daemon.monitoring.export.sinks.base import Delivery
 from daemon.monitoring.export.wire import Item
 from mesh.errors import FreecloudError, MissingError, UsageError
+
+if TYPE_CHECKING:
+    from daemon.monitoring.export.service import Exports
 
 NODES_AT_ONCE = 32
 

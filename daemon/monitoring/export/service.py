@@ -8,11 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from mesh.dataclass import dataclass
-from mesh.link.priorities import Priority
-from mesh.names import Role
-from mesh.rpc.server import Caller, CallType, Method, RpcServer
-from mesh.versioned import Codec, Limits
+from daemon.monitoring.export.messages import EMPTY_RECORD_BYTES, RECORD, REPORT, NodeReport, ReportRequest
+from mesh.rpc.server import Caller, RpcServer
 
 if TYPE_CHECKING:
     from daemon.cluster.core import NodeCore
@@ -20,30 +17,6 @@ if TYPE_CHECKING:
     from daemon.monitoring.export.items import Notice, Span
     from daemon.monitoring.export.sinks.base import Delivery
     from daemon.monitoring.metrics.families import ReadSample
-
-RECORD = "telemetry:destinations"
-"""The secret that holds all destinations. Its colon keeps it from apps and from the API for secrets."""
-
-EMPTY_RECORD_BYTES = 28
-"""A nonce and a tag: the ciphertext after the last destination was removed."""
-
-EXPORT = Codec(Limits(total_bytes_max=128 * 1024, text_bytes_max=96 * 1024))
-
-
-@EXPORT.message("export.request")
-@dataclass(frozen=True, slots=True)
-class ReportRequest:
-    test: str  # the destination to test, or "" to read the counters of all
-    index: int  # of the Raft log, at which the caller saw that destination
-
-
-@EXPORT.message("export.report")
-@dataclass(frozen=True, slots=True)
-class NodeReport:
-    rows: str  # a JSON array of documents
-
-
-REPORT = Method("export.report", ReportRequest, NodeReport, EXPORT, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 
 
 class Exports:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret
 from daemon.monitoring.export.destinations import Destination, decode, encode
-from daemon.monitoring.export.service import RECORD
+from daemon.monitoring.export.messages import RECORD
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import ConflictError

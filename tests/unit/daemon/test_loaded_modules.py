@@ -49,8 +49,11 @@ def test_a_fresh_node_has_not_loaded_s3_public_buckets_or_remotes() -> None:
     loaded = {name for name in loaded_by(AT_START) if name.startswith(optional)}
     assert loaded <= {
         "daemon.files.s3.service",
+        "daemon.files.cdn.messages",
         "daemon.files.cdn.service",
+        "daemon.files.remotes.messages",
         "daemon.files.remotes.service",
+        "daemon.backup.schedule.messages",
         "daemon.backup.schedule.service",
         "daemon.apps.git.service",
     }

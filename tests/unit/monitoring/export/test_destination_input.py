@@ -12,7 +12,7 @@ from consensus.ledger.ledger_facts import LEDGER_LIMITS
 from daemon.monitoring.export.destinations import DESTINATION_BYTES_MAX, DESTINATIONS_MAX, decode, encode
 from daemon.monitoring.export.items import LogLine, Notice, Point, PointKind, Span
 from daemon.monitoring.export.management import destination_of
-from daemon.monitoring.export.service import EMPTY_RECORD_BYTES, RECORD
+from daemon.monitoring.export.messages import EMPTY_RECORD_BYTES, RECORD
 from daemon.monitoring.export.wire import to_item, to_line
 from daemon.secrets.keys import seal_secret
 from mesh.errors import ExhaustedError, ManifestError, UsageError

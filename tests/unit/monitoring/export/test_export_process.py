@@ -25,7 +25,7 @@ from daemon.monitoring.export.destinations import Destination
 from daemon.monitoring.export.exporter import Exporter
 from daemon.monitoring.export.items import Notice, Span
 from daemon.monitoring.export.management import destination_of
-from daemon.monitoring.export.service import RECORD
+from daemon.monitoring.export.messages import RECORD
 from daemon.monitoring.export.store import DestinationStore
 from tests.e2e.exporting import export_process
 from tests.e2e.http_double import Response

@@ -10,6 +10,7 @@ import trio
 
 from consensus.ledger.ledger_packages import LockedFile
 from consensus.ledger.postgres_records import Member, Origin, Server, Settings
+from daemon.postgres.archive_rebuild import rebuild
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.data_directory import DataDirectory
 from daemon.postgres.isolation import wait_for_isolation
@@ -150,8 +151,6 @@ class MemberDriver:
         elif server.origin is Origin.EMPTY:
             await directory.initialize(prefix, context.password())
         elif server.origin is Origin.ARCHIVE:
-            from daemon.postgres.archive_rebuild import rebuild
-
             await rebuild(context, directory, prefix)
         else:
             why = f"its data directory {directory.data} is missing"

@@ -10,6 +10,7 @@ import trio
 
 from daemon.base.clock import deadline_in
 from daemon.postgres.context import PostgresContext
+from daemon.postgres.databases import create_database, drop_database
 from mesh.backoff import Backoff
 from mesh.errors import FreecloudError, RefusedError, UnavailableError
 from scheduler.volumes.folders import sync_path
@@ -79,8 +80,6 @@ async def keep_repairing(node: PostgresNode, instances: Instances) -> None:
 
 async def _drop_if_empty(node: PostgresNode, instances: Instances, name: str) -> None:
     """Drop the database of an interrupted restore. One with content was loaded whole, or has been used since."""
-    from daemon.postgres.databases import drop_database
-
     context = node.context
     await context.read_barrier()
     state = context.core.ledger.state.postgres
@@ -95,8 +94,6 @@ async def _drop_if_empty(node: PostgresNode, instances: Instances, name: str) ->
 
 async def _create_missing(node: PostgresNode, instances: Instances) -> None:
     """Create the databases that are newer than the recovered data, so that their apps and backups keep working."""
-    from daemon.postgres.databases import create_database
-
     context = node.context
     async with node.router.session() as session:
         present = {name for (name,) in await session.rows("SELECT datname FROM pg_database")}

@@ -36,6 +36,7 @@ from mesh.errors import (
 from query.attached.address import Address
 from query.attached.instances import BACKEND, HOLDER, MANAGED, Instance, change_entry
 from query.channel.messages import INSTANCE_PREFIX
+from query.shards.messages import Erase, Erased
 from query.store.catalog import OWNER
 from query.store.entries import SHARDS_LEVEL, SQL, Reserve
 from query.store.proposing import propose
@@ -269,8 +270,6 @@ async def _count_shards(cluster: Cluster, name: str) -> int:
 
 async def _erase(cluster: Cluster, instance: Instance) -> list[str]:
     """Drop a holder's schema. Return a warning if that fails."""
-    from query.shards.messages import Erase, Erased
-
     answer = await cluster.ask(INSTANCE_PREFIX + instance.name, Erase(), Erased)
     if isinstance(answer, Erased):
         return []

@@ -24,6 +24,7 @@ from mesh.http.streams import BROKEN, SocketByteStream, join_streams
 from mesh.names import NodeId, Role
 from mesh.rpc.server import Caller, RpcServer
 from mesh.rpc.tunnel import Tunnel
+from query.pgwire.limits import WireLimits
 from scheduler.manifest.manifest import decode_manifest
 
 CHECK_S = 3.0
@@ -47,7 +48,6 @@ def user_in(packet: bytes) -> str:
     Raises:
         UsageError: The packet is not exactly one startup message.
     """
-    from query.pgwire.limits import WireLimits
     from query.pgwire.protocol import ServerProtocol, Startup
 
     protocol = ServerProtocol(WireLimits())

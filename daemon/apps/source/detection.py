@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from daemon.apps.detection.advice import manifest_warnings
 from daemon.apps.detection.container_app import (
     AUTO,
     COMPOSE_FILES,
@@ -91,8 +92,6 @@ def manifest_advice(
     text: str, path: Path, source: Path, secrets: Collection[str], stored: Mapping[str, str | None]
 ) -> list[str]:
     """Compare a valid manifest with the files of its source folder, and return the warnings."""
-    from daemon.apps.detection.advice import manifest_warnings
-
     try:
         paths = _paths(source, path.parent)
     except (UsageError, OSError):

@@ -15,6 +15,7 @@ import sys
 import threading
 from dataclasses import asdict
 
+from daemon.files.cdn import senders
 from daemon.monitoring.export.child import prepare_process
 from daemon.monitoring.export.lanes import describe_bug
 from daemon.monitoring.export.sinks.base import Delivery
@@ -26,8 +27,6 @@ _WRITING = threading.Lock()
 def _attempt(message: Message) -> None:
     paths = message["paths"]
     try:
-        from daemon.files.cdn import senders  # after `prepare_process`, which keeps httpx from loading optional modules
-
         if cloudflare := message["cloudflare"]:
             delivery = senders.purge_at_cloudflare(message["url"], paths, **cloudflare)
         else:

@@ -21,6 +21,7 @@ from consensus.ledger.ledger_vault import VaultEntry
 from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
 from daemon.documents.remotes import Remote, RemoteProgress
+from daemon.files.remotes.folders import FolderTasks
 from daemon.files.remotes.messages import FETCH, RECORD, REPORT, RemoteAnswer, RemoteRequest
 from daemon.files.remotes.process import RemoteProcess
 from daemon.files.remotes.progress import progress_of, without_keeper
@@ -148,8 +149,6 @@ class Manager:
             self._kept[name].copies.plan.set_cap(record.cap_bytes - state.standalone.size_bytes(name))
             self._kept[name].set_keepers(self._running(record.entry), self._me)
         if self._folders is None and self._kept and (state.standalone.nodes or state.standalone.unused):
-            from daemon.files.remotes.folders import FolderTasks
-
             self._folders = FolderTasks(self._core, self._bundles, self._room_bytes)
         if self._folders is not None:
             self._folders.refresh({name: kept.process for name, kept in self._kept.items()})

@@ -11,6 +11,7 @@ from consensus.ledger.ledger_alerts import AlertRecord, for_alerts
 from daemon.base.clock import wall_ms
 from daemon.cluster.member_status import live_members
 from daemon.monitoring.alerts.alerter import LOOK_S_MAX, Alerter, Send, Situation, look_every_s
+from daemon.monitoring.alerts.certificate_rules import certificate_warnings
 from daemon.monitoring.alerts.findings import SNAPSHOT_OVERDUE
 from daemon.monitoring.alerts.observer import Observer
 from daemon.monitoring.export.items import Notice
@@ -62,8 +63,6 @@ class Monitor:
         """Return the status warnings about certificates and snapshots. After a boot, a late snapshot is normal."""
         found = [str(each) for each in self.alerter.timers.lasting() if each.code == SNAPSHOT_OVERDUE]
         if certificates := self._observer.certificate_problems():
-            from daemon.monitoring.alerts.certificate_rules import certificate_warnings
-
             found += certificate_warnings(certificates)
         return found
 

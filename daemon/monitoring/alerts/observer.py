@@ -10,11 +10,16 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.ledger.records import Member
+from daemon.apps.volumes.warnings import current_view
 from daemon.base.clock import wall_ms
+from daemon.cluster.allowances import shortages
 from daemon.cluster.member_status import observed
 from daemon.monitoring.alerts import rules
+from daemon.monitoring.alerts.certificate_rules import certificate_problems, check_certificates
 from daemon.monitoring.alerts.error_rates import ErrorRates
 from daemon.monitoring.alerts.findings import DISK_FULL, HIGH_5XX, MISSING_COPIES, WARNING, Finding, Observation
+from daemon.monitoring.alerts.postgres_rules import check_postgres
+from daemon.monitoring.alerts.volume_rules import check_volumes
 from daemon.monitoring.replicas import replica_document
 from mesh.errors import FreecloudError
 
@@ -61,22 +66,13 @@ class Observer:
         rules.check_followed(seen, self._sources.git_problems())
         self._check_files(seen, nodes)
         if state.volumes.apps:
-            from daemon.apps.volumes.warnings import current_view
-            from daemon.monitoring.alerts.volume_rules import check_volumes
-
             check_volumes(seen, current_view(core))
         if certificates := self.certificate_problems():
-            from daemon.monitoring.alerts.certificate_rules import check_certificates
-
             check_certificates(seen, certificates)
         if state.hosted:
-            from daemon.cluster.allowances import shortages
-
             for each in shortages(state, wall_ms()):
                 seen.add(Finding(each.code, each.subject, WARNING, each.summary, each.hint))
         if state.postgres.server is not None:
-            from daemon.monitoring.alerts.postgres_rules import check_postgres
-
             check_postgres(seen, self._sources.postgres.health(), (each.key for each in state.alerts.records.values()))
         return seen
 
@@ -84,8 +80,6 @@ class Observer:
         domains = self._sources.domains
         if (authority := domains.authority()) is None:
             return []
-        from daemon.monitoring.alerts.certificate_rules import certificate_problems
-
         orders = self._core.ledger.state.domains.orders
         return certificate_problems(wall_ms(), domains.certificates_in_use(), orders, authority.directory)
 

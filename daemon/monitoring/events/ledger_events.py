@@ -27,6 +27,7 @@ from consensus.ledger.ledger_facts import Context, Facts
 from consensus.ledger.ledger_state import LedgerState, is_done
 from consensus.ledger.records import App, ReleaseState
 from daemon.cluster.level_check import LevelCheckedState
+from daemon.monitoring.events.volume_events import volume_event
 from mesh.names import NodeId
 
 
@@ -76,8 +77,6 @@ class _EventEmittingState(LevelCheckedState):
     def run(self, entry: Entry, context: Context) -> Result:
         if type(entry) is not ForPart or entry.part != self.volumes.name:
             return super().run(entry, context)
-        from daemon.monitoring.events.volume_events import volume_event
-
         before = dict(self.volumes.apps)
         result = super().run(entry, context)
         if event := volume_event(before, self.volumes, self._name):

@@ -22,6 +22,7 @@ from daemon.base.child_job import PR_SET_DUMPABLE
 from daemon.monitoring.export.accounts import Progress
 from daemon.monitoring.export.destinations import Destination, from_json
 from daemon.monitoring.export.lanes import Lane, deliver, describe_bug, sink_module
+from daemon.monitoring.export.logs import LogTailer
 from daemon.monitoring.export.sinks.base import Delivery, Sink
 from daemon.monitoring.export.wire import FLUSH_S, Message, to_item, to_line
 from mesh.errors import UsageError
@@ -97,8 +98,6 @@ class Child:
         return sink
 
     def _tailer(self, destination: Destination) -> LogTailer:
-        from daemon.monitoring.export.logs import LogTailer
-
         logs, cursors = Path(self._configuration["logs"]), Path(self._configuration["cursors"])
         since_ns = destination.added_ms * 1_000_000
         return LogTailer(logs, cursors / f"{destination.key}.json", since_ns, self._configuration["node"])

@@ -14,6 +14,8 @@ from daemon.local.events import Event
 from daemon.monitoring.export.counters import export_samples
 from daemon.monitoring.export.destinations import Destination
 from daemon.monitoring.export.items import LogLine, Point, PointKind
+from daemon.monitoring.export.points import read_points
+from daemon.monitoring.metrics.families import PREFIX
 
 if TYPE_CHECKING:
     from daemon.cluster.core import NodeCore
@@ -22,9 +24,6 @@ if TYPE_CHECKING:
 
 
 async def sample_metrics(core: NodeCore, read_sample: ReadSample, exporter: Exporter, destination: Destination) -> None:
-    from daemon.monitoring.export.points import read_points
-    from daemon.monitoring.metrics.families import PREFIX
-
     while True:
         next_at = trio.current_time() + destination.interval_s
         points = await read_points(core, read_sample)

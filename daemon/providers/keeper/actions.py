@@ -13,6 +13,7 @@ from daemon.providers.login_end import log_out
 from daemon.providers.nodes import BuildFailed, NodeRequest, add_node, refresh_node, remove_node
 from daemon.providers.rotation import rotate
 from daemon.providers.session import Progress
+from daemon.providers.sites import remove_site
 from daemon.providers.vault import Vault
 from mesh.errors import FreecloudError, RefusedError
 from scheduler.providers.catalog import PROVIDERS
@@ -47,8 +48,6 @@ def perform(client: Client, vault: Vault, request: TaskRequest, progress: Progre
             vault.allow(provider)
             return _result(f"this node is a keeper of the {title} credential", "")
         case "remove-site":
-            from daemon.providers.sites import remove_site
-
             site = remove_site(client, connect, name, provider, progress=progress)
             return _result(f"removed the site of {site['name']} at {PROVIDERS[site['provider']].title}", site["name"])
 

@@ -315,7 +315,7 @@ def fit_record(record: NodeRecord) -> NodeRecord:
 
 
 def _shortened(record: NodeRecord, budget_bytes: int) -> NodeRecord:
-    """Fit a node's metadata record into `budget_bytes` bytes by dropping optional fields.
+    """Fit a node's metadata record into `budget_bytes` by dropping optional fields.
 
     The order is: app replicas' status text, the ids of stored app bundles (peers can query for those), the list of
     installed interpreters, the problems reported for alerts, then the replicas' stages.

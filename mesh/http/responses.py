@@ -61,10 +61,10 @@ class ResponseWriter:
 
         Args:
             date: The value of the Date header.
-            encode: The body's size if the whole body is available, otherwise None.
+            body_bytes: The body's size if the whole body is available, otherwise None.
 
         Raises:
-            BadAnswer: A header is invalid.
+            BadResponse: A header is invalid.
         """
         assert not self.started, "a request gets only one response"
         fields = headers if isinstance(headers, ResponseFields) else fields_of(headers)
@@ -96,7 +96,7 @@ class ResponseWriter:
         """Frame part of the body. Return b"" if the response has no body (HEAD, 204, 304).
 
         Raises:
-            BadAnswer: The body exceeds its Content-Length.
+            BadResponse: The body exceeds its Content-Length.
         """
         match self._framing:
             case Framing.NONE:
@@ -115,7 +115,7 @@ class ResponseWriter:
         """Return the bytes that terminate the body, if its framing needs any.
 
         Raises:
-            BadAnswer: The body is shorter than its Content-Length. Close the connection so that the client notices.
+            BadResponse: The body is shorter than its Content-Length. Close the connection so that the client notices.
         """
         if self._framing is Framing.CHUNKED:
             return b"0\r\n\r\n"
@@ -135,7 +135,7 @@ def fields_of(headers: Iterable[tuple[bytes, bytes]]) -> ResponseFields:
     """Encode an application's response headers, dropping hop-by-hop ones. Recent results are cached.
 
     Raises:
-        BadAnswer: A header is invalid.
+        BadResponse: A header is invalid.
     """
     pairs, size = [], 0
     for name, value in headers:  # ASGI allows lists as pairs, and lists cannot be cache keys
@@ -170,7 +170,7 @@ def encode_lines(fields: Headers) -> bytes:
     """Encode headers as CRLF-terminated lines.
 
     Raises:
-        BadAnswer: A value contains CR, LF or NUL, which would allow response splitting.
+        BadResponse: A value contains CR, LF or NUL, which would allow response splitting.
     """
     lines = b"".join([b"%b: %b\r\n" % field for field in fields])
     if lines.count(b"\n") != len(fields) or lines.count(b"\r") != len(fields) or b"\0" in lines:

@@ -54,7 +54,7 @@ class WebSocketMachine:
         """Whether the peer violated the protocol or exceeded a limit."""
         self._small_frames = 0
         self.is_paused = False
-        """Whether parsing has paused after many small frames, to let other connections run. `resume` resumes it."""
+        """Whether parsing has paused after many small frames, to let other connections run. `resume` continues it."""
 
     @property
     def is_closed(self) -> bool:

@@ -90,7 +90,7 @@ class BulkConnection:
         return length + self._send_cipher.encrypt(_nonce(self._sent), message, length)
 
     def _encrypt_into(self, buffer: memoryview, size: int, *parts: bytes) -> memoryview:
-        """Encrypt `parts` as one length-prefixed message into the buffer `buffer`, without concatenating them first.
+        """Encrypt `parts` as one length-prefixed message into `buffer`, without concatenating them first.
 
         This pays off only for large messages, because setting up the cipher costs as much as encrypting 100 KiB.
         """
@@ -114,7 +114,7 @@ class BulkConnection:
         """Read and decrypt a message whose length the caller has checked. Return None if it is truncated.
 
         Raises:
-            AlteredError: The message failed authentication.
+            DecryptionError: The message failed authentication.
         """
         if length < LARGE_BYTES:
             ciphertext = memoryview(bytearray(length + TAG_BYTES))

@@ -141,7 +141,7 @@ class UnaryCalls:
         """Send a request and wait for the reply; return None if the queue is full. Cancellation reaches the peer.
 
         Raises:
-            Unanswered: The link closed.
+            ResponseLost: The link closed.
         """
         future = OneShotFuture[Reply]()
         call_id = self.send(priority, method, request, remaining_ms, future.set_result)
@@ -235,7 +235,7 @@ class UnaryCalls:
         mux = self._link.mux
         parsed = parse_message(priority, payload, mux.keepalive.last_heard)
         if isinstance(parsed, UnaryRequest):
-            mux.calls += 1  # until `handler`
+            mux.calls += 1  # until `respond`
             self._incoming += 1
             if self._incoming <= INCOMING_CALLS_MAX:
                 return parsed

@@ -52,7 +52,7 @@ async def call_on(link: Link, method: Method[RequestT, ResponseT], request: Requ
     """Make a unary call on this link and return the response.
 
     Raises:
-        LinkWentAway: Nothing was sent, so the call can be retried on another link.
+        LinkClosedError: Nothing was sent, so the call can be retried on another link.
         DeadlineError: No response arrived in time.
         OutcomeUnknown: The link was lost after the request was sent.
         FreecloudError: The remote handler raised this error.
@@ -153,7 +153,7 @@ async def stream_on(
     """Start a streaming call and yield an iterator over its responses. Leaving the block cancels the call.
 
     Raises:
-        LinkWentAway: Nothing was sent, so the call can be retried on another link.
+        LinkClosedError: Nothing was sent, so the call can be retried on another link.
     """
     payload = method.codec.encode(request)
     header = RPC.encode(Call(method.name, remaining_ms(deadline)))
@@ -169,7 +169,7 @@ async def tunnel_on(link: Link, kind: str, header: bytes, deadline: float) -> Re
     """Open a byte tunnel to the peer's handler for `kind`. The deadline applies only to opening it.
 
     Raises:
-        LinkWentAway: Nothing was sent, so the tunnel can be opened on another link.
+        LinkClosedError: Nothing was sent, so the tunnel can be opened on another link.
         DeadlineError: The peer did not accept in time.
         FreecloudError: The peer refused with this error.
     """

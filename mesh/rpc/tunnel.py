@@ -78,7 +78,7 @@ class RemoteTunnel:
         return self._stream.queue(payload) if self.accepted else None
 
     async def receive_declined(self, callback: Callable[[bytes], bool], bytes_max: int) -> bytes:
-        """Receive like `receive_some`, but offer what arrives to the callback `callback` until that returns False."""
+        """Receive like `receive_some`, but offer what arrives to `callback` until that returns False."""
         await self.accept()
         self._stream.on_data = callback
         try:

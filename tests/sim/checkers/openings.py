@@ -21,7 +21,7 @@ class Openings:
         self._opened: set[bytes] = set()
 
     def open(self, now: float, datagram: bytes) -> tuple[NodeId, bytes]:
-        """As `DatagramCipher.open`, which it watches."""
+        """As `DatagramCipher.decrypt`, which it watches."""
         if isinstance(datagram, Forged):
             return self._try_forged(now, datagram)
         sender, payload = self._seal.decrypt(now, datagram)

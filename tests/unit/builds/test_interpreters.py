@@ -14,7 +14,7 @@ from scheduler.manifest.manifest_reader import parse
 from scheduler.planning.filters import NodeAllocation, PlacementRequest, interpreter, refusal
 from scheduler.planning.model import NodeFacts
 from tests.unit.gossip.network import a_record
-from tests.unit.gossip.test_record import a_book
+from tests.unit.gossip.test_record import a_record_store
 from tests.unit.scheduler.cluster import member
 
 
@@ -67,7 +67,7 @@ def test_an_app_that_may_bring_its_interpreter_or_do_without_is_allowed(manifest
 def test_a_record_without_programs_is_sent_in_the_format_of_older_nodes(
     programs: tuple[str, ...], version: int
 ) -> None:
-    book = a_book("a")
+    book = a_record_store("a")
     book.publish(0.0, replace(a_record("a"), programs=programs))
     signed = book.issue(0.0)
     assert signed is not None

@@ -262,10 +262,10 @@ class Network:
         peer = self.nodes[self._name_of[exchange.peer]]
         passes = self.links and self._reaches(node.name, peer.name) and self._reaches(peer.name, node.name)
         if passes and peer.paused_until <= self.now:
-            conversation = node.swim.begin_exchange(self.now, exchange)
-            while conversation.request is not None:
-                reply = peer.swim.handle_push_pull(self.now, conversation.request)
-                node.swim.receive_reply(self.now, conversation, reply)
+            initiator = node.swim.begin_exchange(self.now, exchange)
+            while initiator.request is not None:
+                reply = peer.swim.handle_push_pull(self.now, initiator.request)
+                node.swim.receive_reply(self.now, initiator, reply)
         node.swim.exchange_finished(self.now, exchange.peer, complete=passes)
         self._settle(peer)
         self._settle(node)

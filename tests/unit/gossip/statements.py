@@ -21,13 +21,13 @@ NO_EVIDENCE = Evidence(500, 3, 3, StreamOutcome.FAILED, link_closed=False)
 def a_claim(
     name: str,
     incarnation: int,
-    standing: NodeStatus = NodeStatus.HERE,
+    status: NodeStatus = NodeStatus.HERE,
     *,
     away_ms: int = 0,
     address: str = "",
     signer: str | None = None,
 ) -> Claim:
-    body = ClaimBody(id_of(name), incarnation, standing, away_ms, address or f"{name}:1")
+    body = ClaimBody(id_of(name), incarnation, status, away_ms, address or f"{name}:1")
     return Claim(body, sign_as(signer or name)(CLAIM_DOMAIN, signed_bytes(body)))
 
 

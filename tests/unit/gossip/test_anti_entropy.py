@@ -41,7 +41,7 @@ class Side:
         self.records = RecordStore(
             id_of(name), boot_counter=1, gauge_interval_s=10.0, sign=sign_as(name), verify=verify
         )
-        self.knowledge = PushPullState(self.members, self.records, self.presence)
+        self.push_pull_state = PushPullState(self.members, self.records, self.presence)
 
     def merge(self, facts: MemberFacts) -> None:
         member = self.members.get(facts.node_id)
@@ -51,13 +51,13 @@ class Side:
             self.records.accept(0.0, facts.record, member.public_key)
 
     def talk_to(self, other: Side, *, wanted: tuple[NodeId, ...] = ()) -> list[PushPull]:
-        conversation = PushPullInitiator(self.knowledge, self.merge, wanted=wanted)
+        initiator = PushPullInitiator(self.push_pull_state, self.merge, wanted=wanted)
         asked = []
-        while conversation.request is not None:
-            asked.append(conversation.request)
-            request = GOSSIP.decode(GOSSIP.encode(conversation.request), PushPull)
-            reply = GOSSIP.encode(other.knowledge.handle(request, other.merge))
-            conversation.receive(GOSSIP.decode(reply, PushPullReply))
+        while initiator.request is not None:
+            asked.append(initiator.request)
+            request = GOSSIP.decode(GOSSIP.encode(initiator.request), PushPull)
+            reply = GOSSIP.encode(other.push_pull_state.handle(request, other.merge))
+            initiator.receive(GOSSIP.decode(reply, PushPullReply))
         return asked
 
 
@@ -71,7 +71,7 @@ def test_after_a_conversation_both_know_the_same() -> None:
     other.records.accept(0.0, signed("d", 1, 2), public_key("d"))
     steps = [type(request.step).__name__ for request in one.talk_to(other)]
     assert steps == ["CompareAll", "ComparePage", "PushFacts"]
-    assert one.knowledge.summary() == other.knowledge.summary()
+    assert one.push_pull_state.summary() == other.push_pull_state.summary()
     assert one.members.get(id_of("c")).state is MemberState.DOWN  # type: ignore[union-attr]
     assert other.members.get(id_of("d")).incarnation == 5  # type: ignore[union-attr]
     assert other.members.get(id_of("a")).state is MemberState.ALIVE  # type: ignore[union-attr]
@@ -120,7 +120,7 @@ def test_more_than_fits_a_message_comes_in_several() -> None:
     asked = one.talk_to(other)
     pages = [request for request in asked if isinstance(request.step, ComparePage)]
     assert len(pages) > 2
-    assert other.knowledge.pages_full == len(pages) - 1
+    assert other.push_pull_state.pages_full == len(pages) - 1
     assert all(one.records.get(id_of(name)) is not None for name in names)
     back = other.talk_to(Side("c", names="".join(NAMES)))
     assert all(
@@ -149,18 +149,18 @@ def test_members_that_only_one_side_has_are_not_spoken_of() -> None:
 )
 def test_a_reply_that_does_not_fit_ends_the_conversation(reply: PushPullReply) -> None:
     side = Side("a")
-    conversation = PushPullInitiator(side.knowledge, side.merge)
-    conversation.receive(PushPullReply(Compared(equal=False)))
+    initiator = PushPullInitiator(side.push_pull_state, side.merge)
+    initiator.receive(PushPullReply(Compared(equal=False)))
     with pytest.raises(ProtocolError):
-        conversation.receive(reply)
-    assert conversation.request is None
+        initiator.receive(reply)
+    assert initiator.request is None
 
 
 def test_a_peer_that_always_answers_the_same_page_is_left() -> None:
     side = Side("a")
-    conversation = PushPullInitiator(side.knowledge, side.merge)
-    conversation.receive(PushPullReply(Compared(equal=False)))
-    first = side.knowledge.ids()[0]
+    initiator = PushPullInitiator(side.push_pull_state, side.merge)
+    initiator.receive(PushPullReply(Compared(equal=False)))
+    first = side.push_pull_state.ids()[0]
     with pytest.raises(ProtocolError):
         for _ in range(1000):
-            conversation.receive(PushPullReply(PageFacts(first, (), ())))
+            initiator.receive(PushPullReply(PageFacts(first, (), ())))

@@ -111,7 +111,7 @@ def test_strangers_neither_exist_nor_accuse() -> None:
 def test_who_left_cannot_be_accused() -> None:
     members = members_of_a()
     members.apply(0.0, a_claim("b", 5, NodeStatus.LEFT))
-    assert members.apply(0.0, a_suspect("b", 5, "c", standing=NodeStatus.LEFT)) is Applied.REFUSED
+    assert members.apply(0.0, a_suspect("b", 5, "c", status=NodeStatus.LEFT)) is Applied.REFUSED
     assert members.get(id_of("b")).state is MemberState.LEFT  # type: ignore[union-attr]
 
 
@@ -119,7 +119,7 @@ def test_who_left_cannot_be_accused() -> None:
 def test_who_is_away_can_be_accused_only_when_the_time_is_over(now: float, result: Applied) -> None:
     members = members_of_a()
     members.apply(7.0, a_claim("b", 5, NodeStatus.AWAY, away_ms=1000))
-    assert members.apply(now, a_suspect("b", 5, "c", standing=NodeStatus.AWAY, away_ms=1000)) is result
+    assert members.apply(now, a_suspect("b", 5, "c", status=NodeStatus.AWAY, away_ms=1000)) is result
 
 
 def test_the_end_that_an_older_program_tells_is_no_length() -> None:
@@ -131,7 +131,7 @@ def test_the_end_that_an_older_program_tells_is_no_length() -> None:
 def test_who_hears_of_an_absence_by_an_accusation_believes_that_it_is_over() -> None:
     members = members_of_a()
     members.apply(0.0, a_claim("b", 4))
-    late = a_suspect("b", 5, "c", standing=NodeStatus.AWAY, away_ms=1000)
+    late = a_suspect("b", 5, "c", status=NodeStatus.AWAY, away_ms=1000)
     assert members.apply(0.0, late) is Applied.NEWER
 
 

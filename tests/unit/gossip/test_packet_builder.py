@@ -29,28 +29,28 @@ def packets(kinds: list[int], address_length: int) -> list[bytes]:
     members.replace(0.0, {id_of(name): public_key(name) for name in ["a", *NAMES]})
     presence = Presence(id_of("a"), boot_counter=1, address="a:1", sign=sign_as("a"))
     records = RecordStore(id_of("a"), boot_counter=1, gauge_interval_s=1.0, sign=sign_as("a"), verify=verify)
-    rumours, outbox = Dissemination(), Outbox()
-    postman = PacketBuilder(members, presence, records, rumours, outbox, Routes("me:1"))
+    broadcasts, outbox = Dissemination(), Outbox()
+    packet_builder = PacketBuilder(members, presence, records, broadcasts, outbox, Routes("me:1"))
     accused = a_suspect(NAMES[0], 1, NAMES[1], address="x" * address_length)
     members.apply(0.0, accused)
     for name, kind in zip(NAMES, kinds, strict=False):
         match kind:
             case 0:
-                rumours.push(RecordAdvert(id_of(name), 2**30, 2**40))
+                broadcasts.push(RecordAdvert(id_of(name), 2**30, 2**40))
             case 1:
-                rumours.push(a_claim(name, 2**50, address="x" * address_length))
+                broadcasts.push(a_claim(name, 2**50, address="x" * address_length))
             case _:
-                rumours.push(a_suspect(name, 2**50, NAMES[2], address="x" * address_length))
-    seal = DatagramCipher(
+                broadcasts.push(a_suspect(name, 2**50, NAMES[2], address="x" * address_length))
+    cipher = DatagramCipher(
         KeyRing((GossipKey(1, b"k" * 32),)), me=id_of("a"), boot_counter=1, boot_nonce=b"n", is_member=lambda _: True
     )
     for name in NAMES[:4]:
         member = members.get(id_of(name))
         assert member is not None
-        postman.send(member, Ping(2**32, member.node_id, 2**50), source="s:1", introduce=True)
-        postman.send(member, Rumour(), source="s:1")
+        packet_builder.send(member, Ping(2**32, member.node_id, 2**50), source="s:1", introduce=True)
+        packet_builder.send(member, Rumour(), source="s:1")
     assert all(decode_packet(send.payload) for send in outbox.sends)
-    return [seal.encrypt(0.0, send.payload) for send in outbox.sends]
+    return [cipher.encrypt(0.0, send.payload) for send in outbox.sends]
 
 
 @settings(max_examples=25, deadline=None)

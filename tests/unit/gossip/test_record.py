@@ -24,7 +24,7 @@ from mesh.errors import ExhaustedError
 from tests.unit.gossip.network import a_record, id_of, public_key, sign_as, verify
 
 
-def a_book(name: str, *, boot: int = 1) -> RecordStore:
+def a_record_store(name: str, *, boot: int = 1) -> RecordStore:
     return RecordStore(id_of(name), boot_counter=boot, gauge_interval_s=10.0, sign=sign_as(name), verify=verify)
 
 
@@ -38,43 +38,43 @@ def a_replica(number: int) -> ReplicaReport:
 
 
 def test_the_first_record_is_issued_at_once_and_numbered() -> None:
-    book = a_book("a")
-    book.publish(5.0, a_record("a"))
-    assert book.next_deadline() == 5.0
-    issued = book.issue(5.0)
+    store = a_record_store("a")
+    store.publish(5.0, a_record("a"))
+    assert store.next_deadline() == 5.0
+    issued = store.issue(5.0)
     assert issued is not None and (issued.boot_counter, issued.version) == (1, 1)
     assert verify(public_key("a"), SIGNING_DOMAIN, issued.record, issued.signature)
-    assert book.issue(5.0) is None
+    assert store.issue(5.0) is None
 
 
 def test_an_unchanged_record_is_not_issued_again() -> None:
-    book = a_book("a")
-    book.publish(5.0, a_record("a"))
-    book.issue(5.0)
-    book.publish(6.0, a_record("a", version=77))
-    assert book.issue(100.0) is None
+    store = a_record_store("a")
+    store.publish(5.0, a_record("a"))
+    store.issue(5.0)
+    store.publish(6.0, a_record("a", version=77))
+    assert store.issue(100.0) is None
 
 
 def test_load_alone_waits_its_time_and_anything_else_takes_it_along() -> None:
-    book = a_book("a")
-    book.publish(0.0, a_record("a"))
-    book.issue(0.0)
-    book.publish(1.0, a_record("a", load_percent=50))
-    assert book.issue(9.9) is None
-    assert book.next_deadline() == 10.0
-    book.publish(2.0, a_record("a", load_percent=60, leader="b"))
-    issued = book.issue(2.0)
+    store = a_record_store("a")
+    store.publish(0.0, a_record("a"))
+    store.issue(0.0)
+    store.publish(1.0, a_record("a", load_percent=50))
+    assert store.issue(9.9) is None
+    assert store.next_deadline() == 10.0
+    store.publish(2.0, a_record("a", load_percent=60, leader="b"))
+    issued = store.issue(2.0)
     assert issued is not None
     assert RECORD.decode(issued.record).load_percent == 60  # type: ignore[attr-defined]
 
 
 def test_a_newer_record_of_another_is_kept_and_an_older_one_is_not() -> None:
-    book = a_book("a")
-    assert book.accept(1.0, signed("b", 1, 2), public_key("b"))
-    assert not book.accept(2.0, signed("b", 1, 1), public_key("b"))
-    assert not book.accept(2.0, signed("b", 1, 2), public_key("b"))
-    assert book.accept(3.0, signed("b", 2, 1), public_key("b"))
-    held = book.get(id_of("b"))
+    store = a_record_store("a")
+    assert store.accept(1.0, signed("b", 1, 2), public_key("b"))
+    assert not store.accept(2.0, signed("b", 1, 1), public_key("b"))
+    assert not store.accept(2.0, signed("b", 1, 2), public_key("b"))
+    assert store.accept(3.0, signed("b", 2, 1), public_key("b"))
+    held = store.get(id_of("b"))
     assert held is not None and (held.record.boot_counter, held.heard_at) == (2, 3.0)
 
 
@@ -88,18 +88,18 @@ def test_a_newer_record_of_another_is_kept_and_an_older_one_is_not() -> None:
     ],
 )
 def test_a_record_that_its_owner_did_not_sign_so_is_refused(forged: SignedRecord) -> None:
-    book = a_book("a")
-    assert not book.accept(0.0, forged, public_key("b"))
-    assert book.get(id_of("b")) is None
-    assert book.refused == 1
+    store = a_record_store("a")
+    assert not store.accept(0.0, forged, public_key("b"))
+    assert store.get(id_of("b")) is None
+    assert store.refused == 1
 
 
 def test_a_forgotten_life_is_outnumbered() -> None:
-    book = a_book("a", boot=1)
-    book.publish(0.0, a_record("a"))
-    book.issue(0.0)
-    assert not book.accept(1.0, signed("a", 9, 3), public_key("a"))
-    issued = book.issue(1.0)
+    store = a_record_store("a", boot=1)
+    store.publish(0.0, a_record("a"))
+    store.issue(0.0)
+    assert not store.accept(1.0, signed("a", 9, 3), public_key("a"))
+    issued = store.issue(1.0)
     assert issued is not None and (issued.boot_counter, issued.version) == (9, 4)
 
 
@@ -128,23 +128,23 @@ def test_the_bundles_that_are_named_first_stay_the_longest() -> None:
 
 
 def test_too_many_replicas_are_refused_by_name_and_the_last_record_stands() -> None:
-    book = a_book("a")
-    book.publish(0.0, a_record("a"))
-    book.issue(0.0)
+    store = a_record_store("a")
+    store.publish(0.0, a_record("a"))
+    store.issue(0.0)
     with pytest.raises(ExhaustedError) as caught:
-        book.publish(1.0, a_record("a", replicas=tuple(map(a_replica, range(100)))))
+        store.publish(1.0, a_record("a", replicas=tuple(map(a_replica, range(100)))))
     assert caught.value.stable_code == "limit.record"
-    assert book.issue(100.0) is None
+    assert store.issue(100.0) is None
 
 
 def test_pressure_alone_waits_its_time_and_a_condition_does_not() -> None:
-    book = a_book("a")
-    book.publish(0.0, a_record("a"))
-    book.issue(0.0)
-    book.publish(1.0, a_record("a", pressures=(ReplicaPressure("web-1", 100, 0),)))
-    assert book.next_deadline() == 10.0
-    book.publish(2.0, a_record("a", conditions=("disk-full",)))
-    assert book.next_deadline() == 2.0
+    store = a_record_store("a")
+    store.publish(0.0, a_record("a"))
+    store.issue(0.0)
+    store.publish(1.0, a_record("a", pressures=(ReplicaPressure("web-1", 100, 0),)))
+    assert store.next_deadline() == 10.0
+    store.publish(2.0, a_record("a", conditions=("disk-full",)))
+    assert store.next_deadline() == 2.0
 
 
 @pytest.mark.parametrize(

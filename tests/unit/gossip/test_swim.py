@@ -469,9 +469,9 @@ def test_waking_from_a_suspend_gives_the_suspected_time_and_compares_with_somebo
 def test_a_slewed_wall_clock_is_no_suspend() -> None:
     talk = Dialogue()
     talk.swim.set_wall_clock(talk.now, 1_000_000)
-    lags = talk.swim.statistics().pauses
+    pauses = talk.swim.statistics().pauses
     talk.swim.set_wall_clock(talk.now, 1_000_900)
-    assert talk.swim.statistics().pauses == lags
+    assert talk.swim.statistics().pauses == pauses
 
 
 def test_a_newer_incarnation_in_a_header_has_the_claim_fetched() -> None:
@@ -504,7 +504,7 @@ def test_who_left_answers_still_and_refutes_no_more() -> None:
     talk = Dialogue()
     talk.swim.leave(talk.now)
     incarnation = talk.swim.incarnation
-    talk.says("b", Ping(3, id_of("a"), START), a_suspect("a", incarnation, "c", standing=NodeStatus.LEFT))
+    talk.says("b", Ping(3, id_of("a"), START), a_suspect("a", incarnation, "c", status=NodeStatus.LEFT))
     assert talk.swim.incarnation == incarnation
     assert talk.sent_of(Ack) == [(id_of("b"), Ack(3))]
 

@@ -38,7 +38,7 @@ async def answer(exchange: Exchange) -> None:
 
 
 @dataclass
-class Door:
+class Listening:
     server: HttpServer
     address: tuple[str, int]
     sockets: ExitStack
@@ -54,18 +54,18 @@ class Door:
 
 
 @asynccontextmanager
-async def door_of(
+async def listening_server(
     limits: HttpLimits,
     tls: ssl.SSLContext | None = None,
-    is_tight: Callable[[], bool] | None = None,
+    is_memory_low: Callable[[], bool] | None = None,
     is_exempt: Callable[[str], bool] | None = None,
-) -> AsyncIterator[Door]:
+) -> AsyncIterator[Listening]:
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    server = HttpServer(answer, limits, tls=tls, is_memory_low=is_tight, is_exempt=is_exempt)
+    server = HttpServer(answer, limits, tls=tls, is_memory_low=is_memory_low, is_exempt=is_exempt)
     with ExitStack() as sockets, trio.fail_after(20):
         async with trio.open_nursery() as nursery:
             await nursery.start(server.run, listeners)
-            yield Door(server, listeners[0].socket.getsockname(), sockets)
+            yield Listening(server, listeners[0].socket.getsockname(), sockets)
             nursery.cancel_scope.cancel()
 
 
@@ -78,11 +78,11 @@ async def heard(stream: trio.abc.ReceiveStream) -> bytes:
 @pytest.mark.parametrize("limits", [TWO, replace(TWO, body_read_bytes=1 << 20)], ids=["relay", "files"])
 @pytest.mark.parametrize("said", [b"G", POST, POST.replace(b"1000000", b"65536")], ids=["head", "body", "one read"])
 async def test_the_oldest_that_does_not_finish_its_request_gives_way(said: bytes, limits: HttpLimits) -> None:
-    async with door_of(limits) as door:
-        oldest, _ = await door.enter(said), await door.enter(said)
-        assert (await heard(await door.enter(GET))).endswith(b"hello")
+    async with listening_server(limits) as listening:
+        oldest, _ = await listening.enter(said), await listening.enter(said)
+        assert (await heard(await listening.enter(GET))).endswith(b"hello")
         assert await heard(oldest) == b""
-        assert door.server.statistics().refused == (("limit.connections", 1),)
+        assert listening.server.statistics().refused == (("limit.connections", 1),)
 
 
 async def test_who_does_not_finish_a_handshake_gives_way(tmp_path: Path) -> None:
@@ -90,9 +90,9 @@ async def test_who_does_not_finish_a_handshake_gives_way(tmp_path: Path) -> None
     context.load_cert_chain(create_identity(tmp_path).pem_path)
     trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
-    async with door_of(TWO, context) as door:
-        oldest, _ = await door.enter(b"\x16\x03"), await door.enter(b"\x16\x03")
-        client = trio.SSLStream(await door.enter(b""), trusting)
+    async with listening_server(TWO, context) as listening:
+        oldest, _ = await listening.enter(b"\x16\x03"), await listening.enter(b"\x16\x03")
+        client = trio.SSLStream(await listening.enter(b""), trusting)
         await client.send_all(GET)
         assert (await heard(client)).endswith(b"hello")
         assert await heard(oldest) == b""
@@ -100,78 +100,80 @@ async def test_who_does_not_finish_a_handshake_gives_way(tmp_path: Path) -> None
 
 @pytest.mark.parametrize("said", [WORK, POST + bytes(30_000)], ids=["waits", "uploads"])
 async def test_those_at_work_stay_and_a_newcomer_is_turned_away(said: bytes) -> None:
-    async with door_of(TWO) as door:
+    async with listening_server(TWO) as listening:
         for _ in range(2):
-            await door.enter(said)
-        assert await heard(await door.enter(GET)) == b""
-        figures = door.server.statistics()
+            await listening.enter(said)
+        assert await heard(await listening.enter(GET)) == b""
+        figures = listening.server.statistics()
         assert (figures.connections, figures.rejected, figures.refused) == (2, 1, (("limit.connections", 1),))
 
 
 async def test_among_those_at_work_one_gives_way_whose_address_has_more_than_the_newcomers() -> None:
-    async with door_of(HttpLimits(connections_max=4)) as door:
-        await door.enter(WORK, "127.1.1.1")
-        oldest, *_ = [await door.enter(WORK, "127.1.2.1") for _ in range(3)]
-        assert await heard(await door.enter(WORK, "127.1.2.1")) == b""
-        await door.enter(WORK, "127.1.1.1")
+    async with listening_server(HttpLimits(connections_max=4)) as listening:
+        await listening.enter(WORK, "127.1.1.1")
+        oldest, *_ = [await listening.enter(WORK, "127.1.2.1") for _ in range(3)]
+        assert await heard(await listening.enter(WORK, "127.1.2.1")) == b""
+        await listening.enter(WORK, "127.1.1.1")
         assert await heard(oldest) == b""
         for source in ("127.1.1.1", "127.1.2.1"):  # two each
-            assert await heard(await door.enter(GET, source)) == b""
-        assert (await heard(await door.enter(GET, "127.1.3.1"))).endswith(b"hello")
+            assert await heard(await listening.enter(GET, source)) == b""
+        assert (await heard(await listening.enter(GET, "127.1.3.1"))).endswith(b"hello")
 
 
 async def test_while_memory_is_tight_a_crowd_becomes_smaller() -> None:
-    is_tight = False
-    async with door_of(HttpLimits(connections_max=100), is_tight=lambda: is_tight) as door:
+    is_memory_low = False
+    async with listening_server(HttpLimits(connections_max=100), is_memory_low=lambda: is_memory_low) as listening:
         for _ in range(30):
-            await door.enter(WORK, "127.1.1.1")
-        is_tight = True
+            await listening.enter(WORK, "127.1.1.1")
+        is_memory_low = True
         for left in (31 - LOW_MEMORY_EVICTIONS, 11, 11):
-            await door.enter(WORK, "127.1.2.1")
+            await listening.enter(WORK, "127.1.2.1")
             await trio.testing.wait_all_tasks_blocked()
-            assert door.server.statistics().connections == left
-        assert door.server.statistics().refused == (("limit.memory", 22),)
+            assert listening.server.statistics().connections == left
+        assert listening.server.statistics().refused == (("limit.memory", 22),)
 
 
 async def test_a_row_of_modest_addresses_does_not_give_way_in_place_of_a_greedy_one_behind_it() -> None:
-    async with door_of(HttpLimits(connections_max=2 * EVICTION_SCAN_MAX + 10)) as door:
+    async with listening_server(HttpLimits(connections_max=2 * EVICTION_SCAN_MAX + 10)) as listening:
         for number in range(2 * EVICTION_SCAN_MAX):
-            await door.enter(WORK, f"127.1.{number // 2}.1")
-        oldest, *_ = [await door.enter(WORK, "127.2.1.1") for _ in range(10)]
-        assert (await heard(await door.enter(GET, "127.3.1.1"))).endswith(b"hello")
+            await listening.enter(WORK, f"127.1.{number // 2}.1")
+        oldest, *_ = [await listening.enter(WORK, "127.2.1.1") for _ in range(10)]
+        assert (await heard(await listening.enter(GET, "127.3.1.1"))).endswith(b"hello")
         assert await heard(oldest) == b""
-        assert door.server.statistics().refused == (("limit.connections", 1),)
+        assert listening.server.statistics().refused == (("limit.connections", 1),)
 
 
 async def test_who_has_few_connections_may_finish_its_request_while_memory_is_tight() -> None:
-    async with door_of(HttpLimits(connections_max=100, head_time_s=100), is_tight=lambda: True) as door:
-        modest = await door.enter(GET[:5], "127.1.1.1")
+    async with listening_server(
+        HttpLimits(connections_max=100, head_time_s=100), is_memory_low=lambda: True
+    ) as listening:
+        modest = await listening.enter(GET[:5], "127.1.1.1")
         for _ in range(30):
-            await door.enter(WORK, "127.1.2.1")
+            await listening.enter(WORK, "127.1.2.1")
         await modest.send_all(GET[5:])
         assert (await heard(modest)).endswith(b"hello")
 
 
 async def test_an_address_has_its_share_and_gets_back_what_it_closes() -> None:
-    async with door_of(HttpLimits(connections_per_address_max=1)) as door:
-        first = await door.enter(b"", "127.1.1.1")
-        assert await heard(await door.enter(GET, "127.1.1.1")) == b""
-        assert door.server.statistics().refused == (("limit.connections-an-address", 1),)
+    async with listening_server(HttpLimits(connections_per_address_max=1)) as listening:
+        first = await listening.enter(b"", "127.1.1.1")
+        assert await heard(await listening.enter(GET, "127.1.1.1")) == b""
+        assert listening.server.statistics().refused == (("limit.connections-an-address", 1),)
         await first.aclose()
-        while door.server.statistics().connections:
+        while listening.server.statistics().connections:
             await trio.testing.wait_all_tasks_blocked()
         for source in ("127.1.1.1", "127.1.2.1", "127.0.0.1", "127.0.0.1"):
-            assert (await heard(await door.enter(GET, source))).endswith(b"hello")
+            assert (await heard(await listening.enter(GET, source))).endswith(b"hello")
 
 
 async def test_an_exempt_address_has_no_limit_of_its_own_and_is_never_slowed() -> None:
-    async with door_of(HttpLimits(connections_per_address_max=1), is_exempt="127.1.1.1".__eq__) as door:
+    async with listening_server(HttpLimits(connections_per_address_max=1), is_exempt="127.1.1.1".__eq__) as listening:
         for _ in range(3):
-            assert (await heard(await door.enter(GET, "127.1.1.1"))).endswith(b"hello")
-            assert b" 400 " in await heard(await door.enter(b"not a request\r\n\r\n", "127.1.1.1"))
-        assert door.server.statistics().throttled == 0
-        await door.enter(b"", "127.1.2.1")
-        assert await heard(await door.enter(GET, "127.1.2.1")) == b""
+            assert (await heard(await listening.enter(GET, "127.1.1.1"))).endswith(b"hello")
+            assert b" 400 " in await heard(await listening.enter(b"not a request\r\n\r\n", "127.1.1.1"))
+        assert listening.server.statistics().throttled == 0
+        await listening.enter(b"", "127.1.2.1")
+        assert await heard(await listening.enter(GET, "127.1.2.1")) == b""
 
 
 @pytest.mark.autojump
@@ -204,9 +206,9 @@ async def test_a_refused_connection_is_freed_without_the_collector(said: bytes) 
 
 
 async def test_who_has_asked_far_ahead_and_waits_in_the_slow_lane_gives_way() -> None:
-    async with door_of(HttpLimits(connections_max=2, pipelined_max=0, head_time_s=100)) as door:
-        door.server._penalty_queue._next_at = inf  # as behind a crowd
+    async with listening_server(HttpLimits(connections_max=2, pipelined_max=0, head_time_s=100)) as listening:
+        listening.server._penalty_queue._next_at = inf  # as behind a crowd
         for source in ("127.1.1.1", "127.1.2.1"):
-            await door.enter(GET * 50, source)
+            await listening.enter(GET * 50, source)
         await trio.testing.wait_all_tasks_blocked(0.01)
-        assert (await heard(await door.enter(GET))).endswith(b"hello")
+        assert (await heard(await listening.enter(GET))).endswith(b"hello")

@@ -113,12 +113,12 @@ async def test_a_client_may_ask_ahead_by_so_much_and_then_takes_turns() -> None:
 
 @pytest.mark.autojump
 async def test_turns_come_one_after_the_other_with_time_for_others_between() -> None:
-    lane = PenaltyQueue()
+    penalty_queue = PenaltyQueue()
     began = trio.current_time()
     came: list[tuple[int, float]] = []
 
     async def wait(number: int) -> None:
-        await lane.throttle("")
+        await penalty_queue.throttle("")
         came.append((number, round((trio.current_time() - began) / SLOT_S, 3)))
 
     async with trio.open_nursery() as nursery:
@@ -130,16 +130,16 @@ async def test_turns_come_one_after_the_other_with_time_for_others_between() -> 
 
 @pytest.mark.autojump
 async def test_an_address_has_one_place_however_many_connections() -> None:
-    lane = PenaltyQueue()
+    penalty_queue = PenaltyQueue()
     came: list[str] = []
 
     async def wait(address: str) -> None:
-        await lane.throttle(address)
+        await penalty_queue.throttle(address)
         came.append(address)
 
     async with trio.open_nursery() as nursery:
         for address in ("many", "many", "many", "one"):
-            lane.penalize(address)
+            penalty_queue.penalize(address)
             nursery.start_soon(wait, address)
             await trio.testing.wait_all_tasks_blocked()
     assert came == ["many", "many", "one", "many"]
@@ -147,20 +147,20 @@ async def test_an_address_has_one_place_however_many_connections() -> None:
 
 @pytest.mark.autojump
 async def test_all_connections_of_an_address_go_on_once_it_is_out_of_debt_or_the_server_ends() -> None:
-    lane = PenaltyQueue()
+    penalty_queue = PenaltyQueue()
 
     async def ask_well() -> None:
-        await lane.throttle("household")
-        lane.credit("household")
+        await penalty_queue.throttle("household")
+        penalty_queue.credit("household")
 
-    lane.penalize("household")
+    penalty_queue.penalize("household")
     async with trio.open_nursery() as nursery:
         for _ in range(100):
             nursery.start_soon(ask_well)
-    assert lane.waits == PENALTY_POINTS
-    lane.penalize("household")
-    lane.is_disabled = True
-    assert await lane.throttle("household") == 0.0
+    assert penalty_queue.waits == PENALTY_POINTS
+    penalty_queue.penalize("household")
+    penalty_queue.is_disabled = True
+    assert await penalty_queue.throttle("household") == 0.0
 
 
 @pytest.mark.autojump
@@ -173,14 +173,14 @@ async def test_who_says_nothing_takes_no_turn() -> None:
 
 @pytest.mark.autojump
 async def test_only_so_many_addresses_are_remembered() -> None:
-    lane = PenaltyQueue()
+    penalty_queue = PenaltyQueue()
     for number in range(ADDRESSES_MAX + 1):
-        lane.penalize(f"address {number}")
-    assert not lane.is_penalized("address 0")
-    assert lane.is_penalized("address 1")
-    assert lane.is_penalized(f"address {ADDRESSES_MAX}")
-    lane.penalize("")
-    assert not lane.is_penalized("")
+        penalty_queue.penalize(f"address {number}")
+    assert not penalty_queue.is_penalized("address 0")
+    assert penalty_queue.is_penalized("address 1")
+    assert penalty_queue.is_penalized(f"address {ADDRESSES_MAX}")
+    penalty_queue.penalize("")
+    assert not penalty_queue.is_penalized("")
 
 
 @pytest.mark.autojump
@@ -316,10 +316,10 @@ async def test_crumbs_of_a_body_are_handed_on_together_and_take_turns() -> None:
 
 @pytest.mark.autojump
 async def test_an_address_that_was_never_refused_has_one_place_all_the_same() -> None:
-    lane, served = PenaltyQueue(), []
+    penalty_queue, served = PenaltyQueue(), []
 
     async def wait(address: str) -> None:
-        await lane.throttle(address)
+        await penalty_queue.throttle(address)
         served.append(address)
 
     async with trio.open_nursery() as nursery:

@@ -124,11 +124,11 @@ async def test_a_websocket_ends_when_nothing_has_passed_for_its_idle_time() -> N
 
 
 @pytest.mark.parametrize(
-    ("hints", "fate"),
+    ("hints", "result"),
     [(INTERIM_RESPONSES_MAX, RelayStatus.SERVED), (INTERIM_RESPONSES_MAX + 1, RelayStatus.BAD_RESPONSE)],
 )
-async def test_hints_without_an_end_are_a_bad_answer(hints: int, fate: RelayStatus) -> None:
+async def test_hints_without_an_end_are_a_bad_answer(hints: int, result: RelayStatus) -> None:
     async with relayed(b"GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n") as (client, app, outcomes):
         await app.send(b"HTTP/1.1 103 Early Hints\r\n\r\n" * hints + b"HTTP/1.1 204 No Content\r\n\r\n")
         await client.receive_to_end()
-        assert outcomes[0].result is fate
+        assert outcomes[0].result is result

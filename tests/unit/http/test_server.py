@@ -522,10 +522,10 @@ async def test_a_server_that_is_cancelled_lets_shielded_work_finish() -> None:
 
 
 async def test_a_large_body_that_ends_with_a_read_is_not_taken_for_one_with_more_behind_it() -> None:
-    body, has_come = bytes(100_000), trio.Event()
+    body, has_data = bytes(100_000), trio.Event()
 
     async def take(exchange: Exchange) -> None:
-        await has_come.wait()
+        await has_data.wait()
         while await exchange.receive():
             continue
         await exchange.respond(200, [], b"taken")
@@ -535,9 +535,9 @@ async def test_a_large_body_that_ends_with_a_read_is_not_taken_for_one_with_more
         for _ in range(3):
             await client.send_all(b"PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 100000\r\n\r\n")
             await client.send_all(body)
-            has_come.set()
+            has_data.set()
             answer = b""
             while not answer.endswith(b"taken"):
                 answer += await client.receive_some(1000)
-            has_come = trio.Event()
+            has_data = trio.Event()
         assert server.statistics().throttled == 0

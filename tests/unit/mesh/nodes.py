@@ -35,7 +35,7 @@ class Node:
     server: RpcServer = field(default_factory=RpcServer)
     strangers: int = 0
     address: str = ""
-    last_words: list[tuple[NodeId, Reason]] = field(default_factory=list)
+    close_reasons: list[tuple[NodeId, Reason]] = field(default_factory=list)
     dial: Dialler = dial_tcp
     dial_private: bool = True
     feature_level: int = 1
@@ -48,8 +48,8 @@ class Node:
             self.server,
             self.hello,
             rng=random.Random(1),
-            on_unknown_peer=self.note_stranger,
-            on_close_reason=lambda node_id, word: self.last_words.append((node_id, word.reason)),
+            on_unknown_peer=self.note_unknown_peer,
+            on_close_reason=lambda node_id, word: self.close_reasons.append((node_id, word.reason)),
             dial=lambda address: self.dial(address),
             dial_private=self.dial_private,
         )
@@ -63,7 +63,7 @@ class Node:
         """Forget every method and tunnel, as a restart does."""
         self.server = self.peers._server = self.peers._runner._server = RpcServer()
 
-    def note_stranger(self) -> None:
+    def note_unknown_peer(self) -> None:
         self.strangers += 1
 
     def hello(self) -> Hello:

@@ -21,7 +21,7 @@ from tests.unit.mesh.nodes import MESH, Node, make_nodes, running, soon
 
 
 @dataclass
-class Desk:
+class FakeAdmission:
     """A ledger of invites in a dictionary."""
 
     mesh_id: MeshId = MESH
@@ -71,26 +71,26 @@ def token_for(*nodes: Node, addresses: tuple[str, ...] = ()) -> InviteToken:
     )
     token = InviteToken(MESH, "t1", secrets.token_bytes(16), pins)
     for node in nodes:
-        desk = node.peers.join_handler
-        assert isinstance(desk, Desk)
-        desk.keys["t1"] = bytes(invite_signing_key(token.secret).verify_key)
+        admission = node.peers.join_handler
+        assert isinstance(admission, FakeAdmission)
+        admission.keys["t1"] = bytes(invite_signing_key(token.secret).verify_key)
     return token
 
 
-def with_desks(folder: Path, count: int = 1) -> list[Node]:
+def with_join_handlers(folder: Path, count: int = 1) -> list[Node]:
     nodes = make_nodes(folder, count)
     for node in nodes:
-        node.peers.join_handler = Desk()
+        node.peers.join_handler = FakeAdmission()
     return nodes
 
 
 async def test_a_joiner_with_a_token_is_welcomed_as_the_owner_of_its_key(tmp_path: Path) -> None:
-    (member,) = with_desks(tmp_path)
+    (member,) = with_join_handlers(tmp_path)
     joiner = create_identity(tmp_path / "joiner")
     async with running([member]):
         token = token_for(member)
         assert await join(token, joiner, profile_of(joiner), deadline=soon()) == b"welcome joiner"
-        assert isinstance(member.peers.join_handler, Desk)
+        assert isinstance(member.peers.join_handler, FakeAdmission)
         (request,) = member.peers.join_handler.admitted
         assert (request.token_id, request.node_id, request.profile) == (
             "t1",
@@ -104,7 +104,7 @@ async def test_a_joiner_with_a_token_is_welcomed_as_the_owner_of_its_key(tmp_pat
 
 
 async def test_each_wrong_token_is_told_what_is_wrong_with_it(tmp_path: Path) -> None:
-    (member,) = with_desks(tmp_path)
+    (member,) = with_join_handlers(tmp_path)
     joiner = create_identity(tmp_path / "joiner")
     async with running([member]):
         token = token_for(member)
@@ -117,11 +117,11 @@ async def test_each_wrong_token_is_told_what_is_wrong_with_it(tmp_path: Path) ->
             with pytest.raises(InviteRefused) as refused:
                 await join(bad, joiner, profile_of(joiner), deadline=soon())
             assert refused.value.stable_code == code
-        assert isinstance(member.peers.join_handler, Desk) and member.peers.join_handler.admitted == []
+        assert isinstance(member.peers.join_handler, FakeAdmission) and member.peers.join_handler.admitted == []
 
 
 async def test_what_the_ledger_says_travels_to_the_joiner(tmp_path: Path) -> None:
-    (member,) = with_desks(tmp_path)
+    (member,) = with_join_handlers(tmp_path)
     joiner = create_identity(tmp_path / "joiner")
     async with running([member]):
         token = token_for(member)
@@ -131,7 +131,7 @@ async def test_what_the_ledger_says_travels_to_the_joiner(tmp_path: Path) -> Non
             NoQuorumError("two of three voters are away"),
             ConflictError("the name is taken"),
         ):
-            assert isinstance(member.peers.join_handler, Desk)
+            assert isinstance(member.peers.join_handler, FakeAdmission)
             member.peers.join_handler.error = error
             with pytest.raises(type(error)) as told:
                 await join(token, joiner, profile_of(joiner), deadline=soon())
@@ -140,11 +140,11 @@ async def test_what_the_ledger_says_travels_to_the_joiner(tmp_path: Path) -> Non
 
 async def test_who_comes_with_a_spent_token_stays_a_stranger_and_is_told(tmp_path: Path) -> None:
     """Else whoever finds an old one could have the ledger write, and the node hold connections, without a bound."""
-    (member,) = with_desks(tmp_path)
+    (member,) = with_join_handlers(tmp_path)
     joiner = create_identity(tmp_path / "joiner")
     async with running([member]):
         token = token_for(member)
-        assert isinstance(member.peers.join_handler, Desk)
+        assert isinstance(member.peers.join_handler, FakeAdmission)
         member.peers.join_handler.spent = InviteRefused("used up", code="invite.used-up")
         with pytest.raises(InviteRefused, match="used up"):
             await join(token, joiner, profile_of(joiner), deadline=soon())
@@ -152,30 +152,30 @@ async def test_who_comes_with_a_spent_token_stays_a_stranger_and_is_told(tmp_pat
 
 
 async def test_a_joiner_asks_the_next_member_when_one_cannot_answer(tmp_path: Path) -> None:
-    gone, undecided, able = with_desks(tmp_path, 3)
+    gone, undecided, able = with_join_handlers(tmp_path, 3)
     joiner = create_identity(tmp_path / "joiner")
     async with running([undecided, able]):
         gone.address = "127.0.0.1:1"
         token = token_for(gone, undecided, able)
-        assert isinstance(undecided.peers.join_handler, Desk)
+        assert isinstance(undecided.peers.join_handler, FakeAdmission)
         undecided.peers.join_handler.error = NoQuorumError("no leader")
         assert await join(token, joiner, profile_of(joiner), deadline=soon()) == b"welcome joiner"
 
 
 async def test_a_member_that_cannot_decide_leaves_the_joiner_time_for_the_next_one(tmp_path: Path) -> None:
     """It is cut off from the majority, and waits for a quorum as long as it may."""
-    waiting, able = with_desks(tmp_path, 2)
+    waiting, able = with_join_handlers(tmp_path, 2)
     joiner = create_identity(tmp_path / "joiner")
     async with running([waiting, able]):
         token = token_for(waiting, able)
-        assert isinstance(waiting.peers.join_handler, Desk)
+        assert isinstance(waiting.peers.join_handler, FakeAdmission)
         waiting.peers.join_handler.is_waiting = True
         # Each member gets half, which outlasts a stall. The first alone would take all of it: `RESPONSE_S` is longer.
         assert await join(token, joiner, profile_of(joiner), deadline=soon(6.0)) == b"welcome joiner"
 
 
 async def test_no_member_reached_is_unreachable(tmp_path: Path) -> None:
-    (member,) = with_desks(tmp_path)
+    (member,) = with_join_handlers(tmp_path)
     joiner = create_identity(tmp_path / "joiner")
     token = token_for(member, addresses=("127.0.0.1:1", "127.0.0.1:2"))
     with pytest.raises(UnreachableError, match="cannot reach any node"):
@@ -183,18 +183,18 @@ async def test_no_member_reached_is_unreachable(tmp_path: Path) -> None:
 
 
 async def test_another_node_at_the_members_address_gets_no_byte_of_the_joiner(tmp_path: Path) -> None:
-    member, rogue = with_desks(tmp_path, 2)
+    member, rogue = with_join_handlers(tmp_path, 2)
     joiner = create_identity(tmp_path / "joiner")
     async with running([rogue]):
         token = token_for(member, addresses=(rogue.address,))
         with pytest.raises(InviteRefused, match="not the node") as refused:
             await join(token, joiner, profile_of(joiner), deadline=soon())
         assert refused.value.stable_code == "invite.foreign"
-        assert isinstance(rogue.peers.join_handler, Desk) and rogue.peers.join_handler.admitted == []
+        assert isinstance(rogue.peers.join_handler, FakeAdmission) and rogue.peers.join_handler.admitted == []
 
 
 async def test_a_joiner_must_own_the_key_it_shows(tmp_path: Path) -> None:
-    (member,) = with_desks(tmp_path)
+    (member,) = with_join_handlers(tmp_path)
     joiner, other = create_identity(tmp_path / "joiner"), create_identity(tmp_path / "other")
     async with running([member]):
         token = token_for(member)
@@ -236,7 +236,7 @@ class Recording:
 
 
 async def test_the_secret_never_travels_and_a_silent_member_is_given_up(tmp_path: Path) -> None:
-    (member,) = with_desks(tmp_path)
+    (member,) = with_join_handlers(tmp_path)
     joiner = create_identity(tmp_path / "joiner")
     recorded: list[Recording] = []
 
@@ -251,7 +251,7 @@ async def test_the_secret_never_travels_and_a_silent_member_is_given_up(tmp_path
 
 
 async def test_half_open_connections_are_bounded_and_give_way_to_a_joiner(tmp_path: Path) -> None:
-    (member,) = with_desks(tmp_path)
+    (member,) = with_join_handlers(tmp_path)
     joiner = create_identity(tmp_path / "joiner")
     async with running([member]):
         token = token_for(member)

@@ -16,7 +16,7 @@ class Process:
 
     def __init__(self) -> None:
         self.used, self.freed, self.spent_s, self.given = 40 * MIB, MIB, 3.0, 0
-        self.tidier = HeapTrimmer(lambda: self.used, lambda: self.spent_s, self.trim_heap)
+        self.trimmer = HeapTrimmer(lambda: self.used, lambda: self.spent_s, self.trim_heap)
 
     def trim_heap(self) -> None:
         self.given += 1
@@ -26,7 +26,7 @@ class Process:
     def look(self, *, busy: bool = False) -> int:
         """How often it has given something back by then."""
         self.spent_s += LOOK_S * (0.5 if busy else 0.01)
-        self.tidier.maybe_trim(LOOK_S)
+        self.trimmer.maybe_trim(LOOK_S)
         return self.given
 
 

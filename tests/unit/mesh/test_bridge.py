@@ -180,32 +180,36 @@ async def test_who_can_only_dial_is_reached_over_whom_it_has_dialled(tmp_path: P
 
 
 async def test_over_who_is_not_trusted_nobody_is_reached_and_it_is_asked_for_nothing(tmp_path: Path) -> None:
-    async with mesh(tmp_path, 3) as ((one, other, guest), cuts):
+    async with mesh(tmp_path, 3) as ((one, other, untrusted_node), cuts):
         for node in (one, other):
-            node.knows(one.member(), other.member(), guest.member(trusted=False))
-            assert (await guest.peers.call(node.id, ECHO, Text("there"), deadline=soon())).text.endswith("there")
+            node.knows(one.member(), other.member(), untrusted_node.member(trusted=False))
+            assert (await untrusted_node.peers.call(node.id, ECHO, Text("there"), deadline=soon())).text.endswith(
+                "there"
+            )
         cuts.cut(one, other)
         with pytest.raises(UnreachableError):
             await one.peers.call(other.id, ECHO, Text("x"), deadline=soon())
         with pytest.raises(RefusedError, match="cannot be sent to untrusted node"):
-            await one.peers.call(guest.id, ECHO, Text("x"), deadline=soon())
+            await one.peers.call(untrusted_node.id, ECHO, Text("x"), deadline=soon())
         with pytest.raises(RefusedError, match="cannot be sent to untrusted node"):
-            await one.peers.open_tunnel(guest.id, relay.RELAY_TUNNEL, other.id.encode(), deadline=soon())
+            await one.peers.open_tunnel(untrusted_node.id, relay.RELAY_TUNNEL, other.id.encode(), deadline=soon())
         with pytest.raises(RefusedError, match="cannot be sent to untrusted node"):
-            async with one.peers.stream(guest.id, COUNT, Text("x"), deadline=soon()):
+            async with one.peers.stream(untrusted_node.id, COUNT, Text("x"), deadline=soon()):
                 pass
-        assert guest.id in one.peers.linked() and one.peers.link_to(guest.id) is None
+        assert untrusted_node.id in one.peers.linked() and one.peers.link_to(untrusted_node.id) is None
 
 
 async def test_who_is_not_trusted_and_cannot_be_dialled_is_reached_over_whom_it_has_dialled(tmp_path: Path) -> None:
-    async with mesh(tmp_path, 3) as ((guest, server, other), cuts):
+    async with mesh(tmp_path, 3) as ((untrusted_node, server, other), cuts):
         for node in (server, other):
-            node.knows(server.member(), other.member(), guest.member(trusted=False))
-        cuts.close(guest)
-        await guest.peers.call(server.id, ECHO, Text("x"), deadline=soon())
+            node.knows(server.member(), other.member(), untrusted_node.member(trusted=False))
+        cuts.close(untrusted_node)
+        await untrusted_node.peers.call(server.id, ECHO, Text("x"), deadline=soon())
         await other.peers.call(server.id, ECHO, Text("x"), deadline=soon())
         checked = replace(ECHO, allow_untrusted=True)
-        assert (await other.peers.call(guest.id, checked, Text("there"), deadline=soon())).text.endswith("there")
+        assert (await other.peers.call(untrusted_node.id, checked, Text("there"), deadline=soon())).text.endswith(
+            "there"
+        )
 
 
 async def test_another_takes_over_when_the_helper_is_gone(tmp_path: Path) -> None:

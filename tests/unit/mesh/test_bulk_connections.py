@@ -74,7 +74,7 @@ async def ask(node: Node, other: Node, payload: bytes = MUCH) -> None:
     assert answer.payload == payload[::-1]
 
 
-def lines_of(node: Node) -> int:
+def bulk_connections_of(node: Node) -> int:
     return sum(entry.bulk_connections for entry in node.peers.statistics().links)
 
 
@@ -91,7 +91,7 @@ async def by_hand(node: Node, other: Node, protocol: str = ALPN_BULK) -> TlsStre
     return OPENED[-1]
 
 
-async def line_by_hand(node: Node, other: Node) -> BulkConnection:
+async def raw_bulk_connection(node: Node, other: Node) -> BulkConnection:
     return await start_bulk(await by_hand(node, other), other.identity.certificate, node.boot_nonce)
 
 
@@ -106,16 +106,16 @@ async def ends(line: BulkConnection) -> None:
 
 async def test_large_calls_share_a_few_lines_and_small_ones_need_none(tmp_path: Path) -> None:
     async with linked(tmp_path) as (first, second):
-        assert lines_of(first) == lines_of(second) == 0
+        assert bulk_connections_of(first) == bulk_connections_of(second) == 0
         await ask(first, second)
         await ask(first, second)
-        assert lines_of(first) == lines_of(second) == 1
+        assert bulk_connections_of(first) == bulk_connections_of(second) == 1
         async with trio.open_nursery() as nursery:
             for _ in range(20):
                 nursery.start_soon(ask, first, second)
-        assert lines_of(first) == lines_of(second) == bulk_pool.BULK_CONNECTIONS_MAX
+        assert bulk_connections_of(first) == bulk_connections_of(second) == bulk_pool.BULK_CONNECTIONS_MAX
         await ask(second, first)
-        assert lines_of(first) == lines_of(second) == bulk_pool.BULK_CONNECTIONS_MAX + 1
+        assert bulk_connections_of(first) == bulk_connections_of(second) == bulk_pool.BULK_CONNECTIONS_MAX + 1
         assert len(first.peers.statistics().links) == 1
 
 
@@ -123,9 +123,9 @@ async def test_a_line_that_nobody_uses_is_closed(tmp_path: Path, monkeypatch: py
     monkeypatch.setattr(bulk_pool, "IDLE_S", 0.05)
     async with linked(tmp_path) as (first, second):
         await ask(first, second)
-        await until(lambda: lines_of(first) == lines_of(second) == 0)
+        await until(lambda: bulk_connections_of(first) == bulk_connections_of(second) == 0)
         await ask(first, second)
-        assert lines_of(first) == 1
+        assert bulk_connections_of(first) == 1
 
 
 async def test_what_a_handler_raises_arrives_and_the_line_goes_on(tmp_path: Path) -> None:
@@ -140,33 +140,33 @@ async def test_what_a_handler_raises_arrives_and_the_line_goes_on(tmp_path: Path
             with pytest.raises(FreecloudError, match="there is nothing") as raised:
                 await ask(first, second)
             assert raised.value.stable_code == "test.nothing"
-            assert lines_of(first) == 1
+            assert bulk_connections_of(first) == 1
 
 
 async def test_a_removed_member_loses_its_lines_at_once(tmp_path: Path) -> None:
     async with linked(tmp_path) as (first, second):
-        line = await line_by_hand(first, second)
-        assert lines_of(second) == 1
+        line = await raw_bulk_connection(first, second)
+        assert bulk_connections_of(second) == 1
         second.knows(second.member(), removed=[first.identity.certificate])
         await ends(line)
-        assert lines_of(second) == 0
+        assert bulk_connections_of(second) == 0
         with pytest.raises(FreecloudError):
-            await line_by_hand(first, second)
+            await raw_bulk_connection(first, second)
 
 
 async def test_a_member_without_a_link_is_refused_and_so_is_another_start_of_it(tmp_path: Path) -> None:
     first, second, third = make_nodes(tmp_path, 3)
     async with serving([first, second, third]):
         with pytest.raises(UnreachableError):
-            await line_by_hand(first, second)
+            await raw_bulk_connection(first, second)
         second.server.register(ECHO, echo)
         await first.peers.call(second.id, ECHO, Text("x"), deadline=soon())
         with pytest.raises(UnreachableError):
-            await line_by_hand(third, second)
-        await line_by_hand(first, second)
+            await raw_bulk_connection(third, second)
+        await raw_bulk_connection(first, second)
         first.boot_nonce = b"another."
         with pytest.raises(UnreachableError):
-            await line_by_hand(first, second)
+            await raw_bulk_connection(first, second)
         assert second.peers.statistics().unknown_peers_refused == 0
 
 
@@ -174,7 +174,7 @@ async def test_a_stranger_gets_no_line_and_is_counted(tmp_path: Path) -> None:
     member, stranger = make_nodes(tmp_path, 2)
     async with serving([member]):
         with pytest.raises((RefusedError, UnreachableError)):
-            await line_by_hand(stranger, member)
+            await raw_bulk_connection(stranger, member)
         await until(lambda: member.peers.statistics().unknown_peers_refused == 1)
 
 
@@ -192,7 +192,7 @@ async def test_a_peer_of_an_older_version_is_asked_over_the_link(
     async with linked(tmp_path) as (first, second):
         await ask(first, second)
         await ask(first, second)
-        assert lines_of(first) == lines_of(second) == 0
+        assert bulk_connections_of(first) == bulk_connections_of(second) == 0
         assert second.peers.statistics().unknown_peers_refused == 0
 
 
@@ -280,7 +280,7 @@ async def test_a_line_is_opened_to_whichever_address_answers(tmp_path: Path) -> 
     async with linked(tmp_path) as (first, second):
         first.peers.set_addresses(second.id, ("127.0.0.1:1", second.address))
         await ask(first, second)
-        assert lines_of(first) == 1
+        assert bulk_connections_of(first) == 1
 
 
 async def test_a_call_that_is_given_up_closes_its_line_and_cancels_its_handler(tmp_path: Path) -> None:
@@ -300,10 +300,10 @@ async def test_a_call_that_is_given_up_closes_its_line_and_cancels_its_handler(t
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(ask, first, second)
                 await begun.wait()
-                assert lines_of(second) == 1
+                assert bulk_connections_of(second) == 1
                 nursery.cancel_scope.cancel()
             await cancelled.wait()
-        await until(lambda: lines_of(first) == lines_of(second) == 0)
+        await until(lambda: bulk_connections_of(first) == bulk_connections_of(second) == 0)
 
 
 async def test_a_peer_that_does_not_read_meets_the_deadline(tmp_path: Path) -> None:
@@ -321,9 +321,9 @@ async def test_a_peer_that_does_not_read_meets_the_deadline(tmp_path: Path) -> N
             def as_bulk_stream(self) -> BulkStream | None:
                 return self
 
-            async def receive_into(self, room: memoryview) -> int:
-                piece = await self.receive_some(len(room))
-                room[: len(piece)] = piece
+            async def receive_into(self, buffer: memoryview) -> int:
+                piece = await self.receive_some(len(buffer))
+                buffer[: len(piece)] = piece
                 return len(piece)
 
             async def send_all(self, payload: bytes | memoryview) -> None:
@@ -337,7 +337,7 @@ async def test_a_peer_that_does_not_read_meets_the_deadline(tmp_path: Path) -> N
         first.dial = dial
         with pytest.raises(DeadlineError):
             await first.peers.call(second.id, LARGE, Bytes(MUCH), deadline=soon(0.5))
-        await until(lambda: lines_of(first) == lines_of(second) == 0)
+        await until(lambda: bulk_connections_of(first) == bulk_connections_of(second) == 0)
 
 
 async def test_a_line_that_is_lost_after_the_request_leaves_its_outcome_unknown(tmp_path: Path) -> None:
@@ -374,12 +374,12 @@ async def test_a_line_that_is_lost_after_the_request_leaves_its_outcome_unknown(
 )
 async def test_what_is_no_call_ends_the_line_and_nothing_else(tmp_path: Path, sent: bytes) -> None:
     async with linked(tmp_path) as (first, second):
-        line = await line_by_hand(first, second)
+        line = await raw_bulk_connection(first, second)
         with suppress(trio.BrokenResourceError):  # it may be closed before all has left
             await line.send(sent)
         await ends(line)
         assert second.peers.statistics().faults == (("limit.frame" if len(sent) > CALL_BYTES_MAX else "protocol", 1),)
-        assert lines_of(second) == 0
+        assert bulk_connections_of(second) == 0
         await ask(first, second)
         assert first.peers.linked() == {second.id}
 
@@ -390,21 +390,21 @@ async def test_what_somebody_on_the_way_has_altered_or_said_again_is_never_a_cal
     tmp_path: Path, is_said_twice: bool, repeats: int
 ) -> None:
     async with linked(tmp_path) as (first, second):
-        line = await line_by_hand(first, second)
+        line = await raw_bulk_connection(first, second)
         head, request = call_header(LARGE.wire_name, 5000), LARGE.codec.encode(Bytes(b"a secret" * repeats))
-        sealed = bytearray(line._encrypt(head, request))
-        assert b"secret" not in sealed
+        encrypted = bytearray(line._encrypt(head, request))
+        assert b"secret" not in encrypted
         served = second.server.statistics().served
         if is_said_twice:
-            await line._stream.send_all(bytes(sealed))
+            await line._stream.send_all(bytes(encrypted))
             assert await line.message(await line.next_length() or 0)
         else:
-            sealed[-20] ^= 1
-        await line._stream.send_all(bytes(sealed))
+            encrypted[-20] ^= 1
+        await line._stream.send_all(bytes(encrypted))
         await ends(line)
         assert second.server.statistics().served == served + is_said_twice
         assert second.peers.statistics().faults == (("protocol", 1),)
-        assert lines_of(second) == 0
+        assert bulk_connections_of(second) == 0
         await ask(first, second)
         assert first.peers.linked() == {second.id}
 
@@ -412,17 +412,17 @@ async def test_what_somebody_on_the_way_has_altered_or_said_again_is_never_a_cal
 async def test_a_call_cut_off_in_its_middle_is_never_made(tmp_path: Path) -> None:
     async with linked(tmp_path) as (first, second):
         served = second.server.statistics().served
-        line = await line_by_hand(first, second)
+        line = await raw_bulk_connection(first, second)
         head = call_header(LARGE.wire_name, NO_TIMEOUT)
         await line._stream.send_all(line._encrypt(head, b"x" * 5000)[:200])
         await line.aclose()
-        await until(lambda: lines_of(second) == 0)
+        await until(lambda: bulk_connections_of(second) == 0)
         assert second.server.statistics().served == served
 
 
 async def test_a_line_has_the_methods_for_it_alone_and_their_roles(tmp_path: Path) -> None:
     async with linked(tmp_path) as (first, second):
-        line = await line_by_hand(first, second)
+        line = await raw_bulk_connection(first, second)
 
         async def reply_to(head: bytes, body: bytes) -> bytes:
             await line.send(head, body)
@@ -441,21 +441,21 @@ async def test_a_line_has_the_methods_for_it_alone_and_their_roles(tmp_path: Pat
 
 async def test_a_peer_has_only_so_many_lines(tmp_path: Path) -> None:
     async with linked(tmp_path) as (first, second):
-        opened = [await line_by_hand(first, second) for _ in range(bulk_server.SERVED_MAX)]
+        opened = [await raw_bulk_connection(first, second) for _ in range(bulk_server.SERVED_MAX)]
         with pytest.raises(UnreachableError):
-            await line_by_hand(first, second)
+            await raw_bulk_connection(first, second)
         await opened[0].aclose()
-        await until(lambda: lines_of(second) == bulk_server.SERVED_MAX - 1)
-        await line_by_hand(first, second)
+        await until(lambda: bulk_connections_of(second) == bulk_server.SERVED_MAX - 1)
+        await raw_bulk_connection(first, second)
 
 
 async def test_the_lines_of_a_link_end_with_it(tmp_path: Path) -> None:
     async with linked(tmp_path) as (first, second):
         await ask(first, second)
-        line = await line_by_hand(first, second)
+        line = await raw_bulk_connection(first, second)
         link = second.peers.link_to(first.id)
         assert link is not None
         link.close("a test")
         await ends(line)
         await wait_unlinked(first, second)
-        await until(lambda: lines_of(first) == lines_of(second) == 0)
+        await until(lambda: bulk_connections_of(first) == bulk_connections_of(second) == 0)

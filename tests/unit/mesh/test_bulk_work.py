@@ -44,21 +44,21 @@ def test_what_is_urgent_has_its_time_between_large_messages(run: Callable[..., o
 
 
 def test_room_that_was_given_back_is_used_again_and_never_by_two() -> None:
-    rooms = BufferPool()
-    taken = [rooms.acquire(100_000) for _ in range(FREE_BUFFERS_MAX + 1)]
-    for room in taken:
-        rooms.release(room)
-    again = [rooms.acquire(100_001) for _ in taken]
-    assert [len(room) for room in again] == [100_001] * len(taken)
-    assert len({id(room.obj) for room in again}) == len(again)
-    assert len({id(room.obj) for room in again} & {id(room.obj) for room in taken}) == FREE_BUFFERS_MAX
-    rooms.release(again[0])
-    assert len(rooms.acquire(200_000)) == 200_000
+    buffers = BufferPool()
+    taken = [buffers.acquire(100_000) for _ in range(FREE_BUFFERS_MAX + 1)]
+    for buffer in taken:
+        buffers.release(buffer)
+    again = [buffers.acquire(100_001) for _ in taken]
+    assert [len(buffer) for buffer in again] == [100_001] * len(taken)
+    assert len({id(buffer.obj) for buffer in again}) == len(again)
+    assert len({id(buffer.obj) for buffer in again} & {id(buffer.obj) for buffer in taken}) == FREE_BUFFERS_MAX
+    buffers.release(again[0])
+    assert len(buffers.acquire(200_000)) == 200_000
 
 
 async def test_rooms_go_with_the_last_line() -> None:
-    rooms = shared_buffer_pool()
-    assert shared_buffer_pool() is rooms
-    gone = weakref.ref(rooms)
-    del rooms
+    buffers = shared_buffer_pool()
+    assert shared_buffer_pool() is buffers
+    gone = weakref.ref(buffers)
+    del buffers
     assert gone() is None

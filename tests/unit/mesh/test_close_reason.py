@@ -22,7 +22,7 @@ from tests.unit.mesh.test_peers import echo
 
 async def told(node: Node, *words: tuple[NodeId, Reason]) -> None:
     with trio.fail_after(20):
-        while not set(words) <= set(node.last_words):
+        while not set(words) <= set(node.close_reasons):
             await trio.testing.wait_all_tasks_blocked(0.001)
 
 
@@ -39,13 +39,13 @@ async def test_a_removed_node_is_told_on_its_links_and_whenever_it_dials(tmp_pat
         first.knows(first.member(), removed=[second.identity.certificate])
         await wait_unlinked(second, first)
         await told(second, (first.id, Reason.REMOVED))
-        second.last_words.clear()
+        second.close_reasons.clear()
         with trio.fail_after(20):
-            while not second.last_words:
+            while not second.close_reasons:
                 with pytest.raises(FreecloudError):  # some of them before the next dial is due
                     await call(second, first)
                 await trio.testing.wait_all_tasks_blocked(0.01)
-        assert second.last_words == [(first.id, Reason.REMOVED)]
+        assert second.close_reasons == [(first.id, Reason.REMOVED)]
         assert first.strangers == 0, "a removed member is no sign that the ledger here lags"
         assert first.peers.linked() == frozenset()
 
@@ -56,16 +56,16 @@ async def test_a_stranger_is_told_nothing(tmp_path: Path) -> None:
         first.knows(first.member())
         with pytest.raises(FreecloudError):
             await call(second, first)
-        assert not second.last_words
+        assert not second.close_reasons
 
 
-async def start_twin(nursery: trio.Nursery, original: Node, *others: Node) -> Node:
-    twin = Node(original.identity, boot_counter=original.boot_counter + 1)
-    await twin.start(nursery)
-    twin.knows(twin.member(), *(other.member() for other in others))
+async def start_clone(nursery: trio.Nursery, original: Node, *others: Node) -> Node:
+    clone = Node(original.identity, boot_counter=original.boot_counter + 1)
+    await clone.start(nursery)
+    clone.knows(clone.member(), *(other.member() for other in others))
     for other in others:
-        twin.peers.set_addresses(other.id, (other.address,))
-    return twin
+        clone.peers.set_addresses(other.id, (other.address,))
+    return clone
 
 
 @pytest.mark.parametrize("named", ["original", "twin", "neither"])
@@ -78,19 +78,19 @@ async def test_of_two_live_starts_the_one_that_the_ledger_names_keeps_its_link(
     async with running([first, original]) as nursery:
         await call(original, first)
         await wait_linked(first, original)
-        twin = await start_twin(nursery, original, first)
-        nonce = {"original": original.boot_nonce, "twin": twin.boot_nonce, "neither": b""}[named]
+        clone = await start_clone(nursery, original, first)
+        nonce = {"original": original.boot_nonce, "twin": clone.boot_nonce, "neither": b""}[named]
         first.knows(first.member(), replace(original.member(), boot_nonce=nonce))
-        stays = {"original": original, "twin": twin}.get(named) or min(original, twin, key=lambda one: one.boot_nonce)
-        goes = twin if stays is original else original
+        stays = {"original": original, "twin": clone}.get(named) or min(original, clone, key=lambda one: one.boot_nonce)
+        goes = clone if stays is original else original
         with suppress(FreecloudError):
-            await call(twin, first)
+            await call(clone, first)
         await told(goes, (first.id, Reason.CLONED if named == "neither" else Reason.REPLACED))
         with trio.fail_after(20):
             while (hello := first.peers.hello_of(original.id)) is None or hello.boot_nonce != stays.boot_nonce:
                 await trio.testing.wait_all_tasks_blocked(0.001)
-        assert not stays.last_words
-        twin.stop()
+        assert not stays.close_reasons
+        clone.stop()
 
 
 async def test_a_start_whose_older_one_does_not_answer_is_no_twin(tmp_path: Path) -> None:
@@ -103,14 +103,14 @@ async def test_a_start_whose_older_one_does_not_answer_is_no_twin(tmp_path: Path
         link = first.peers._links.get(original.id)
         assert link is not None
         link._pings = Deaf()  # what is asked never leaves: so it is with a process that was stopped
-        twin = await start_twin(nursery, original, first)
-        assert (await call(twin, first)).text.endswith("x")
-        assert not twin.last_words
-        twin.stop()
+        clone = await start_clone(nursery, original, first)
+        assert (await call(clone, first)).text.endswith("x")
+        assert not clone.close_reasons
+        clone.stop()
 
 
 class Deaf(list[bytes]):
-    def append(self, question: bytes) -> None:
+    def append(self, unary_request: bytes) -> None:
         pass
 
 
@@ -120,9 +120,9 @@ def test_every_peer_chooses_the_same_of_two_that_the_ledger_does_not_name(tmp_pa
 
 
 def test_a_last_word_of_a_later_version_or_of_an_enemy_is_no_crash() -> None:
-    word = CloseReason(Reason.CLONED, 3, 7)
-    assert read_close_reason(close_reason_frame(word)[8:]) == word
+    close_reason = CloseReason(Reason.CLONED, 3, 7)
+    assert read_close_reason(close_reason_frame(close_reason)[8:]) == close_reason
     with pytest.raises(ProtocolError):
-        read_close_reason(CLOSE_REASONS.encode(word).replace(b"twin", b"what"))
+        read_close_reason(CLOSE_REASONS.encode(close_reason).replace(b"twin", b"what"))
     with pytest.raises(UpgradeNeeded):
-        read_close_reason(CLOSE_REASONS.encode(word).replace(b"link.last-word", b"link.last-wore"))
+        read_close_reason(CLOSE_REASONS.encode(close_reason).replace(b"link.last-word", b"link.last-wore"))

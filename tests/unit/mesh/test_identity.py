@@ -83,13 +83,13 @@ def test_a_signature_holds_for_its_key_domain_and_message_alone(tmp_path: Path) 
 
 def test_what_is_sealed_to_a_node_only_it_can_open(tmp_path: Path) -> None:
     one, other = create_identity(tmp_path / "a"), create_identity(tmp_path / "b")
-    sealed = encrypt_to(one.public_key, b"the data key")
-    assert b"the data key" not in sealed
-    assert one.decrypt(sealed) == b"the data key"
+    encrypted = encrypt_to(one.public_key, b"the data key")
+    assert b"the data key" not in encrypted
+    assert one.decrypt(encrypted) == b"the data key"
     with pytest.raises(DamagedError):
-        other.decrypt(sealed)
+        other.decrypt(encrypted)
     with pytest.raises(DamagedError):
-        one.decrypt(sealed[:-1] + bytes([sealed[-1] ^ 1]))
+        one.decrypt(encrypted[:-1] + bytes([encrypted[-1] ^ 1]))
     with pytest.raises(DamagedError):
         one.decrypt(b"")
     with pytest.raises(ProtocolError):

@@ -90,11 +90,11 @@ class End:
     async def serve_stream(self, link: Link, stream: MuxStream) -> None:
         await self.server.serve(self.trust, link.hello.node_id, stream)
 
-    def handle_oneway(self, peer: Caller, lane: Priority, payload: bytes) -> None:
-        self.server.handle_oneway(self.trust, peer, lane, payload)
+    def handle_oneway(self, peer: Caller, priority: Priority, payload: bytes) -> None:
+        self.server.handle_oneway(self.trust, peer, priority, payload)
 
-    def handle_unary(self, peer: Caller, unary_calls: UnaryCalls, question: UnaryRequest) -> None:
-        self.server.handle_unary(self.trust, peer, unary_calls, question)
+    def handle_unary(self, peer: Caller, unary_calls: UnaryCalls, unary_request: UnaryRequest) -> None:
+        self.server.handle_unary(self.trust, peer, unary_calls, unary_request)
 
     def link_draining(self, link: Link) -> None:
         pass
@@ -113,8 +113,10 @@ def link_pair() -> tuple[End, End]:
         trio.testing.memory_stream_pair(), (HERE, THERE), (THERE, HERE), (True, False), strict=True
     ):
         memory = MemoryStream(stream)
-        greeted = HelloResult(hello(peer), FrameDecoder(), [])
-        link = Link(memory, certificate=b"", hello_result=greeted, dialled=dialled, config=MuxConfig(), batch=Batch())
+        hello_result = HelloResult(hello(peer), FrameDecoder(), [])
+        link = Link(
+            memory, certificate=b"", hello_result=hello_result, dialled=dialled, config=MuxConfig(), batch=Batch()
+        )
         ends.append(End(node_id, memory, link))
     return ends[0], ends[1]
 

@@ -37,7 +37,7 @@ from mesh.link.priorities import Priority
 
 EVERYTHING = 1 << 30
 FULL_WINDOWS = MuxConfig(initial_window_bytes=256 * 1024)
-SMALL_LANES = MuxConfig(initial_window_bytes=256 * 1024, priority_window_bytes=4 * 1024 * 1024)
+SMALL_PRIORITY_WINDOWS = MuxConfig(initial_window_bytes=256 * 1024, priority_window_bytes=4 * 1024 * 1024)
 
 
 def frames_of(raw: bytes) -> list[Frame]:
@@ -192,7 +192,7 @@ def test_streams_that_nobody_reads_hold_up_no_other_of_their_lane() -> None:
 
 
 def test_unread_bulk_fills_its_lane_and_no_other() -> None:
-    pair = Pair(SMALL_LANES)
+    pair = Pair(SMALL_PRIORITY_WINDOWS)
     bulk = [pair.here.open_stream(Priority.BULK, b"") for _ in range(20)]
     for stream in bulk:
         pair.here.send(stream, bytes(256 * 1024))
@@ -229,7 +229,7 @@ def test_credit_beyond_the_largest_window_is_refused() -> None:
 
 
 def test_a_lanes_window_survives_streams_that_were_reset_with_bytes_under_way() -> None:
-    pair = Pair(SMALL_LANES)
+    pair = Pair(SMALL_PRIORITY_WINDOWS)
     for _ in range(100):  # 100 × 200 KiB would use up the lane five times over
         stream = pair.here.open_stream(Priority.BULK, b"")
         pair.here.send(stream, bytes(200 * 1024))
@@ -421,7 +421,7 @@ def test_any_byte_keeps_the_link() -> None:
     assert [event for event in mux.take_events() if isinstance(event, CloseWanted)] == []
 
 
-def pings_while_hearing_notices(mux: Mux, seconds: range) -> list[tuple[int, bytes]]:
+def pings_while_receiving_oneways(mux: Mux, seconds: range) -> list[tuple[int, bytes]]:
     sent = []
     for second in seconds:
         mux.receive(float(second), Frame(FrameKind.NOTICE, Priority.CONSENSUS, 0, b"x"))
@@ -432,7 +432,7 @@ def pings_while_hearing_notices(mux: Mux, seconds: range) -> list[tuple[int, byt
 
 def test_an_unanswered_ping_is_repeated_on_a_busy_link() -> None:
     mux = Mux(MuxConfig(), dialled=True, now=0.0)
-    sent = pings_while_hearing_notices(mux, range(11))
+    sent = pings_while_receiving_oneways(mux, range(11))
     assert [second for second, _ in sent] == [0, 10]
     mux.receive(10.25, Frame(FrameKind.PONG, 0, 0, sent[1][1]))
     assert mux.keepalive.rtt_s == 0.25
@@ -440,14 +440,14 @@ def test_an_unanswered_ping_is_repeated_on_a_busy_link() -> None:
 
 def test_a_pong_that_arrives_after_the_next_ping_still_measures_the_round_trip() -> None:
     mux = Mux(MuxConfig(), dialled=True, now=0.0)
-    sent = pings_while_hearing_notices(mux, range(11))
+    sent = pings_while_receiving_oneways(mux, range(11))
     mux.receive(11.0, Frame(FrameKind.PONG, 0, 0, sent[0][1]))
     assert mux.keepalive.rtt_s == 11.0
 
 
 def test_a_peer_that_spoke_after_an_unanswered_ping_is_pinged_again_before_it_is_doubted() -> None:
     mux = Mux(MuxConfig(), dialled=True, now=0.0)
-    pings_while_hearing_notices(mux, range(3))
+    pings_while_receiving_oneways(mux, range(3))
     assert mux.keepalive.overdue_at() == inf
     assert mux.next_deadline() == 4.0
     mux.tick(4.0)

@@ -77,9 +77,9 @@ def test_both_ends_keep_the_same_of_two_links_in_whatever_order_they_arrive() ->
     links = list(product(Transport, (True, False)))  # the transport, and whether the smaller id dialled
     for one, other in combinations(links, 2):
         kept = set()
-        for (old, new), smaller_here in product(((one, other), (other, one)), (True, False)):
-            dialled = {"old_dialled": old[1] is smaller_here, "new_dialled": new[1] is smaller_here}
-            kept.add(new if newer_wins(old=old[0], new=new[0], own_id_is_smaller=smaller_here, **dialled) else old)
+        for (old, new), own_id_is_smaller in product(((one, other), (other, one)), (True, False)):
+            dialled = {"old_dialled": old[1] is own_id_is_smaller, "new_dialled": new[1] is own_id_is_smaller}
+            kept.add(new if newer_wins(old=old[0], new=new[0], own_id_is_smaller=own_id_is_smaller, **dialled) else old)
         assert kept == {one}
 
 

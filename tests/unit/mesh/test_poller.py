@@ -108,13 +108,13 @@ async def test_a_task_that_is_always_ready_keeps_no_arrival_waiting() -> None:
 async def test_arrivals_without_end_keep_no_task_waiting() -> None:
     with pipe() as (here, there), pipe() as (other, its_writer):
 
-        def go_on() -> bool:
+        def resume() -> bool:
             os.write(there, os.read(here, 1))
             return True
 
         async with trio.open_nursery() as nursery:
             os.write(there, b"x")
-            nursery.start_soon(arrivals().watch_readable, here, go_on)
+            nursery.start_soon(arrivals().watch_readable, here, resume)
             await trio.sleep(0.01)  # a deadline of trio's
             os.write(its_writer, b"x")
             await trio.lowlevel.wait_readable(other)  # a descriptor of trio's

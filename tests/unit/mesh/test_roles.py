@@ -151,11 +151,11 @@ async def test_a_method_is_refused_to_whoever_is_too_little(name: str, caller: s
 async def test_a_tunnel_is_refused_to_whoever_is_too_little_and_so_is_one_of_no_known_kind(caller: str) -> None:
     server, opened = RpcServer(), trio.Event()
 
-    async def land(_caller: Caller, _header: bytes, tunnel: Tunnel) -> None:
+    async def accept_relayed(_caller: Caller, _header: bytes, tunnel: Tunnel) -> None:
         opened.set()
         await tunnel.send_all(b"here")
 
-    server.register_tunnel("ingress", Role.TRUSTED, land)
+    server.register_tunnel("ingress", Role.TRUSTED, accept_relayed)
     asked = trust_of(caller), Caller(NodeId("caller"), inf)
     async with trio.open_nursery() as nursery:
         for kind in ("ingress", "ingres", "ingress-", ""):

@@ -54,7 +54,7 @@ class Recorder:
         self.release = trio.Event()
         self.deadline = math.nan
         self.sent = 0
-        self.notices: list[str] = []
+        self.oneways: list[str] = []
         self.noticed = trio.Event()
 
     async def hang(self, caller: Caller, request: Text) -> Text:
@@ -77,7 +77,7 @@ class Recorder:
             self.cancelled.set()
 
     def note(self, caller: Caller, request: Text) -> None:
-        self.notices.append(request.text)
+        self.oneways.append(request.text)
         self.noticed.set()
 
 
@@ -282,7 +282,7 @@ async def test_each_method_asks_the_trust_store_for_its_role_at_each_call(
         await first.peers.call(second.id, ECHO, Text("flush"), deadline=soon())
         with trio.fail_after(5):
             await recorder.noticed.wait()
-        assert recorder.notices == (["voter", "member"] if trusted and voter else ["member"])
+        assert recorder.oneways == (["voter", "member"] if trusted and voter else ["member"])
 
 
 async def test_a_large_message_passes_and_one_over_the_limit_does_not(tmp_path: Path) -> None:
@@ -343,7 +343,7 @@ async def test_notices_arrive_in_order_and_only_over_an_open_link(tmp_path: Path
         for text in sent:
             assert first.peers.notify(second.id, BEAT, Text(text))
         await first.peers.call(second.id, ECHO, Text("x"), deadline=soon())
-        assert recorder.notices == sent
+        assert recorder.oneways == sent
 
 
 def test_a_short_notice_that_was_heard_is_not_read_again_and_few_are_remembered() -> None:
@@ -370,7 +370,7 @@ async def test_a_full_lane_refuses_notices_and_keeps_the_link(tmp_path: Path) ->
         assert taken >= 1024
         assert first.peers.statistics().oneways_dropped == 1
         await first.peers.call(second.id, ECHO, Text("x"), deadline=soon())
-        assert len(recorder.notices) == taken
+        assert len(recorder.oneways) == taken
 
 
 async def test_a_node_answers_itself_without_a_link(tmp_path: Path) -> None:
@@ -382,7 +382,7 @@ async def test_a_node_answers_itself_without_a_link(tmp_path: Path) -> None:
     async with running([alone]):
         assert await alone.peers.call(alone.id, ECHO, Text("x"), deadline=soon()) == Text("x")
         assert alone.peers.notify(alone.id, BEAT, Text("y"))
-        assert recorder.notices == ["y"]
+        assert recorder.oneways == ["y"]
         with pytest.raises(DeadlineError):
             await alone.peers.call(alone.id, TRUSTED_ECHO, Text("x"), deadline=soon(0.05))
         assert alone.peers.statistics().links == ()
@@ -523,13 +523,13 @@ async def test_a_node_that_knows_less_than_its_caller_catches_up_before_it_answe
     first, second = make_nodes(tmp_path, 2)
     asked, caught_up = trio.Event(), trio.Event()
 
-    async def keep_up(caller: Caller) -> None:
+    async def catch_up(caller: Caller) -> None:
         assert caller.node_id == first.id
         asked.set()
         await caught_up.wait()
 
     early = Method("test.early", Text, Text, TEST, Role.MEMBER, Priority.CONTROL, CallType.UNARY, early=True)
-    second = Node(second.identity, server=RpcServer(catch_up=keep_up))
+    second = Node(second.identity, server=RpcServer(catch_up=catch_up))
     second.server.register(ECHO, echo)
     second.server.register(early, echo)
 

@@ -51,18 +51,18 @@ async def test_no_more_are_at_work_than_may_be() -> None:
 
 
 async def test_a_cancellation_waits_for_the_end() -> None:
-    begun, go_on = trio.Event(), threading.Event()
+    begun, resume = trio.Event(), threading.Event()
     ended = []
     token = trio.lowlevel.current_trio_token()
 
     def work() -> None:
         token.run_sync_soon(begun.set)
-        go_on.wait()
+        resume.wait()
         ended.append(True)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(Threads(1).run, work)
         await begun.wait()
         nursery.cancel_scope.cancel()
-        go_on.set()
+        resume.set()
     assert ended

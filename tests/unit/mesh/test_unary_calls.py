@@ -23,7 +23,7 @@ from mesh.rpc.server import Caller, CallType
 from tests.unit.mesh.methods import BEAT, ECHO, TEST, Text
 from tests.unit.mesh.test_link import End, echo, ended, hang, link_pair
 
-PROMPT = Method("test.prompt", Text, Text, TEST, Role.MEMBER, Priority.CONTROL, CallType.UNARY, early=True)
+INLINE = Method("test.prompt", Text, Text, TEST, Role.MEMBER, Priority.CONTROL, CallType.UNARY, early=True)
 SIZES = [0, 10, SMALL_REQUEST_BYTES_MAX - 100, SMALL_RESPONSE_BYTES_MAX, SMALL_REQUEST_BYTES_MAX + 300, 60_000]
 
 
@@ -41,11 +41,11 @@ def start(nursery: trio.Nursery, *ends: End) -> None:
 async def test_a_call_of_any_size_is_answered_and_leaves_nothing() -> None:
     here, there = link_pair()
     there.server.register(ECHO, echo)
-    there.server.register_inline(PROMPT, lambda caller, request, give: give(request))
+    there.server.register_inline(INLINE, lambda caller, request, give: give(request))
     async with trio.open_nursery() as nursery:
         start(nursery, here, there)
         for size in SIZES:
-            for method in (ECHO, PROMPT):
+            for method in (ECHO, INLINE):
                 assert await call_on(here.link, method, Text("x" * size), math.inf) == Text("x" * size)
         await trio.testing.wait_all_tasks_blocked()
         assert here.link.statistics().streams == there.link.statistics().streams == 0
@@ -57,11 +57,11 @@ async def test_a_long_answer_comes_though_both_ends_were_retired_meanwhile() -> 
     here, there = link_pair()
     release = trio.Event()
 
-    async def at_length(caller: Caller, request: Text) -> Text:
+    async def large_response(caller: Caller, request: Text) -> Text:
         await release.wait()
         return Text("x" * 60_000)
 
-    there.server.register(ECHO, at_length)
+    there.server.register(ECHO, large_response)
     answers = []
 
     async def call() -> None:
@@ -208,11 +208,11 @@ async def test_a_question_that_crosses_the_goaway_is_answered() -> None:
 async def test_a_retired_link_waits_for_prompt_answers_and_closes_at_once_behind_the_last() -> None:
     here, there = link_pair()
     gives: list[Callable[[], None]] = []
-    there.server.register_inline(PROMPT, lambda caller, request, give: gives.append(lambda: give(request)))
+    there.server.register_inline(INLINE, lambda caller, request, give: gives.append(lambda: give(request)))
     answers = []
 
     async def call() -> None:
-        answers.append(await call_on(here.link, PROMPT, Text("kept"), math.inf))
+        answers.append(await call_on(here.link, INLINE, Text("kept"), math.inf))
 
     async with trio.open_nursery() as nursery:
         start(nursery, here, there)
@@ -234,8 +234,8 @@ async def test_a_retired_link_waits_for_prompt_answers_and_closes_at_once_behind
 @pytest.mark.parametrize("count", [1, 5])
 async def test_what_is_asked_in_one_read_is_answered_in_one_write(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     here, there = link_pair()
-    here.server.register_inline(PROMPT, lambda caller, request, give: give(request))
-    request = PROMPT.wire_name + PROMPT.codec.encode(Text("x"))
+    here.server.register_inline(INLINE, lambda caller, request, give: give(request))
+    request = INLINE.wire_name + INLINE.codec.encode(Text("x"))
     asked = [struct.pack(">BBIi", 0, 1, number, -1) + request for number in range(count)]
     writes: list[bytes] = []
 
@@ -248,7 +248,7 @@ async def test_what_is_asked_in_one_read_is_answered_in_one_write(count: int, mo
         await trio.testing.wait_all_tasks_blocked()
         monkeypatch.setattr(here.stream, "try_send", take)
         await there.stream.send_all(
-            b"".join(encode_frame(FrameKind.NOTICE, each, flags=PROMPT.priority) for each in asked)
+            b"".join(encode_frame(FrameKind.NOTICE, each, flags=INLINE.priority) for each in asked)
         )
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
@@ -279,9 +279,9 @@ async def test_what_a_dead_link_left_unread_harms_no_other() -> None:
     other, honest = link_pair()
     other.link._batch = here.link._batch  # one node
     gives: list[Callable[[], None]] = []
-    here.server.register_inline(PROMPT, lambda caller, request, give: gives.append(lambda: give(request)))
+    here.server.register_inline(INLINE, lambda caller, request, give: gives.append(lambda: give(request)))
     other.server.register(BEAT, lambda caller, text: gives[0]())
-    ask = struct.pack(">BBIi", 0, 1, 7, -1) + PROMPT.wire_name + PROMPT.codec.encode(Text("x"))
+    ask = struct.pack(">BBIi", 0, 1, 7, -1) + INLINE.wire_name + INLINE.codec.encode(Text("x"))
     async with trio.open_nursery() as nursery:
         start(nursery, here, other, honest)
         await enemy.stream.send_all(encode_frame(FrameKind.NOTICE, ask, flags=Priority.CONTROL))

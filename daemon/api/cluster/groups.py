@@ -53,7 +53,7 @@ def status_warnings(services: Services) -> Iterator[str]:
         )
     for slot, each in hosted:
         if not each.state.is_complete:
-            why = each.copies.last_error or "the transfer is in progress"
+            why = each.transfers.last_error or "the transfer is in progress"
             yield f"this node is fetching the object index of group {slot} from another node: {why}"
 
 

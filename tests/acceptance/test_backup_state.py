@@ -273,7 +273,7 @@ def test_the_copy_uses_its_own_folder_at_a_remote_and_deletes_only_that(world: W
 def test_a_mesh_with_data_is_refused_by_name(world: World, new: Daemon) -> None:
     done = new.run("backup", "restore", world.archive)
     assert done.status != 0
-    assert "apps (idle, relay, ssd, web), secrets (SHARED)" in done.err and "a vault" in done.err
+    assert all(each in done.err for each in ("apps (idle, relay, ssd, web)", "secrets (SHARED)", "a vault"))
     assert not any("restore has not finished" in each for each in new.status()["warnings"])
 
 

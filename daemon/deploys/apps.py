@@ -11,10 +11,7 @@ from daemon.deploys.caller import Caller, require_own_manifest
 from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
 from daemon.deploys.steps.checks import check_draft, check_rules_know_containers, require_mounts
-from daemon.deploys.steps.releases import (
-    DEPLOY_ENTRY_TIMEOUT_S,
-    create_release,
-)
+from daemon.deploys.steps.releases import DEPLOY_ENTRY_TIMEOUT_S, create_release
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
 from mesh.dataclass import dataclass

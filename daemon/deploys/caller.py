@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
 
 from daemon.web.auth import Principal, granted
 from mesh.dataclass import dataclass
 from mesh.errors import RefusedError
 from scheduler.service import parse_manifest
-
-if TYPE_CHECKING:
-    pass
 
 
 @dataclass(frozen=True, slots=True)

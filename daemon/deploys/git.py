@@ -7,11 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import field, replace
 
 from daemon.apps.git import following
-from daemon.apps.git.follow_store import (
-    mesh_id_of,
-    put_follow,
-    read_follow,
-)
+from daemon.apps.git.follow_store import mesh_id_of, put_follow, read_follow
 from daemon.apps.git.following import SHORT, Attempt, Follow
 from daemon.apps.git.preparing import Prepared, prepare
 from daemon.apps.git.source import GitSource, parse_remote

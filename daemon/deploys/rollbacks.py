@@ -6,13 +6,9 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 from daemon.apps.git import following
-from daemon.apps.git.follow_store import (
-    change_follow,
-    put_follow,
-)
+from daemon.apps.git.follow_store import change_follow, put_follow
 from daemon.apps.git.following import Follow
 from daemon.apps.git.service import FOLLOW
 from daemon.cluster.leader_wait import change_deadline
@@ -28,9 +24,6 @@ from daemon.documents.apps import RolledBack
 from daemon.web.auth import Principal
 from mesh.errors import FreecloudError, OutcomeUnknown
 from scheduler.manifest.manifest import decode_manifest
-
-if TYPE_CHECKING:
-    from daemon.deploys.components import AppComponents
 
 ROLLED_BACK = "the app was rolled back"
 

@@ -10,13 +10,7 @@ from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import deadline_in, wall_ms, when
 from daemon.cluster.remote_errors import by_name
-from daemon.deploys.views.logs import (
-    LAST_LOG_LINES,
-    LOG_LINES_MAX,
-    LOG_LINES_S,
-    log_nodes,
-    replica_tails,
-)
+from daemon.deploys.views.logs import LAST_LOG_LINES, LOG_LINES_MAX, LOG_LINES_S, log_nodes, replica_tails
 from daemon.documents.apps import LogLine as LogLineDocument
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema

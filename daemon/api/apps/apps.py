@@ -6,13 +6,16 @@ from contextlib import suppress
 
 from daemon.api.apps.app_logs import last_words
 from daemon.api.apps.restarts import follow_restart
+from daemon.api.apps.starting import follow_start
 from daemon.api.body import json_of
 from daemon.api.operations import ARCHIVE, Call, Operation
 from daemon.apps.git.service import FOLLOW
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys import removal
 from daemon.deploys.plans import plan_deploy
 from daemon.deploys.steps.domains import check_domains
 from daemon.deploys.steps.rollouts import survival_if_relevant
+from daemon.deploys.stopping import stop
 from daemon.deploys.views.apps import app_document, app_summary
 from daemon.deploys.views.runs import run_documents
 from daemon.deploys.views.settings import release_documents, removed_settings, setting_documents
@@ -148,14 +151,10 @@ async def rollback_app(call: Call) -> RolledBack:
 
 
 async def stop_app(call: Call) -> AppStopped:
-    from daemon.deploys.stopping import stop
-
     return await stop(call.services, call.path("name"))
 
 
 async def start_app(call: Call) -> Lines[DeployLine]:
-    from daemon.api.apps.starting import follow_start
-
     name = call.path("name")
     is_changed = await call.services.scheduler.switch(name, stop=False, deadline=change_deadline(call.services))
     return Lines(lambda emit: follow_start(call, name, is_changed, emit))
@@ -168,15 +167,11 @@ async def restart_app(call: Call) -> Lines[RestartLine]:
 
 
 async def preview_removal(call: Call) -> AppRemoved:
-    from daemon.deploys.removal import describe_removal
-
     await call.services.ledger.read_barrier(deadline=change_deadline(call.services))
-    return describe_removal(call.services, call.path("name"))
+    return removal.describe_removal(call.services, call.path("name"))
 
 
 async def remove_app(call: Call) -> AppRemoved:
-    from daemon.deploys import removal
-
     return await removal.remove_app(call.services, call.path("name"))
 
 

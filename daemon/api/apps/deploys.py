@@ -5,17 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from daemon.api.apps.deploy_jobs import JobProgress, caller_of
 from daemon.api.apps.secrets import check_names
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.views import job_document
-from daemon.deploys.apps import (
-    Deployment,
-    described_commit,
-)
+from daemon.deploys.apps import Deployment, described_commit
 from daemon.deploys.caller import Caller
 from daemon.deploys.settings import SettingsChange, plan_change
 from daemon.documents.apps import DeployLine, SettingsPlan
@@ -24,9 +20,6 @@ from daemon.web.answers import LINES, Lines
 from daemon.web.validation import schema, strings_of
 from mesh.errors import UsageError
 from scheduler.manifest.manifest import Origin
-
-if TYPE_CHECKING:
-    pass
 
 DEPLOY = schema(
     ("manifest",),

@@ -12,13 +12,7 @@ from daemon.api.operations import Call, Operation
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import require_own_manifest
-from daemon.deploys.steps.secrets import (
-    app_secrets_of,
-    check_supported,
-    mesh_level,
-    secret_conflicts,
-    why_unusable,
-)
+from daemon.deploys.steps.secrets import app_secrets_of, check_supported, mesh_level, secret_conflicts, why_unusable
 from daemon.documents.credentials import AppSecretsChanged, SecretChanged, Secrets, SecretsDiscarded
 from daemon.secrets.keys import DATA, seal_secret
 from daemon.web.validation import schema, strings_of

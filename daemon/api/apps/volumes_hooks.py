@@ -9,14 +9,7 @@ from consensus.ledger.volume_records import AppVolumes, Reason
 from daemon.api.feature import NodeHooks, Progress, Recovery
 from daemon.api.services import Services
 from daemon.apps.volumes.mounts import borrowers_in, borrowers_of, running_users
-from daemon.apps.volumes.warnings import (
-    absence,
-    current_view,
-    drain_obstacle,
-    is_up,
-    specs_of,
-    worst_loss,
-)
+from daemon.apps.volumes.warnings import absence, current_view, drain_obstacle, is_up, specs_of, worst_loss
 from daemon.deploys.steps.snapshots import take_snapshot
 from daemon.documents.nodes import NodeLeaving
 from mesh.errors import FreecloudError, RefusedError

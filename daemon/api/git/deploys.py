@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from daemon.api.apps.deploy_jobs import JobProgress, caller_of
 from daemon.api.apps.deploys import front_page_in
 from daemon.api.body import json_of
@@ -12,16 +10,11 @@ from daemon.api.git.routes import DEPLOY
 from daemon.api.operations import Call
 from daemon.apps.detection.detect import check_name
 from daemon.apps.git.source import GitSource, check_source
-from daemon.deploys.git import (
-    GitDeployment,
-)
+from daemon.deploys.git import GitDeployment
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Lines
 from daemon.web.validation import strings_of
 from mesh.errors import UsageError
-
-if TYPE_CHECKING:
-    pass
 
 
 async def deploy_repository(call: Call) -> Lines[DeployLine]:

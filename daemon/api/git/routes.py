@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from importlib import import_module
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from daemon.api.operations import ARCHIVE, Call, Operation
 from daemon.documents.apps import DeployLine
@@ -19,9 +19,6 @@ from daemon.documents.git import (
 from daemon.web.answers import LINES
 from daemon.web.auth import ANONYMOUS
 from daemon.web.validation import schema
-
-if TYPE_CHECKING:
-    pass
 
 HOOKS = "/v1/hooks/"
 """A request below this path proves itself by a signature, so it needs no token and may use any host name."""

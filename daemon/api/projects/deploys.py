@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from enum import Enum
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from daemon.api.apps.deploy_jobs import JobProgress, caller_of
 from daemon.api.body import json_of
@@ -18,9 +18,6 @@ from daemon.documents.projects import ProjectLine, ProjectPlan
 from daemon.web.answers import Lines
 from daemon.web.validation import decode_base64, strings_of
 from mesh.errors import UsageError
-
-if TYPE_CHECKING:
-    pass
 
 E = TypeVar("E", bound=Enum)
 

@@ -19,14 +19,7 @@ from daemon.deploys.views.apps import app_summary
 from daemon.deploys.views.published import published_ports
 from daemon.deploys.views.replica_remarks import has_completed
 from daemon.documents.apps import AppSummary, LogLine
-from daemon.documents.projects import (
-    Project,
-    ProjectLogLine,
-    ProjectRemoved,
-    Projects,
-    ProjectService,
-    ProjectSummary,
-)
+from daemon.documents.projects import Project, ProjectLogLine, ProjectRemoved, Projects, ProjectService, ProjectSummary
 from daemon.web.answers import Emit, Lines
 from mesh.errors import ConflictError, MissingError
 from scheduler.manifest.manifest import Manifest

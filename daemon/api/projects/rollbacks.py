@@ -7,10 +7,7 @@ from daemon.api.body import json_of
 from daemon.api.operations import Call
 from daemon.api.projects.routes import ROLLBACK
 from daemon.deploys.projects.rollback_plans import plan_rollback
-from daemon.documents.projects import (
-    ProjectLine,
-    ProjectRollback,
-)
+from daemon.documents.projects import ProjectLine, ProjectRollback
 from daemon.web.answers import Lines
 from mesh.errors import UsageError
 

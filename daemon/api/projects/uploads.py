@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from typing import TYPE_CHECKING
 
 from daemon.api.operations import Call
 from daemon.documents.projects import FolderUpload
 from daemon.files.capacity import check_room
 from mesh.errors import UsageError
-
-if TYPE_CHECKING:
-    pass
 
 
 async def take_upload(call: Call) -> FolderUpload:

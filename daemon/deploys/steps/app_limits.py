@@ -31,7 +31,6 @@ from scheduler.manifest.manifest import Manifest, decode_manifest
 
 if TYPE_CHECKING:
     from consensus.ledger.records import Release
-    from daemon.deploys.components import AppComponents
 
 FETCH_S = 600.0
 NAMED_MAX = 5

@@ -22,13 +22,7 @@ from scheduler.images.index import WRONG_ARCHITECTURE, wrong_architecture
 from scheduler.images.manifest import short
 from scheduler.manifest.container_spec import CONTAINERS_LEVEL, Container, Image
 from scheduler.manifest.image_volumes import with_declared
-from scheduler.manifest.manifest import (
-    DEFAULTS_LEVEL,
-    Manifest,
-    decode_manifest,
-    encode_manifest,
-    fit_to_level,
-)
+from scheduler.manifest.manifest import DEFAULTS_LEVEL, Manifest, decode_manifest, encode_manifest, fit_to_level
 from scheduler.manifest.with_image import with_images
 from scheduler.planning.cluster_view import look
 from scheduler.planning.image_nodes import ImageNode, capable_nodes, eligible_nodes

@@ -17,20 +17,11 @@ from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.views.apps import app_document
 from daemon.deploys.views.logs import LAST_LOG_LINES, log_tail
 from daemon.deploys.views.uses import uses_warnings
-from daemon.documents.apps import (
-    DeployLine,
-    Outcome,
-    Survival,
-)
+from daemon.documents.apps import DeployLine, Outcome, Survival
 from daemon.edge.gateway.exposure import add_access
 from daemon.monitoring.replicas import replica_document, report_of
 from daemon.web.answers import Emit
-from mesh.errors import (
-    ConflictError,
-    FreecloudError,
-    MissingError,
-    UnavailableError,
-)
+from mesh.errors import ConflictError, FreecloudError, MissingError, UnavailableError
 from mesh.http.remote_urls import urls_from_elsewhere
 from mesh.names import NodeId
 from scheduler.agent.diagnosis import OUT_OF_MEMORY, advise_on_database

@@ -6,13 +6,7 @@ import trio
 
 from consensus.ledger.volume_records import AppVolumes, Reason
 from daemon.apps.volumes.mounts import check_sharing
-from daemon.apps.volumes.warnings import (
-    absence,
-    current_view,
-    is_up,
-    release_notices,
-    specs_of,
-)
+from daemon.apps.volumes.warnings import absence, current_view, is_up, release_notices, specs_of
 from daemon.base.clock import deadline_in
 from daemon.cluster.remote_errors import by_name
 from daemon.deploys.components import AppComponents

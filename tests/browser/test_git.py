@@ -3,6 +3,7 @@
 import re
 
 import httpx
+import pytest
 from playwright.sync_api import expect
 
 from tests.browser.test_app_settings import apply_changes, open_terminal, type_line
@@ -121,3 +122,28 @@ def test_a_private_repository_is_deployed_followed_and_run_from_the_page(blank_p
     expect(page.get_by_text("The backup succeeded")).to_be_visible(timeout=DEPLOY_MS)
     (archive,) = backups.glob("*.fcbackup")
     expect(page.get_by_role("table", name="Archives")).to_contain_text(archive.name)
+
+
+@pytest.mark.nightly
+def test_a_deploy_survives_a_reload_and_another_is_cancelled_from_the_list(blank_page, own_mesh, tmp_path):
+    page = blank_page
+    with git_server(tmp_path) as server:
+        (node,) = own_mesh.start(1, "--local-git-hosts", server.host)
+        sign_in(page, node)
+        listed = page.get_by_role("list", name="Deploys in progress").get_by_role("listitem")
+        with server.paused():
+            for name in ("kept", "dropped"):
+                (repository := server.repository(name)).commit({"index.html": name})
+                visit(page, "/deploy")
+                page.get_by_label("Or deploy a Git repository").fill(repository.url)
+                with page.expect_response("**/v1/git/deploys"):
+                    button(page, "Deploy the repository").click()
+                page.reload()
+            visit(page, "/apps")
+            expect(listed).to_have_count(2)
+            check_screen(page, "apps-deploying")
+            button(listed.filter(has_text="dropped"), "Cancel deploy").click()
+            submit(page, "Cancel deploy")
+            expect(listed).to_have_count(1)
+        expect(listed).to_have_count(0, timeout=DEPLOY_MS)
+    assert [app["name"] for app in node.client.get("/v1/apps")["apps"]] == ["kept"]

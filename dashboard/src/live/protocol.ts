@@ -10,6 +10,7 @@ export interface StateTopics {
   nodes: { params: NoParams; data: schema.Nodes };
   apps: { params: NoParams; data: schema.Apps };
   app: { params: { name: string }; data: schema.App };
+  jobs: { params: NoParams; data: schema.Jobs };
   domains: { params: { app?: string }; data: schema.Domains };
   secrets: { params: NoParams; data: schema.Secrets };
   tokens: { params: NoParams; data: schema.Tokens };

@@ -12,6 +12,7 @@ import { Input } from "@/components/ui/input";
 import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@/components/ui/table";
 import { command } from "@/lib/command";
 import { useLive } from "@/live/topics";
+import { DeploysCard } from "@/screens/apps/DeploysCard";
 import { AppLink, AppStateBadge, useAppUrls } from "@/screens/apps/parts";
 import { SitesCard } from "@/screens/apps/SitesCard";
 import { navigate } from "@/shell/route";
@@ -28,6 +29,7 @@ export function AppsScreen() {
       description="Web apps, workers and private services that run on the mesh."
       actions={<DeployButton />}
     >
+      <DeploysCard />
       <Card>
         <Loadable state={apps}>{(data) => (data.apps.length ? <AppsTable apps={data.apps} /> : <NoApps />)}</Loadable>
       </Card>

@@ -126,7 +126,7 @@ export async function deployCompose(
     if (!progress.run.result) throw localError("interrupted", "the connection to the node was lost");
   } catch (failure) {
     const error = asApiError(failure);
-    const text = `${error.message}; the services that were deployed keep running, and another deploy continues`;
+    const text = `${error.message}; the deploy continues unless that node has stopped; if it has, deploy again`;
     const isOpen = isLost(error) && progress.run.stage === "rollout";
     progress.update({ result: isOpen ? resultOf("unknown", text) : resultOf("error", error.message, { error }) });
   }

@@ -57,6 +57,9 @@ export async function deployRepository(form: GitForm, token: string, values: Map
     const error = asApiError(failure);
     if (!isLost(error)) run = { ...run, result: resultOf("error", error.message, { error }) };
   }
-  const lost = resultOf("unknown", "the connection to the node was lost; a release that was created continues");
+  const lost = resultOf(
+    "unknown",
+    "the connection to the node was lost; the deploy continues unless that node has stopped",
+  );
   useGitDeploy.setState({ run: { result: lost, ...run } });
 }

@@ -217,8 +217,8 @@ onScopeLost("deploy", () => {
   useWizard.setState(initial(), true);
 });
 
-// Closing the tab ends a deploy whose release does not exist yet.
+// Closing the tab ends a deploy that the node has not received yet.
 addEventListener("beforeunload", (event) => {
   const state = useWizard.getState();
-  if (isRunning(state) && state.run?.release === null) event.preventDefault();
+  if (isRunning(state) && state.run?.stage !== "rollout") event.preventDefault();
 });

@@ -87,6 +87,6 @@ onScopeLost("deploy", () => {
 });
 
 addEventListener("beforeunload", (event) => {
-  const isUnsaved = ({ draft, run }: Changes) => sizeOf(draft) > 0 && !(isApplying(run) && run?.release !== null);
+  const isUnsaved = ({ draft, run }: Changes) => sizeOf(draft) > 0 && !isApplying(run);
   if ([...useStore.getState().values()].some(isUnsaved)) event.preventDefault();
 });

@@ -36,8 +36,8 @@ export function RunStep({ review, run }: { review: Review; run: Run }) {
       {run.lostNode && (
         <Alert tone="warning" title={`The connection to ${run.lostNode} was lost during the deploy`}>
           <p>
-            A release that was created continues without it. The rest of the progress comes from the next node, and
-            further build output is in the app's logs.
+            The deploy continues if that node is running, and a release that was created continues without it. The rest
+            of the progress comes from the next node, and further build output is in the app's logs.
           </p>
         </Alert>
       )}

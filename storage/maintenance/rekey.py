@@ -164,7 +164,7 @@ class Rekey:
         async with aclosing(self._old_in(name)) as steps:
             async for reencrypt in steps:
                 try:
-                    job.done += await reencrypt(change_s=CHANGE_S, rest=PAUSE_FACTOR)
+                    job.done += await reencrypt(change_s=CHANGE_S, pause_factor=PAUSE_FACTOR)
                     failures = 0
                 except FreecloudError as error:
                     failure, failures = error, failures + 1

@@ -60,7 +60,7 @@ def upkeep_of(store: LazyChunkStore, files: Needed, others: Any = None, **more: 
     ledger: Any = SimpleNamespace(read_barrier=barrier)
     me = NodeId("a" * 52)
     told: dict[str, Any] = {
-        "places": lambda: ChunkPlacement(None, ()),
+        "placement": lambda: ChunkPlacement(None, ()),
         "wait": trio.sleep_until,
         "throttle": Throttle(),
         "jobs": Jobs(),
@@ -138,7 +138,7 @@ async def test_an_object_on_its_way_during_a_sweep_has_its_copies_made_at_the_ne
 ) -> None:
     store, files, others = LazyChunkStore(tmp_path), Needed(), Others()
     holders = tuple([Holder(NodeId(name * 52), "") for name in "ab"])
-    repair_worker = upkeep_of(store, files, others, places=lambda: ChunkPlacement(None, holders))
+    repair_worker = upkeep_of(store, files, others, placement=lambda: ChunkPlacement(None, holders))
     store.put(NAME, SEALED)
     await repair_worker.repair()
     assert not others.given, "no object needs it yet"

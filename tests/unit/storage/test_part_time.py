@@ -337,7 +337,7 @@ async def test_an_audit_takes_a_last_copy_back_from_a_node_that_is_awake(tmp_pat
         server, awake = pair.server, list[NodeId]()
         (name,) = await pair.put("novel")
         await pair.mirror.round()
-        nodes: Any = {"members": lambda: {server.id: 1}, "here": lambda: [server.id], "part_time": lambda: awake}
+        nodes: Any = {"members": lambda: {server.id: 1}, "alive": lambda: [server.id], "part_time": lambda: awake}
         placement, peers = lambda: pair.mesh.placement(server.id), server.node.peers
         replica_audit = ReplicaAudit(
             pair.files, server.copies, peers, placement=placement, untrusted=tuple, jobs=Jobs(), note=Mock(), **nodes

@@ -184,7 +184,7 @@ async def test_once_all_moves_have_ended_all_is_looked_through(tmp_path: Path) -
 
     looked = trio.Event()
     repair_worker = upkeep_of(
-        LazyChunkStore(tmp_path), Needed(), places=lambda: ChunkPlacement(tables[0], ()), wait=next_table
+        LazyChunkStore(tmp_path), Needed(), placement=lambda: ChunkPlacement(tables[0], ()), wait=next_table
     )
 
     async def repair() -> int:

@@ -288,15 +288,9 @@ class AppServices:
             round_trips=partial(round_trips_from, mesh.peers),
             rebalance_after_s=mesh.config.limits.rebalance_after_s,
         )
+        signal = mesh.change_signal
         self._remote_apps = RemoteApps(
-            mesh.ledger,
-            mesh.peers,
-            mesh.server,
-            mesh.views,
-            self._exchange,
-            mesh.secrets,
-            mesh.change_signal,
-            mesh.events.add,
+            mesh.ledger, mesh.peers, mesh.server, mesh.views, self._exchange, mesh.secrets, signal, mesh.events.add
         )
         self._sleep = SleepService(
             mesh.ledger,

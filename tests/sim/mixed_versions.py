@@ -24,10 +24,12 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, Member
 from consensus.proposals.read_indexes import LEASE_LEVEL
 from daemon.cluster.rejoin import MemberSettings, member_update
+from gossip.messages import Claim
 from mesh import errors
 from mesh.names import NodeId
 from tests.old_versions import BEFORE_FILES, Beside, unpack
 from tests.sim.all_groups import AllGroups
+from tests.sim.checkers.gossip_signatures import Said
 from tests.sim.client import Answer, Clients
 from tests.sim.cluster import Cluster
 from tests.sim.disk import ProcessDied
@@ -200,11 +202,19 @@ class NewNode(Node):
             self.propose(change, REGISTER_S, lambda answer: setattr(self, "_is_telling", False))
 
 
+class _SaidByEither(Said):
+    """Also checks the old program's claims, whose fields have other names."""
+
+    def check_claim(self, observer: str, claim: Claim) -> None:
+        super().check_claim(observer, claim if TODAY.has_said(claim) else TODAY.hear(claim, before_files()))
+
+
 class _Witness(Oracle):
     """With what the old program's nodes ask of it."""
 
     def __init__(self) -> None:
         super().__init__()
+        self.said = _SaidByEither()
         self._lives: set[str] = set()
 
     def takes(self, life: str) -> bool:

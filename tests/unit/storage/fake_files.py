@@ -132,7 +132,7 @@ class FakeObjects:
         self.kept[name], self.tags[name] = content, cipher.tag_of(content)
         return Written(Content(len(content), 0, name), f"tag{len(self.kept)}")
 
-    async def rewrite(self, content: Content, old: ChunkCipher, new: ChunkCipher, *, rest: float) -> Written:
+    async def rewrite(self, content: Content, old: ChunkCipher, new: ChunkCipher, *, pause_factor: float) -> Written:
         plain = self.kept[content.refs]
         if self.tags[content.refs] != old.tag_of(plain):
             raise DamagedError("it does not open")

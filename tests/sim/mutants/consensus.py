@@ -271,14 +271,14 @@ def _plant_removed_peers_count() -> Iterator[None]:
 
 
 def _lease_from_receive_time(original: Made) -> Made:
-    def ask(self: Reads, token: int) -> None:
+    def request(self: Reads, token: int) -> None:
         core = self._core
         if core.is_leader and core.log.term_at(core.log.commit) == core.term:
             core.answers.append(ReadReady(token, core.log.applied))  # CheckQuorum has not thrown us out: a lease
         else:
             original(self, token)
 
-    return ask
+    return request
 
 
 def _no_promises(original: Made) -> Made:
@@ -428,7 +428,7 @@ MUTANTS: tuple[Mutant, ...] = (
         adjust=_short_reigns,
     ),
     Mutant(4, "no-op skipped", replacing(Leadership, "__init__", _ready_without_noop), (*CRASHES, *CUTS)),
-    Mutant(6, "lease from receive time", replacing(Reads, "ask", _lease_from_receive_time), adjust=_late_answers),
+    Mutant(6, "lease from receive time", replacing(Reads, "request", _lease_from_receive_time), adjust=_late_answers),
     Mutant(
         7,
         "learner counted in quorum",

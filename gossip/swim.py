@@ -95,13 +95,9 @@ class Swim:
         self._suspicion_handler = SuspicionHandler(
             profile, self._members, self._presence, self._awareness, self._dissemination, self._outbox, now=now
         )
+        interval_s = profile.gauge_interval_s
         self._records = RecordStore(
-            me,
-            boot_nonce,
-            boot_counter=boot_counter,
-            gauge_interval_s=profile.gauge_interval_s,
-            sign=sign,
-            verify=verify,
+            me, boot_nonce, boot_counter=boot_counter, gauge_interval_s=interval_s, sign=sign, verify=verify
         )
         routes = Routes(address, transport_of)
         self._packet_builder = PacketBuilder(

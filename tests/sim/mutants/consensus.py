@@ -389,7 +389,9 @@ def _plant_fsync_tried_again() -> Iterator[None]:
 
 
 def _plant_rot_taken_for_a_torn_tail() -> AbstractContextManager[object]:
-    return patch.multiple(SegmentCipher, _refuse_rot=lambda self, raw, hole: None, _mended=lambda self, raw, at: raw)
+    return patch.multiple(
+        SegmentCipher, _check_not_corrupt=lambda self, raw, hole: None, _repaired=lambda self, raw, at: raw
+    )
 
 
 # --- some of our own -----------------------------------------------------------------------------------------------

@@ -118,6 +118,7 @@ class AppServices:
         self._jobs = Jobs()
         self._ingress_runs = self._runs_apps = False
         self._make_apps()
+        self._make_scheduler()
         self._make_ingress()
         self._storage = StorageServices(
             self._me,
@@ -271,6 +272,9 @@ class AppServices:
         self._logs.register(mesh.server)
         self._exec = AppExec(self._runner.replica, mesh.peers)
         self._exec.register(mesh.server)
+
+    def _make_scheduler(self) -> None:
+        mesh = self._mesh
         self._scheduler = Scheduler(
             self._me,
             ledger=mesh.ledger,

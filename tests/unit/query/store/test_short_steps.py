@@ -93,10 +93,10 @@ def remove_all(script: Script) -> None:
 
 def take_copy(script: Script, folder: Path) -> None:
     part = script.store.part
-    with closing(part.give()()) as copy, closing(part.receive()) as received:
+    with closing(part.copier()()) as copy, closing(part.receive()) as received:
         received.write(copy.read(0, copy.size_bytes))
         part._state.prepare(received)
-    part._state.become()
+    part._state.install_prepared()
     script.reader.close()
     script.store.close()
     script.store = StandaloneStore(folder / "store")
@@ -257,7 +257,7 @@ async def test_filling_beside_a_writer_does_not_wait_for_the_disk_at_each_step(
     for _ in range(5):
         script.commit(script.insert(PEOPLE, (0, None, "1" * 1_000_000)))
     settled: list[None] = []
-    monkeypatch.setattr(script.store.part, "settle", lambda: settled.append(None))  # the log stays, as beside a writer
+    monkeypatch.setattr(script.store.part, "checkpoint", lambda: settled.append(None))  # as beside a writer
     script.put(AHEAD)
     await fill(script)
     assert len(settled) == 1

@@ -52,7 +52,7 @@ async def test_what_is_told_of_a_change_is_true_though_links_come_and_go(tmp_pat
 
     async with mesh_of(tmp_path, 4, voters=3) as mesh:
         for member in mesh.members:
-            member.node.peers._dial_address = dial
+            member.node.peers._dialer._dial_address = dial
         async with trio.open_nursery() as nursery:
             for member in mesh.members:
                 for client in range(CLIENTS):

@@ -84,7 +84,7 @@ def cut(one: LedgerNode, other: LedgerNode) -> None:
         return await dial_tcp(address)
 
     for here, there in ((one, other), (other, one)):
-        here.node.peers._dial_address = dial
+        here.node.peers._dialer._dial_address = dial
         for link in here.node.peers._links.all_links():
             if link.hello.node_id == there.node.id:
                 link.close("the way is cut")

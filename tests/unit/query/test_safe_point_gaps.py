@@ -16,6 +16,7 @@ from query.execution.reading.sqlite_errors import translated
 from query.functions.all import find
 from query.resolution import tables
 from query.session.session import SqlSession
+from query.values import unicode14
 from tests.unit.query.clients import refusal, say, sessions_at
 
 SIZE = 800
@@ -103,6 +104,7 @@ class Gaps:
 
 
 async def with_large_values(folder: Path) -> SqlSession:
+    unicode14.is_stable("é")  # the first call reads a table of fixed size, which must not count as a statement's work
     (session,) = await sessions_at(folder, 1)
     columns = (f"{value} AS {type_}_{number}" for type_ in LARGE for number, value in enumerate(LARGE[type_]))
     await say(session, f"CREATE TABLE large AS SELECT {', '.join(columns)}")

@@ -55,7 +55,7 @@ class ReplicaRemark(Enum):
 
 
 class ReplicaStage(Enum):
-    """What the scheduler must know of a replica that is not healthy yet."""
+    """The stage of a replica that is not healthy yet, on which the scheduler bases its decisions."""
 
     NONE = ""
     PREPARING = "p"  # its node is fetching or building the release, and has seen no fault of the release

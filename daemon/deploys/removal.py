@@ -57,11 +57,11 @@ async def _end_automatic_deploys(services: AppComponents, name: str, deadline: f
 
 async def _forget_project(services: AppComponents, name: str, deadline: float) -> None:
     """Delete a project's checkpoints, which hold the values of its variables, along with its last app."""
-    state, container = services.ledger.state, services.scheduler.manifest_of(name).container
-    if container is not None and (record := CHECKPOINTS_PREFIX + container.project) in state.secrets:
+    state, project = services.ledger.state, services.scheduler.manifest_of(name).project
+    if project and (record := CHECKPOINTS_PREFIX + project) in state.secrets:
         from daemon.apps.projects.members import members_of
 
-        if members_of(state, container.project).keys() == {name}:
+        if members_of(state, project).keys() == {name}:
             with suppress(MissingError):  # removed meanwhile
                 await services.ledger.propose(RemoveSecret(record), deadline=deadline)
 

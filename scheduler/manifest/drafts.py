@@ -1,7 +1,8 @@
 """Combines an app's manifest with its stored settings, to give the manifest of its next release. No I/O.
 
 Stored settings come from `apps set`, `apps unset` and the dashboard's wizard. A release holds them beside the text of
-its app.yaml, and the next release inherits them from the current one. A deploy drops those that its app.yaml names.
+its app.yaml, and the next release inherits them from the current one. A deploy drops those that its app.yaml names,
+unless the user has not written that file, because it was detected or comes from the catalog.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import ManifestError, MissingError, UsageError
 from scheduler.manifest.flat_yaml import check_key, flatten, unflatten
 from scheduler.manifest.image_volumes import with_inherited
-from scheduler.manifest.manifest import DETECTED, Manifest, Origin, decode_manifest
+from scheduler.manifest.manifest import DETECTED, Installed, Manifest, Origin, decode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.resources import as_detected
 
@@ -42,6 +43,14 @@ def draft_deploy(text: str, base: Release | None, unedited: str | None = None) -
         ManifestError: The text is invalid.
         UsageError: It contradicts a stored setting.
     """
+    draft = _draft_deploy(text, base, unedited)
+    if base is None or (installed := decode_manifest(base.manifest).installation) is None:
+        return draft
+    notice = f"this replaces {installed.title} from the catalog, so `freecloud catalog` no longer manages {base.app}"
+    return replace(draft, notices=(*draft.notices, notice))
+
+
+def _draft_deploy(text: str, base: Release | None, unedited: str | None) -> Draft:
     manifest, inherited = parse(text), _stored_in(base)
     typed = {} if unedited is None else _differences(unedited, text)
     if not inherited and not typed:
@@ -62,6 +71,23 @@ def draft_deploy(text: str, base: Release | None, unedited: str | None = None) -
     notices = [f"app.yaml replaces the stored settings {', '.join(dropped)}"] if dropped else []
     notices += [f"keeping the stored values of {', '.join(kept)}"] if kept else []
     return replace(draft, notices=tuple(notices))
+
+
+def draft_installed(text: str, base: Release | None, installed: Installed, values: Mapping[str, str]) -> Draft:
+    """Draft the release of a catalog entry. The stored settings, and these new ones, override its app.yaml.
+
+    Raises:
+        UsageError: The text contradicts a stored setting.
+    """
+    name, flat = parse(text).name, flatten(text)
+    kept = {key: value for key, value in _stored_in(base).items() if value is not None or key in flat}
+    try:
+        draft = _draft(name, text, flat, {**kept, **values}, base)
+    except ManifestError as error:
+        if not kept:
+            raise UsageError(error.what, why=error.why, hint=error.hint, code=error.stable_code) from error
+        raise _contradiction(name, {**flat, **values}, kept, error) from error
+    return replace(draft, manifest=replace(draft.manifest, installation=installed))
 
 
 def draft_change(base: Release, values: Mapping[str, str], unset: Iterable[str], remove: Iterable[str] = ()) -> Draft:
@@ -97,12 +123,14 @@ def draft_change(base: Release, values: Mapping[str, str], unset: Iterable[str],
     before, is_detected = decode_manifest(base.manifest), bool(DETECTED.search(base.manifest_text))
     origin = Origin(before.origin.commit, before.origin.is_dirty, is_change=True)
     manifest = replace(draft.manifest, replicas_set="replicas" in values, origin=origin, commit=before.commit)
+    manifest = replace(manifest, installation=before.installation)
     manifest = _with_same_defaults(_with_same_memory(manifest, before, (*values, *removed)), before)
     notices = []
     if back := [key for key in restored if key in flat]:
         source = "detection" if is_detected else "app.yaml"
         notices.append(f"{', '.join(back)}: the value from {source} applies again; unset it once more to remove it")
-    if not is_detected and (named := [key for key in (*values, *removed) if key in flat and key not in restored]):
+    named = [key for key in (*values, *removed) if key in flat and key not in restored]
+    if named and not is_detected and before.installation is None:
         notices.append(f"app.yaml names {', '.join(named)}, so the next deploy undoes this; change it there too")
     return replace(draft, manifest=manifest, notices=tuple(notices))
 

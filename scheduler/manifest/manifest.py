@@ -264,6 +264,22 @@ class Commit:
 
 
 @dataclass(frozen=True, slots=True)
+class Installed:
+    """The catalog entry that a release came from. All apps of one installation have the same."""
+
+    name: str  # of the installation, which is also that of its project and its main app
+    entry: str
+    title: str
+    version: str
+    digest: str  # of the entry's files
+    is_own: bool  # the entry came from a user's folder
+    sign_in_path: str = "/"
+    user_variable: str = ""
+    password_variable: str = ""
+    note: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class CronJob:
     name: str
     schedule: str  # five fields, UTC
@@ -389,6 +405,14 @@ class Manifest:
     extensions: tuple[str, ...] = ()  # of that database, sorted
     container: Container | None = None
     commit: Commit = field(default=Commit(), compare=False)
+    installation: Installed | None = added(30, None, compare=False)
+
+    @property
+    def project(self) -> str:
+        """The compose project or the installation that the app belongs to, or ""."""
+        if self.installation is not None:
+            return self.installation.name
+        return "" if self.container is None else self.container.project
 
     @property
     def memory_limit_bytes(self) -> int:

@@ -67,10 +67,9 @@ def _summary(services: Services, name: str, members: Collection[str]) -> Project
 
 
 def _service(services: Services, manifest: Manifest) -> ProjectService:
-    assert manifest.container is not None
     return {
         **app_summary(services, manifest.name),
-        "image": manifest.container.image or None,
+        "image": (manifest.container and manifest.container.image) or None,
         "completes": has_completed(services, manifest),
         "published": published_ports(services, manifest.name),
     }

@@ -22,8 +22,8 @@ def all_projects(state: LedgerState) -> dict[str, dict[str, Manifest]]:
     """Return the manifests of each project's apps. Both levels are sorted by name."""
     projects: dict[str, dict[str, Manifest]] = {}
     for name, manifest in current_manifests(state).items():
-        if manifest.container is not None and manifest.container.project:
-            projects.setdefault(manifest.container.project, {})[name] = manifest
+        if manifest.project:
+            projects.setdefault(manifest.project, {})[name] = manifest
     return dict(sorted(projects.items()))
 
 

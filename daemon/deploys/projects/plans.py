@@ -25,7 +25,7 @@ from daemon.deploys.views.container_limits import describe_limits
 from daemon.documents.projects import PlannedService, ProjectFolder, ProjectPlan
 from daemon.web.auth import Principal
 from mesh.dataclass import dataclass
-from mesh.errors import FreecloudError, RefusedError, UsageError, rebuild
+from mesh.errors import ConflictError, FreecloudError, RefusedError, UsageError, rebuild
 from scheduler.manifest.manifest import DATABASE, Manifest, fit_to_level
 from scheduler.planning.cluster_view import look
 from scheduler.shared_databases import check_removable
@@ -58,6 +58,9 @@ async def check_project(
         await services.ledger.read_barrier(deadline=change_deadline(services))
     state = services.ledger.state
     members = all_projects(state).get(request.project.name, {})
+    if any(each.installation for each in members.values()):
+        what = f"the project {request.project.name} was installed from the catalog"
+        raise ConflictError(what, hint="choose another name with --name", code="catalog.name-taken")
     if request.project.is_named_after_folder:
         check_same_folder(request.project.name, [current_text(state, app) for app in members], request.folder_ids)
     volumes = {app: [each.name for each in record.volumes] for app, record in state.volumes.apps.items()}

@@ -30,11 +30,17 @@ NETWORK = (
 )
 
 _created: set[tuple[int, int]] = set()
+_networks_left: list[int] = []
 
 
 def is_apart() -> bool:
     """Return whether the calling thread is in network and UTS namespaces that `move_apart` created in this process."""
     return _current_namespaces() in _created
+
+
+def machine_network() -> int | None:
+    """Return a descriptor of the network that this process had before `move_apart`; None if it has not moved."""
+    return _networks_left[0] if _networks_left else None
 
 
 def _current_namespaces() -> tuple[int, int]:
@@ -56,8 +62,10 @@ def move_apart() -> None:
         subprocess.CalledProcessError: The kernel makes no such network.
     """
     libc = ctypes.CDLL(None, use_errno=True)
-    if libc.unshare(CLONE_NEWNS | CLONE_NEWNET | CLONE_NEWUTS) != 0:
-        raise OSError(ctypes.get_errno(), "unshare")
+    with Path("/proc/thread-self/ns/net").open() as network:
+        if libc.unshare(CLONE_NEWNS | CLONE_NEWNET | CLONE_NEWUTS) != 0:
+            raise OSError(ctypes.get_errno(), "unshare")
+        _networks_left.append(os.dup(network.fileno()))
     _created.add(_current_namespaces())
     mounts = [["mount", "--make-rprivate", "/"]]
     mounts += [["mount", "-t", "tmpfs", "tmpfs", place] for place in MEMORY_FOLDERS if os.path.ismount(place)]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import fcntl
-import os
 import subprocess
 import sys
 import tempfile
@@ -13,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.isolation import can_be_apart
+from tests.e2e.isolation import machine_network
 from tests.e2e.namespaces import enter_network
 
 FETCH_S_MAX = 180
@@ -39,14 +38,11 @@ def uplink() -> Iterator[None]:
 @contextmanager
 def in_the_machines_network() -> Iterator[bool]:
     """Enough for who only fetches something, and takes no port; gives whether this thread was in another one."""
-    if "PYTEST_XDIST_WORKER" not in os.environ or not can_be_apart():
+    if (outside := machine_network()) is None:
         yield False
         return
-    with (
-        Path(f"/proc/{os.getppid()}/ns/net").open() as outside,
-        Path("/proc/thread-self/ns/net").open() as inside,
-    ):
-        enter_network(outside.fileno())
+    with Path("/proc/thread-self/ns/net").open() as inside:
+        enter_network(outside)
         try:
             yield True
         finally:

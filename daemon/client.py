@@ -21,6 +21,7 @@ from urllib.parse import quote, urlsplit
 
 from daemon import client_environment as environment
 from daemon.sending import body_of
+from daemon.version import VERSION
 from mesh.errors import FailedError, FreecloudError, Kind, ProtocolError, UnreachableError, UsageError, rebuild
 
 ANSWER_BYTES_MAX = 64 * 1024 * 1024
@@ -231,6 +232,8 @@ class Client:
         self, method: str, path: str, payload: Any, headers: dict[str, str], timeout: float | None
     ) -> tuple[_Closing, http.client.HTTPResponse]:
         connection = self._connection()
+        if not any(name.lower() == "user-agent" for name in headers):
+            headers["User-Agent"] = f"freecloud/{VERSION}"
         if self._token is not None and self._node is not None:
             headers["Authorization"] = f"Bearer {self._token}"
         if traceparent := environment.traceparent():

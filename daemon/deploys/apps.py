@@ -10,6 +10,7 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import Caller, require_own_manifest
 from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
+from daemon.deploys.order import DeployOrder
 from daemon.deploys.steps.checks import check_draft, check_rules_know_containers, require_mounts
 from daemon.deploys.steps.releases import DEPLOY_ENTRY_TIMEOUT_S, create_release
 from daemon.documents.apps import DeployLine
@@ -50,8 +51,13 @@ def described_commit(author: str, subject: str, repository: str = "") -> Commit:
 async def accept_deployment(services: AppComponents, caller: Caller, deployment: Deployment) -> Work[DeployLine]:
     """Check a deployment, and return the work that carries it out."""
     first = await first_draft(services, caller, deployment)
-    subject = f"the deploy of {first.manifest.name}"
-    return Work("deploy.app", subject, lambda emit: deploy(services, caller, deployment, first, emit))
+    order = DeployOrder(services)
+
+    async def run(emit: Emit[DeployLine]) -> None:
+        with order.watching():
+            await deploy_in_order(services, caller, deployment, first, order, emit)
+
+    return Work("deploy.app", f"the deploy of {first.manifest.name}", run)
 
 
 async def first_draft(services: AppComponents, caller: Caller, deployment: Deployment) -> Draft:
@@ -88,6 +94,27 @@ async def draft_deployment(services: AppComponents, caller: Caller, deployment: 
 
         await check_images(services, caller.principal, draft.manifest, deployment.bundle, deployment.images)
     return replace(draft, manifest=replace(draft.manifest, origin=deployment.origin, commit=deployment.commit))
+
+
+async def deploy_in_order(
+    services: AppComponents,
+    caller: Caller,
+    deployment: Deployment,
+    draft: Draft,
+    order: DeployOrder,
+    emit: Emit[DeployLine],
+) -> None:
+    """Deploy, unless a later deploy or a removal of the app comes before the release."""
+    name, origin = draft.manifest.name, replace(deployment.origin, accepted_at=order.index)
+
+    async def emit_checked(line: DeployLine) -> None:
+        if line["release"] is None:  # this ends a build, and precedes the creation of a database or a bucket
+            order.check(name)
+        await emit(line)
+
+    deployment = replace(deployment, origin=origin, guard=lambda: order.check(name))
+    draft = replace(draft, manifest=replace(draft.manifest, origin=origin))
+    await deploy(services, caller, deployment, draft, emit_checked)
 
 
 async def deploy(

@@ -14,10 +14,11 @@ from daemon.apps.git.source import GitSource, parse_remote
 from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.level_check import require_level
-from daemon.deploys.apps import Deployment, deploy, described_commit, first_draft
+from daemon.deploys.apps import Deployment, deploy, deploy_in_order, described_commit, first_draft
 from daemon.deploys.caller import Caller, for_app, require_own_app
 from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import STAGES, Work, show_progress
+from daemon.deploys.order import DeployOrder
 from daemon.deploys.steps.app_limits import has_left_repository
 from daemon.deploys.steps.rollouts import deploy_line, follow_release
 from daemon.documents.apps import DeployLine
@@ -47,8 +48,13 @@ async def accept_repository(services: AppComponents, caller: Caller, request: Gi
     await require_git(services)
     if caller.principal.app:
         _check_own_repository(services, caller.principal, request)
-    subject = f"the deploy of {request.name or parse_remote(request.source.url).name}"
-    return Work("deploy.git", subject, lambda emit: _deploy(services, caller, request, emit))
+    order = DeployOrder(services)
+
+    async def run(emit: Emit[DeployLine]) -> None:
+        with order.watching():
+            await _deploy(services, caller, request, order, emit)
+
+    return Work("deploy.git", f"the deploy of {request.name or parse_remote(request.source.url).name}", run)
 
 
 def _check_own_repository(services: AppComponents, principal: Principal, request: GitDeployment) -> None:
@@ -70,7 +76,9 @@ def _check_own_repository(services: AppComponents, principal: Principal, request
     raise RefusedError(f"permission denied for {principal.name}", why=why, code="scope.app")
 
 
-async def _deploy(services: AppComponents, caller: Caller, request: GitDeployment, emit: Emit[DeployLine]) -> None:
+async def _deploy(
+    services: AppComponents, caller: Caller, request: GitDeployment, order: DeployOrder, emit: Emit[DeployLine]
+) -> None:
     source = request.source
     remote = parse_remote(source.url)
     shown = request.name or remote.name
@@ -96,7 +104,8 @@ async def _deploy(services: AppComponents, caller: Caller, request: GitDeploymen
             line["output"].append(notice)
         await emit(line)
 
-    await deploy(services, caller, deployment, await first_draft(services, caller, deployment), follow_once_created)
+    draft = await first_draft(services, caller, deployment)
+    await deploy_in_order(services, caller, deployment, draft, order, follow_once_created)
 
 
 def _deployment(source: GitSource, commit: str, prepared: Prepared) -> Deployment:
@@ -139,7 +148,8 @@ class BranchDeployer:
         self, app: str, source: GitSource, commit: str, prepared: Prepared, guard: Callable[[], None]
     ) -> DeployLine:
         services, caller = self._services, Caller(for_app("the followed repository", app))
-        deployment = replace(_deployment(source, commit, prepared), guard=guard)
+        origin = Origin(commit, is_dirty=False, accepted_at=services.ledger.state.applied)
+        deployment = replace(_deployment(source, commit, prepared), origin=origin, guard=guard)
         services.headroom.check_addition()
         draft = await first_draft(services, caller, deployment)
         return await self._run(app, lambda emit: deploy(services, caller, deployment, draft, emit))

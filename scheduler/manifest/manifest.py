@@ -252,6 +252,7 @@ class Origin:
     replaces: int = 0  # the release that was current
     replicas_before: int | None = None
     front_page: str = added(30, "")  # a URL that worked before this release; its rollout needs it to work too
+    accepted_at: int = added(30, 0)  # the Raft index at which its deploy was accepted; 0 for a change of settings
 
 
 @dataclass(frozen=True, slots=True)

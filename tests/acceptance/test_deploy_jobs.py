@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import re
 import signal
 from contextlib import closing, contextmanager
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -90,6 +92,59 @@ def test_another_client_cancels_a_deploy_and_a_restart_reports_an_interrupted_on
     (text,) = wait_until("the event appears", lambda: events(node, "deploy.interrupted"))
     assert text.startswith("the deploy of lost was interrupted, because n1 stopped")
     assert not apps(node)
+
+
+def deploy_folder(node, folder, name):
+    (folder / "app.yaml").write_text(f"name: {name}\nruntime: static\n")
+    (folder / "index.html").write_text("from the folder")
+    assert node.run("deploy", str(folder)).status == 0
+
+
+def test_a_slow_deploy_undoes_neither_a_later_deploy_nor_a_removal(node, server, tmp_path):
+    with server.paused():
+        for name in ("overtaken", "removed"):
+            with fetching(node, site(server, name)):
+                deploy_folder(node, tmp_path, name)
+        node.client.delete("/v1/apps/removed")
+    wait_until("the slow deploys have ended", lambda: not deploys(node))
+    assert apps(node) == ["overtaken"]
+    assert node.get("overtaken")[2] == b"from the folder"
+    assert sorted(text.split(": ")[1] for text in events(node, "deploy.failed")) == [
+        "another deploy of overtaken replaced this one",
+        "app removed was removed during the deploy",
+    ]
+    node.client.delete("/v1/apps/overtaken")
+
+
+@pytest.mark.nightly
+def test_a_slow_deploy_keeps_a_setting_that_was_changed_meanwhile(node, server, tmp_path):
+    deploy_folder(node, tmp_path, "changed")
+    with server.paused(), fetching(node, site(server, "changed")):
+        assert node.run("apps", "set", "changed", "sticky=true").status == 0
+    wait_until("the slow deploy has ended", lambda: not deploys(node))
+    wait_until("its release serves", lambda: node.get("changed")[2] == b"changed")
+    assert re.search(r"sticky +stored +true", node.run("apps", "show", "changed").out)
+    node.client.delete("/v1/apps/changed")
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("headers", [{}, {"User-Agent": "curl/8"}], ids=["released", "other"])
+def test_only_the_disconnect_of_a_released_client_cancels_its_deploy(node, server, headers):
+    name = "curl" if headers else "released"
+    token = node.client.post("/v1/tokens", {"name": name, "scopes": ["deploy"], "life_ms": 3_600_000})["token"]
+    headers = {**headers, "Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+    with server.paused(), closing(HTTPConnection(node.addresses["http"], timeout=60)) as connection:
+        connection.request("POST", "/v1/git/deploys", json.dumps({"url": site(server, name)}), headers)
+        with connection.getresponse() as response:
+            assert b"fetching" in response.readline()
+    wait_until("the deploy has ended", lambda: not deploys(node))
+    if name == "curl":
+        assert node.client.delete("/v1/apps/curl")["done"]
+    else:
+        assert "the deploy of released was cancelled because its client disconnected" in events(
+            node, "deploy.cancelled"
+        )
+        assert name not in apps(node)
 
 
 @pytest.mark.nightly

@@ -14,6 +14,7 @@ from daemon.apps.projects.schedule import Schedule, Step, predecessors
 from daemon.deploys.caller import Caller
 from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
+from daemon.deploys.order import DeployOrder
 from daemon.deploys.projects.checkpoints import (
     describe_project,
     lock_of,
@@ -46,7 +47,10 @@ async def accept_project(services: AppComponents, caller: Caller, deployment: Pr
     _check_folders(request, checked)
     project = checked.translation.project
     subject = f"the deploy of the project {project}"
-    return Work("deploy.project", subject, lambda emit: _ProjectDeploy(services, caller, request, project, emit).run())
+    order = DeployOrder(services)
+    return Work(
+        "deploy.project", subject, lambda emit: _ProjectDeploy(services, caller, request, project, order, emit).run()
+    )
 
 
 def _check_folders(request: ProjectRequest, checked: CheckedProject) -> None:
@@ -67,12 +71,19 @@ class _ProjectDeploy:
     """One deploy of a project, and its stream of progress."""
 
     def __init__(
-        self, services: AppComponents, caller: Caller, request: ProjectRequest, project: str, emit: Emit[ProjectLine]
+        self,
+        services: AppComponents,
+        caller: Caller,
+        request: ProjectRequest,
+        project: str,
+        order: DeployOrder,
+        emit: Emit[ProjectLine],
     ) -> None:
         self._caller = caller
         self._services = services
         self._request = request
         self._project = project
+        self._order = order
         self._emit = emit
         self._report = ProjectReport(services, project, emit)
         self._checkpoint: Checkpoint | None = None
@@ -87,6 +98,7 @@ class _ProjectDeploy:
         await self._emit(last)
 
     async def _deploy(self, held: ExitStack) -> ProjectLine:
+        self._order.check_project(self._project)  # the lock does not serve those that wait in order
         checked, prepared = await Preparation(
             self._services, self._caller.principal, self._request, held, self._emit_for
         ).run()
@@ -215,7 +227,7 @@ class _ProjectDeploy:
             if not prepared.is_changed:
                 await keep_service(self._services, prepared)
                 return "stopped" if self._services.ledger.state.runs.is_stopped(planned.app) else "unchanged", ""
-            await release_service(self._services, self._caller, prepared, emit)
+            await release_service(self._services, self._caller, prepared, self._order.index, emit)
         except (FreecloudError, BaseExceptionGroup) as error:
             return "failed", str(sole_error(error))
         outcome, text = lines[0]["outcome"], lines[0]["text"].removeprefix(f"{planned.app}: ")

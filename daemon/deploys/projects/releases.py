@@ -28,7 +28,7 @@ from mesh.errors import FreecloudError, UsageError
 from mesh.rpc.failures import sole_error
 from scheduler.images.config import ImageConfig
 from scheduler.manifest.container_spec import DOCKER_DEFAULTS_LEVEL, Image
-from scheduler.manifest.manifest import Manifest, decode_manifest
+from scheduler.manifest.manifest import Manifest, Origin, decode_manifest
 from scheduler.manifest.with_image import with_images
 
 
@@ -172,11 +172,14 @@ async def keep_service(services: AppComponents, prepared: Prepared) -> None:
         await store.discard(prepared.planned.app, None, deadline=change_deadline(services))
 
 
-async def release_service(services: AppComponents, caller: Caller, prepared: Prepared, emit: Emit[DeployLine]) -> None:
+async def release_service(
+    services: AppComponents, caller: Caller, prepared: Prepared, accepted_at: int, emit: Emit[DeployLine]
+) -> None:
     """Store a service's values for its next release, make that release, and follow it."""
     planned, container = prepared.planned, prepared.manifest.container
     assert container is not None
-    deployment = Deployment(prepared.text, prepared.bundle, [image.digest for image in container.images])
+    digests = [image.digest for image in container.images]
+    deployment = Deployment(prepared.text, prepared.bundle, digests, origin=Origin(accepted_at=accepted_at))
     deployment = replace(deployment, front_page=prepared.front_page, has_snapshot=prepared.has_snapshot)
     draft = await draft_deployment(services, caller, deployment)
     deadline = change_deadline(services)

@@ -45,6 +45,8 @@ def add_domain(options: argparse.Namespace) -> int:
         output.note("a certificate is being ordered; see `freecloud domains list`")
     if access := domain.get("access"):
         output.note(access)
+    if restart := domain.get("restart"):
+        output.note(restart)
     for warning in domain.get("warnings", ()):
         output.warn(warning)
     return 0
@@ -77,6 +79,8 @@ def remove_domain(options: argparse.Namespace) -> int:
         output.result(answer)
     else:
         output.note(f"removed {answer['name']} from app {answer['app']}")
+        if restart := answer.get("restart"):
+            output.note(restart)
     return 0
 
 

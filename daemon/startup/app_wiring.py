@@ -37,6 +37,7 @@ from daemon.config.serving_limits import FOR_OWNER, for_api, for_archives, for_r
 from daemon.config.tls import ApiTls
 from daemon.deploys.components import AppComponents
 from daemon.deploys.service import DeployService
+from daemon.deploys.views.apps import preferred_url
 from daemon.edge.gateway.exposure import unchosen_exposure
 from daemon.edge.gateway.settings import gateway_notices
 from daemon.edge.gateway.trusted import make_ingress
@@ -339,6 +340,7 @@ class AppServices:
             packages=package_source(lambda: (channel, self._locks.for_plan)),
             volumes=lambda: self._volumes,
             images=lambda: self._images,
+            url_of=lambda app: preferred_url(self._api.services, app),
         )
 
     def _make_ingress(self) -> None:

@@ -59,6 +59,7 @@ from daemon.backup.secret_kinds import Treatment
 from daemon.base.clock import wall_ms
 from daemon.dashboard import sign_in_api
 from daemon.deploys.job_records import PREFIX as DEPLOY_RECORD
+from daemon.deploys.url_restarts import follow_urls
 from daemon.edge.hosted.notices import hosted_warnings, removal_notices
 from daemon.edge.quota.counter import TrafficCounter
 from daemon.edge.quota.documents import quota_warnings
@@ -107,6 +108,7 @@ FEATURES = (
         (*detection.OPERATIONS, *apps.OPERATIONS, *deploys.OPERATIONS),
         app_tasks={
             "replica events": lambda s: partial(watch_replicas, s.views.view, s.change_signal.reader(), s.events.add),
+            "app URLs": lambda s: partial(follow_urls, s),
             "source copies": lambda s: partial(s.scheduler.settle_debts, s.change_signal.reader()),
             "source mirror": lambda s: partial(s.scheduler.mirror_sources, s.change_signal.reader()),
         },

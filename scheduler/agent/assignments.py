@@ -70,10 +70,15 @@ class AssignmentSource(Protocol):
 
 
 class LedgerAssignments:
-    """Reads a trusted node's replica assignments from its copy of the cluster state."""
+    """Reads a trusted node's replica assignments from its copy of the cluster state.
 
-    def __init__(self, me: NodeId, ledger: Ledger) -> None:
+    Args:
+        url_of: Returns the value of an app's `url_variable`.
+    """
+
+    def __init__(self, me: NodeId, ledger: Ledger, url_of: Callable[[str], str] | None = None) -> None:
         self._me = me
+        self._url_of = url_of
         self._ledger = ledger
 
     def watch(self) -> AbstractAsyncContextManager[trio.MemoryReceiveChannel[Any]]:
@@ -93,7 +98,8 @@ class LedgerAssignments:
         return assigned_to(self._me, state.assignments.values(), state.outs, state.log_resets, runs_alone)
 
     def plan_for(self, assignment: Assignment) -> ReplicaPlan:
-        return plan_in(self._ledger.state, assignment)
+        plan = plan_in(self._ledger.state, assignment)
+        return replace(plan, url=self._url_of(plan.app)) if plan.url_variable and self._url_of else plan
 
     def apps(self) -> Collection[str]:
         return self._ledger.state.apps

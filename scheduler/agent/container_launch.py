@@ -230,7 +230,7 @@ def environment_of(
         **port,
         **dict(of_image),
         **(port if "port" in container.named else {}),
-        **dict(plan.environment),
+        **plan.variables,
         **{name: value for name, value in secrets.items() if "\0" not in value and name not in as_files},
         **({"SECRETS_DIR": SECRETS_DIR} if secrets else {}),
         **node,

@@ -331,7 +331,7 @@ def environment_of(
         **({"NODE_ENV": "production"} if plan.installs_node else {}),
         **dict(tools.variables),
         **{name: value for name, _, value in exported},
-        **dict(plan.environment),
+        **plan.variables,
         **{name: value for name, value in secret_values.items() if "\0" not in value},  # that one has its file
         **node,
         **({} if plan.worker else {"PORT": str(port)}),

@@ -61,6 +61,7 @@ def plan_of(assignment: Assignment, release: Release) -> ReplicaPlan:
         memory_use=manifest.resources.memory_use,
         memory_reserved_bytes=manifest.resources.memory_reserved_bytes or 0,
         replaces=assignment.replaces,
+        url_variable=manifest.url_variable,
     )
 
 

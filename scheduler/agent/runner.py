@@ -95,6 +95,7 @@ class Runner:
         volumes: Returns the node's volumes. Without it, an app that names volumes cannot start.
         images: Returns the node's images. Without it, a container cannot start.
         saved_builds: Tried before packages or dependencies are installed and before a build runs.
+        url_of: Returns the value of an app's `url_variable`.
     """
 
     def __init__(
@@ -115,10 +116,11 @@ class Runner:
         volumes: Callable[[], Volumes] | None = None,
         images: Callable[[], Images] | None = None,
         saved_builds: SavedBuilds | None = None,
+        url_of: Callable[[str], str] | None = None,
     ) -> None:
         if source is None:
             assert ledger is not None, "a runner needs a ledger or another source of assignments"
-            source = LedgerAssignments(config.node_id, ledger)
+            source = LedgerAssignments(config.node_id, ledger, url_of)
         self._me, self._source, self._drain_s = config.node_id, source, config.drain_s
         self._ledger = ledger
         self._folders = folders

@@ -20,6 +20,7 @@ DOMAINS_MAX = 20
 
 CRON_KEYS = ("name", "schedule", "command", "timeout")
 
+_WEB_KEYS = ("domains", "sticky", "http", "url_variable")
 _JOB_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,28}[a-z0-9])?")
 
 
@@ -66,16 +67,12 @@ def read_kind(top: Section, runtime: str) -> AppKind:
     if kind is AppKind.WORKER:
         if runtime == STATIC:
             raise mistake(top.node_of("kind"), "a static site cannot be a worker", hint="remove `kind: worker`")
-        _refuse(
-            top,
-            ("domains", "sticky", "http") if runtime == CONTAINER else ("domains", "health", "sticky", "http"),
-            "does not apply to a worker, which has no port",
-            "use `kind: web`",
-        )
+        keys = _WEB_KEYS if runtime == CONTAINER else (*_WEB_KEYS, "health")
+        _refuse(top, keys, "does not apply to a worker, which has no port", "use `kind: web`")
     if kind is AppKind.SERVICE:
         if runtime == STATIC:
             raise mistake(top.node_of("kind"), "a static site cannot be a service", hint="remove `kind: service`")
-        _refuse(top, ("domains", "sticky", "http"), "does not apply to a service, which has no URL", "use `kind: web`")
+        _refuse(top, _WEB_KEYS, "does not apply to a service, which has no URL", "use `kind: web`")
     return kind
 
 

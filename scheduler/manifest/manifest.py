@@ -406,6 +406,7 @@ class Manifest:
     extensions: tuple[str, ...] = ()  # of that database, sorted
     container: Container | None = None
     commit: Commit = field(default=Commit(), compare=False)
+    url_variable: str = added(30, "")  # the variable that holds the app's preferred URL
     installation: Installed | None = added(30, None, compare=False)
 
     @property
@@ -539,7 +540,8 @@ def fit_to_level(manifest: Manifest, level: int) -> Manifest:
         _require_level({"image": container.image, "dockerfile": container.dockerfile}, level, CONTAINERS_LEVEL)
         _require_level({"ulimits": container.ulimits, "restart.policy": container.may_complete}, level, DEFAULTS_LEVEL)
     is_reserved = manifest.resources.memory_reserved_bytes is not None
-    _require_level({"resources.memory_reserved": is_reserved}, level, DEFAULTS_LEVEL)
+    newest = {"resources.memory_reserved": is_reserved, "url_variable": manifest.url_variable}
+    _require_level(newest, level, DEFAULTS_LEVEL)
     hosted = {"direct: true": manifest.is_direct, "bucket": manifest.hosted and manifest.bucket}
     _require_level(hosted, level, DIRECT_LEVEL)
     postgres = {"database: {engine: postgres}": manifest.wants_postgres, "extensions": manifest.extensions}

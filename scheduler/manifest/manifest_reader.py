@@ -60,8 +60,8 @@ KEYS = (
     "name", "source", "command", "runtime", "install", "env", "secrets", "database", "replicas", "resources", "health",
     "constraints", "spread", "rollout", "restart", "exclusive", "untrusted", "kind", "build", "root", "spa",
     "release_command", "cron", "domains", "public", "autoscale", "bucket", "stop", "packages", "versions", "sticky",
-    "http", "generated_secrets", "volumes", "port", "uses", "publish", "extensions", *container.SOURCES,
-    *container.KEYS,
+    "http", "generated_secrets", "volumes", "port", "uses", "publish", "extensions", "url_variable",
+    *container.SOURCES, *container.KEYS,
 )  # fmt: skip
 
 _NAME = re.compile(APP_NAME)
@@ -142,12 +142,28 @@ def _completed(top: Section, manifest: Manifest) -> Manifest:
     if manifest.public and manifest.kind is AppKind.WORKER:
         hint = "remove public, or use `kind: web`"
         raise mistake(top.node_of("public"), "public does not apply to a worker, which has no port", hint=hint)
+    manifest = _with_url_variable(top, manifest) if top.has("url_variable") else manifest
     manifest = _with_bucket(top, manifest) if top.has("bucket") else manifest
     manifest = _with_autoscale(top, manifest) if top.has("autoscale") else manifest
     manifest = with_volumes(top, manifest) if top.has("volumes") else manifest
     if manifest.container is not None:
         container.check_mounts(top, manifest)
     return with_network(top, manifest)
+
+
+def _with_url_variable(top: Section, manifest: Manifest) -> Manifest:
+    node = top.node_of("url_variable")
+    if not isinstance(node, Scalar) or node.kind in (ScalarKind.FLAG, ScalarKind.NULL):
+        hint = "for example, `url_variable: PUBLIC_URL`"
+        raise mistake(node, "url_variable must be the name of a variable", why=f"got {describe(node)}", hint=hint)
+    _check_variable(node, "url_variable")
+    if manifest.runtime == STATIC:
+        raise mistake(node, "a static site runs no code that could read url_variable", hint="remove `url_variable`")
+    if manifest.untrusted or manifest.hosted:
+        what = "an app that can run on untrusted or hosted nodes cannot use `url_variable`"
+        hint = f"remove `untrusted`, or remove `url_variable` and set {node.text} in `env`"
+        raise mistake(node, what, why="those nodes do not know the app's URLs", hint=hint)
+    return replace(manifest, url_variable=node.text)
 
 
 def _with_bucket(top: Section, manifest: Manifest) -> Manifest:

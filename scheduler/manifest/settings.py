@@ -97,6 +97,7 @@ def _running(manifest: Manifest) -> dict[str, str]:
         "resources.disk": _size(resources.disk_bytes),
         "public": _flag(manifest.public),
         "domains": ", ".join(manifest.domains),
+        "url_variable": manifest.url_variable,
         "sticky": _flag(http.sticky),
         "http.timeout": show_duration(http.timeout_s) if http.timeout_s else "",
         "http.max_body": _size(http.body_bytes_max) if http.body_bytes_max else "",

@@ -111,6 +111,13 @@ class ReplicaPlan:
     memory_reserved_bytes: int = added(30, 0)
     replaces: str = added(30, "")  # the replica on this node that must end before this one starts
     front_page: str = added(30, "")  # `Origin.front_page`, until the release is stable
+    url_variable: str = added(30, "")
+    url: str = added(30, "")  # its value; apart from `environment`, on which builds depend
+
+    @property
+    def variables(self) -> dict[str, str]:
+        """The variables that the manifest gives to a run."""
+        return ({self.url_variable: self.url} if self.url_variable else {}) | dict(self.environment)
 
     @property
     def memory_limit_bytes(self) -> int:

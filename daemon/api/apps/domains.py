@@ -13,6 +13,8 @@ from daemon.apps.domains.ownership import how_to_free, public_names, serves_http
 from daemon.apps.domains.renewal import CERTIFICATES_MAX, Issued, cure
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.url_restarts import restart_note
+from daemon.deploys.views.apps import preferred_url
 from daemon.documents.domains import Certificate, Domain, DomainRemoved, Domains
 from daemon.edge.gateway.exposure import access_note, unchosen_exposure
 from daemon.web.validation import schema
@@ -48,12 +50,15 @@ async def add_domain(call: Call) -> Domain:
         raise _no_app(app)
     if not serves_http(state, state.apps[app]):
         raise UsageError(f"cannot add a domain to app {app}", why="it is a worker or a service, and has no URL")
+    url = preferred_url(call.services, app)
     await claim_domains(ledger, app, [name], by_command=True)
     domain = _document(call.services, name, app, call.services.domains.certificates.issued())
     if exposure := unchosen_exposure(call.services):
         domain["warnings"] = [exposure["warning"]]
     if access := access_note(call.services, app):
         domain["access"] = access
+    if restart := restart_note(call.services, app, url):
+        domain["restart"] = restart
     return domain
 
 
@@ -64,8 +69,12 @@ async def remove_domain(call: Call) -> DomainRemoved:
         hint = how_to_free(ledger.state, name, app)
         why = f"the manifest of app {app} lists it" if source == "manifest" else "it comes from a wildcard suffix"
         raise RefusedError(f"cannot remove domain {name}", why=why, hint=hint, code="domain.configured")
-    await ledger.propose(for_domains(DropDomain(name, ledger.state.domains.records[name].index)), deadline=deadline)
-    return {"name": name, "app": app}
+    url, drop = preferred_url(call.services, app), DropDomain(name, ledger.state.domains.records[name].index)
+    await ledger.propose(for_domains(drop), deadline=deadline)
+    removed: DomainRemoved = {"name": name, "app": app}
+    if restart := restart_note(call.services, app, url):
+        removed["restart"] = restart
+    return removed
 
 
 async def retry_domain(call: Call) -> Domain:

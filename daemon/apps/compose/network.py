@@ -23,7 +23,7 @@ OTHER_PROTOCOLS = frozenset({
 
 HOST_NAMES_MAX = 64
 
-_WEB_KEYS = ("domains", "sticky", "http", "port")
+_WEB_KEYS = ("domains", "sticky", "http", "url_variable", "port")
 _RANGE = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?")
 
 

@@ -55,12 +55,13 @@ def is_public(state: LedgerState, name: str) -> bool:
 def custom_domains(state: LedgerState) -> dict[str, str]:
     """Map each custom domain to its app, as the records will once the leader has reconciled them.
 
-    A recorded owner keeps a domain for as long as it wants it, even if another app's manifest lists it too.
+    A recorded owner keeps a domain for as long as it wants it, even if another app's manifest lists it too. The oldest
+    record comes first, also on a node that has loaded the records from a snapshot.
     """
     listed = {name: listed_domains(state, app) for name, app in sorted(state.apps.items())}
     owners = {
         record.name: record.app
-        for record in state.domains.records.values()
+        for record in sorted(state.domains.records.values(), key=lambda record: record.index)
         if record.app in listed and (record.by_command or record.name in listed[record.app])
     }
     for app, names in listed.items():

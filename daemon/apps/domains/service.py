@@ -133,6 +133,14 @@ class Domains:
             return f"https://{name}/" if https_port == 443 else f"https://{name}:{https_port}/"
         return f"http://{name}/" if self._http_port == 80 else f"http://{name}:{self._http_port}/"
 
+    def is_first_order_open(self, name: str) -> bool:
+        """Check whether a public name is waiting for the result of the first attempt to get its certificate."""
+        state = self._ledger.state
+        if name not in self._public_names() or PREFIX + name in state.secrets or self.authority() is None:
+            return False
+        order = state.domains.orders.get(name)
+        return order is None or (order.running and order.attempts == 1)
+
     # --- on every node --------------------------------------------------------------------------------------
 
     def _public_names(self) -> Mapping[str, str]:

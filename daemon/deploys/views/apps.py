@@ -190,9 +190,19 @@ def app_urls(services: AppComponents, name: str) -> list[str]:
         return []
     is_private = not is_public(state, name)
     address = ingress_address(services.config, services.addresses, REACHED_AT.get(), is_private=is_private)
-    port = address.rpartition(":")[2]
-    local = [f"http://{name}.localhost:{port}/", f"http://{address}/apps/{name}/"]
+    local = [_localhost_url(services, name), f"http://{address}/apps/{name}/"]
     return ordered_urls(state, name, domain_urls(services, name), local, is_gateway=serves_only_public(services.config))
+
+
+def preferred_url(services: AppComponents, name: str) -> str:
+    """Return the value of `url_variable` on this node: the app's first URL, without a trailing slash."""
+    state, local = services.ledger.state, [_localhost_url(services, name)]
+    domains = domain_urls(services, name) if name in state.apps else []
+    return ordered_urls(state, name, domains, local, is_gateway=False)[0].removesuffix("/")
+
+
+def _localhost_url(services: AppComponents, name: str) -> str:
+    return f"http://{name}.localhost:{services.addresses['ingress'].rpartition(':')[2]}/"
 
 
 def domain_urls(services: AppComponents, app: str) -> list[str]:

@@ -13,6 +13,7 @@ import sqlparse
 from daemon.apps.source.pack import pack
 from mesh.errors import FreecloudError
 from tests.acceptance.test_domains import deploy, get, owners
+from tests.e2e import own_url
 from tests.e2e.cluster import wait_until
 
 DJANGO_APP = """
@@ -72,3 +73,16 @@ def test_django_is_healthy_when_it_allows_only_a_domain_that_was_added_by_comman
     assert done.status == 0, done.err
     wait_until("Django answers under its domain", lambda: get(node, "tasks.example.com")[0] == 200)
     wait_until("Django refuses other hosts", lambda: get(node, "tasks.localhost")[0] == 400)
+
+
+def test_an_app_gets_its_url_and_restarts_when_a_domain_changes_it(mesh, node, tmp_path):
+    own_url.deploy(node, tmp_path, "wiki")
+    (place,) = (each["node"] for each in node.client.get("/v1/apps/wiki")["placed"])
+    home = next(each for each in mesh.nodes if each.name == place)
+    port = home.addresses["ingress"].rpartition(":")[2]
+    own_url.wait_for_url(home, "wiki", f"http://wiki.localhost:{port}")
+
+    added = node.run("domains", "add", "wiki.example.com", "--app", "wiki")
+    assert "wiki restarts, to get its new URL in PUBLIC_URL" in added.err
+    wait_until("the app has its domain", lambda: node.get("wiki")[2].startswith(b"http://wiki.example.com:"))
+    assert own_url.url_events(home, "wiki") == [f"http://wiki.example.com:{port}"]

@@ -21,11 +21,52 @@ from daemon.deploys.steps.serving import why_unhealthy
 from daemon.deploys.steps.snapshots import needs_snapshot, snapshot_before_release
 from daemon.secrets.records import change_secret, read_secret
 from daemon.secrets.sealed_secrets import SealedSecrets
-from mesh.errors import DamagedError
+from mesh.dataclass import dataclass
+from mesh.errors import DamagedError, FreecloudError
 from scheduler.planning.model import serving_release
 
 SNAPSHOTS_AT_ONCE = 3
 """Together they are closer to one moment, but each takes a restic process."""
+
+
+@dataclass(frozen=True, slots=True)
+class Saved:
+    """The result of `take_checkpoint`. Everything was saved if there are no warnings."""
+
+    checkpoint: Checkpoint | None  # None if no app has ever run, or if it could not be stored
+    volumes: Mapping[str, SavedVolumes]  # by app
+    warnings: dict[str, str]  # by app or project
+
+
+async def take_checkpoint(
+    services: AppComponents,
+    project: str,
+    apps: Collection[str],
+    after: Mapping[str, Collection[str]],
+    say: Callable[[str], Awaitable[None]],
+) -> Saved:
+    """Save a project before a deploy. The caller holds its lock, and decides whether a warning stops the deploy.
+
+    Args:
+        apps: The apps that the deploy will release. The volumes of the present members are saved too.
+        after: The apps that each app waits for, directly or not.
+    """
+    checkpoint = await describe_project(services, project, after)
+    members = all_projects(services.ledger.state).get(project, {})
+    volumes, warnings = await snapshot_project(services, {*apps, *members}, say)
+    if not checkpoint.apps:
+        return Saved(None, volumes, warnings)
+    try:
+        stored = await store_checkpoint(services, project, replace(checkpoint, volumes=volumes))
+    except FreecloudError as error:
+        _warn(warnings, project, f"`freecloud projects rollback` cannot undo this deploy: {error}")
+        return Saved(None, volumes, warnings)
+    await say(f"saved the present state as checkpoint {stored.number}")
+    return Saved(stored, volumes, warnings)
+
+
+def _warn(warnings: dict[str, str], name: str, text: str) -> None:
+    warnings[name] = f"{warnings[name]}; {text}" if name in warnings else text
 
 
 def read_checkpoints(services: AppComponents, project: str) -> list[Checkpoint]:

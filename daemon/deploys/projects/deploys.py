@@ -9,20 +9,12 @@ from functools import partial
 import trio
 
 from daemon.apps.projects.checkpoints import Checkpoint
-from daemon.apps.projects.members import all_projects
 from daemon.apps.projects.schedule import Schedule, Step, predecessors
 from daemon.deploys.caller import Caller
 from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
 from daemon.deploys.order import DeployOrder
-from daemon.deploys.projects.checkpoints import (
-    describe_project,
-    lock_of,
-    mark_success,
-    rollback_command,
-    snapshot_project,
-    store_checkpoint,
-)
+from daemon.deploys.projects.checkpoints import lock_of, mark_success, rollback_command, take_checkpoint
 from daemon.deploys.projects.imports import import_folder, upload_from_bundle
 from daemon.deploys.projects.plans import CheckedProject, about, check_project
 from daemon.deploys.projects.releases import Preparation, Prepared, keep_service, release_service
@@ -116,24 +108,17 @@ class _ProjectDeploy:
 
     async def _save(self, checked: CheckedProject, prepared: dict[str, Prepared]) -> dict[str, Prepared]:
         """Take the checkpoint, because any service may migrate the data of another. A failure only warns."""
-        services, project, report = self._services, self._project, self._report
+        report = self._report
         app_of = {service: each.app for service, each in checked.apps.items()}
         after = {app_of[name]: [app_of[each] for each in names] for name, names in predecessors(checked.after).items()}
-        checkpoint = await describe_project(services, project, after)
-        apps = {*app_of.values(), *all_projects(services.ledger.state).get(project, ())}
-        volumes, warnings = await snapshot_project(services, apps, report.say)
+        saved = await take_checkpoint(self._services, self._project, app_of.values(), after, report.say)
         service_of = {app: service for service, app in app_of.items()}
-        self._unsaved = [(service_of.get(app, report.service_of(app)), text) for app, text in warnings.items()]
+        self._checkpoint = saved.checkpoint
+        self._unsaved = [(service_of.get(app, report.service_of(app)), text) for app, text in saved.warnings.items()]
         for service, warning in self._unsaved:
             await report.say(f"warning: {warning}", service)
-        try:
-            if checkpoint.apps:
-                self._checkpoint = await store_checkpoint(services, project, replace(checkpoint, volumes=volumes))
-                await report.say(f"saved the present state as checkpoint {self._checkpoint.number}")
-        except FreecloudError as error:
-            self._unsaved.append((project, f"`freecloud projects rollback` cannot undo this deploy: {error}"))
         return {
-            service: replace(each, has_snapshot=(each.manifest.volume_app or each.planned.app) in volumes)
+            service: replace(each, has_snapshot=(each.manifest.volume_app or each.planned.app) in saved.volumes)
             for service, each in prepared.items()
         }
 

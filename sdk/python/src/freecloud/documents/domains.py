@@ -29,6 +29,7 @@ class Domain(TypedDict):
     certificate: Certificate  # Its certificate
     access: NotRequired[str]  # Who can now reach the app; only from adding a domain, if an ingress is open
     warnings: NotRequired[list[str]]  # Only from adding a domain, such as the apps that anyone can reach
+    restart: NotRequired[str]  # Whether an app with `url_variable` restarts; only from adding a domain
 
 
 class DomainRemoved(TypedDict):
@@ -36,3 +37,4 @@ class DomainRemoved(TypedDict):
 
     name: str  # Host name
     app: str  # The app that it belonged to
+    restart: NotRequired[str]  # Whether an app with `url_variable` restarts

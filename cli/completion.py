@@ -74,6 +74,8 @@ SUBJECTS: dict[str, Ask] = {
     "app": _names("/v1/apps", "apps"),
     "destination": _names("/v1/telemetry", "destinations"),
     "domain": _names("/v1/domains", "domains"),
+    "entry": _names("/v1/catalog", "entries"),
+    "installation": _names("/v1/catalog", "installations"),
     "node": _names("/v1/nodes", "nodes"),
     "project": _names("/v1/projects", "projects"),
     "remote": _names("/v1/remotes", "remotes"),

@@ -13,6 +13,7 @@ from daemon.documents import (
     apps,
     backup,
     backup_schedule,
+    catalog,
     cdn,
     credentials,
     database,
@@ -72,6 +73,13 @@ class Proxy(TypedDict):
     app: str  # app name
     port: int  # the app's port
     address: str  # HOST:PORT on this machine
+
+
+class CatalogProgram(TypedDict):
+    """An entry of the catalog, the program that is installed under that name, or both."""
+
+    entry: catalog.CatalogEntryFiles | None  # null if the catalog has none for it
+    installation: catalog.Installation | None  # null if no program has this name
 
 
 class Completion(TypedDict):
@@ -286,6 +294,12 @@ PRINTED: dict[str, Any] = {
     "apps remove": apps.AppRemoved,
     "apps remove --provider": apps.SiteRemoved,
     "apps exec": apps.ExecLine,
+    "catalog list": catalog.Catalog,
+    "catalog show": CatalogProgram,
+    "catalog install": catalog.CatalogLine,
+    "catalog update": catalog.CatalogLine,
+    "catalog update --plan": catalog.CatalogUpdate,
+    "catalog password": catalog.InstallationPassword,
     "projects list": projects.Projects,
     "projects show": projects.Project,
     "projects logs": projects.ProjectLogLine,

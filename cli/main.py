@@ -26,9 +26,10 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "nodes": ("cli.commands.nodes", "manage the nodes of the mesh"),
     "init": ("cli.commands.init", "write an app.yaml for the app in this folder"),
     "deploy": ("cli.commands.deploy", "deploy the app in this folder, or in a Git repository"),
+    "catalog": ("cli.catalog.commands", "install and update ready-made programs"),
     "apps": ("cli.commands.apps", "manage deployed apps"),
     "git": ("cli.commands.git", "manage followed branches, and logins for private repositories"),
-    "projects": ("cli.compose.commands", "manage the projects that were deployed from compose files"),
+    "projects": ("cli.compose.commands", "manage the projects from compose files and from the catalog"),
     "volumes": ("cli.volumes.commands", "manage the volumes of apps and their snapshots"),
     "images": ("cli.commands.images", "list and prune the container images of apps"),
     "domains": ("cli.commands.domains", "manage the domains of apps and their certificates"),
@@ -104,7 +105,7 @@ def _explained(error: FreecloudError) -> FreecloudError:
     """Name the cause if the node is too old to have the routes that a command needs."""
     new_routes = (
         r" at /v1/((vault|telemetry|remotes|s3|public|cdn|uploads|volumes|registries|images|projects|git)\b"
-        r"|nodes/[^/]+/wake$|apps/[^/]+/(removal|follow)$)"
+        r"|catalog\b|installations\b|nodes/[^/]+/wake$|apps/[^/]+/(removal|follow)$)"
     )
     if error.stable_code == "not-found" and re.search(new_routes, error.what):
         hint = "upgrade freecloud on that node and restart its daemon"

@@ -35,6 +35,7 @@ from scheduler.manifest.app_secrets import with_pending_secrets
 from scheduler.manifest.manifest import (
     APPS_LEVEL,
     SETTINGS_LEVEL,
+    Installed,
     Manifest,
     decode_manifest,
     encode_manifest,
@@ -188,6 +189,15 @@ class Scheduler:
         draft = draft_deploy(manifest_text, self._current(name))
         notice = "edited settings last only until the next deploy, because some nodes are not upgraded yet"
         return draft if unedited in (None, manifest_text) else replace(draft, notices=(notice,))
+
+    async def draft_installed(
+        self, manifest_text: str, installed: Installed, values: Mapping[str, str], *, deadline: float
+    ) -> Draft:
+        """Draft a release of an app from the catalog; see `draft_installed`."""
+        from scheduler.manifest.drafts import draft_installed
+
+        await self._ledger.read_barrier(deadline=deadline)
+        return draft_installed(manifest_text, self._current(parse_manifest(manifest_text).name), installed, values)
 
     async def draft_change(
         self, app: str, values: Mapping[str, str], unset: Sequence[str], remove: Sequence[str] = (), *, deadline: float

@@ -22,7 +22,7 @@ REMOVAL_S = 300.0
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     place = verbs(parser, "freecloud projects list")
-    verb(place, "list", "list all compose projects", list_projects, "freecloud projects list")
+    verb(place, "list", "list all projects", list_projects, "freecloud projects list")
     _named(place, "show", "show a project's services, ports and volumes", show_project, "freecloud projects show blog")
     logs = _named(place, "logs", "show the logs of all services", show_logs, "freecloud projects logs blog -f")
     logs.add_argument("-f", "--follow", action="store_true", help="keep printing new lines")
@@ -79,7 +79,7 @@ def show_project(options: argparse.Namespace) -> int:
             _state(app),
             str(app["release"]),
             "-" if app["completes"] else f"{app['healthy']}/{app['replicas']}",
-            app["image"] or "(built)",
+            app["image"] or "(source)",
             next(iter(usable_urls(options, app["urls"])), "-"),
         ]
         for app in project["services"]

@@ -75,12 +75,23 @@ def follow_project(
     way_back: str = "to return all services and their data to the state before this update",
 ) -> int:
     """Send the request, print its progress and its outcome, and return the exit code."""
+    last = stream_project(options, client, path, with_page_check(options, request))
+    if not options.json:
+        _report(last)
+        if command := last.get("rollback"):
+            output.note(f"{way_back}, run:")
+            output.note(f"  {command}", as_is=True)
+    return 0 if last["outcome"] == "healthy" else 1
+
+
+def stream_project(options: argparse.Namespace, client: Client, path: str, request: dict[str, Any]) -> ProjectLine:
+    """Send the request, print its progress, and return its last line."""
     printer = _Printer()
     line: ProjectLine
     last: ProjectLine | None = None
     with cancelled_by_interrupt(client) as headers:
         try:
-            for line in client.lines("POST", path, body=with_page_check(options, request), headers=headers):
+            for line in client.lines("POST", path, body=request, headers=headers):
                 last = line
                 _adapt_urls(options, line)
                 if options.json:
@@ -91,12 +102,7 @@ def follow_project(
             printer.progress.end()
     if last is None or last["outcome"] is None:
         raise FailedError("the daemon did not report the result", hint="see `freecloud projects list`")
-    if not options.json:
-        _report(last)
-        if command := last.get("rollback"):
-            output.note(f"{way_back}, run:")
-            output.note(f"  {command}", as_is=True)
-    return 0 if last["outcome"] == "healthy" else 1
+    return last
 
 
 def _adapt_urls(options: argparse.Namespace, line: ProjectLine) -> None:
@@ -147,6 +153,11 @@ def _report(last: ProjectLine) -> None:
     ]
     output.table(["service", "app", "state", "release", "url"], rows)
     print_published_by_app({each["app"]: each["published"] for each in last["services"]})
+    print_problems(last)
+
+
+def print_problems(last: ProjectLine) -> None:
+    """Print who can reach the services, the warnings, and the cause of each failure."""
     for access in last.get("access", ()):
         output.note(access)
     for warning in last["warnings"]:

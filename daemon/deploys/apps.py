@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field, replace
 from typing import TYPE_CHECKING
 
@@ -17,7 +17,7 @@ from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
-from scheduler.manifest.manifest import Commit, Origin
+from scheduler.manifest.manifest import Commit, Installed, Origin
 
 if TYPE_CHECKING:
     from scheduler.manifest.drafts import Draft
@@ -39,6 +39,8 @@ class Deployment:
     guard: Callable[[], None] | None = None  # called for each draft; it may refuse the deploy
     front_page: str | None = None  # see `create_release`
     has_snapshot: bool = False  # the caller has just saved its volumes
+    installed: Installed | None = None  # the catalog entry that the manifest comes from
+    settings: Mapping[str, str] = field(default_factory=dict)  # new stored settings of such an app
 
 
 def described_commit(author: str, subject: str, repository: str = "") -> Commit:
@@ -75,7 +77,11 @@ async def draft_deployment(services: AppComponents, caller: Caller, deployment: 
     """Check a deployment, and return the draft of its release. Nothing changes."""
     require_own_manifest(caller.principal, deployment.manifest)
     deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
-    draft = await services.scheduler.draft(deployment.manifest, deployment.unedited, deadline=deadline)
+    if (installed := deployment.installed) is None:
+        draft = await services.scheduler.draft(deployment.manifest, deployment.unedited, deadline=deadline)
+    else:
+        text, settings = deployment.manifest, deployment.settings
+        draft = await services.scheduler.draft_installed(text, installed, settings, deadline=deadline)
     if draft.manifest.container is None and deployment.bundle is None:
         raise UsageError("required field 'bundle' is missing")
     if draft.manifest.container is None and deployment.images:

@@ -1,4 +1,4 @@
-"""The entry point for deploys on a trusted node. The code for Git and for projects is imported at first use."""
+"""The entry point for deploys on a trusted node. The code for Git, projects and the catalog loads at first use."""
 
 from __future__ import annotations
 
@@ -12,10 +12,12 @@ from daemon.deploys.settings import SettingsChange, accept_change
 if TYPE_CHECKING:
     from daemon.apps.git.follower import Deployer
     from daemon.deploys.caller import Caller
+    from daemon.deploys.catalog.requests import CatalogRequest
     from daemon.deploys.components import AppComponents
     from daemon.deploys.git import GitDeployment
     from daemon.deploys.projects.requests import ProjectDeployment
     from daemon.documents.apps import DeployLine
+    from daemon.documents.catalog import CatalogLine
     from daemon.documents.projects import ProjectLine
     from daemon.web.auth import Principal
     from mesh.job import Job, Jobs
@@ -67,6 +69,18 @@ class DeployService:
         from daemon.deploys.projects.rollbacks import accept_rollback
 
         return self._jobs.start(caller, await accept_rollback(self._services, project, to, keep_data=keep_data))
+
+    async def install_program(self, caller: Caller, request: CatalogRequest) -> DeployJob[CatalogLine]:
+        """Install a program from an entry of the catalog."""
+        from daemon.deploys.catalog.installs import accept_install
+
+        return self._jobs.start(caller, await accept_install(self._services, caller, request))
+
+    async def update_program(self, caller: Caller, request: CatalogRequest) -> DeployJob[CatalogLine]:
+        """Save the data of an installed program, and update it."""
+        from daemon.deploys.catalog.updates import accept_update
+
+        return self._jobs.start(caller, await accept_update(self._services, caller, request))
 
     def cancel(self, principal: Principal, job_id: str) -> Job:
         """Cancel a job. Raises MissingError if the principal has none with this id to cancel."""

@@ -27,6 +27,7 @@ from daemon.api.apps import (
     volumes,
 )
 from daemon.api.backup import backup, backup_schedule
+from daemon.api.catalog import routes as catalog
 from daemon.api.cluster import allowances, groups, hosted, leaving, nodes, recovery, standalone, status, system, wake
 from daemon.api.feature import Feature, NodeHooks
 from daemon.api.files import audit, buckets, cdn, remotes, renames, s3_keys, shares, uploads, versions
@@ -143,6 +144,7 @@ FEATURES = (
             PROJECT_CHECKPOINTS: Treatment.LEFT_OUT,  # they name snapshots, and a backup has only the newest content
         },
     ),
+    Feature("the catalog", catalog.OPERATIONS),  # an installation is a project, and a backup has its apps
     Feature("sites", sites.OPERATIONS, backup="daemon.backup.rules.sites"),
     Feature("app logs", app_logs.OPERATIONS),
     Feature("packages", app_packages.OPERATIONS, backup="daemon.backup.rules.packages"),

@@ -72,9 +72,11 @@ def lasting(bundle: str) -> list[Call]:
         Call("POST", "/v1/db/query", '{"sql": "SELECT generate_series(1, 1000000000)"}', until='"rows"'),
         Call("POST", "/v1/uploads/{bucket}/complete?key=a&id=b", '{"parts_etag": ""}', until="problem"),
         Call("POST", "/v1/renames/{bucket}", '{"key": "a", "to": "b"}', until="problem"),
-        # This mesh has no Git server, project or table, so these five cover only a caller that leaves before an error.
+        # This mesh has no Git server, project or table, so these cover only a caller that leaves before an error.
         Call("POST", "/v1/git/deploys", '{"url": "https://127.0.0.1:9/absent.git"}'),
         Call("POST", "/v1/projects", json.dumps({"bundle": bundle, "name": "absent"})),
+        Call("POST", "/v1/installations", json.dumps({"bundle": bundle})),
+        Call("POST", "/v1/installations/listener/update", "{}"),
         Call("GET", "/v1/projects/listener/logs?follow=1"),
         Call("POST", "/v1/projects/listener/rollback", "{}"),
         Call("POST", "/v1/db/postgres/moves/{name}", '{"to": "postgres"}'),

@@ -19,7 +19,7 @@ import pytest
 
 from cli.documents import PRINTED
 from daemon.apps.source.pack import pack
-from daemon.documents import git, projects, volumes
+from daemon.documents import catalog, git, projects, volumes
 from daemon.files.remotes.login import new_login
 from daemon.providers.vault import Vault, open_with_key
 from scheduler.providers.credential import Credential
@@ -223,6 +223,7 @@ RUN_ELSEWHERE = (
     *("projects", "deploy --compose"),  # see OF_PROJECTS
     *("db postgres", "db move"),  # see ASKED_ELSEWHERE
     "git",  # see OF_GIT
+    "catalog",  # see OF_CATALOG
     "nodes add --ssh",  # test_nodes_add_ssh.py
 )
 """The first words of the commands whose output another test checks."""
@@ -271,7 +272,11 @@ OF_PROJECTS = {
 OF_GIT = {name for name, kind in vars(git).items() if is_typeddict(kind)}
 """test_git_deploys.py has a Git server, and checks these documents and commands."""
 
-ASKED_ELSEWHERE = ("/v1/images/archive", "/v1/projects", "/v1/volumes/", "/v1/db/postgres")
+OF_CATALOG = {name for name, kind in vars(catalog).items() if is_typeddict(kind)}
+"""test_catalog.py checks these documents and commands."""
+
+ASKED_ELSEWHERE = ("/v1/catalog", "/v1/installations")
+ASKED_ELSEWHERE += ("/v1/images/archive", "/v1/projects", "/v1/volumes/", "/v1/db/postgres")
 ASKED_ELSEWHERE += ("/v1/git", "/v1/hooks/git", "/v1/apps/{name}/follow", "/v1/jobs/{id}")
 """The managed PostgreSQL needs its packages, so its own tests check its documents and commands."""
 
@@ -427,7 +432,7 @@ def test_every_answer_is_as_the_document_of_the_api_says(
     every = {(method.upper(), path) for path, methods in ask.paths.items() for method in methods}
     assert ask.asked == {(method, path) for method, path in every if not path.startswith(ASKED_ELSEWHERE)}
     of_postgres = {name for name in ask.check.schemas if name.startswith("Postgres")}
-    elsewhere = OF_VOLUMES | OF_PROJECTS | OF_GIT | of_postgres
+    elsewhere = OF_VOLUMES | OF_PROJECTS | OF_GIT | OF_CATALOG | of_postgres
     assert set(ask.check.schemas) - ask.check.met - MAYBE_MET - elsewhere == NEVER_MET
 
 

@@ -1,0 +1,1 @@
+"""`freecloud catalog`."""

@@ -1,0 +1,1 @@
+"""The catalog: entries that describe programs, and the questions that they ask."""

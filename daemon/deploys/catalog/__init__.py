@@ -1,0 +1,1 @@
+"""Installs and updates the programs of the catalog."""

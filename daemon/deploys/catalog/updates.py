@@ -1,0 +1,174 @@
+"""Updates an installed program to another version of its entry, after a checkpoint of its project."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import cast
+
+from daemon.apps.catalog.entry import is_older
+from daemon.apps.catalog.questions import check_answers, complete_answers
+from daemon.apps.projects.members import members_of
+from daemon.deploys.caller import Caller
+from daemon.deploys.catalog.releases import InstallationReleases
+from daemon.deploys.catalog.requests import CatalogRequest, load_entry, require_catalog, source_of
+from daemon.deploys.catalog.views import installed_as, question_document
+from daemon.deploys.components import AppComponents
+from daemon.deploys.jobs import Work
+from daemon.deploys.projects.checkpoints import lock_of, mark_success, rollback_command, take_checkpoint
+from daemon.deploys.projects.reports import ProjectReport
+from daemon.deploys.steps.front_page import page_to_keep
+from daemon.deploys.steps.secrets import app_secrets_of
+from daemon.deploys.steps.serving import why_down
+from daemon.deploys.views.settings import change_documents
+from daemon.documents.catalog import CatalogLine, CatalogUpdate
+from daemon.documents.projects import ProjectLine
+from daemon.web.answers import Emit
+from mesh.dataclass import dataclass
+from mesh.errors import FailedError, FreecloudError, RefusedError, UsageError
+from mesh.rpc.failures import sole_error
+from scheduler.manifest.drafts import Draft
+from scheduler.manifest.flat_yaml import flatten
+from scheduler.manifest.manifest import Installed
+from scheduler.manifest.settings import VARIABLE
+
+
+@dataclass(frozen=True, slots=True)
+class CheckedUpdate:
+    """An update that has passed its checks."""
+
+    plan: CatalogUpdate
+    releases: InstallationReleases
+    drafts: dict[str, Draft]
+    bundle: str
+
+
+async def check_update(
+    services: AppComponents, caller: Caller, request: CatalogRequest, *, is_plan: bool = False
+) -> CheckedUpdate:
+    """Check an update, and describe it. Nothing changes. A plan needs no answers to new questions."""
+    await require_catalog(services)
+    name, state = request.name, services.ledger.state
+    old = installed_as(state, name)
+    if not request.entry and request.bundle is None:
+        if old.is_own:
+            hint = f"name the folder with --from, or switch to the catalog's entry with `--entry {old.entry}`"
+            raise UsageError(f"{name} was installed from a folder", hint=hint)
+        request = replace(request, entry=old.entry)
+    entry = await load_entry(services, request)
+    _check_successor(old, entry.record)
+    stored = (key.removeprefix(VARIABLE) for key, _ in services.scheduler.manifest_of(name).stored)
+    answered = {*stored, *app_secrets_of(services).read(name)}
+    check_answers(entry.questions, request.answers)
+    asked = [each for each in entry.questions if each.name not in answered and each.name not in request.answers]
+    left_open = [each.name for each in asked if each.default is None and is_plan]
+    answers = complete_answers(entry.questions, request.answers, {*answered, *left_open})
+    bundle = await source_of(services, request)
+    releases = InstallationReleases(services, caller, entry, name, answers, bundle)
+    drafts, members = await releases.check(), members_of(state, name)
+    is_same = all(app in members and members[app].installation == releases.record for app in drafts)
+    plan: CatalogUpdate = {
+        "name": name,
+        "title": entry.record.title,
+        "old_version": old.version,
+        "new_version": entry.record.version,
+        "is_current": is_same and not request.answers,
+        "changes": [line for app, draft in drafts.items() for line in _changes(services, caller, app, draft)],
+        "kept": [key for key, _ in services.scheduler.manifest_of(name).stored if key not in _keys(request)],
+        "saved": [line for app in members for line in _data_of(services, app)],
+        "questions": [question_document(each) for each in asked],
+    }
+    plan["changes"] += [f"{app} is no longer in the entry, and stays as it is" for app in members if app not in drafts]
+    return CheckedUpdate(plan, releases, drafts, bundle)
+
+
+def _keys(request: CatalogRequest) -> set[str]:
+    return {VARIABLE + name for name in request.answers}
+
+
+def _check_successor(old: Installed, new: Installed) -> None:
+    if new.entry != old.entry:
+        raise UsageError(f"cannot update {old.name} from the entry {new.entry}", why=f"it is a {old.entry}")
+    if not new.is_own and is_older(new.version, old.version):
+        why = f"it runs {old.title} {old.version}, and this node's catalog has only {new.version}"
+        raise RefusedError(f"cannot update {old.name}", why=why, hint="upgrade freecloud on this node")
+
+
+def _changes(services: AppComponents, caller: Caller, app: str, draft: Draft) -> list[str]:
+    if draft.base is None:
+        return [f"{app} is a new app"]
+    changes = change_documents(services.ledger.state, draft.base, draft.manifest, caller.principal)
+    before, after = flatten(draft.base.manifest_text), flatten(draft.written)
+    hidden = [key for key, _ in draft.manifest.stored if key in after and before.get(key) != after[key]]
+    return [f"{app}: {each['text']}" for each in changes] + [
+        f"{app}: the entry changes {key}, but your setting wins; `freecloud apps unset {app} {key}` removes it"
+        for key in hidden
+    ]
+
+
+def _data_of(services: AppComponents, app: str) -> list[str]:
+    state = services.ledger.state
+    record, database = state.volumes.apps.get(app), state.postgres.database_of(app)
+    volumes = [] if record is None else [f"the volume {app}/{each.name}" for each in record.volumes]
+    return volumes + ([] if database is None else [f"the PostgreSQL database {database.name}"])
+
+
+async def accept_update(services: AppComponents, caller: Caller, request: CatalogRequest) -> Work[CatalogLine]:
+    """Check an update, and return the work that carries it out."""
+    first = await check_update(services, caller, request)
+
+    async def run(emit: Emit[CatalogLine]) -> None:
+        report = ProjectReport(services, request.name, cast("Emit[ProjectLine]", emit))
+
+        async def update() -> CatalogLine:
+            checked = await check_update(services, caller, request)  # another change may have held the lock
+            return await _update(services, checked, report)
+
+        with services.bundles.holding(first.bundle):
+            last = await lock_of(services, request.name).run(update, report.on_wait)
+        await emit(last)
+
+    return Work("deploy.update", f"the update of {request.name}", run)
+
+
+async def _update(services: AppComponents, checked: CheckedUpdate, report: ProjectReport) -> CatalogLine:
+    plan, releases, name = checked.plan, checked.releases, checked.plan["name"]
+    if plan["is_current"]:
+        report.states |= dict.fromkeys(releases.deployments, ("unchanged", ""))
+        return await releases.last_line(report, f"{plan['title']} {plan['new_version']} is up to date", is_healthy=True)
+    await report.say(f"updating {plan['title']} from {plan['old_version']} to {plan['new_version']}")
+    number, first = await _save(services, name, list(releases.deployments), report)
+    for app, draft in checked.drafts.items():  # one app's release may break the front page of the next
+        page = "" if draft.base is None else await page_to_keep(services, draft.manifest)
+        releases.deployments[app] = replace(releases.deployments[app], front_page=page, has_snapshot=True)
+    try:
+        is_healthy = await releases.release_all(report)
+    except FreecloudError as error:
+        failed = next(app for app in releases.deployments if app not in report.states)
+        report.states[failed], is_healthy = ("failed", str(sole_error(error))), False
+    if is_healthy:
+        try:
+            await mark_success(services, name, number)
+        except FreecloudError as error:
+            report.warn(name, f"the checkpoints do not record that this update succeeded: {error}")
+        return await releases.last_line(report, f"updated {plan['title']} to {plan['new_version']}", is_healthy=True)
+    for app, (state, detail) in report.states.items():
+        if state == "rolled-back" and await why_down(
+            services, app, releases.deployments[app].front_page or "", wait=False
+        ):
+            report.states[app] = "failed", detail
+            report.warn(app, f"it is down, and the update may have changed its data; see `freecloud apps logs {app}`")
+    command = rollback_command(name, first)
+    text = f"the update failed; `{command}` returns the program and its data to the state before"
+    line = await releases.last_line(report, text, is_healthy=False)
+    line["rollback"] = command
+    return line
+
+
+async def _save(services: AppComponents, name: str, order: list[str], report: ProjectReport) -> tuple[int, int]:
+    """Take the checkpoint, or refuse the update. Return its number, and that of the one to return to."""
+    after = {app: order[:index] for index, app in enumerate(order)}
+    saved = await take_checkpoint(services, name, members_of(services.ledger.state, name), after, report.say)
+    if saved.warnings or saved.checkpoint is None:
+        why = "; ".join(saved.warnings.values()) or "it has never run"
+        raise FailedError(f"cannot save the data of {name}, so it was not updated", why=why, code="catalog.not-saved")
+    return saved.checkpoint.number, saved.checkpoint.first

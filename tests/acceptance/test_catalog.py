@@ -1,0 +1,143 @@
+"""`freecloud catalog` with an entry of the user's own. tests/acceptance/test_catalog_entries.py has the real ones."""
+
+import json
+import signal
+
+import pytest
+
+from tests.e2e.cluster import cluster, wait_until
+from tests.e2e.dialog import dialog
+from tests.e2e.own_entry import RUINOUS, ask, traces, write_entry
+from tests.tools.postgres_mirror import mirror_environment
+from tests.tools.restic import require_restic
+from tests.tools.schema_check import misfits_printed
+
+AWKWARD = "$(touch x) `id` \"q\" 'q' {a: [b]} # ${HOME} \\n é"
+
+
+@pytest.fixture
+def node(tmp_path):
+    require_restic()
+    with cluster(tmp_path / "mesh") as made:
+        made.environment |= mirror_environment()
+        yield made.start(1)[0]
+
+
+def succeed(node, *words):
+    done = node.run(*words)
+    assert done.status == 0, done.out + done.err
+    return done
+
+
+def printed(node, verb, *words):
+    """Run a verb of `catalog` with --json, check its output against the schema, and return the last document."""
+    out = succeed(node, "catalog", *verb.split(), *words, "--json").out
+    assert not misfits_printed(f"catalog {verb}", out)
+    return json.loads(out.splitlines()[-1])
+
+
+def answer(node, name, path="/"):
+    return wait_until(f"{name} to answer", lambda: ask(node, name, path))
+
+
+def test_an_update_keeps_the_settings_and_a_rollback_undoes_a_failed_one(node, tmp_path):
+    folder = write_entry(tmp_path / "entry")
+    shown = succeed(node, "catalog", "install", "--from", folder, "--name", "pad", "--set", f"MOTTO={AWKWARD}").out
+    password = printed(node, "password", "pad")["password"]
+    seen = answer(node, "pad", "/clock")
+    assert (seen["MOTTO"], seen["ADMIN_USER"], seen["ADMIN_PASSWORD"], seen["clock"]) == (
+        AWKWARD,
+        "owner",
+        password,
+        200,
+    )
+    assert f"http://pad.localhost:{node.addresses['ingress'].rpartition(':')[2]}/login" in shown
+    assert all(text in shown for text in ("catalog password pad", "The app is pad.", "if its disk is lost"))
+    assert password not in shown
+    assert "is up to date" in succeed(node, "catalog", "update", "pad", "--from", folder).out
+
+    answer(node, "pad", "/add/first")
+    succeed(node, "apps", "set", "pad", "env.COLOUR=blue")
+    write_entry(tmp_path / "entry", "1.1", colour="green", at_start=RUINOUS)
+    failed = node.run("catalog", "update", "pad", "--from", folder)
+    assert failed.status == 1
+    assert all(text in failed.err for text in ("Jotter 1.0 -> 1.1", "your setting wins", "the migration failed"))
+    assert "`freecloud projects rollback pad --to 1`" in failed.err
+    assert answer(node, "pad")["notes"] == ["ruined"]
+    assert "needs confirmation" in node.run("projects", "rollback", "pad").err
+    succeed(node, "projects", "rollback", "pad", "--yes")
+    assert answer(node, "pad")["notes"] == ["first"]
+
+    write_entry(tmp_path / "entry", "1.2", colour="green", questions="  - {name: SIZE, type: integer, default: 3}")
+    plan = printed(node, "update --plan", "pad", "--from", folder)
+    assert ([each["name"] for each in plan["questions"]], plan["saved"]) == (["SIZE"], ["the volume pad/data"])
+    printed(node, "update", "pad", "--from", folder)
+    seen = answer(node, "pad")
+    kept = [seen[key] for key in ("VERSION", "COLOUR", "SIZE", "MOTTO", "ADMIN_PASSWORD", "notes")]
+    assert kept == ["1.2", "blue", "3", AWKWARD, password, ["first"]]
+    assert printed(node, "show", "pad")["installation"]["apps"] == ["pad", "pad-clock"]
+    assert [each["version"] for each in printed(node, "list")["installations"]] == ["1.2"]
+
+
+@pytest.mark.nightly
+def test_mistakes_and_a_failed_download_leave_nothing_behind(node, tmp_path):
+    folder = write_entry(tmp_path / "entry")
+    succeed(node, "catalog", "install", "--from", folder)
+    succeed(node, "secrets", "set", "--app", "second", "MINE=1")
+    before = traces(node)
+
+    def refused(*words):
+        done = node.run("catalog", "install", *words)
+        assert done.status != 0
+        assert traces(node) == before
+        return done.err
+
+    assert "the name jotter is taken by an installed program" in refused("--from", folder)
+    assert "taken by an app" in refused("--from", folder, "--name", "jotter-clock")
+    assert "invalid answer for ADMIN_USER" in refused("--from", folder, "--name", "second", "--set", "ADMIN_USER=A b")
+    assert "has no entry 'nothing'" in refused("nothing")
+    write_entry(tmp_path / "entry", more="packages: [no-such-package]")
+    assert "nothing was left behind" in refused("--from", folder, "--name", "second")
+    write_entry(tmp_path / "entry", at_start=RUINOUS)
+    assert "the migration failed" in refused("--from", folder, "--name", "second")
+    write_entry(tmp_path / "entry", more="install: requirements.txt\ndatabase: {engine: postgres}")
+    (tmp_path / "entry" / "requirements.txt").write_text("--index-url http://127.0.0.1:9/\n--retries 0\nabsent==1\n")
+    assert "nothing was left behind" in refused("--from", folder, "--name", "second")
+    assert "no PostgreSQL server" in node.run("db", "postgres", "status").err
+    assert "second" in succeed(node, "secrets", "list").out
+    assert answer(node, "jotter")["VERSION"] == "1.0"
+
+
+@pytest.mark.nightly
+def test_ctrl_c_removes_an_unfinished_install(node, tmp_path):
+    before, folder = traces(node), write_entry(tmp_path / "entry", at_start="import time; time.sleep(600)")
+    with node.begin("catalog", "install", "--from", folder) as command:
+        wait_until("the volume", lambda: traces(node)["volumes"])
+        command.send_signal(signal.SIGINT)
+        command.communicate()
+    wait_until("the job to end", lambda: "deploy.cancelled" in node.run("events").out)
+    assert traces(node) == before
+
+
+@pytest.mark.nightly
+def test_a_terminal_asks_the_questions_and_a_removed_programs_data_is_reused_only_on_request(node, tmp_path):
+    folder = write_entry(tmp_path / "entry", questions="  - {name: API_KEY, prompt: Key, type: secret}")
+    assert "'Key' needs an answer" in node.run("catalog", "install", "--from", folder).err
+    with dialog(node, "catalog", "install", "--from", folder) as terminal:
+        terminal.answer(r"User name \[owner\]:", "ada")
+        terminal.answer(r"Motto \[none\]:", "")
+        terminal.answer("Key:", "open sesame")
+        assert terminal.finish() == 0, terminal.shown
+    seen = answer(node, "jotter", "/add/kept")
+    assert (seen["ADMIN_USER"], seen["MOTTO"], seen["API_KEY"]) == ("ada", "none", "open sesame")
+    assert seen["ADMIN_PASSWORD"] in terminal.shown
+    assert "open sesame" not in terminal.shown + succeed(node, "apps", "show", "jotter").out
+
+    succeed(node, "projects", "rm", "jotter", "--yes")
+    again = ("catalog", "install", "--from", folder, "--set", "API_KEY=x")
+    assert "there is the volume jotter/data" in node.run(*again).err
+    write_entry(tmp_path / "entry", questions="  - {name: API_KEY, type: secret}", at_start="raise SystemExit(1)")
+    assert node.run(*again, "--reuse-data").status == 1
+    write_entry(tmp_path / "entry", questions="  - {name: API_KEY, type: secret}")
+    succeed(node, *again, "--reuse-data")
+    assert answer(node, "jotter")["notes"] == ["kept"]

@@ -21,6 +21,9 @@ from daemon.api.access import certificate, cors
 from daemon.api.access.app_tokens import admitted
 from daemon.api.access.authenticator import Authenticator
 from daemon.api.apps import app_exec
+from daemon.api.apps.exec_websocket import serve_exec
+from daemon.api.apps.proxy import serve_proxy
+from daemon.api.apps.websocket_client import WebSocketClient, bearer_of, refuse, with_subprotocol
 from daemon.api.body import check_query
 from daemon.api.files import shares
 from daemon.api.git import routes as git
@@ -209,8 +212,6 @@ class Api:
 
     async def _serve_browser_session(self, scope: Scope, app: str, kind: str, receive: Receive, send: Send) -> None:
         """Serve a client that can neither set `Authorization` nor read a refused handshake."""
-        from daemon.api.apps.websocket_client import bearer_of, refuse, with_subprotocol
-
         send = with_subprotocol(send, BROWSER_PROTOCOL)
         try:
             principal = await self._auth.authenticate(bearer_of(scope["subprotocols"]), scope)
@@ -221,10 +222,6 @@ class Api:
 
     async def _serve_session(self, principal: Principal, app: str, kind: str, receive: Receive, send: Send) -> None:
         principal.require("admin")
-        from daemon.api.apps.exec_websocket import serve_exec  # most nodes never need these
-        from daemon.api.apps.proxy import serve_proxy
-        from daemon.api.apps.websocket_client import WebSocketClient
-
         client = WebSocketClient(partial(self._auth.check_still, principal), receive, send)
         with self._streams.place(principal):
             await client.serve(self._services, app, serve_exec if kind == "exec" else serve_proxy)

@@ -16,6 +16,7 @@ from daemon.documents.nodes import Node
 from daemon.documents.system import Job
 from daemon.edge.quota.documents import traffic_document
 from daemon.edge.sleep.documents import sleep_document
+from daemon.edge.standalone.state import bucket_document
 from mesh.job import Job as RunningJob
 from mesh.transports.address import is_url, public_url_of
 
@@ -79,8 +80,6 @@ def node_document(services: Services, member: Member) -> Node:
         "source": "itself" if member.node_id == services.identity.node_id else "gossip" if member.trusted else "link",
     }
     if member.node_id in state.standalone.nodes:
-        from daemon.edge.standalone.state import bucket_document
-
         document["standalone"] = bucket_document(services, member.node_id)
     return document
 

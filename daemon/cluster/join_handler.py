@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import AddInvite, Admit
 from consensus.ledger.records import PART_TIME_LEVEL, BootMark, Member, MemberStatus
+from daemon.cluster.invites import new_invite
 from daemon.cluster.level_check import require_level
 from daemon.cluster.membership import WELCOME, Welcome, members_for_untrusted, own_shares
 from daemon.config.addresses import addresses_at_level
@@ -18,10 +18,8 @@ from daemon.secrets.keys import KeyHolder
 from mesh.errors import RefusedError, UnavailableError
 from mesh.names import MeshId, NodeId
 from mesh.peers.join import RESPONSE_S, JoinProfile, SecretHandler, SecretRequest, VerifiedJoin
+from mesh.peers.join_secret import InviteOffer, handle_secret_request
 from mesh.security.identity import Identity
-
-if TYPE_CHECKING:
-    from mesh.peers.join_secret import InviteOffer
 
 SPENT = frozenset({"invite.voided", "invite.expired", "invite.used-up"})
 """The error codes which mean that an invite token is permanently unusable."""
@@ -112,9 +110,6 @@ def secret_handler(ledger: Ledger, identity: Identity, key: bytes) -> SecretHand
     """Return the handler that gives an invite to each node that proves the join secret, or None without a secret."""
 
     async def offer() -> InviteOffer:
-        from daemon.cluster.invites import new_invite
-        from mesh.peers.join_secret import InviteOffer
-
         if (mesh := ledger.state.mesh) is None:
             raise UnavailableError("the node has not loaded the cluster state yet")
         deadline = trio.current_time() + RESPONSE_S - 1  # leaves time to send the joining node an error
@@ -124,8 +119,6 @@ def secret_handler(ledger: Ledger, identity: Identity, key: bytes) -> SecretHand
         return InviteOffer(mesh.mesh_id, invite.token_id, secret)
 
     async def handle(request: SecretRequest, nonce: bytes, proved: Callable[[], None]) -> bytes:
-        from mesh.peers.join_secret import handle_secret_request
-
         return await handle_secret_request(key, identity.certificate, offer, request, nonce, proved)
 
     return handle if key else None

@@ -32,6 +32,8 @@ from mesh.added_fields import at_level
 from mesh.errors import ExhaustedError
 from mesh.loop.sleep import Sleep, next_grid_time
 from mesh.names import NodeId
+from scheduler.agent.memory_gauge import MemoryGauge
+from scheduler.agent.pressure import PressureGauge
 from scheduler.builds.programs import path_fingerprint, visible_programs
 from scheduler.bundles.bundles import BundleStore
 from scheduler.bundles.retention import needed_bundles
@@ -43,8 +45,6 @@ from scheduler.runtimes.sandbox import SandboxLevel
 if TYPE_CHECKING:
     from consensus.ledger.ledger import Ledger
     from gossip.service import Gossip
-    from scheduler.agent.memory_gauge import MemoryGauge
-    from scheduler.agent.pressure import PressureGauge
     from scheduler.agent.replica import Replica
 
 REFRESH_S = 10.0
@@ -156,9 +156,6 @@ class OwnRecord:
             self._gauge, self._memory, self._pressures = None, None, ()
             return
         if self._gauge is None or self._memory is None:
-            from scheduler.agent.memory_gauge import MemoryGauge
-            from scheduler.agent.pressure import PressureGauge
-
             self._gauge, self._memory = PressureGauge(), MemoryGauge()
         self._pressures = await self._gauge.measure(replicas)
         if mesh.feature_level >= DEFAULTS_LEVEL:

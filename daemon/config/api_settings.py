@@ -15,6 +15,7 @@ from pathlib import Path
 from daemon.config.remembered import OFF, given_values, read_remembered, to_remember, write_remembered
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
+from scheduler.manifest.domain_names import normalize_domain
 
 CERTIFICATE_SETTINGS = ("tls_cert", "tls_key")
 API_SETTINGS = ("names", "s3_url", *CERTIFICATE_SETTINGS)
@@ -126,8 +127,6 @@ def _host(text: str) -> str:
             raise ValueError("clients cannot connect to a wildcard address")
         return f"[{address}]" if address.version == 6 else str(address)
     if not host.isascii() or "*" in host:
-        from scheduler.manifest.domain_names import normalize_domain
-
         return normalize_domain(host)
     if len(host) > HOST_CHARACTERS_MAX or not all(map(_LABEL.fullmatch, host.split("."))):
         raise ValueError("it is not a host name or an IP address")

@@ -15,6 +15,7 @@ from daemon.config.remembered import OFF, given_values, read_remembered, to_reme
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
 from mesh.text_files import decode_text
+from scheduler.manifest.domain_names import normalize_domain
 
 DOMAIN_SETTINGS = ("domain_suffix", "https", "acme_directory", "acme_email", "acme_ca_bundle")
 REMEMBERED = "domains.json"
@@ -70,8 +71,6 @@ def remember_domain_settings(home: Path, settings: DomainSettings) -> None:
 def _suffix(text: str) -> str:
     if not text:
         return ""
-    from scheduler.manifest.domain_names import normalize_domain
-
     try:
         return normalize_domain(text.removeprefix("*").removeprefix("."))
     except ValueError as error:

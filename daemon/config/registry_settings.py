@@ -9,6 +9,7 @@ from pathlib import Path
 from daemon.config.remembered import OFF
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
+from scheduler.images.reference import parse_host
 
 REGISTRY_SETTINGS = ("local_registries", "insecure_registries", "registry_ca", "docker_hub_mirror")
 REGISTRIES_MAX = 16
@@ -53,8 +54,6 @@ def _hosts(setting: str, given: Mapping[str, object]) -> tuple[str, ...]:
 
 
 def _host(setting: str, text: str) -> str:
-    from scheduler.images.reference import parse_host
-
     try:
         return parse_host(text)
     except ValueError as error:

@@ -17,6 +17,7 @@ from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
+from scheduler.images.manifest import check_digest
 from scheduler.manifest.manifest import Commit, Installed, Origin
 
 if TYPE_CHECKING:
@@ -90,8 +91,6 @@ async def draft_deployment(services: AppComponents, caller: Caller, deployment: 
         deployment.guard()
     check_rules_know_containers(draft)
     if deployment.images:
-        from scheduler.images.manifest import check_digest
-
         for digest in deployment.images:
             check_digest(digest)
     await check_draft(services, caller.principal, draft)

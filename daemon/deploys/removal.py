@@ -9,6 +9,7 @@ from consensus.ledger.ledger_entries import Entry, RemoveSecret, RevokeApiToken
 from daemon.apps.domains.ownership import custom_domains
 from daemon.apps.git.service import FOLLOW
 from daemon.apps.projects import CHECKPOINTS_PREFIX
+from daemon.apps.projects.members import members_of
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.components import AppComponents
 from daemon.deploys.views.apps import app_document
@@ -58,12 +59,10 @@ async def _end_automatic_deploys(services: AppComponents, name: str, deadline: f
 async def _forget_project(services: AppComponents, name: str, deadline: float) -> None:
     """Delete a project's checkpoints, which hold the values of its variables, along with its last app."""
     state, project = services.ledger.state, services.scheduler.manifest_of(name).project
-    if project and (record := CHECKPOINTS_PREFIX + project) in state.secrets:
-        from daemon.apps.projects.members import members_of
-
-        if members_of(state, project).keys() == {name}:
-            with suppress(MissingError):  # removed meanwhile
-                await services.ledger.propose(RemoveSecret(record), deadline=deadline)
+    record = CHECKPOINTS_PREFIX + project
+    if project and record in state.secrets and members_of(state, project).keys() == {name}:
+        with suppress(MissingError):  # removed meanwhile
+            await services.ledger.propose(RemoveSecret(record), deadline=deadline)
 
 
 def describe_removal(services: AppComponents, name: str, *, along_with: Collection[str] = ()) -> AppRemoved:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from daemon.documents.status import RefusalKind
+from daemon.local.limit_names import describe_limit
 from mesh.errors import LIMIT, FreecloudError
 from mesh.loop.sleep import sleep_on_grid
 from mesh.peers.peer_statistics import PeersStatistics
@@ -175,8 +176,6 @@ class Refusals:
                 self._note(f"refused.{kind}", f"refused {times}: {WHAT[kind]}")
         for code, count in self.limits_hit().items():
             if code != SLOWED and (times := self._take_untold(code, count, now)):
-                from daemon.local.limit_names import describe_limit
-
                 self._note("limit.hit", f"{code} was hit {times}: {describe_limit(code)}")
 
     def _take_untold(self, what: str, count: int, now: float) -> str:

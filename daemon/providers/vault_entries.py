@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 from consensus.ledger import ledger_vault
 from daemon.web.validation import decode_base64
 from mesh.errors import DamagedError, UsageError
+from scheduler.providers.vault.keys import verify_entry
+from scheduler.providers.vault.layout import parse_entry
 
 if TYPE_CHECKING:
     from scheduler.providers.vault.layout import Header
@@ -14,9 +16,6 @@ if TYPE_CHECKING:
 
 def verified_entry(header: Header, name: str, text: str) -> ledger_vault.VaultEntry:
     """Check an entry's signatures, so that a faulty client cannot replace a credential with unreadable bytes."""
-    from scheduler.providers.vault.keys import verify_entry
-    from scheduler.providers.vault.layout import parse_entry
-
     encrypted = decode_base64(text, "encrypted")
     try:
         entry = parse_entry(encrypted, name)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from daemon.base.children import environment_of
 from daemon.config.home import SQL_PORT, Home
 from daemon.local.loopback_port import LoopbackPort
 from mesh.errors import FreecloudError, UnavailableError, UsageError
@@ -109,7 +110,6 @@ class UntrustedTunnel:
 
     async def _encrypt(self, client: _Client, timeout: trio.CancelScope) -> bool:
         """Accept a request for TLS and run the handshake. Return False if the request must be declined."""
-        from daemon.base.children import environment_of
         from query.pgwire.certificates import ServerCertificates
         from query.pgwire.tls import EncryptedStream, accept_tls
 

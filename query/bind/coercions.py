@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from query.bind.char_padding import PADDED, evened, with_blanks
 from query.bind.context import Context
+from query.bind.enum_constants import read_constant
 from query.bind.folding import folded
 from query.bound.bound import Apply, Bound, Constant, EachElement, Input, Relabel, Reread, RowOf
 from query.context import interrupts
@@ -120,8 +121,6 @@ class Coercions:
         if target == REGCLASS and self.context.settings.objects is None and not value.value.isdigit():
             return Constant(target, self.context.relation_number(value.value))
         if enum_of(target):
-            from query.bind.enum_constants import read_constant
-
             return Constant(target, read_constant(self.context, target, value.value))
         if type_of(target).kind == "p" and target != UNKNOWN:
             raise cast_refusal(UNKNOWN, target)

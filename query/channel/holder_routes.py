@@ -1,7 +1,7 @@
 """Route the SQL process's requests for table shards to the servers that store them.
 
 Requests for this node and for external PostgreSQL servers are served in this process; those for other nodes go through
-the daemon. The sharding modules are imported on the first request.
+the daemon. The holder's service is imported on the first request.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from mesh.errors import DeadlineError, ExhaustedError
 from query.channel.holder_channel import CALLS_MAX, HolderChannel, failed, too_many_calls
 from query.channel.messages import INSTANCE_PREFIX, AskHolder, Begin
 from query.errors import told_of
+from query.shards.messages import HOLDER
 
 if TYPE_CHECKING:
     from query.access import Access
@@ -40,8 +41,6 @@ class ChannelHolders:
 
     def ask(self, holder: str, request: object, timeout_s: float) -> Future[object]:
         """See `Holders.ask`."""
-        from query.shards.messages import HOLDER
-
         decoded: Future[object] = Future()
         decoded.set_running_or_notify_cancel()
 
@@ -93,8 +92,6 @@ class HolderRoutes(ChannelHolders):
             return self.channel.call(call.holder, call.request, call.seconds)
 
         def answer(service: HolderService) -> bytes:
-            from query.shards.messages import HOLDER
-
             return _encoded(service.answer(call.holder, HOLDER.decode(call.request)))
 
         return self._submit(call.holder, call.seconds, answer, is_poll=call.is_poll)
@@ -150,8 +147,6 @@ class HolderRoutes(ChannelHolders):
 
 def _encoded(message: object) -> bytes:
     """Encode a message, and refuse one that would break the channel."""
-    from query.shards.messages import HOLDER
-
     written, limit = HOLDER.encode(message), HOLDER.limits.total_bytes_max
     if len(written) > limit:
         what = f"a message of {len(written)} bytes to or from a shard holder is too large"

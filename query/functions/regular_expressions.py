@@ -14,7 +14,7 @@ from functools import lru_cache
 from query.context import interrupts
 from query.errors import SqlError, unsupported
 from query.functions.library import Library, Rows, Scalar
-from query.functions.patterns import BRIEF_CHARACTERS
+from query.functions.patterns import BRIEF_CHARACTERS, similar_to_regex
 from query.functions.regex_groups import Dissection, Span
 from query.functions.regex_parts import SHORTER, has_fixed_groups, is_plain
 from query.functions.regex_programs import BRIEF_STEPS, Program
@@ -149,8 +149,6 @@ def substring(text: str, pattern: str) -> str | None:
 
 @LIBRARY.scalar("substring(text,text,text)")
 def similar_substring(text: str, pattern: str, escape: str) -> str | None:
-    from query.functions.patterns import similar_to_regex
-
     return substring(text, similar_to_regex(pattern, escape))
 
 

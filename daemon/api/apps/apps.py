@@ -6,9 +6,12 @@ from contextlib import suppress
 
 from daemon.api.apps.app_logs import last_words
 from daemon.api.apps.restarts import follow_restart
+from daemon.api.apps.scores import replica_scores, spread_lines
 from daemon.api.apps.starting import follow_start
+from daemon.api.apps.volumes_views import volumes_document
 from daemon.api.body import json_of
 from daemon.api.operations import ARCHIVE, Call, Operation
+from daemon.apps.autoscaling.explanation import explain, read_autoscaler
 from daemon.apps.git.service import FOLLOW
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys import removal
@@ -39,6 +42,7 @@ from daemon.documents.apps import (
 from daemon.web.answers import LINES, Lines
 from daemon.web.validation import schema
 from mesh.errors import FreecloudError
+from scheduler.distances import describe_distances
 from scheduler.service import parse_manifest
 
 MANIFEST = schema(("manifest",), manifest="string")
@@ -62,8 +66,6 @@ async def show_app(call: Call) -> AppDocument:
         app["name"] in call.services.ledger.state.volumes.apps
         or call.services.scheduler.manifest_of(app["name"]).volume_app
     ):
-        from daemon.api.apps.volumes_views import volumes_document
-
         app["volumes"] = volumes_document(call.services, app["name"])["volumes"]
     if FOLLOW + app["name"] in call.services.ledger.state.secrets:
         from daemon.api.git.follows import follow_document
@@ -71,8 +73,6 @@ async def show_app(call: Call) -> AppDocument:
         with suppress(FreecloudError):  # `status` reports a record that cannot be read
             app["follows"] = follow_document(call.services, app["name"])
     if app["autoscale"] is not None:
-        from daemon.apps.autoscaling.explanation import read_autoscaler
-
         app["autoscaler"] = await read_autoscaler(call.services, app["name"])
     return app
 
@@ -88,9 +88,6 @@ async def list_runs(call: Call) -> Runs:
 
 
 async def why_app(call: Call) -> AppReasons:
-    from daemon.api.apps.scores import replica_scores, spread_lines
-    from scheduler.distances import describe_distances
-
     manifest = call.services.scheduler.manifest_of(call.path("name"))
     view = await call.services.scheduler.view_for(manifest)
     told = call.services.scheduler.why(call.path("name"), view.databases)
@@ -100,8 +97,6 @@ async def why_app(call: Call) -> AppReasons:
     scores = replica_scores(call.services, told.app)
     reasons: AppReasons = {"lines": lines}
     if manifest.autoscale is not None:
-        from daemon.apps.autoscaling.explanation import explain
-
         reasons = await explain(call.services, told.app, manifest, lines)
     if survival := await survival_if_relevant(call.services, manifest):
         reasons["survival"] = survival

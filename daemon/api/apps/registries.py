@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from daemon.api.body import json_of
 from daemon.api.operations import ARCHIVE, Call, Operation
+from daemon.apps.images.messages import CHECK_LOGIN, CheckLogin
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.registries import RegistryLoggedIn, RegistryLoggedOut, RegistryLogins, UploadedImages
 from daemon.secrets import registry_logins
 from daemon.web.validation import schema
 from mesh.errors import RefusedError, UsageError
+from scheduler.images.reference import parse_host
 
 LOGIN = schema(("username", "password"), username="string", password="string", check="boolean")
 
@@ -61,7 +63,6 @@ async def take_archive(call: Call) -> UploadedImages:
 
 async def _check(call: Call, host: str, login: registry_logins.Login) -> str:
     """Ask the registry from the node that would pull. Return a warning if that is not possible."""
-    from daemon.apps.images.messages import CHECK_LOGIN, CheckLogin
     from daemon.deploys.steps.images import tool_nodes
 
     try:
@@ -73,8 +74,6 @@ async def _check(call: Call, host: str, login: registry_logins.Login) -> str:
 
 
 def _host(call: Call) -> str:
-    from scheduler.images.reference import parse_host
-
     try:
         return parse_host(call.path("host"))
     except ValueError as error:

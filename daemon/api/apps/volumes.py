@@ -9,6 +9,7 @@ from typing import Any
 from daemon.api.feature import NodeHooks
 from daemon.api.operations import ARCHIVE, Call, Operation
 from daemon.api.services import Services
+from daemon.apps.volumes import warnings
 from daemon.documents.volumes import (
     SnapshotVolume,
     VolumeOperation,
@@ -47,8 +48,6 @@ def _is_used(services: Services) -> bool:
 def status_warnings(services: Services) -> list[str]:
     if not _is_used(services):
         return []
-    from daemon.apps.volumes import warnings
-
     return list(warnings.status_warnings(services))
 
 

@@ -16,6 +16,7 @@ from daemon.cluster.member_status import live_members, observed
 from daemon.cluster.own_record import INDEX_STEP
 from daemon.cluster.roles import BATTERY, count_absences, suggestion
 from daemon.documents.status import PartTimeCopy, Status, Tolerance
+from daemon.files.part_time import file_lag
 from mesh.names import NodeId
 from mesh.transports.address import is_url
 
@@ -68,8 +69,6 @@ def _tolerance(services: Services, members: Mapping[NodeId, Member], live: set[N
 
 
 def _copy(services: Services, member: Member, is_live: bool) -> PartTimeCopy:
-    from daemon.files.part_time import file_lag
-
     ledger, files = services.ledger, file_lag(services, member.node_id)
     if member.node_id == services.identity.node_id:
         is_connected = ledger.leader is not None

@@ -8,6 +8,8 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import find_member
 from daemon.documents.hosted import HostedVariables
 from daemon.edge.hosted import MEMBERS
+from daemon.edge.hosted.admission import NewHostedNode, add_hosted_node, member_list
+from daemon.edge.hosted.variables import encode_variable
 from daemon.web.validation import schema
 from mesh.errors import UnavailableError, UsageError
 from mesh.security.validation import labels_of
@@ -25,8 +27,6 @@ ADD = schema(
 
 
 async def add_node(call: Call) -> HostedVariables:
-    from daemon.edge.hosted.admission import NewHostedNode, add_hosted_node
-
     services, body = call.services, await json_of(call, ADD)
     if body["provider"] != "manual":
         hint = "use the provider manual here, or run `freecloud nodes add --provider PROVIDER`"
@@ -46,9 +46,6 @@ async def add_node(call: Call) -> HostedVariables:
 
 
 async def show_variables(call: Call) -> HostedVariables:
-    from daemon.edge.hosted.admission import member_list
-    from daemon.edge.hosted.variables import encode_variable
-
     services, notices = call.services, []
     try:
         await services.ledger.read_barrier(deadline=change_deadline(services))

@@ -10,6 +10,7 @@ from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.documents.hosted import Standalone
+from daemon.edge.standalone.state import standalone_warnings
 from daemon.web.validation import schema
 
 SET = schema(
@@ -39,8 +40,6 @@ def status_warnings(services: Services) -> list[str]:
     standalone = services.ledger.state.standalone
     if not standalone.nodes and not standalone.unused:
         return []
-    from daemon.edge.standalone.state import standalone_warnings
-
     return list(standalone_warnings(services))
 
 

@@ -26,6 +26,7 @@ from daemon.documents.files import (
     PartTimeCopies,
     Rekeying,
 )
+from daemon.files.part_time import file_lag
 from daemon.web.validation import check, schema
 from mesh.errors import MissingError, UsageError
 from mesh.names import NodeId
@@ -229,8 +230,6 @@ async def files_status(call: Call) -> FilesStatus:
 
 
 def _extra_copies(services: Services, node_id: NodeId) -> PartTimeCopies:
-    from daemon.files.part_time import file_lag
-
     lag = file_lag(services, node_id)
     return {
         "node": services.ledger.state.members[node_id].name,

@@ -10,14 +10,13 @@ from daemon.files.capacity import check_room
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
 from storage.objects.conditions import refuse_conditions
+from storage.objects.copying import Rename
 
 RENAME = schema(("key", "to"), key="string", to="string", etag="string")
 
 
 async def rename_object(call: Call) -> Lines[RenameProgress]:
     """Stream the progress, because copying a large object takes longer than clients wait for a response."""
-    from storage.objects.copying import Rename
-
     refuse_conditions(call.headers, "renaming an object")
     services, bucket, wanted = call.services, call.path("bucket"), await json_of(call, RENAME)
     key, to = wanted["key"], wanted["to"]

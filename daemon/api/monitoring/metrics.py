@@ -1,4 +1,4 @@
-"""The API routes for metrics. The code behind them is imported at the first request, to keep an idle node small."""
+"""The API routes for metrics."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ import trio
 
 from daemon.api.operations import Call, Operation
 from daemon.documents.metrics import Metrics
+from daemon.monitoring.metrics.cluster import read_current, read_history
+from daemon.monitoring.metrics.query import PARAMETERS, parse_query
 from daemon.web.answers import Content
 from daemon.web.validation import schema
 from mesh.errors import UsageError
@@ -18,9 +20,6 @@ QUERY = schema((), name="string", app="string", node="string", by="string", sinc
 
 
 async def get_metrics(call: Call) -> Metrics:
-    from daemon.monitoring.metrics.cluster import read_current, read_history
-    from daemon.monitoring.metrics.query import PARAMETERS, parse_query
-
     given = call.request.query_params
     query = parse_query({name: ",".join(given.getlist(name)) for name in PARAMETERS})
     if not call.is_set("current"):

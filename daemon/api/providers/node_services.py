@@ -28,11 +28,14 @@ from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.level_check import require_level
 from daemon.documents.hosted import NodeService, NodeServices, ServiceLock, ServiceReserved
+from daemon.edge.hosted.services import admit_service, reserve_service, service_prefix
+from daemon.edge.hosted.variables import decode_members
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
 from mesh.errors import ConflictError, MissingError, UsageError
 from mesh.names import NodeId
 from mesh.security.validation import labels_of
+from scheduler.providers.catalog import find_provider
 
 LOCK_S = 600.0
 """The longest time that a client holds the lock, and that it waits for the lock."""
@@ -87,9 +90,6 @@ async def _hold(emit: Emit[ServiceLock]) -> None:
 
 
 async def reserve(call: Call) -> ServiceReserved:
-    from daemon.edge.hosted.services import reserve_service, service_prefix
-    from scheduler.providers.catalog import find_provider
-
     services, body = call.services, await json_of(call, RESERVE)
     services.headroom.check_ledger()
     state, name = services.ledger.state, body["name"]
@@ -125,8 +125,6 @@ async def reserve(call: Call) -> ServiceReserved:
 
 
 async def admit(call: Call) -> NodeService:
-    from daemon.edge.hosted.services import admit_service
-
     services, body = call.services, await json_of(call, ADMIT)
     record = _find(services, call.path("name"))
     if record.node_id != body["id"]:
@@ -147,8 +145,6 @@ async def remember_source(call: Call) -> NodeServices:
 
 async def note_refreshed(call: Call) -> NodeService:
     """Record the list before the container reports it, because a sleeping one may not connect for days."""
-    from daemon.edge.hosted.variables import decode_members
-
     services, body = call.services, await json_of(call, REFRESHED)
     record = _find(services, call.path("name"))
     given = {member.node_id for member in decode_members(body["members"]).members}
@@ -191,8 +187,6 @@ def _find(services: Services, service_name: str) -> ServiceRecord:
 
 
 def _all(services: Services) -> NodeServices:
-    from daemon.edge.hosted.services import service_prefix
-
     state = services.ledger.state
     records = sorted(state.services.records.values(), key=lambda record: record.name)
     return {

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from daemon.api.operations import Call, Operation
 from daemon.documents.providers import HostingProviders
+from scheduler.providers.catalog import PROVIDERS
 
 
 async def list_providers(call: Call) -> HostingProviders:
-    from scheduler.providers.catalog import PROVIDERS
-
     return {
         "providers": [
             {

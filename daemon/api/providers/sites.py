@@ -11,6 +11,7 @@ from daemon.deploys.views.sites import site_documents
 from daemon.documents.apps import SiteRecorded, Sites
 from daemon.web.validation import schema
 from mesh.errors import MissingError, UpgradeNeeded, UsageError
+from scheduler.providers.catalog import find_provider
 
 PUT = schema(
     ("name", "previous", "workspace"),
@@ -29,8 +30,6 @@ async def list_sites(call: Call) -> Sites:
 
 
 async def put_site(call: Call) -> SiteRecorded:
-    from scheduler.providers.catalog import find_provider
-
     services, body = call.services, await json_of(call, PUT)
     provider = find_provider(call.path("provider"), "sites").name
     site_id, url, project = (body.get(key) or "" for key in ("site_id", "url", "project"))

@@ -1,7 +1,4 @@
-"""Routes for the credential vault: they store credentials that clients have encrypted, and lock or unlock the vault.
-
-The vault's format is imported on first use, so that a node without a vault does not load it.
-"""
+"""Routes for the credential vault: they store credentials that clients have encrypted, and lock or unlock the vault."""
 
 from __future__ import annotations
 
@@ -15,10 +12,15 @@ from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.vault import VaultEntry, VaultEntryRemoved, VaultKey, VaultLock, VaultStatus
+from daemon.providers.keeper.notices import restored_login
 from daemon.providers.vault_entries import verified_entry
 from daemon.web.auth import OWNER
 from daemon.web.validation import decode_base64, schema, strings_of
 from mesh.errors import DamagedError, MissingError, RefusedError, UpgradeNeeded, UsageError
+from scheduler.providers import remote_entries
+from scheduler.providers.catalog import PROVIDERS
+from scheduler.providers.rotation_policy import due_ms, is_automatic
+from scheduler.providers.vault.keys import check_key, read_header
 
 if TYPE_CHECKING:
     from daemon.api.services import Services
@@ -36,8 +38,6 @@ async def show_vault(call: Call) -> VaultStatus:
 
 
 async def replace_vault(call: Call) -> VaultStatus:
-    from scheduler.providers.vault.keys import read_header
-
     body = await json_of(call, REPLACE)
     encoded = decode_base64(body["header"], "header")
     try:
@@ -71,8 +71,6 @@ async def delete_entry(call: Call) -> VaultEntryRemoved:
 
 
 async def unlock(call: Call) -> VaultLock:
-    from scheduler.providers.vault.keys import check_key
-
     key = decode_base64((await json_of(call, UNLOCK))["key"], "key")
     check_key(await _header(call.services), key)
     call.services.vault_key.lend(key, "" if call.principal is OWNER else call.principal.name)
@@ -94,8 +92,6 @@ async def show_key(call: Call) -> VaultKey:
 
 
 async def _header(services: Services) -> Header:
-    from scheduler.providers.vault.keys import read_header
-
     await services.ledger.read_barrier(deadline=change_deadline(services))
     if not services.ledger.state.vault.header:
         raise MissingError("this mesh has no vault", hint="run `freecloud vault init`", code="vault.missing")
@@ -129,11 +125,6 @@ def _status(call: Call) -> VaultStatus:
 
 
 def _entry(call: Call, entry: ledger_vault.VaultEntry) -> VaultEntry:
-    from daemon.providers.keeper.notices import restored_login
-    from scheduler.providers import remote_entries
-    from scheduler.providers.catalog import PROVIDERS
-    from scheduler.providers.rotation_policy import due_ms, is_automatic
-
     vault, provider = call.services.ledger.state.vault, PROVIDERS.get(entry.name)  # a newer node may know more of them
     early, is_restored = vault.is_due_early(entry), restored_login(entry) in call.services.ledger.state.secrets
     due = due_ms(provider, entry.kind, entry.rotation, entry.issued_ms, is_exposed=early) if provider else None

@@ -1,4 +1,4 @@
-"""`/v1/db/import`: loads an uploaded CSV file into a table. The handler imports its code on use."""
+"""`/v1/db/import`: loads an uploaded CSV file into a table."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from starlette.requests import ClientDisconnect
 
 from daemon.api.operations import ARCHIVE, Call, Operation
 from daemon.documents.database import ImportedUpload
+from daemon.sql.csv_import import check_size, import_upload
 from daemon.web.validation import schema
 from mesh.errors import UsageError
 
@@ -16,8 +17,6 @@ CHOICES = {"decimal": (".", ","), "dates": ("dmy", "mdy")}
 
 
 async def import_csv(call: Call) -> ImportedUpload:
-    from daemon.sql.csv_import import check_size, import_upload
-
     options = {name: call.query(name) or None for name in TEXTS}
     for name, value in options.items():
         if value and "\0" in value:

@@ -9,6 +9,7 @@ from consensus.ledger.records import Member
 from daemon.api.feature import NodeHooks, Progress, Recovery
 from daemon.api.services import Services
 from daemon.documents.nodes import NodeLeaving
+from daemon.postgres.archive_rescue import continue_from_archive
 from daemon.postgres.progress import wait_for
 from mesh.errors import DeadlineError, FreecloudError, RefusedError
 from mesh.names import NodeId
@@ -101,8 +102,6 @@ async def after_recovery(services: Services, recovery: Recovery) -> str:
     survivors, target = recovery.survivors, recovery.leader
     if not recovery.were_part_time or not _has_no_copy(services, survivors):
         return _missing_member(services, survivors)
-    from daemon.postgres.archive_rescue import continue_from_archive
-
     context = services.postgres.node.context
     try:
         until = await continue_from_archive(context, target)

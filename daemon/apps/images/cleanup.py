@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from daemon.apps.images.building import prune_build_caches
 from daemon.apps.images.local import GRACE_S
 from daemon.apps.images.retention import current_since_ms, images_of, kept_images
 from daemon.apps.images.sweeper import Sweeper
@@ -103,8 +104,6 @@ class Cleanup:
     async def _prune_caches(self) -> float:
         if not self._images.build_caches.exists():
             return inf
-        from daemon.apps.images.building import prune_build_caches
-
         apps = None
         with suppress(UnavailableError):  # an outdated cluster state could lack an app
             await self._core.ledger.read_barrier(deadline=deadline_in(CHANGE_S))

@@ -17,6 +17,7 @@ from daemon.apps.images.messages import (
     LoginChecked,
     PrepareImage,
 )
+from daemon.secrets.registry_logins import Login
 from mesh.names import Role
 
 if TYPE_CHECKING:
@@ -53,7 +54,6 @@ class ImagePreparer:
 
     async def _check_login(self, caller: Caller, request: CheckLogin) -> LoginChecked:
         from daemon.apps.images.registry_access import check_login
-        from daemon.secrets.registry_logins import Login
 
         return LoginChecked(await check_login(self.images, request.host, Login(request.username, request.password)))
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from daemon.apps.images.building import build_image
 from daemon.apps.images.messages import ARCHIVE_TUNNEL, IMAGES, ImageProgress, LoadedImage, PrepareImage
 from daemon.base.clock import deadline_in
 from mesh.errors import ExhaustedError, FailedError, FreecloudError, UnavailableError
@@ -106,8 +107,6 @@ async def _pull_or_build(node: ImagePreparer, sender: NodeId, request: PrepareIm
             reports.status("waiting for other pulls to finish")
         async with node.transfers:
             return await pull_image(node.images, manifest.container.image, request.architecture, reports.status)
-    from daemon.apps.images.building import build_image
-
     with node.bundles.holding(request.bundle):
         await node.exchange.ensure(request.bundle, [sender], deadline=deadline_in(FETCH_S))
         return await build_image(node.images, manifest, node.bundles, request.bundle, reports.line)

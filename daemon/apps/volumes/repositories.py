@@ -8,6 +8,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Callable, Collection
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from typing import TYPE_CHECKING
 
+from daemon.apps.volumes.rest_server import serve_repository
 from daemon.base.clock import wall_ms
 from daemon.cluster.system_objects import CONTENT_TYPE, SystemObjects
 from mesh.errors import MissingError, UsageError
@@ -48,8 +49,6 @@ class Repositories:
         self, repository_id: str, *, check_write: CheckWrite | None = None
     ) -> AbstractAsyncContextManager[Repository]:
         """Serve one repository to restic on a loopback port during the block; see `serve_repository`."""
-        from daemon.apps.volumes.rest_server import serve_repository
-
         return serve_repository(self._repository(repository_id), check_write=check_write)
 
     async def delete(self, repository_id: str) -> None:

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from daemon.apps.volumes import mounts
+from daemon.apps.volumes.mounts import check_sharing
+from daemon.apps.volumes.warnings import current_view, release_notices
 from daemon.deploys.components import AppComponents
 from daemon.deploys.steps.domains import check_domains
 from daemon.deploys.views.apps import detection_rules
@@ -28,9 +31,6 @@ async def check_draft(services: AppComponents, principal: Principal, draft: Draf
             raise
         raise UsageError(error.what, hint=error.hint, code=error.stable_code) from error  # the user has no such file
     if draft.manifest.container is not None or services.ledger.state.volumes.apps:
-        from daemon.apps.volumes.mounts import check_sharing
-        from daemon.apps.volumes.warnings import current_view
-
         check_sharing(current_view(services), draft.manifest)
     if draft.manifest.is_direct:
         from daemon.sql.direct_access import check_deploy
@@ -49,9 +49,6 @@ async def check_draft(services: AppComponents, principal: Principal, draft: Draf
 def require_mounts(services: AppComponents, draft: Draft) -> None:
     """Refuse `mounts` of an unknown volume. A project's deploy leaves this out, because the owner may come later."""
     if draft.manifest.volume_app:
-        from daemon.apps.volumes import mounts
-        from daemon.apps.volumes.warnings import current_view
-
         mounts.require_mounts(current_view(services), draft.manifest)
 
 
@@ -59,8 +56,6 @@ def volume_notices(services: AppComponents, draft: Draft) -> list[str]:
     """Say what a release would do to the app's existing volumes."""
     if not {draft.manifest.name, draft.manifest.volume_app} & services.ledger.state.volumes.apps.keys():
         return []
-    from daemon.apps.volumes.warnings import current_view, release_notices
-
     return release_notices(current_view(services), draft.manifest)
 
 

@@ -12,8 +12,10 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import Caller
 from daemon.deploys.components import AppComponents
 from daemon.deploys.steps.checks import volume_notices
+from daemon.deploys.steps.front_page import page_to_keep
 from daemon.deploys.steps.resources import lock_packages, open_resources, revoke_unused_databases
 from daemon.deploys.steps.rollouts import deploy_line, follow_release
+from daemon.deploys.steps.snapshots import needs_snapshot, snapshot_before_release
 from daemon.deploys.views.settings import change_documents
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
@@ -90,8 +92,6 @@ async def create_release(
 
 async def _with_front_page(services: AppComponents, draft: Draft, url: str | None) -> Draft:
     if url is None and draft.base is not None:
-        from daemon.deploys.steps.front_page import page_to_keep
-
         url = await page_to_keep(services, draft.manifest)
     origin = replace(draft.manifest.origin, front_page=url or "")
     return replace(draft, manifest=replace(draft.manifest, origin=origin))
@@ -112,8 +112,6 @@ async def _claim_domains(services: AppComponents, draft: Draft, effect: str = ""
 async def _save_volumes(services: AppComponents, name: str, owner: str, emit: Emit[DeployLine]) -> None:
     if owner not in services.ledger.state.volumes.apps:
         return
-    from daemon.deploys.steps.snapshots import needs_snapshot, snapshot_before_release
-
     if not needs_snapshot(services, owner):
         return
     text = "taking a snapshot of the volumes"

@@ -12,13 +12,17 @@ from daemon.base.clock import deadline_in, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import observed
 from daemon.deploys.components import AppComponents
+from daemon.deploys.steps.front_page import front_page_warning
 from daemon.deploys.steps.output import SEARCHED_LINES, OutputRelay, failure_log, last_error, readable, with_full_cause
 from daemon.deploys.steps.secrets import app_secrets_of
+from daemon.deploys.steps.serving import why_down
 from daemon.deploys.views.apps import app_document
 from daemon.deploys.views.logs import LAST_LOG_LINES, log_tail
+from daemon.deploys.views.survival import survival_document
 from daemon.deploys.views.uses import uses_warnings
 from daemon.documents.apps import DeployLine, Outcome, Survival
 from daemon.edge.gateway.exposure import add_access
+from daemon.edge.standalone.waiting import wait_for_buckets
 from daemon.monitoring.replicas import replica_document, report_of
 from daemon.web.answers import Emit
 from mesh.errors import ConflictError, FreecloudError, MissingError, UnavailableError
@@ -27,6 +31,7 @@ from mesh.names import NodeId
 from scheduler.agent.diagnosis import OUT_OF_MEMORY, advise_on_database
 from scheduler.agent.start_record import problem_of
 from scheduler.manifest.manifest import Manifest, decode_manifest
+from scheduler.manifest.settings import changes_between, settings_of
 from scheduler.planning import in_place
 from scheduler.planning.model import is_preparing
 from scheduler.planning.rollout import cannot_start
@@ -193,16 +198,12 @@ class _Rollout:
         return [in_place.notice(app, replaced)] if replaced else []
 
     async def _try_front_page(self, urls: list[str]) -> list[str]:
-        from daemon.deploys.steps.front_page import front_page_warning
-
         placed = _placed(self._services, self._name, self._release)
         warning = await front_page_warning(self._services, placed, urls_from_elsewhere(urls, self._host) or urls)
         return [warning] if warning else []
 
     async def _fallback(self, app: App, is_held: bool) -> str:
         """Wait for the release that the app has returned to, and say whether it serves."""
-        from daemon.deploys.steps.serving import why_down
-
         if await why_down(self._services, app.name, wait=False):
             await self._emit(deploy_line(app.name, self._release, f"waiting for release {app.current} to run again"))
         if problem := await why_down(self._services, app.name, self._manifest.origin.front_page):
@@ -227,8 +228,6 @@ class _Rollout:
             ]
             await self._relay.drain()
             if services.ledger.state.standalone.nodes:
-                from daemon.edge.standalone.waiting import wait_for_buckets
-
                 warnings += await wait_for_buckets(
                     services, app.name, lambda text: self._emit(deploy_line(app.name, release, text))
                 )
@@ -268,8 +267,6 @@ async def survival_if_relevant(services: AppComponents, manifest: Manifest) -> S
     """Return whether an app survives with all trusted nodes off, unless hosted nodes are of no concern to it."""
     if not (manifest.hosted or services.ledger.state.hosted):
         return None
-    from daemon.deploys.views.survival import survival_document
-
     return await survival_document(services, manifest.name)
 
 
@@ -363,8 +360,6 @@ async def follow_release(
 
 def _successor(services: AppComponents, name: str, number: int) -> int | None:
     """Return the app's current release, if it is a later one that has everything that release `number` changed."""
-    from scheduler.manifest.settings import changes_between, settings_of
-
     releases, app = services.ledger.state.releases, services.ledger.state.apps.get(name)
     if app is None or app.current <= number or (own := releases.get((name, number))) is None:
         return None

@@ -13,6 +13,9 @@ from daemon.cluster.member_status import observed
 from daemon.config.api_urls import ingress_address
 from daemon.config.exposure import serves_only_public
 from daemon.deploys.components import AppComponents
+from daemon.deploys.views.move_warnings import move_warnings
+from daemon.deploys.views.published import port_documents, port_warnings
+from daemon.deploys.views.replica_remarks import health_warnings
 from daemon.deploys.views.runs import cron_documents, latest_runs
 from daemon.deploys.views.sites import site_documents
 from daemon.deploys.views.uses import port_of, used_services, users_of, uses_warnings
@@ -46,20 +49,14 @@ def app_summary(services: AppComponents, name: str) -> AppSummary:
     if text := services.scheduler.crowded(name):
         debts.append(text)
     if state.ports.releases:
-        from daemon.deploys.views.published import port_warnings
-
         debts += port_warnings(services, services.ports, name)
     if state.moves.by_app:
-        from daemon.deploys.views.move_warnings import move_warnings
-
         debts += move_warnings(state, name)
     placed = _placed(services, name)
     manifest = decode_manifest(state.releases[name, app.current].manifest)
     is_stopped = state.runs.is_stopped(name)
     debts += () if is_stopped else uses_warnings(services, manifest)
     if manifest.container is not None:
-        from daemon.deploys.views.replica_remarks import health_warnings
-
         debts += health_warnings(services, name, manifest.container)
     summary: AppSummary = {
         "name": name,
@@ -139,8 +136,6 @@ def app_document(services: AppComponents, name: str) -> App:
     if container := manifest.container:
         document["container"] = container_document(container)
     if name in services.ledger.state.ports.owners().values():
-        from daemon.deploys.views.published import port_documents
-
         document["published"] = port_documents(services, services.ports, name)
     return document
 

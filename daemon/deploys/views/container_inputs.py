@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from daemon.apps.images.building_stages import plan_build
+from daemon.apps.images.building_syntax import parse_script
 from daemon.documents.apps import ContainerInputs
 from scheduler.manifest.container_spec import ARCHITECTURES, Container
 
@@ -13,9 +15,6 @@ def container_inputs(container: Container, dockerfile_text: str | None) -> Conta
         return inputs
     inputs["dockerfile"], inputs["context"] = build.path, build.context
     if dockerfile_text is not None:
-        from daemon.apps.images.building_stages import plan_build
-        from daemon.apps.images.building_syntax import parse_script
-
         script = parse_script(build.path, dockerfile_text.encode())
         recipes = [plan_build(script, build.target, dict(build.args), each) for each in ARCHITECTURES.values()]
         inputs["sources"] = sorted({source for recipe in recipes for source in recipe.sources})

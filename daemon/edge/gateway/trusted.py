@@ -16,6 +16,7 @@ from daemon.edge.gateway.demand_reports import REPORT_DEMAND, count_report
 from daemon.edge.gateway.endpoints import GatewayEndpoints
 from daemon.edge.gateway.settings import ingress_config, is_behind_edge
 from daemon.edge.gateway.urls import gateway_scheme
+from daemon.edge.sleep.app_waking import wake_app
 from daemon.local.headroom import Headroom
 from mesh.http.server import Shed
 from mesh.peers.peers import Peers
@@ -43,11 +44,5 @@ def make_ingress(
     ingress = Ingress(settings, upstreams, rng, shed, headroom.is_tight, gateway=gateway)
     register_public_tunnels(server, ingress.serve_tunnel, lambda node_id: gateway_scheme(ledger.state, node_id), shed)
     server.register(REPORT_DEMAND, partial(count_report, ingress))
-    ingress.wake_app = partial(_wake_app, ledger)
+    ingress.wake_app = partial(wake_app, ledger)
     return ingress
-
-
-async def _wake_app(ledger: Ledger, name: str) -> None:
-    from daemon.edge.sleep.app_waking import wake_app
-
-    await wake_app(ledger, name)

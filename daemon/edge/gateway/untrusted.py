@@ -18,6 +18,7 @@ from daemon.documents.status import Addresses
 from daemon.edge.gateway.demand_reports import REPORT_DEMAND, REPORT_EVERY_S, report_of
 from daemon.edge.gateway.endpoints import GatewayEndpoints
 from daemon.edge.gateway.settings import ingress_config, is_behind_edge
+from daemon.edge.standalone.serving import StandaloneProxyRequest
 from daemon.edge.untrusted.local_apps import LocalApps
 from daemon.local.headroom import Headroom
 from daemon.local.refusals import Refusals
@@ -66,8 +67,6 @@ class UntrustedGateway:
         self._is_standalone = bool(config.standalone)
         serving = GatewayProxyRequest
         if self._is_standalone:
-            from daemon.edge.standalone.serving import StandaloneProxyRequest
-
             serving = StandaloneProxyRequest
         self._ingress = Ingress(
             replace(ingress_config(config, addresses), connect_s=HOLD_S, connect_try_s=OPEN_S, inside=None),

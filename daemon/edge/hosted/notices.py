@@ -8,6 +8,7 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Member, MemberStatus
 from daemon.edge.hosted import MEMBERS
 from mesh.names import NodeId
+from scheduler.providers.catalog import PROVIDERS
 
 
 def removed_but_listed(state: LedgerState, node_id: NodeId) -> list[str]:
@@ -20,8 +21,6 @@ def service_warnings(state: LedgerState) -> Iterator[str]:
     """Yield a warning for each service at a provider that has no connected member, or that runs an old version."""
     if not state.services.records or state.mesh is None:
         return
-    from scheduler.providers.catalog import PROVIDERS
-
     active = state.active_members()
     names = {member.name for member in active.values()}
     for service_name, record in sorted(state.services.records.items()):

@@ -24,6 +24,7 @@ from daemon.edge.hosted.variables import (
     decode_members,
     encode_variable,
 )
+from daemon.edge.standalone.location import decode_location
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, MissingError, RefusedError, UsageError
 from mesh.names import node_id_of
@@ -121,8 +122,6 @@ def read_variables(identity: str, members: str, standalone: str = "") -> HostedS
         raise UsageError(f"{MEMBERS} is for another mesh than {IDENTITY}", hint=HINTS[MEMBERS])
     if standalone.strip("\"'") in ("", OFF):
         return start
-    from daemon.edge.standalone.location import decode_location
-
     decode_location(standalone)
     return replace(start, standalone=standalone)
 

@@ -13,11 +13,14 @@ from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_traffic import BYTES_MAX, TRAFFIC_LEVEL, CountTraffic, for_traffic
 from daemon.base.changes import ChangeSignal
 from daemon.base.clock import deadline_in
+from daemon.cluster.allowances import allowance_bytes
+from daemon.edge.quota.meter import AWAIT_TRAFFIC, HOLD_S, AwaitTraffic
 from daemon.edge.untrusted.reports import TokenBucket
 from mesh.errors import FreecloudError
 from mesh.link.link import Link
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
+from mesh.rpc.client import LinkClosedError, call_on
 
 ANSWER_S = PROPOSE_S = RETRY_S = 10.0
 
@@ -54,8 +57,6 @@ class TrafficCounter:
         state = self._ledger.state
         if not (state.hosted and self._ledger.is_leader and state.mesh and state.mesh.feature_level >= TRAFFIC_LEVEL):
             return set()
-        from daemon.cluster.allowances import allowance_bytes
-
         self._paces = {key: self._paces.get(key) or TokenBucket(COUNTS_BURST, COUNT_EVERY_S) for key in state.hosted}
         wanted = set()
         for node_id in state.hosted:
@@ -65,9 +66,6 @@ class TrafficCounter:
         return wanted
 
     async def _poll(self, link: Link, step_bytes: int, scope: trio.CancelScope) -> None:
-        from daemon.edge.quota.meter import AWAIT_TRAFFIC, HOLD_S, AwaitTraffic
-        from mesh.rpc.client import LinkClosedError, call_on
-
         node_id, request = link.hello.node_id, AwaitTraffic(0)
         with scope:
             while link.open and (pace := self._paces.get(node_id)) is not None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.ledger_traffic import NEVER_COUNTED
 from daemon.base.clock import wall_ms, when
+from daemon.cluster import allowances
+from daemon.cluster.allowances import shortages
 from daemon.documents.nodes import NodeTraffic
 from mesh.names import NodeId
 
@@ -13,8 +15,6 @@ def traffic_document(state: LedgerState, node_id: NodeId) -> NodeTraffic | None:
     """Describe a node's traffic in this month, or return None if it is not hosted."""
     if node_id not in state.hosted:
         return None
-    from daemon.cluster import allowances
-
     record, now_ms = state.traffic.records.get(node_id, NEVER_COUNTED), wall_ms()
     return {
         "sent_bytes": record.sent_in_month(now_ms),
@@ -32,6 +32,4 @@ def quota_warnings(state: LedgerState) -> list[str]:
     """Return a warning for each allowance of hours or traffic that runs low."""
     if not state.hosted:
         return []
-    from daemon.cluster.allowances import shortages
-
     return [f"{each.summary}; {each.hint}" for each in shortages(state, wall_ms())]

@@ -9,11 +9,13 @@ from consensus.ledger.ledger_sleep import NEVER_SLEPT, Phase
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Assignment
 from daemon.base.clock import wall_ms, when
+from daemon.cluster.allowances import HOUR_MS, forecast_hours, shared_hours
 from daemon.documents.nodes import NodeSleep
 from daemon.edge.sleep.service import SleepService
 from daemon.edge.untrusted.order_contents import permitted_replicas
 from mesh.names import NodeId
 from scheduler.manifest.manifest import AppKind
+from scheduler.providers.catalog import PROVIDERS
 
 
 def sleep_document(state: LedgerState, service: SleepService, node_id: NodeId) -> NodeSleep | None:
@@ -21,9 +23,6 @@ def sleep_document(state: LedgerState, service: SleepService, node_id: NodeId) -
     status, hosted = service.status(node_id), state.hosted.get(node_id)
     if status is None or hosted is None:
         return None
-    from daemon.cluster.allowances import HOUR_MS, forecast_hours, shared_hours
-    from scheduler.providers.catalog import PROVIDERS
-
     provider = PROVIDERS.get(hosted.provider)
     record, now_ms = state.sleep.records.get(node_id, NEVER_SLEPT), wall_ms()
     is_recorded = record.index and record.phase.value == status

@@ -20,6 +20,8 @@ from daemon.base.changes import ChangeSignal
 from daemon.base.clock import wall_ms
 from daemon.cluster.views import MemberViews
 from daemon.config.limits import NodeLimits
+from daemon.edge.sleep.activity import AWAIT_ACTIVITY, HOLD_S, AwaitActivity
+from daemon.edge.sleep.waker import Facts, RelayNeed, Waker
 from daemon.edge.untrusted.remote_apps import RemoteApps
 from daemon.edge.untrusted.reports import TokenBucket
 from gossip.members import MemberState
@@ -27,7 +29,7 @@ from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
 
-if TYPE_CHECKING:  # most meshes have no node that sleeps, so the machines are imported on first use
+if TYPE_CHECKING:
     from daemon.edge.sleep.activity import Activity
     from daemon.edge.sleep.waker import Facts, RelayNeed, SleepStatus
 
@@ -44,8 +46,6 @@ class Sleeper:
     """A trusted node's record of a peer whose container stops while idle: its status, and the logic that wakes it."""
 
     def __init__(self, node_id: NodeId, wake_s: float) -> None:
-        from daemon.edge.sleep.waker import Waker
-
         self.waker = Waker(node_id, wake_s)
         self.status: SleepStatus = "asleep"
         self.activity: Activity | None = None
@@ -167,8 +167,6 @@ class SleepService:
 
     def _wake_relay(self, records: dict[NodeId, SleepRecord]) -> float:
         """Wake one gateway if a trusted peer is missing. Every node prefers the same one."""
-        from daemon.edge.sleep.waker import RelayNeed
-
         self._relay_need = self._relay_need or RelayNeed()
         linked, view, members = self._peers.linked(), self._views.view(), self._ledger.state.members
         missing = [
@@ -210,8 +208,6 @@ class SleepService:
         return steps.again_at
 
     def _facts(self, node_id: NodeId, sleeper: Sleeper, record: SleepRecord) -> Facts:
-        from daemon.edge.sleep.waker import Facts
-
         member, view = self._ledger.state.members.get(node_id), self._views.view().get(node_id)
         is_idle = sleeper.activity is not None and sleeper.activity.is_idle
         is_leader = self._ledger.is_leader
@@ -244,8 +240,6 @@ class SleepService:
 
     async def _ask(self, node_id: NodeId, sleeper: Sleeper, scope: trio.CancelScope) -> None:
         """Follow the node's activity on one link."""
-        from daemon.edge.sleep.activity import AWAIT_ACTIVITY, HOLD_S, AwaitActivity
-
         with scope:
             while True:
                 await trio.sleep_until(sleeper.pace.take(trio.current_time()))

@@ -26,6 +26,7 @@ from daemon.edge.untrusted.reports import AWAIT_REPORT, Presence
 from daemon.local.confinement import Confinement, find_confinement
 from daemon.local.loopback_port import LoopbackPort
 from daemon.local.ready import say
+from daemon.secrets.bucket_variables import key_variables
 from daemon.sql.replica_secrets import replica_variables
 from daemon.sql.untrusted_tunnel import UntrustedTunnel
 from gossip.record import ReplicaHealth, ReplicaReport
@@ -289,8 +290,6 @@ class LocalApps:
         values = replica_variables(await self._held.secrets(names), f"127.0.0.1:{self._runner_config.database}")
         for name in names:
             if name.startswith(BUCKET_KEY):
-                from daemon.secrets.bucket_variables import key_variables
-
                 values |= key_variables(values.pop(name), f"http://127.0.0.1:{self._runner_config.s3_port}")
         return values
 

@@ -13,6 +13,7 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.files.capacity import check_room
 from daemon.files.cdn.service import Cdn
 from daemon.files.s3.keys import KeyLookup, KeyStore
+from daemon.files.s3.tracing import serve_traced
 from daemon.monitoring.export.service import Exports
 from daemon.web.failures import NAMES_FILES
 from mesh.http.asgi import Application, Receive, Scope, Send
@@ -71,8 +72,6 @@ class S3Port:
         exports = self._exports
         try:
             if exports.wants("traces"):
-                from daemon.files.s3.tracing import serve_traced
-
                 await serve_traced(app, self._sampler, exports.add_spans, scope, receive, send)
             else:
                 await app(scope, receive, send)

@@ -19,6 +19,7 @@ from daemon.monitoring.alerts.certificate_rules import certificate_problems, che
 from daemon.monitoring.alerts.error_rates import ErrorRates
 from daemon.monitoring.alerts.findings import DISK_FULL, HIGH_5XX, MISSING_COPIES, WARNING, Finding, Observation
 from daemon.monitoring.alerts.postgres_rules import check_postgres
+from daemon.monitoring.alerts.shard_copies import count_short_shards
 from daemon.monitoring.alerts.volume_rules import check_volumes
 from daemon.monitoring.replicas import replica_document
 from mesh.errors import FreecloudError
@@ -133,8 +134,6 @@ class Observer:
             if cluster is None:
                 self._without_shards_at = applied
             else:
-                from daemon.monitoring.alerts.shard_copies import count_short_shards
-
                 unreachable, short = count_short_shards(await cluster.facts())
                 rules.check_shards(seen, unreachable=unreachable, short=short)
             return

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from daemon.providers.keeper.notices import rotation_warnings
+
 if TYPE_CHECKING:
     from daemon.cluster.core import NodeCore
     from daemon.edge.sleep.service import SleepService
@@ -49,8 +51,6 @@ class Keeper:
     def warnings(self) -> list[str]:
         if not self._core.ledger.state.vault.entries:
             return []
-        from daemon.providers.keeper.notices import rotation_warnings
-
         failures = self._duties.warnings() if self._duties else []
         return [*rotation_warnings(self._core.ledger.state), *failures]
 

@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 import msgpack
 
 from query.catalog.definitions import ShardedTable
+from query.shards.keys import shards_of
+from query.shards.messages import Measure, Sizes
 from query.shards.writing.involvement import sharded_tables
 
 if TYPE_CHECKING:
@@ -24,9 +26,6 @@ def size_bytes(state: SessionState, relation: int) -> int | None:
 
 
 def _held_bytes(connection: Connection, table: ShardedTable) -> int:
-    from query.shards.keys import shards_of
-    from query.shards.messages import Measure, Sizes
-
     with connection.shards.snapshot(table.oid) as snapshot:
         answers = connection.shards.router.ask_shards(snapshot, shards_of(table), lambda *_: Measure(table.oid))
     total = 0

@@ -6,17 +6,17 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator,
 from dataclasses import field
 from typing import TYPE_CHECKING, Any
 
+from consensus.ledger.records import Member
+from daemon.backup.secret_kinds import Treatment
+from daemon.base.tasks import Work
+from daemon.documents.nodes import NodeLeaving
+from daemon.documents.status import Status
 from mesh.dataclass import dataclass
+from mesh.names import NodeId
 
 if TYPE_CHECKING:
-    from consensus.ledger.records import Member
     from daemon.api.operations import Operation
     from daemon.api.services import Services
-    from daemon.backup.secret_kinds import Treatment
-    from daemon.base.tasks import Work
-    from daemon.documents.nodes import NodeLeaving
-    from daemon.documents.status import Status
-    from mesh.names import NodeId
 
 Progress = Callable[[str], Awaitable[None]]
 """Shows the user a line of progress."""

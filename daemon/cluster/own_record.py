@@ -34,6 +34,7 @@ from mesh.loop.sleep import Sleep, next_grid_time
 from mesh.names import NodeId
 from scheduler.agent.memory_gauge import MemoryGauge
 from scheduler.agent.pressure import PressureGauge
+from scheduler.agent.replica import Replica
 from scheduler.builds.programs import path_fingerprint, visible_programs
 from scheduler.bundles.bundles import BundleStore
 from scheduler.bundles.retention import needed_bundles
@@ -45,7 +46,6 @@ from scheduler.runtimes.sandbox import SandboxLevel
 if TYPE_CHECKING:
     from consensus.ledger.ledger import Ledger
     from gossip.service import Gossip
-    from scheduler.agent.replica import Replica
 
 REFRESH_S = 10.0
 """The interval for sampling load and free disk space. Both are rounded, to keep gossip traffic per node constant."""

@@ -12,11 +12,11 @@ import trio
 from daemon.base.clock import deadline_in, wall_ms
 from daemon.container import is_main_process
 from mesh.errors import FreecloudError
+from mesh.http.messages import RequestHead
 
 if TYPE_CHECKING:
     from consensus.ledger.ledger import Ledger
     from gossip.service import Gossip
-    from mesh.http.messages import RequestHead
     from mesh.http.server import HttpServer
     from scheduler.agent.runner import Runner
     from scheduler.ingress.ingress import Ingress

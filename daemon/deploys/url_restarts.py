@@ -10,23 +10,20 @@ import logging
 from collections.abc import Iterable
 from contextlib import suppress
 from math import inf
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import trio
 
+from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import ReleaseState
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.components import AppComponents
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.views.apps import preferred_url
 from mesh.errors import DamagedError, FreecloudError
+from mesh.names import NodeId
 from scheduler.manifest.manifest import decode_manifest
-
-if TYPE_CHECKING:
-    from consensus.ledger.ledger_state import LedgerState
-    from mesh.names import NodeId
-    from scheduler.runtimes.messages import ReplicaPlan
+from scheduler.runtimes.messages import ReplicaPlan
 
 logger = logging.getLogger(__name__)
 

@@ -4,20 +4,17 @@ from __future__ import annotations
 
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import trio
 
 from daemon.base.clock import deadline_in
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.databases import create_database, drop_database
+from daemon.postgres.node import PostgresNode
+from daemon.sql.instances import Instances
 from mesh.backoff import Backoff
 from mesh.errors import FreecloudError, RefusedError, UnavailableError
 from scheduler.volumes.folders import sync_path
-
-if TYPE_CHECKING:
-    from daemon.postgres.node import PostgresNode
-    from daemon.sql.instances import Instances
 
 CHECK_EVERY_S, REPAIR_S = 10.0, 600.0
 PREFIX = "restoring-"

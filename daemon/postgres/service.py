@@ -5,6 +5,8 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING, TypeVar
 
+from daemon.apps.packages.channel import Channel
+from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.postgres.messages import (
     CREATE,
@@ -19,20 +21,18 @@ from daemon.postgres.messages import (
     Inspection,
     no_server,
 )
+from daemon.sql.instances import Instances
 from mesh.added_fields import at_level
 from mesh.names import Role
+from mesh.rpc.server import Caller, RpcServer
+from mesh.rpc.tunnel import Tunnel
+from scheduler.agent.runner import Runner
 from scheduler.postgres.model import Report
+from storage.objects.service import Files
 
 if TYPE_CHECKING:
-    from daemon.apps.packages.channel import Channel
-    from daemon.cluster.core import NodeCore
     from daemon.postgres.node import PostgresNode
-    from daemon.sql.instances import Instances
-    from mesh.rpc.server import Caller, RpcServer
-    from mesh.rpc.tunnel import Tunnel
-    from scheduler.agent.runner import Runner
     from scheduler.postgres.health import Health
-    from storage.objects.service import Files
 
 T = TypeVar("T")
 

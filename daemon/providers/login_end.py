@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from daemon.client import Client
 from daemon.providers.login import WRITES_MAX, stored_credential
 from daemon.providers.login_refresh import not_logged_in
 from daemon.providers.nodes_records import list_services
 from daemon.providers.rotation import revoke_own_tokens
 from mesh.errors import ConflictError, FreecloudError
 from scheduler.providers.catalog import PROVIDERS
+from scheduler.providers.credential import Credential
 from scheduler.providers.rotation_policy import UNFINISHED
 
 if TYPE_CHECKING:
-    from daemon.client import Client
     from daemon.documents.apps import Sites
     from daemon.documents.logins import LoggedOut
     from daemon.providers.vault import Vault
-    from scheduler.providers.credential import Credential
 
 NAMES_MAX = 10
 

@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from consensus.ledger import ledger_vault
 from daemon.web.validation import decode_base64
 from mesh.errors import DamagedError, UsageError
 from scheduler.providers.vault.keys import verify_entry
-from scheduler.providers.vault.layout import parse_entry
-
-if TYPE_CHECKING:
-    from scheduler.providers.vault.layout import Header
+from scheduler.providers.vault.layout import Header, parse_entry
 
 
 def verified_entry(header: Header, name: str, text: str) -> ledger_vault.VaultEntry:

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
+from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret
+from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import ConflictError
-
-if TYPE_CHECKING:
-    from consensus.ledger.ledger import Ledger
-    from daemon.secrets.keys import KeyHolder
 
 ATTEMPTS = 10
 

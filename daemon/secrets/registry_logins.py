@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import json
 from dataclasses import field
-from typing import TYPE_CHECKING
 
+from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
+from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.dataclass import dataclass
 from mesh.errors import MissingError
-
-if TYPE_CHECKING:
-    from consensus.ledger.ledger import Ledger
-    from daemon.secrets.keys import KeyHolder
 
 PREFIX = "registry:"
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 import secrets
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -20,15 +19,13 @@ from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
 from daemon.documents.database import QueryResult
 from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.sql.instances import Instances
 from daemon.sql.replica_secrets import replica_variables, role_of
 from daemon.sql.sql_access import OWNER
 from mesh.errors import DeadlineError, FailedError, FreecloudError, MissingError
 from query.errors import SqlError
 from scheduler.manifest.manifest import DATABASE, DIRECT, ENGINE
 from scheduler.shared_databases import bound_database, check_engine_owner, databases_in_use
-
-if TYPE_CHECKING:
-    from daemon.sql.instances import Instances
 
 PASSWORD_BYTES = 24
 

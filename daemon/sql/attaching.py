@@ -41,11 +41,11 @@ from query.store.catalog import OWNER
 from query.store.entries import SHARDS_LEVEL, SQL, Reserve
 from query.store.proposing import propose
 from scheduler.manifest.manifest import ENGINE, ENGINE_NAME
+from scheduler.service import Scheduler
 from scheduler.shared_databases import apps_on_engine
 
 if TYPE_CHECKING:
     from daemon.sql.shards.cluster import Cluster
-    from scheduler.service import Scheduler
 
 INSTANCES_MAX = 32
 SIZE_MIN = 1_000_000

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from starlette.requests import Request
+
+from daemon.api.operations import Operation
 from daemon.deploys.caller import require_own_app
 from daemon.web.auth import Principal, granted
-
-if TYPE_CHECKING:
-    from starlette.requests import Request
-
-    from daemon.api.operations import Operation
 
 FOR_OWN_APP = {
     "GET": ("", "/why", "/logs", "/releases", "/runs", "/packages"),

@@ -13,6 +13,7 @@ from daemon.api.services import Services
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import require_own_app
 from daemon.deploys.views.apps import app_document
+from daemon.documents.apps import App
 from daemon.documents.detection import Detection, PostgresEligibility
 from daemon.web.validation import schema, strings_of
 from mesh.errors import ExhaustedError, UsageError
@@ -21,7 +22,6 @@ from scheduler.manifest.manifest import DATABASE
 
 if TYPE_CHECKING:
     from daemon.apps.detection.container_app import Source
-    from daemon.documents.apps import App
 
 DETECT = schema(
     ("folder", "files"),

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import secrets
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from daemon.api.body import json_of
 from daemon.api.git.routes import CHANGE, HOOKS
+from daemon.api.operations import Call
+from daemon.api.services import Services
 from daemon.apps.git import following
 from daemon.apps.git.credentials import read_credential, stored_scopes
 from daemon.apps.git.follow_store import (
@@ -23,10 +24,6 @@ from daemon.apps.git.service import followed_apps
 from daemon.base.clock import when
 from daemon.documents.git import CommitAttempt, FollowedBranch, GitCredential, GitOverview, Unfollowed
 from mesh.errors import UsageError
-
-if TYPE_CHECKING:
-    from daemon.api.operations import Call
-    from daemon.api.services import Services
 
 
 def check_poll(poll_s: int | None) -> None:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import base64
 import math
-from typing import TYPE_CHECKING
 
 from consensus.ledger import ledger_vault
 from consensus.ledger.ledger_vault import VAULT_LEVEL, DeleteEntry, PutEntry, ReplaceVault, for_vault
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
+from daemon.api.services import Services
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.vault import VaultEntry, VaultEntryRemoved, VaultKey, VaultLock, VaultStatus
 from daemon.providers.keeper.notices import restored_login
@@ -21,10 +21,7 @@ from scheduler.providers import remote_entries
 from scheduler.providers.catalog import PROVIDERS
 from scheduler.providers.rotation_policy import due_ms, is_automatic
 from scheduler.providers.vault.keys import check_key, read_header
-
-if TYPE_CHECKING:
-    from daemon.api.services import Services
-    from scheduler.providers.vault.layout import Header
+from scheduler.providers.vault.layout import Header
 
 REPLACE = schema(("version", "header"), version="integer", header="string", entries="object")
 PUT = schema(("revision", "encrypted"), revision="integer", encrypted="string")

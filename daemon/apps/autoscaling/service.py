@@ -5,19 +5,19 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from consensus.ledger.ledger_state import LedgerState
+from daemon.cluster.core import NodeCore
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, MissingError
 from mesh.names import Role
 from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.versioned import Codec
+from scheduler.agent.runner import Runner
+from scheduler.ingress.ingress import Ingress
 from scheduler.manifest.manifest import Autoscaling, decode_manifest
 
 if TYPE_CHECKING:
-    from consensus.ledger.ledger_state import LedgerState
     from daemon.apps.autoscaling.loops import Leader
-    from daemon.cluster.core import NodeCore
-    from scheduler.agent.runner import Runner
-    from scheduler.ingress.ingress import Ingress
 
 ENVELOPE = Codec()
 

@@ -9,11 +9,10 @@ from typing import TYPE_CHECKING
 
 from daemon.apps.compose.problems import Ignored, Place
 from mesh.dataclass import dataclass
-from scheduler.manifest.manifest import DEFAULTS_LEVEL
+from scheduler.manifest.manifest import DEFAULTS_LEVEL, Manifest
 
 if TYPE_CHECKING:
     from scheduler.images.config import ImageConfig
-    from scheduler.manifest.manifest import Manifest
 
 
 class FolderUse(Enum):

@@ -8,20 +8,17 @@ from __future__ import annotations
 import json
 from collections.abc import Collection
 from dataclasses import asdict, field, replace
-from typing import TYPE_CHECKING
 
 from consensus.ledger.ledger_entries import RemoveSecret
+from consensus.ledger.ledger_state import LedgerState
 from daemon.apps.git.service import CREDENTIAL
 from daemon.apps.git.source import Remote
+from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.level_check import require_level
 from daemon.secrets.records import change_secret, read_secret
 from mesh.dataclass import dataclass
 from mesh.errors import MissingError
-
-if TYPE_CHECKING:
-    from consensus.ledger.ledger_state import LedgerState
-    from daemon.cluster.core import NodeCore
 
 PATHS_LEVEL = 30
 """The first feature level whose nodes read the tokens for paths."""

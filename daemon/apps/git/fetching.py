@@ -14,16 +14,17 @@ import stat
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import trio
 
 from daemon.apps.git.credentials import Credential, credential_for, remember_host
 from daemon.apps.git.failures import explain_failure
 from daemon.apps.git.source import COMMIT, Remote, Target, candidates, find_target
+from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from mesh.errors import ExhaustedError, FailedError, MissingError, RefusedError, UnavailableError
 from scheduler.agent.closed_folders import remove_tree
+from scheduler.agent.context import ReplicaContext
 from scheduler.agent.disk_watch import DiskWatch, measure
 from scheduler.agent.replica_files import default_environment, give_tree, write_secrets
 from scheduler.builds.output import BuildLog
@@ -32,10 +33,6 @@ from scheduler.builds.programs import SYSTEM_PATH, NodeInstallation, has_system_
 from scheduler.builds.workspace import START_S_MAX, follow_step
 from scheduler.runtimes.procfs import boottime
 from scheduler.runtimes.runtime import RENEWAL_LIMIT_S, Launch, ResourceLimits
-
-if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
-    from scheduler.agent.context import ReplicaContext
 
 SLOTS = 4
 QUEUE_S, LOOKUP_S, FETCH_S = 900.0, 60.0, 900.0

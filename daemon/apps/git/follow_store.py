@@ -4,21 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from consensus.ledger.ledger_entries import RemoveSecret
+from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import ReleaseState
 from daemon.apps.git import following
 from daemon.apps.git.following import Follow
 from daemon.apps.git.service import FOLLOW
+from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.secrets.records import change_secret, read_secret
 from mesh.errors import FreecloudError, MissingError
 from scheduler.manifest.manifest import decode_manifest
-
-if TYPE_CHECKING:
-    from consensus.ledger.ledger_state import LedgerState
-    from daemon.cluster.core import NodeCore
 
 
 def read_follow(core: NodeCore, app: str) -> Follow | None:

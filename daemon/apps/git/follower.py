@@ -5,26 +5,23 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import trio
 
 from consensus.ledger.leadership import Term, while_leading
 from daemon.apps.git import following
-from daemon.apps.git.fetching import TOO_LARGE
+from daemon.apps.git.fetching import TOO_LARGE, Checkout, Fetcher
 from daemon.apps.git.follow_store import mesh_id_of, newest_release, put_follow, read_follow, release_of
 from daemon.apps.git.following import SHORT, Attempt, Follow, State
 from daemon.apps.git.preparing import Prepared, prepare
 from daemon.apps.git.service import FOLLOW, followed_apps
 from daemon.apps.git.source import GitSource, parse_remote
 from daemon.base.clock import wall_ms
+from daemon.cluster.core import NodeCore
+from daemon.documents.apps import DeployLine
 from mesh.errors import ConflictError, FreecloudError, NoQuorumError, OutcomeUnknown
 from scheduler.manifest.manifest import decode_manifest
-
-if TYPE_CHECKING:
-    from daemon.apps.git.fetching import Checkout, Fetcher
-    from daemon.cluster.core import NodeCore
-    from daemon.documents.apps import DeployLine
 
 PAUSE_S = 0.25
 """Between two looks at the records, because a busy mesh signals a change with every Raft entry."""

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING
 import trio
 
 from daemon.base.children import spawn
+from daemon.cluster.core import NodeCore
 from mesh.dataclass import dataclass
 from mesh.errors import DeadlineError, FailedError, FreecloudError
 
 if TYPE_CHECKING:
     from daemon.apps.git.fetching import Checkout
     from daemon.apps.git.source import GitSource
-    from daemon.cluster.core import NodeCore
 
 PROGRAM = (sys.executable, "-P", "-m", "daemon.apps.git.child")
 NAME = "the process that packs the repository"

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from consensus.ledger.ledger_state import LedgerState
+from daemon.cluster.core import NodeCore
+from scheduler.agent.runner import Runner
 
-    from consensus.ledger.ledger_state import LedgerState
+if TYPE_CHECKING:
     from daemon.apps.git.fetching import Fetcher
     from daemon.apps.git.follower import Deployer
-    from daemon.cluster.core import NodeCore
-    from scheduler.agent.runner import Runner
 
 FOLLOW = "git:follow:"
 """With an app's name, the secret that holds the branch that it follows."""

@@ -6,21 +6,19 @@ import zlib
 from collections import deque
 from collections.abc import AsyncIterable
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
 import trio
 
 from daemon.apps.images.messages import LoadedImage
 from daemon.apps.images.pulling import free_bytes
 from daemon.apps.images.registry_access import IMAGE_BYTES_MAX, LIMITS, LINES_KEPT
+from daemon.apps.images.service import ImageService
 from mesh.errors import ExhaustedError, FailedError
 from scheduler.images.archive import ArchivedImage, invalid, list_images
 from scheduler.images.failures import DAMAGED, disk_full, is_disk_full, last_words, shortened
 from scheduler.manifest.container_spec import ARCHITECTURES, Image
 from scheduler.manifest.manifest import show_size
-
-if TYPE_CHECKING:
-    from daemon.apps.images.service import ImageService
 
 CONVERT_S = 1800.0
 PIECE_BYTES = 1 << 20

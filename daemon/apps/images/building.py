@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING
 import trio
 
 from daemon.apps.images.building_cache import WITHOUT_APP_S, BuildCache, unwanted
+from daemon.apps.images.service import ImageService
 from mesh.errors import UnavailableError
+from scheduler.bundles.bundles import BundleStore
+from scheduler.manifest.container_spec import Image
+from scheduler.manifest.manifest import Manifest
 
 if TYPE_CHECKING:
-    from daemon.apps.images.service import ImageService
-    from scheduler.bundles.bundles import BundleStore
     from scheduler.containers.host import ContainerHost
-    from scheduler.manifest.container_spec import Image
-    from scheduler.manifest.manifest import Manifest
 
 QUEUE_S = 3600.0
 

@@ -19,6 +19,7 @@ from daemon.apps.images.building_settings import StepSettings, load_settings
 from daemon.apps.images.building_stages import Recipe, plan_build
 from daemon.apps.images.building_syntax import INVALID
 from daemon.apps.images.pulling import copy_image, free_bytes, resolve_image
+from daemon.apps.images.service import ImageService
 from daemon.apps.packages.programs import Programs
 from mesh.errors import DeadlineError, FailedError, FreecloudError, UnavailableError, UsageError
 from scheduler.builds.output import Masker
@@ -34,7 +35,6 @@ from scheduler.runtimes.runtime import RunExit, format_memory
 from scheduler.volumes.tools.model import Program
 
 if TYPE_CHECKING:
-    from daemon.apps.images.service import ImageService
     from scheduler.containers.host import ContainerHost
 
 BUILD_S_MAX = 3600.0

@@ -5,22 +5,19 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from math import inf
-from typing import TYPE_CHECKING
 
 import trio
 
 from daemon.apps.images.building import prune_build_caches
 from daemon.apps.images.local import GRACE_S
 from daemon.apps.images.retention import current_since_ms, images_of, kept_images
+from daemon.apps.images.service import ImageService
 from daemon.apps.images.sweeper import Sweeper
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import CHANGE_S
 from mesh.errors import FreecloudError, UnavailableError
 from scheduler.images.manifest import short
 from scheduler.manifest.manifest import show_size
-
-if TYPE_CHECKING:
-    from daemon.apps.images.service import ImageService
 
 SWEEP_EVERY_S = 6 * 3600.0
 """The leader learns of a failed deploy's blobs only by listing the store."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import aclosing
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -17,15 +16,13 @@ from daemon.apps.images.messages import (
     LoginChecked,
     PrepareImage,
 )
+from daemon.apps.images.service import ImageService
 from daemon.secrets.registry_logins import Login
 from mesh.names import Role
-
-if TYPE_CHECKING:
-    from daemon.apps.images.service import ImageService
-    from mesh.rpc.server import Caller, RpcServer
-    from mesh.rpc.tunnel import Tunnel
-    from scheduler.bundles.bundles import BundleStore
-    from scheduler.bundles.transfer import BundleExchange
+from mesh.rpc.server import Caller, RpcServer
+from mesh.rpc.tunnel import Tunnel
+from scheduler.bundles.bundles import BundleStore
+from scheduler.bundles.transfer import BundleExchange
 
 TRANSFERS_MAX = 3
 """Pulls and archives at a time on one node. Others wait."""

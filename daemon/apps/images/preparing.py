@@ -5,26 +5,23 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import trio
 
 from daemon.apps.images.building import build_image
 from daemon.apps.images.messages import ARCHIVE_TUNNEL, IMAGES, ImageProgress, LoadedImage, PrepareImage
+from daemon.apps.images.preparer import ImagePreparer
 from daemon.base.clock import deadline_in
 from mesh.errors import ExhaustedError, FailedError, FreecloudError, UnavailableError
 from mesh.link.methods import FAILURE, SUCCESS, failure_of, rebuilt
+from mesh.names import NodeId
+from mesh.peers.peers import Peers
 from mesh.rpc.failures import sole_error
+from mesh.rpc.tunnel import Tunnel
 from scheduler.images.failures import DISK_FULL, disk_full, is_disk_full
+from scheduler.manifest.container_spec import Image
 from scheduler.manifest.manifest import decode_manifest
 from storage.replication.write_quorum import StoreFullError
-
-if TYPE_CHECKING:
-    from daemon.apps.images.preparer import ImagePreparer
-    from mesh.names import NodeId
-    from mesh.peers.peers import Peers
-    from mesh.rpc.tunnel import Tunnel
-    from scheduler.manifest.container_spec import Image
 
 PREPARE_S = 4 * 3600.0
 """For the whole work, including the wait for other builds. Each step has a shorter limit."""

@@ -11,11 +11,11 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import trio
 
 from daemon.apps.images.registry_access import IMAGE_BYTES_MAX, RegistryAccess, registry_access
+from daemon.apps.images.service import ImageService
 from daemon.cluster.leader_wait import change_deadline
 from daemon.local.headroom import spared_bytes
 from daemon.secrets.registry_logins import RegistryLogins
@@ -28,9 +28,6 @@ from scheduler.images.manifest import CONFIG_BYTES_MAX, ImageManifest, blob_of, 
 from scheduler.images.reference import DOCKER_HUB, Reference, parse_reference
 from scheduler.manifest.container_spec import ARCHITECTURES, Image
 from scheduler.manifest.manifest import show_size
-
-if TYPE_CHECKING:
-    from daemon.apps.images.service import ImageService
 
 Progress = Callable[[str], object]
 

@@ -20,6 +20,7 @@ from urllib.parse import SplitResult, unquote, urlsplit
 
 import trio
 
+from daemon.apps.images.service import ImageService
 from daemon.config.registry_settings import RegistrySettings
 from daemon.secrets.registry_logins import Login
 from mesh.dataclass import dataclass
@@ -30,7 +31,6 @@ from scheduler.images.reference import DOCKER_HUB
 from scheduler.runtimes.runtime import ResourceLimits
 
 if TYPE_CHECKING:
-    from daemon.apps.images.service import ImageService
     from scheduler.containers.host import ContainerHost
 
 REQUEST_S = 120.0

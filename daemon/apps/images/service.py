@@ -10,22 +10,22 @@ from typing import TYPE_CHECKING
 import trio
 
 from daemon.apps.images import BUCKET
+from daemon.apps.packages.channel import Channel
 from daemon.base.clock import deadline_in
+from daemon.cluster.core import NodeCore
 from mesh.errors import MissingError, UnavailableError
+from mesh.rpc.server import RpcServer
+from scheduler.agent.runner import Runner
+from scheduler.images.config import LocalImage
+from scheduler.manifest.container_spec import Image
 from scheduler.manifest.manifest import decode_manifest
+from storage.objects.service import Files
 
 if TYPE_CHECKING:
     from daemon.apps.images.cleanup import Cleanup
     from daemon.apps.images.local import LocalImages
     from daemon.apps.images.store import ImageStore, Progress
-    from daemon.apps.packages.channel import Channel
-    from daemon.cluster.core import NodeCore
-    from mesh.rpc.server import RpcServer
-    from scheduler.agent.runner import Runner
     from scheduler.containers.host import ContainerHost
-    from scheduler.images.config import LocalImage
-    from scheduler.manifest.container_spec import Image
-    from storage.objects.service import Files
 
 BUCKET_CHECK_S = 60.0
 """A new bucket exists this long after its key was stored as a secret."""

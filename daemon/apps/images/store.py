@@ -8,10 +8,10 @@ import stat
 from collections.abc import AsyncGenerator, AsyncIterable, Callable
 from contextlib import aclosing
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import trio
 
+from consensus.ledger.ledger import Ledger
 from daemon.apps.images.blobs import Blobs, verified
 from daemon.cluster.level_check import require_level
 from mesh.errors import MissingError, UsageError
@@ -30,10 +30,7 @@ from scheduler.manifest.container_spec import CONTAINERS_LEVEL, Image
 from scheduler.manifest.manifest import show_size
 from storage.chunks.chunks import CHUNK_BYTES
 from storage.objects.incoming import streamed
-
-if TYPE_CHECKING:
-    from consensus.ledger.ledger import Ledger
-    from storage.objects.service import Files
+from storage.objects.service import Files
 
 Progress = Callable[[str], object]
 

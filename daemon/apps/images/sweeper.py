@@ -6,6 +6,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.records import Release
 from daemon.apps.images.retention import Marker, Sweep, Use, current_since_ms, kept_images, plan_sweep
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import CHANGE_S
@@ -13,8 +15,6 @@ from mesh.dataclass import dataclass
 from mesh.errors import MissingError
 
 if TYPE_CHECKING:
-    from consensus.ledger.ledger import Ledger
-    from consensus.ledger.records import Release
     from daemon.apps.images.store import ImageStore
 
 

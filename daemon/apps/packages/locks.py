@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.ledger.ledger_packages import LOCKS, PackageLock, PutLock, for_packages
+from consensus.ledger.records import Assignment
 from daemon.apps.packages.channel import PLATFORMS, RESOLVE_S, Channel
 from daemon.base.clock import deadline_in, wall_ms
 from mesh.dataclass import dataclass
@@ -27,7 +28,6 @@ from scheduler.runtimes.messages import ReplicaPlan
 if TYPE_CHECKING:
     from consensus.ledger.ledger import Ledger
     from consensus.ledger.ledger_state import LedgerState
-    from consensus.ledger.records import Assignment
 
 COMMIT_S = 30.0
 WAIT_S = 2 * RESOLVE_S + COMMIT_S

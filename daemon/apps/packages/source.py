@@ -6,12 +6,13 @@ from collections.abc import Callable, Mapping
 from functools import cache
 from typing import TYPE_CHECKING
 
+from scheduler.builds.toolchain import PackageSource, Restore
+from scheduler.runtimes.messages import ReplicaPlan
+
 if TYPE_CHECKING:
     from daemon.apps.packages.channel import Channel
     from daemon.apps.packages.environments import Environments, FindLock
     from scheduler.builds.output import BuildLog
-    from scheduler.builds.toolchain import PackageSource, Restore
-    from scheduler.runtimes.messages import ReplicaPlan
 
 
 def package_source(parts: Callable[[], tuple[Channel, FindLock]]) -> PackageSource:

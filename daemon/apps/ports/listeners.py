@@ -8,12 +8,12 @@ import socket
 from collections import Counter
 from collections.abc import Callable, Container, Mapping
 from math import inf
-from typing import TYPE_CHECKING
 
 import trio
 
 from daemon.apps.ports.publications import Publication, publications
 from daemon.apps.ports.service import RETRY_S
+from daemon.cluster.core import NodeCore
 from daemon.config.config import split_address
 from daemon.config.exposure import inside_networks, serves_only_public
 from daemon.config.listeners import BACKLOG, PRIVILEGED_BELOW
@@ -26,9 +26,6 @@ from mesh.loop.descriptors import is_unreserved
 from scheduler.runtimes.socket_rules import RESOLVER
 from scheduler.services.connector import ServiceConnector
 from scheduler.services.streams import abort, splice
-
-if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
 
 logger = logging.getLogger(__name__)
 

@@ -7,18 +7,15 @@ without such a failure send nothing.
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Mapping
-from typing import TYPE_CHECKING
 
 import trio
 
+from daemon.cluster.core import NodeCore
 from mesh.dataclass import dataclass
 from mesh.names import NodeId, Role
 from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.versioned import Codec, Limits
-
-if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
-    from scheduler.services.connector import ServiceConnector
+from scheduler.services.connector import ServiceConnector
 
 RETRY_S = 5.0
 """The interval between attempts to open a port."""

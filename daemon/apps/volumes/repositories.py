@@ -6,18 +6,14 @@ import re
 import secrets
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Collection
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
-from typing import TYPE_CHECKING
 
-from daemon.apps.volumes.rest_server import serve_repository
+from daemon.apps.volumes.rest_server import CheckWrite, Listing, serve_repository
 from daemon.base.clock import wall_ms
 from daemon.cluster.system_objects import CONTENT_TYPE, SystemObjects
 from mesh.errors import MissingError, UsageError
+from scheduler.volumes.repository import Repository
 from storage.objects.incoming import Upload
 from storage.objects.service import Files
-
-if TYPE_CHECKING:
-    from daemon.apps.volumes.rest_server import CheckWrite, Listing
-    from scheduler.volumes.repository import Repository
 
 BUCKET = "_volumes"
 REPOSITORIES = "repositories/"

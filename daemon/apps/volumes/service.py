@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from consensus.ledger.volume_records import AppVolumes, Reason, SnapshotPart
+from daemon.apps.images.service import ImageService
+from daemon.apps.packages.channel import Channel
 from daemon.apps.volumes.messages import (
     PIECE_BYTES,
     READ_FOLDER,
@@ -19,20 +21,18 @@ from daemon.apps.volumes.messages import (
     TakeSnapshot,
 )
 from daemon.base.clock import deadline_in
+from daemon.cluster.core import NodeCore
 from mesh.errors import MissingError, ProtocolError
+from mesh.names import NodeId
+from mesh.rpc.server import Caller, RpcServer
+from scheduler.agent.context import RunRole
+from scheduler.agent.runner import Runner
+from scheduler.runtimes.messages import ReplicaPlan
+from scheduler.runtimes.runtime import Launch
+from storage.objects.service import Files
 
 if TYPE_CHECKING:
-    from daemon.apps.images.service import ImageService
-    from daemon.apps.packages.channel import Channel
     from daemon.apps.volumes.node import VolumeNode
-    from daemon.cluster.core import NodeCore
-    from mesh.names import NodeId
-    from mesh.rpc.server import Caller, RpcServer
-    from scheduler.agent.context import RunRole
-    from scheduler.agent.runner import Runner
-    from scheduler.runtimes.messages import ReplicaPlan
-    from scheduler.runtimes.runtime import Launch
-    from storage.objects.service import Files
 
 EXPORT_S = 24 * 3600.0
 

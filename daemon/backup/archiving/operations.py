@@ -15,11 +15,11 @@ from daemon.backup.archiving.encryption import ArchiveKey
 from daemon.backup.archiving.locations import Location
 from daemon.backup.archiving.records import mesh_level
 from daemon.backup.archiving.sections import Context, Counts
+from daemon.client import Client
 from daemon.version import FEATURE_LEVEL, VERSION
 from mesh.errors import ConflictError, NoQuorumError, UpgradeNeeded
 
 if TYPE_CHECKING:
-    from daemon.client import Client
     from daemon.documents.backup import MeshBackup
 
 SUFFIX = ".fcbackup"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import asdict, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from consensus.ledger.ledger_entries import RemoveSecret
 from consensus.ledger.records import Member, MemberStatus
@@ -14,6 +14,7 @@ from daemon.backup.schedule.problems import SEE, SET_AGAIN, Writer, advice_for
 from daemon.backup.schedule.process import CHECK_S, LIST_S, check_destination
 from daemon.backup.schedule.records import Record, Run, Schedule
 from daemon.backup.schedule.runner import node_name, writer_of
+from daemon.backup.schedule.service import BackupScheduler
 from daemon.backup.schedule.store import change_record, no_schedule, read_record, require_record
 from daemon.backup.schedule.timing import begun, requested
 from daemon.base.clock import deadline_in, when
@@ -27,9 +28,6 @@ from mesh.errors import ConflictError, FreecloudError, MissingError, Unavailable
 from mesh.names import NodeId
 from scheduler.manifest.schedule import normalize_schedule
 from storage.backends.settings import check_credential, check_settings
-
-if TYPE_CHECKING:
-    from daemon.backup.schedule.service import BackupScheduler
 
 SCHEDULE_LEVEL = 21
 REQUEST_LEVEL = 29

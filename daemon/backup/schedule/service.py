@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from consensus.ledger.records import Member
 from daemon.backup.schedule.messages import (
     CHECK,
     GET_PROGRESS,
@@ -16,14 +17,13 @@ from daemon.backup.schedule.messages import (
     Check,
     Progress,
 )
+from daemon.cluster.core import NodeCore
+from mesh.job import Jobs
 from mesh.rpc.server import Caller, RpcServer
 
 if TYPE_CHECKING:
-    from consensus.ledger.records import Member
     from daemon.backup.schedule.runner import Runner
-    from daemon.cluster.core import NodeCore
     from daemon.monitoring.alerts.findings import Finding
-    from mesh.job import Jobs
 
 
 class BackupScheduler:

@@ -10,10 +10,10 @@ import tempfile
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import trio
 
+from consensus.ledger.records import Release
 from daemon.apps.git.source import parse_remote
 from daemon.apps.images.building_context import read_script
 from daemon.apps.images.building_stages import plan_build
@@ -28,9 +28,6 @@ from scheduler.images.reference import DOCKER_HUB, parse_reference
 from scheduler.manifest.access import POSTGRES_DATABASE, access_of, domain_access
 from scheduler.manifest.container_spec import ARCHITECTURES, Dockerfile
 from scheduler.manifest.manifest import Manifest, decode_manifest
-
-if TYPE_CHECKING:
-    from consensus.ledger.records import Release
 
 FETCH_S = 600.0
 NAMED_MAX = 5

@@ -15,9 +15,13 @@ from daemon.apps.images.preparing import FETCH_S, PREPARE_S
 from daemon.apps.images.retention import RELEASES_KEPT, images_of, kept_images
 from daemon.base.clock import deadline_in
 from daemon.cluster.level_check import require_level
+from daemon.deploys.components import AppComponents
 from daemon.deploys.steps.output import readable
 from daemon.deploys.steps.rollouts import deploy_line
+from daemon.documents.apps import DeployLine
+from daemon.web.answers import Emit
 from mesh.errors import MissingError, OutcomeUnknown, UnavailableError, UnreachableError, UsageError
+from scheduler.images.config import ImageConfig
 from scheduler.images.index import WRONG_ARCHITECTURE, wrong_architecture
 from scheduler.images.manifest import short
 from scheduler.manifest.container_spec import CONTAINERS_LEVEL, Container, Image
@@ -30,10 +34,6 @@ from scheduler.planning.scaling import replicas_after
 from storage.objects.incoming import streamed
 
 if TYPE_CHECKING:
-    from daemon.deploys.components import AppComponents
-    from daemon.documents.apps import DeployLine
-    from daemon.web.answers import Emit
-    from scheduler.images.config import ImageConfig
     from scheduler.manifest.drafts import Draft
 
 EMPTY_TAR = bytes(1024)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from daemon.apps.domains.ownership import custom_domains, is_public, serves_http
 from daemon.apps.ports.publications import publications
+from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
 from daemon.config.config import is_loopback
 from daemon.config.exposure import exposure_of, is_ingress_open, serves_only_public
@@ -14,9 +15,6 @@ from daemon.documents.apps import DeployLine
 from daemon.documents.ingress import Exposure
 from daemon.edge.gateway.urls import exposure_warnings, gateway_url
 from gossip.record import EXPOSE_LEVEL
-
-if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
 
 NAMES_MAX = 50
 

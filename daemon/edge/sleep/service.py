@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -20,18 +19,14 @@ from daemon.base.changes import ChangeSignal
 from daemon.base.clock import wall_ms
 from daemon.cluster.views import MemberViews
 from daemon.config.limits import NodeLimits
-from daemon.edge.sleep.activity import AWAIT_ACTIVITY, HOLD_S, AwaitActivity
-from daemon.edge.sleep.waker import Facts, RelayNeed, Waker
+from daemon.edge.sleep.activity import AWAIT_ACTIVITY, HOLD_S, Activity, AwaitActivity
+from daemon.edge.sleep.waker import Facts, RelayNeed, SleepStatus, Waker
 from daemon.edge.untrusted.remote_apps import RemoteApps
 from daemon.edge.untrusted.reports import TokenBucket
 from gossip.members import MemberState
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
-
-if TYPE_CHECKING:
-    from daemon.edge.sleep.activity import Activity
-    from daemon.edge.sleep.waker import Facts, RelayNeed, SleepStatus
 
 ANSWER_S = PROPOSE_S = 10.0
 RETRY_S = 1.0

@@ -25,10 +25,10 @@ from gossip.record import ReplicaHealth
 from mesh.errors import MissingError
 from mesh.rpc.server import Caller, RpcServer
 from mesh.security.identity import encrypt_to
+from scheduler.agent.runner import Runner
 
 if TYPE_CHECKING:
     from daemon.edge.standalone.reader import BucketReader
-    from scheduler.agent.runner import Runner
 
 AWAKE_S_MAX = 900.0
 """An unsaved build keeps the node awake for this long, so that a failing bucket does not use up its free hours."""

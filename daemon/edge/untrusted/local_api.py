@@ -17,12 +17,12 @@ from daemon.version import FEATURE_LEVEL, VERSION
 from daemon.web import health
 from daemon.web.auth import principal_of_socket
 from mesh.errors import FreecloudError, RefusedError
+from mesh.http.asgi import Application, Receive, Scope, Send
 from mesh.names import NodeId
 from storage.chunks.lazy_store import LazyChunkStore
 
 if TYPE_CHECKING:
     from daemon.web.answers import Emit
-    from mesh.http.asgi import Application, Receive, Scope, Send
 
 
 class UntrustedApi:

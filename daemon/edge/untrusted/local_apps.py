@@ -32,7 +32,7 @@ from daemon.sql.untrusted_tunnel import UntrustedTunnel
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.faults import Isolation
 from mesh.http.streams import ByteStream
-from mesh.names import NodeId
+from mesh.names import MeshId, NodeId
 from mesh.peers.peers import Peers
 from mesh.rpc.server import RpcServer
 from mesh.security.identity import Identity
@@ -46,6 +46,8 @@ from scheduler.ingress.routes import Target
 from scheduler.ingress.tunnel_handler import register_landing
 from scheduler.manifest.manifest import BUCKET_KEY
 from scheduler.planning.model import is_first_start
+from scheduler.ports import LocalPort
+from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
 
@@ -55,9 +57,6 @@ if TYPE_CHECKING:
     from daemon.apps.packages.environments import FindLock
     from daemon.edge.standalone.build_server import BuildServer
     from daemon.edge.standalone.reader import BucketReader
-    from mesh.names import MeshId
-    from scheduler.ports import LocalPort
-    from scheduler.runtimes.messages import ReplicaPlan
 
 DECLINED = "this node has no sandbox, so it runs only one app"
 PACKED_BUILD = "packed-build"

@@ -11,7 +11,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import trio
@@ -23,6 +22,7 @@ from daemon.cluster.core import NodeCore
 from daemon.config.api_settings import split_name
 from daemon.files.cdn.freshness import Freshness
 from daemon.files.cdn.messages import PREFIX, PUBLIC_LEVEL
+from daemon.files.cdn.service import Cdn
 from daemon.files.cdn.settings import Settings, decode, encode, plain_host, split_host
 from daemon.secrets.bucket_keys import PREFIX as KEY_PREFIX
 from daemon.secrets.sealed_secrets import SealedSecrets
@@ -31,9 +31,6 @@ from mesh.http.proxies import Network, is_within
 from storage.objects.service import Files
 from storage.s3.cors_rules import CorsRule
 from storage.s3.public_settings import PRIVATE, WebAccess
-
-if TYPE_CHECKING:
-    from daemon.files.cdn.service import Cdn
 
 ATTEMPTS = 10
 SWEEP_S = 10.0

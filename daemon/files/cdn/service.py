@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from daemon.cluster.core import NodeCore
 from daemon.files.cdn.messages import COUNTS, PREFIX, Counts
 from mesh.rpc.server import Caller, RpcServer
+from storage.objects.service import Files
 
 if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
     from daemon.files.cdn.directory import Directory
     from daemon.files.cdn.purger import Purger
-    from storage.objects.service import Files
 
 
 class Cdn:

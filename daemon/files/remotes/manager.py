@@ -12,7 +12,6 @@ import random
 from contextlib import suppress
 from dataclasses import replace
 from math import inf
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -29,15 +28,12 @@ from daemon.files.remotes.records import Records, RemoteRecord, read_records
 from daemon.files.remotes.source import MeshSource
 from mesh.errors import DamagedError, FreecloudError, MissingError, UnavailableError
 from mesh.names import NodeId
+from scheduler.bundles.transfer import BundleExchange
 from scheduler.providers.remote_entries import entry_of
 from storage.chunks.chunks import name_of
 from storage.maintenance.remote_copies import RemoteCopies
 from storage.objects.service import Files
 from storage.replication.replicator import ChunkReplicator
-
-if TYPE_CHECKING:
-    from daemon.files.remotes.folders import FolderTasks
-    from scheduler.bundles.transfer import BundleExchange
 
 REPORT_S = 5.0
 REPORT_EVERY_S = 30.0

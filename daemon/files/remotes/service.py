@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from consensus.groups.service import Groups
+from daemon.cluster.core import NodeCore
 from daemon.files.remotes.messages import (
     EMPTY_RECORD_BYTES,
     FETCH,
@@ -18,14 +20,12 @@ from daemon.files.remotes.messages import (
     RemoteRequest,
 )
 from mesh.rpc.server import Caller, RpcServer
+from scheduler.bundles.transfer import BundleExchange
+from storage.objects.service import Files
+from storage.replication.replicator import ChunkReplicator
 
 if TYPE_CHECKING:
-    from consensus.groups.service import Groups
-    from daemon.cluster.core import NodeCore
     from daemon.files.remotes.manager import Manager
-    from scheduler.bundles.transfer import BundleExchange
-    from storage.objects.service import Files
-    from storage.replication.replicator import ChunkReplicator
 
 
 class RemoteService:

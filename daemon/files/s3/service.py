@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import socket
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from functools import partial
@@ -10,30 +11,28 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from daemon.cluster.core import NodeCore
 from daemon.config.config import Config, is_loopback
 from daemon.config.listeners import trio_listener
 from daemon.config.serving_limits import for_api
 from daemon.documents.status import Addresses
 from daemon.edge.untrusted.orders import S3_TUNNEL
+from daemon.files.cdn.service import Cdn
+from daemon.monitoring.export.service import Exports
 from mesh.errors import UnavailableError
 from mesh.http.asgi import Receive, Scope, Send, serve_asgi
+from mesh.http.server import HttpServer
 from mesh.names import Role
+from mesh.rpc.server import Caller, RpcServer
+from mesh.rpc.tunnel import Tunnel
 from scheduler.manifest.manifest import BUCKET_KEY
+from storage.chunks.lazy_store import LazyChunkStore
+from storage.objects.service import Files
+from storage.objects.versions import Versions
 
 if TYPE_CHECKING:
-    import socket
-
-    from daemon.cluster.core import NodeCore
-    from daemon.files.cdn.service import Cdn
     from daemon.files.s3.port import S3Port
     from daemon.files.s3.tunnel_server import S3TunnelServer
-    from daemon.monitoring.export.service import Exports
-    from mesh.http.server import HttpServer
-    from mesh.rpc.server import Caller, RpcServer
-    from mesh.rpc.tunnel import Tunnel
-    from storage.chunks.lazy_store import LazyChunkStore
-    from storage.objects.service import Files
-    from storage.objects.versions import Versions
 
 OpenSecrets = Callable[[tuple[str, ...]], Awaitable[Mapping[str, str]]]
 

@@ -4,22 +4,20 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 from consensus.ledger import ledger_alerts
 from consensus.ledger.ledger_alerts import ALERTS_LEVEL, AlertRecord
 from consensus.ledger.ledger_state import LedgerState
 from daemon.base.clock import when
+from daemon.cluster.core import NodeCore
 from daemon.documents.alerts import Alert, AlertDelivery, Alerts
 from daemon.documents.status import Status
 from daemon.monitoring.alerts import findings
 from daemon.monitoring.alerts.alerter import progress_of
+from daemon.monitoring.alerts.service import AlertService
+from daemon.monitoring.export.service import Exports
 from mesh.errors import UpgradeNeeded
-
-if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
-    from daemon.monitoring.alerts.service import AlertService
-    from daemon.monitoring.export.service import Exports
 
 _STATES: dict[int, Literal["sent", "dropped"]] = {
     ledger_alerts.OPENING_DROPPED: "dropped",

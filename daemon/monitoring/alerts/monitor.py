@@ -3,26 +3,23 @@
 from __future__ import annotations
 
 from math import inf
-from typing import TYPE_CHECKING
 
 import trio
 
 from consensus.ledger.ledger_alerts import AlertRecord, for_alerts
 from daemon.base.clock import wall_ms
+from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import live_members
 from daemon.monitoring.alerts.alerter import LOOK_S_MAX, Alerter, Send, Situation, look_every_s
 from daemon.monitoring.alerts.certificate_rules import certificate_warnings
 from daemon.monitoring.alerts.findings import SNAPSHOT_OVERDUE
 from daemon.monitoring.alerts.observer import Observer
+from daemon.monitoring.alerts.sources import AlertSources
 from daemon.monitoring.export.items import Notice
 from daemon.monitoring.export.messages import RECORD
+from daemon.monitoring.export.service import Exports
 from mesh.errors import ConflictError, FreecloudError, RefusedError
 from mesh.loop.sleep import Sleep, next_grid_time
-
-if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
-    from daemon.monitoring.alerts.sources import AlertSources
-    from daemon.monitoring.export.service import Exports
 
 PROPOSE_S = 5.0
 

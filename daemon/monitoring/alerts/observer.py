@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import defaultdict
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -13,21 +12,19 @@ from consensus.ledger.records import Member
 from daemon.apps.volumes.warnings import current_view
 from daemon.base.clock import wall_ms
 from daemon.cluster.allowances import shortages
+from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
+from daemon.documents.apps import Replica
 from daemon.monitoring.alerts import rules
 from daemon.monitoring.alerts.certificate_rules import certificate_problems, check_certificates
 from daemon.monitoring.alerts.error_rates import ErrorRates
 from daemon.monitoring.alerts.findings import DISK_FULL, HIGH_5XX, MISSING_COPIES, WARNING, Finding, Observation
 from daemon.monitoring.alerts.postgres_rules import check_postgres
 from daemon.monitoring.alerts.shard_copies import count_short_shards
+from daemon.monitoring.alerts.sources import AlertSources
 from daemon.monitoring.alerts.volume_rules import check_volumes
 from daemon.monitoring.replicas import replica_document
 from mesh.errors import FreecloudError
-
-if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
-    from daemon.documents.apps import Replica
-    from daemon.monitoring.alerts.sources import AlertSources
 
 SHARDS_S = 1.0
 """A long entry can keep the SQL store busy. The shards are then left out of this observation."""

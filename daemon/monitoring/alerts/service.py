@@ -8,12 +8,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from consensus.ledger.ledger_alerts import ALERTS_LEVEL
+from daemon.cluster.core import NodeCore
+from daemon.monitoring.alerts.sources import AlertSources
+from daemon.monitoring.export.service import Exports
 
 if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
     from daemon.monitoring.alerts.monitor import Monitor
-    from daemon.monitoring.alerts.sources import AlertSources
-    from daemon.monitoring.export.service import Exports
 
 
 class AlertService:

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import asdict, replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 import trio
 
+from consensus.ledger.records import SecretRecord
 from daemon.base.clock import wall_ms
+from daemon.cluster.core import NodeCore
 from daemon.monitoring.export.accounts import Account, Progress
 from daemon.monitoring.export.destinations import Destination
 from daemon.monitoring.export.items import Notice, Span
@@ -17,16 +18,12 @@ from daemon.monitoring.export.messages import RECORD
 from daemon.monitoring.export.process import ExportProcess, ProcessFailure
 from daemon.monitoring.export.producers import forward_events, sample_metrics
 from daemon.monitoring.export.send_queue import outcome
+from daemon.monitoring.export.service import Exports
 from daemon.monitoring.export.sinks.base import Delivery
 from daemon.monitoring.export.store import Destinations, DestinationStore
 from daemon.monitoring.export.wire import Item, Message
+from daemon.monitoring.metrics.families import ReadSample
 from mesh.errors import DamagedError, MissingError, UsageError
-
-if TYPE_CHECKING:
-    from consensus.ledger.records import SecretRecord
-    from daemon.cluster.core import NodeCore
-    from daemon.monitoring.export.service import Exports
-    from daemon.monitoring.metrics.families import ReadSample
 
 ATTEMPT_S = 25.0
 ITEMS_PER_MESSAGE = 200

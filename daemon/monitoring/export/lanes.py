@@ -11,14 +11,12 @@ from collections.abc import Callable, Sequence
 from math import inf
 from pathlib import Path
 from types import ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from daemon.monitoring.export.accounts import Progress
+from daemon.monitoring.export.logs import LogTailer
 from daemon.monitoring.export.send_queue import SendQueue, outcome
 from daemon.monitoring.export.sinks.base import Delivery, Sink
-
-if TYPE_CHECKING:
-    from daemon.monitoring.export.logs import LogTailer
 
 TAIL_S = 1.0
 LINE_OVERHEAD_BYTES = 300

@@ -10,17 +10,16 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from daemon.cluster.core import NodeCore
 from daemon.local.events import Event
 from daemon.monitoring.export.counters import export_samples
 from daemon.monitoring.export.destinations import Destination
 from daemon.monitoring.export.items import LogLine, Point, PointKind
 from daemon.monitoring.export.points import read_points
-from daemon.monitoring.metrics.families import PREFIX
+from daemon.monitoring.metrics.families import PREFIX, ReadSample
 
 if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
     from daemon.monitoring.export.exporter import Exporter
-    from daemon.monitoring.metrics.families import ReadSample
 
 
 async def sample_metrics(core: NodeCore, read_sample: ReadSample, exporter: Exporter, destination: Destination) -> None:

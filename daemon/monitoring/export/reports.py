@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import secrets
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import trio
 
@@ -19,12 +19,10 @@ from daemon.monitoring.export.exporter import Exporter
 from daemon.monitoring.export.items import LogLine, Notice, Point, PointKind, Span
 from daemon.monitoring.export.messages import REPORT, NodeReport, ReportRequest
 from daemon.monitoring.export.send_queue import outcome
+from daemon.monitoring.export.service import Exports
 from daemon.monitoring.export.sinks.base import Delivery
 from daemon.monitoring.export.wire import Item
 from mesh.errors import FreecloudError, MissingError, UsageError
-
-if TYPE_CHECKING:
-    from daemon.monitoring.export.service import Exports
 
 NODES_AT_ONCE = 32
 

@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
+from daemon.cluster.core import NodeCore
 from daemon.monitoring.export.messages import EMPTY_RECORD_BYTES, RECORD, REPORT, NodeReport, ReportRequest
+from daemon.monitoring.metrics.families import ReadSample
 from mesh.rpc.server import Caller, RpcServer
 
 if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
     from daemon.monitoring.export.exporter import Exporter
     from daemon.monitoring.export.items import Notice, Span
     from daemon.monitoring.export.sinks.base import Delivery
-    from daemon.monitoring.metrics.families import ReadSample
 
 
 class Exports:

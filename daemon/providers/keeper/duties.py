@@ -6,7 +6,6 @@ It rotates the credentials, and watches the providers' logs for sleeping nodes t
 from __future__ import annotations
 
 from math import inf
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -17,14 +16,12 @@ from daemon.cluster.core import NodeCore
 from daemon.edge.sleep.service import SleepService
 from daemon.providers.keeper.notices import due_ms, restored_login
 from daemon.providers.keeper.process import start_child
+from daemon.providers.keeper.service import Keeper
 from daemon.secrets.unlocked import UNLOCK_S
 from mesh.backoff import Backoff
 from mesh.errors import DeadlineError, FreecloudError, RefusedError
 from scheduler.providers import rotation_policy as policy
 from scheduler.providers.catalog import PROVIDERS
-
-if TYPE_CHECKING:
-    from daemon.providers.keeper.service import Keeper
 
 ROTATE_S_MAX = 600.0
 RETRY_S_MIN, RETRY_S_MAX = 60.0, 6 * 3600.0

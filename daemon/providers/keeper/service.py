@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from daemon.cluster.core import NodeCore
+from daemon.edge.sleep.service import SleepService
 from daemon.providers.keeper.notices import rotation_warnings
 
 if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
-    from daemon.edge.sleep.service import SleepService
     from daemon.providers.keeper.duties import Duties
     from daemon.providers.keeper.tasks import Tasks
 

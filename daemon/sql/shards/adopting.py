@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from itertools import groupby
-from typing import TYPE_CHECKING
 
 import trio
 
+from daemon.cluster.core import NodeCore
 from daemon.sql.shards.cluster import Cluster
 from daemon.sql.shards.leading import propose_change
 from mesh.errors import DeadlineError, FreecloudError
@@ -18,9 +18,6 @@ from query.shards.placing.facts import Facts
 from query.shards.shard_map import INSTANCE_PREFIX
 from query.shards.transitions import Adopt
 from query.store.refusals import CODE
-
-if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
 
 RETRY_S = 0.2
 RANGES_SHOWN = 20

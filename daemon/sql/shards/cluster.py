@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 import apsw
 import trio
@@ -14,6 +14,7 @@ from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.leader_duties import GossipStatus
 from consensus.ledger.records import PART_TIME_LEVEL, Member, MemberStatus
 from daemon.base.clock import wall_ms
+from daemon.cluster.core import NodeCore
 from daemon.cluster.rationing import is_rationed
 from daemon.sql.shards.calls import ShardCalls
 from mesh.errors import FreecloudError, RefusedError
@@ -25,9 +26,6 @@ from query.shards.placing.facts import Candidate, Facts
 from query.shards.placing.safety import endangered_by_removal, left_on, shard_warnings
 from query.shards.shard_map import INSTANCE_PREFIX
 from query.store.tables import StoreTables
-
-if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
 
 ASK_S = 10.0
 """For a holder to answer, including the start of its SQL process."""

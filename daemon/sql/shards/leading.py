@@ -6,12 +6,12 @@ It polls the nodes and servers that store shards, and proposes the coordinator's
 from __future__ import annotations
 
 from math import inf
-from typing import TYPE_CHECKING
 
 import trio
 
 from consensus.ledger.leadership import Term
 from consensus.ledger.records import PART_TIME_LEVEL
+from daemon.cluster.core import NodeCore
 from daemon.sql.shards.cluster import Cluster
 from mesh.errors import FreecloudError
 from query.shards.messages import Poll, Report
@@ -21,9 +21,6 @@ from query.shards.transitions import Adopt, Advance, AdvanceWithExtras, MapEntry
 from query.store.entries import SHARDS_LEVEL, SQL
 from query.store.proposing import propose
 from query.store.refusals import CODE
-
-if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
 
 ROUND_S = 3.0
 """A round ends without the holders that have been silent for this long. Their reports count in a later round."""

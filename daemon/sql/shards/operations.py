@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import msgpack
 
 from consensus.layout.table import PARTITIONS
+from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import find_member
 from daemon.sql.shards.adopting import adopt
 from daemon.sql.shards.cluster import Cluster
 from daemon.sql.shards.leading import propose_change
+from daemon.sql.shards.service import Shards
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, MissingError, RefusedError, UsageError
 from query.shards.messages import Measure, Sizes
@@ -22,10 +23,6 @@ from query.shards.placing.safety import available_copies, shard_warnings, valid_
 from query.shards.shard_map import INSTANCE_PREFIX, Holder
 from query.shards.transitions import PINNED_MAX, Forget, Pin
 from query.store.refusals import CODE
-
-if TYPE_CHECKING:
-    from daemon.cluster.core import NodeCore
-    from daemon.sql.shards.service import Shards
 
 SEE = "see `freecloud db shards`"
 

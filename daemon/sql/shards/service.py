@@ -9,17 +9,17 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.leadership import Term, while_leading
+from consensus.ledger.records import Member
+from daemon.cluster.core import NodeCore
+from daemon.sql.shards.calls import ShardCalls
 from mesh.errors import DamagedError
+from mesh.names import NodeId
+from query.store.tables import StoreTables
 
 if TYPE_CHECKING:
-    from consensus.fsm.sqlite_part import SqlitePart
-    from consensus.ledger.records import Member
-    from daemon.cluster.core import NodeCore
-    from daemon.sql.shards.calls import ShardCalls
     from daemon.sql.shards.cluster import Cluster
-    from mesh.names import NodeId
-    from query.store.tables import StoreTables
 
 LOOK_S = 0.5
 """A leader looks for the first sharded table at most this often, and only after an entry was applied."""

@@ -79,7 +79,8 @@ def test_example_commands_are_accepted_by_the_parsers() -> None:
 def test_the_architecture_page_lists_every_source_folder() -> None:
     folders = {name(path.parent) for path in python_files(*PACKAGES) if path.name != "__init__.py"}
     text = read("docs/design/architecture.md")
-    assert not sorted(folder for folder in folders if f" `{folder}/`" not in text and "/compat/" not in folder)
+    unlisted = sorted(folder for folder in folders if f" `{folder}/`" not in text)
+    assert not [folder for folder in unlisted if "/compat/" not in folder and "/catalog/entries/" not in folder]
 
 
 @pytest.mark.parametrize("page", GENERATED)

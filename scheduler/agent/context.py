@@ -197,10 +197,16 @@ async def remove_folder(around: ReplicaContext, folder: ReplicaFolder) -> None:
 
 
 def disk_watch(
-    around: ReplicaContext, folder: ReplicaFolder, limit_bytes: int, run: Run, *, is_soft: bool
+    around: ReplicaContext, folder: ReplicaFolder, limit_bytes: int, run: Run, *, is_soft: bool, has_volumes: bool
 ) -> DiskWatch:
     """Return the watch over what a run writes outside its volumes."""
-    watch = DiskWatch((folder.work, folder.tmp), limit_bytes, lambda: descendants(run.facts.shim_pid), is_soft=is_soft)
+    watch = DiskWatch(
+        (folder.work, folder.tmp),
+        limit_bytes,
+        lambda: descendants(run.facts.shim_pid),
+        is_soft=is_soft,
+        has_volumes=has_volumes,
+    )
     if around.images is not None and os.getuid() != 0 and folder.holds_container:
         from scheduler.agent.container_checks import measure_inside
 

@@ -46,6 +46,8 @@ class DiskWatch:
         limit_bytes: The limit on the folders' total size.
         processes: Returns the app's pids. Deleted files that these processes hold open count too.
         is_soft: Whether the limits apply only while the disk is nearly full.
+        has_volumes: Whether the app has volumes. A deleted file may then be a volume's, such as a large one that is
+            still being downloaded, so it counts only while the disk is nearly full, as the volumes' own sizes do.
     """
 
     folders: tuple[Path, ...]
@@ -54,6 +56,7 @@ class DiskWatch:
     entries_max: int = ENTRIES_MAX
     measure: Callable[[tuple[Path, ...], int], tuple[int, int]] | None = None  # replaces the function of that name
     is_soft: bool = False
+    has_volumes: bool = False
     used_bytes: int | None = None  # as of the last `look`
     _was_low: bool = False
     _free_bytes: int = -1
@@ -85,7 +88,8 @@ class DiskWatch:
         added_bytes, added_files = (built.added_bytes, built.added_files) if built is not None else (0, 0)
         used_bytes, entries = (self.measure or measure)(self.folders, self.entries_max + added_files)
         used_bytes, entries = used_bytes - added_bytes, entries - added_files
-        used_bytes += removed_and_open(self.processes(), {folder.stat().st_dev for folder in self.folders})
+        if not self.has_volumes or self._is_low():
+            used_bytes += removed_and_open(self.processes(), {folder.stat().st_dev for folder in self.folders})
         self._free_bytes, self._walked_at, self._walk_s = free_bytes, now, time.monotonic() - now
         self.used_bytes = max(0, used_bytes)
         self._was_low = self.is_soft and self._is_low()

@@ -259,7 +259,15 @@ class OneOff:
             await trio.sleep(RENEW_EVERY_S)
 
     async def _watch_disk(self, run: Run, started: Started) -> None:
-        watch = disk_watch(self._around, self._folder, started.disk_bytes, run, is_soft=started.has_soft_disk_limit)
+        has_volumes = self._plan is not None and bool(self._plan.volume_app)
+        watch = disk_watch(
+            self._around,
+            self._folder,
+            started.disk_bytes,
+            run,
+            is_soft=started.has_soft_disk_limit,
+            has_volumes=has_volumes,
+        )
         while True:
             await sleep_on_grid()
             with suppress(OSError):  # the command removed its own folder

@@ -542,7 +542,12 @@ class Replica:
     async def _watch_disk(self, run: Run) -> str:
         plan = self.plan
         watch = self._disk = disk_watch(
-            self._around, self._folder, plan.disk_bytes, run, is_soft=plan.has_soft_disk_limit
+            self._around,
+            self._folder,
+            plan.disk_bytes,
+            run,
+            is_soft=plan.has_soft_disk_limit,
+            has_volumes=bool(plan.volume_app),
         )
         while True:
             await sleep_on_grid()

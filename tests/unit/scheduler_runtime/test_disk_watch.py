@@ -74,6 +74,21 @@ def test_what_was_removed_and_is_still_open_counts_as_well(tmp_path: Path) -> No
     assert watch.look() is None
 
 
+def test_a_deleted_file_of_a_volume_counts_only_while_the_disk_is_nearly_full(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    disk = SimpleNamespace(f_frsize=4096, f_blocks=1 << 20, f_bavail=1 << 19, f_files=1000, f_favail=900)
+    monkeypatch.setattr("scheduler.agent.disk_watch.os.statvfs", lambda _: disk)
+    (work := tmp_path / "work").mkdir()
+    (video := tmp_path / "video").write_bytes(bytes(4 << 20))
+    with video.open("rb") as download, subprocess.Popen(["cat"], stdin=subprocess.PIPE, stderr=download) as app:
+        video.unlink()
+        watch = DiskWatch((work,), limit_bytes=1 << 20, processes=lambda: [app.pid], has_volumes=True)
+        assert watch.look() is None
+        disk.f_bavail = 1000
+        assert watch.look() == "disk limit exceeded: 4 MiB of disk used, 1 MiB allowed"
+
+
 @pytest.mark.parametrize("shortage", [{"f_bavail": 1000}, {"f_favail": 10}], ids=["space", "inodes"])
 def test_a_soft_limit_applies_only_while_the_disk_is_nearly_full(
     shortage: dict[str, int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -1,0 +1,43 @@
+// https://nodered.org/docs/user-guide/runtime/configuration explains the settings.
+const bcrypt = require("bcryptjs");
+const crypto = require("node:crypto");
+const fs = require("node:fs");
+const path = require("node:path");
+
+const { ADMIN_USER, ADMIN_PASSWORD, ENDPOINT_PASSWORD, PORT } = process.env;
+if (!ADMIN_PASSWORD) throw new Error("ADMIN_PASSWORD is empty");
+
+// A new password ends the editor's sessions.
+const hashFile = "data/.password-hash";
+if (!fs.existsSync(hashFile) || !bcrypt.compareSync(ADMIN_PASSWORD, fs.readFileSync(hashFile, "utf8"))) {
+  for (const file of ["data/.sessions.json", "data/.sessions.json.backup"]) fs.rmSync(file, { force: true });
+  fs.writeFileSync(hashFile, bcrypt.hashSync(ADMIN_PASSWORD));
+}
+
+const digest = (text) => crypto.hash("sha256", text, "buffer");
+const expected = digest(`Basic ${Buffer.from(`${ADMIN_USER}:${ENDPOINT_PASSWORD || ADMIN_PASSWORD}`).toString("base64")}`);
+const isSignedIn = (request) => crypto.timingSafeEqual(digest(request.headers.authorization ?? ""), expected);
+
+module.exports = {
+  uiHost: "127.0.0.1",
+  uiPort: PORT,
+  userDir: path.resolve("data"),
+  flowFile: "flows.json",
+  flowFilePretty: true,
+  contextStorage: { default: { module: "localfilesystem" } },
+  functionExternalModules: true,
+  telemetry: { enabled: false, updateNotification: false },
+
+  // The editor
+  adminAuth: {
+    type: "credentials",
+    users: [{ username: ADMIN_USER, password: fs.readFileSync(hashFile, "utf8"), permissions: "*" }],
+  },
+
+  // The endpoints that flows create
+  httpNodeAuth(request, response, next) {
+    if (isSignedIn(request)) next();
+    else response.set("WWW-Authenticate", 'Basic realm="Node-RED"').sendStatus(401);
+  },
+  webSocketNodeVerifyClient: ({ req }) => isSignedIn(req),
+};

@@ -1,0 +1,10 @@
+name: jupyterlab
+# Packages that you install belong to this version of Python.
+packages: [jupyterlab==4.6.4, python=3.13, pip]
+command: exec sh start.sh
+generated_secrets: [ADMIN_PASSWORD]
+volumes:
+  data: {path: data, size: 5Gi}
+# The limits include the notebooks' kernels and pip's temporary files.
+resources: {memory: 2Gi, memory_reserved: auto, disk: 2Gi}
+health: {path: /api, timeout: 5s}

@@ -271,6 +271,8 @@ class Runner:
                     is_long, stood_still = True, False
                 except apsw.InterruptError:
                     stood_still = time.monotonic() > self._until and time.thread_time() - began < self.turn_s / 2
+                    # SQL functions, codecs and system tables are imported on first use, which can take a whole slice.
+                    # That happens once, and must not send a short statement to the worker process.
                     stood_still |= len(sys.modules) > modules
                 finally:
                     self._until = self._ends = NEVER  # work between jobs has no time limit

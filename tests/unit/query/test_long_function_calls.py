@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from pathlib import Path
+from types import ModuleType
 
 import apsw
 import pytest
@@ -97,6 +99,24 @@ async def test_a_statement_is_not_long_because_the_process_stood_still_once(
     with pytest.raises(NeedsWorker) if is_long else nullcontext():
         await runner.run(job)
     assert turns.gives(7) is not is_long
+
+
+async def test_a_statement_is_not_long_because_it_imported_a_module(
+    clocks: Clocks, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    turns = SlowStatements()
+    runner = Runner(apsw.Connection(":memory:"), trio.CapacityLimiter(1), turns)
+
+    def job() -> None:
+        if "a_function_family" not in sys.modules:
+            monkeypatch.setitem(sys.modules, "a_function_family", ModuleType("a_function_family"))
+            clocks.passed_s, clocks.used_s = clocks.passed_s + 1, clocks.used_s + 1
+            raise apsw.InterruptError
+
+    runner.begin_statement(7)
+    runner.may_leave = lambda: True
+    await runner.run(job)
+    assert turns.gives(7)
 
 
 @pytest.mark.parametrize("used_s", [0.0, 1.0])

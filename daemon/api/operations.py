@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable
 from dataclasses import field
+from importlib import import_module
 from typing import Any, Generic
 
 from starlette.requests import Request
@@ -74,6 +75,21 @@ class Call:
 
 
 Handler = Callable[[Call], Awaitable[D | Lines[D] | Content]]
+
+
+@dataclass(frozen=True, slots=True)
+class LazyHandler:
+    """A handler whose module is imported at the first request, so that an idle node does not load its feature."""
+
+    module: str
+    name: str
+
+    def load(self) -> Handler[Any]:
+        handler: Handler[Any] = getattr(import_module(self.module), self.name)
+        return handler
+
+    def __call__(self, call: Call) -> Awaitable[Any]:
+        return self.load()(call)
 
 
 @dataclass(frozen=True, slots=True)

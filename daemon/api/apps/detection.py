@@ -3,25 +3,10 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
 
-import trio
-
-from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation
-from daemon.api.services import Services
-from daemon.cluster.leader_wait import change_deadline
-from daemon.deploys.caller import require_own_app
-from daemon.deploys.views.apps import app_document
-from daemon.documents.apps import App
+from daemon.api.operations import LazyHandler, Operation
 from daemon.documents.detection import Detection, PostgresEligibility
-from daemon.web.validation import schema, strings_of
-from mesh.errors import ExhaustedError, UsageError
-from scheduler.bundles.archive import ENTRIES_MAX
-from scheduler.manifest.manifest import DATABASE
-
-if TYPE_CHECKING:
-    from daemon.apps.detection.container_app import Source
+from daemon.web.validation import schema
 
 DETECT = schema(
     ("folder", "files"),
@@ -38,96 +23,24 @@ DETECT = schema(
     secrets="string[]",
 )
 
-COUNT_S = 30.0
-
-
-async def detect_app(call: Call) -> Detection:
-    from daemon.apps.detection.detect import chooses_postgres, detect  # loaded on first use, to keep an idle node small
-    from daemon.apps.detection.rules import app_names, newest_rules, rules_of
-    from daemon.apps.detection.stored_settings import stored_settings
-
-    request = await json_of(call, DETECT)
-    name, process, state = request.get("name") or "", request.get("process") or "", call.services.ledger.state
-    visible = {call.principal.app} & state.apps.keys() if call.principal.app else state.apps
-    existing = next((one for one in app_names(request["folder"], name, process) if one in visible), "")
-    newest = newest_rules(state.mesh.feature_level if state.mesh else None)
-    if (image := request.get("image")) is not None:
-        from daemon.apps.detection.image_app import detect_image
-
-        return detect_image(image, name, newest)
-    app = app_document(call.services, existing) if existing else None
-    is_own = existing == next(iter(app_names(request["folder"], name, process)), "")  # and not the main app
-    work = partial(
-        detect,
-        request["folder"],
-        [*request["files"], *_listed(request.get("listing") or "")],
-        strings_of(request, "texts"),
-        name=name,
-        process=process,
-        rules=rules_of(app, newest),
-        secrets=request.get("secrets") or (),
-        stored=stored_settings(app if is_own else None),
-        newest_rules=newest,
-        database=request.get("database") is not False,
-        source=_source(request.get("source"), request.get("dockerfile") or "", app if is_own else None),
-    )
-    found = await trio.to_thread.run_sync(work)  # parsing large files would stall the event loop
-    if not found["wanted"]:
-        require_own_app(call.principal, found["name"])
-    if chooses_postgres(found) and (obstacle := await _postgres_obstacle(call.services, found["name"])):
-        return await trio.to_thread.run_sync(partial(work, postgres_obstacle=obstacle))
-    return found
-
-
-def _source(kind: str | None, dockerfile: str, app: App | None) -> Source:
-    """Read the fields that choose between a process app and a container. Without them, a detected app keeps its own."""
-    from daemon.apps.detection.container_app import PROCESS_APP, Source
-    from daemon.apps.detection.rules import source_of
-
-    if kind not in (None, "app", "dockerfile") or (kind == "app" and dockerfile):
-        raise UsageError("field 'source' must be app or dockerfile", why="field 'dockerfile' implies the second")
-    if kind == "dockerfile" or dockerfile:
-        return Source("dockerfile", dockerfile)
-    return PROCESS_APP if kind else source_of(app if app and app["detection"] else None)
-
-
-async def check_postgres(call: Call) -> PostgresEligibility:
-    return {"obstacle": await _postgres_obstacle(call.services, call.query("app")) or None}
-
-
-async def _postgres_obstacle(services: Services, name: str) -> str:
-    """Say why detection must not give an app the managed PostgreSQL server. Return "" if it may."""
-    from daemon.apps.detection.rules import has_never_run
-
-    state = services.ledger.state
-    if state.postgres.database_of(name) is not None:
-        return ""
-    if name in state.apps:
-        has_data = DATABASE + name in state.secrets and not has_never_run(app_document(services, name))
-    else:  # it inherits the tables of a removed or restored app
-        has_data = await services.app_databases.count_tables(name, deadline=change_deadline(services, COUNT_S)) > 0
-    if has_data:
-        return f"{name} keeps the database that it has; to change that, run `freecloud db move {name} --to postgres`"
-    if state.postgres.server is None and (why := services.postgres.unfit()):
-        return f"this node cannot create a PostgreSQL server: {why}"
-    return ""
-
-
-def _listed(listing: str) -> list[str]:
-    """Split the NUL-separated paths of a project that has more files than an array in a request may hold."""
-    if listing.count("\0") >= ENTRIES_MAX:
-        raise ExhaustedError("field 'listing' has too many paths", why=f"the limit is {ENTRIES_MAX}", code="limit.body")
-    return [path for path in listing.split("\0") if path]
-
+_handler = partial(LazyHandler, "daemon.api.apps.detection_handlers")
 
 OPERATIONS = (
-    Operation("POST", "/v1/apps/detect", "deploy", "Choose a manifest for a project", detect_app, Detection, DETECT),
+    Operation(
+        "POST",
+        "/v1/apps/detect",
+        "deploy",
+        "Choose a manifest for a project",
+        _handler("detect_app"),
+        Detection,
+        DETECT,
+    ),
     Operation(
         "GET",
         "/v1/db/postgres/eligibility",
         "read",
         "Check whether detection may choose PostgreSQL for an app",
-        check_postgres,
+        _handler("check_postgres"),
         PostgresEligibility,
         query=schema(app="string"),
     ),

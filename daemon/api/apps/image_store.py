@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from importlib import import_module
+from functools import partial
 from typing import Any
 
-from daemon.api.operations import ARCHIVE, Call, Operation
+from daemon.api.operations import ARCHIVE, LazyHandler, Operation
 from daemon.documents.image_store import ImageBlob, ImagesPruned, StoredImages
 from daemon.web.answers import CONTENT
 from daemon.web.validation import schema
 
 BLOB = "/v1/backup/blobs/{digest}"
 
-
-def _handler(name: str) -> Callable[[Call], Awaitable[Any]]:
-    return lambda call: getattr(import_module("daemon.api.apps.image_store_handlers"), name)(call)
+_handler = partial(LazyHandler, "daemon.api.apps.image_store_handlers")
 
 
 OPERATIONS: tuple[Operation[Any], ...] = (

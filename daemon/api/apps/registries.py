@@ -2,87 +2,27 @@
 
 from __future__ import annotations
 
-from daemon.api.body import json_of
-from daemon.api.operations import ARCHIVE, Call, Operation
-from daemon.apps.images.messages import CHECK_LOGIN, CheckLogin
-from daemon.base.clock import deadline_in, when
-from daemon.cluster.leader_wait import change_deadline
+from functools import partial
+
+from daemon.api.operations import ARCHIVE, Call, LazyHandler, Operation
+from daemon.base.clock import when
 from daemon.documents.registries import RegistryLoggedIn, RegistryLoggedOut, RegistryLogins, UploadedImages
 from daemon.secrets import registry_logins
 from daemon.web.validation import schema
-from mesh.errors import RefusedError, UsageError
-from scheduler.images.reference import parse_host
 
 LOGIN = schema(("username", "password"), username="string", password="string", check="boolean")
 
-USERNAME_CHARS_MAX, PASSWORD_BYTES_MAX = 256, 16 * 1024
-CHECK_S = 60.0
-
 
 async def list_logins(call: Call) -> RegistryLogins:
-    return {"registries": [{"host": host, "updated_at": when(at_ms)} for host, at_ms in _logins(call).hosts().items()]}
+    hosts = stored_logins(call).hosts()
+    return {"registries": [{"host": host, "updated_at": when(at_ms)} for host, at_ms in hosts.items()]}
 
 
-async def log_in(call: Call) -> RegistryLoggedIn:
-    from daemon.deploys.steps.images import require_containers
-
-    host, wanted = _host(call), await json_of(call, LOGIN)
-    login = registry_logins.Login(wanted["username"], wanted["password"])
-    if not 0 < len(login.username) <= USERNAME_CHARS_MAX or ":" in login.username or not login.username.isprintable():
-        raise UsageError("invalid user name", why=f"it has 1 to {USERNAME_CHARS_MAX} characters, and no colon")
-    if not 0 < len(login.password.encode()) <= PASSWORD_BYTES_MAX:
-        raise UsageError("invalid password", why=f"it has 1 to {PASSWORD_BYTES_MAX} bytes")
-    require_containers(call.services)
-    is_asked = wanted.get("check") is not False
-    warning = await _check(call, host, login) if is_asked else ""
-    await _logins(call).put(host, login, deadline=change_deadline(call.services))
-    return {"host": host, "checked": is_asked and not warning, "warnings": [warning] if warning else []}
-
-
-async def log_out(call: Call) -> RegistryLoggedOut:
-    host = _host(call)
-    await _logins(call).remove(host, deadline=change_deadline(call.services))
-    return {"host": host}
-
-
-async def take_archive(call: Call) -> UploadedImages:
-    from daemon.apps.images.archives import check_size
-    from daemon.apps.images.preparing import send_archive
-    from daemon.deploys.steps.images import tool_nodes
-
-    check_size(int(call.request.headers.get("content-length", 0)))
-    node = tool_nodes(call.services)[0]
-    loaded = await send_archive(call.services.peers, node.node_id, node.name, call.request.stream())
-    return {
-        "images": [
-            {"digest": one.digest, "architecture": one.architecture, "size_bytes": one.size_bytes, "tags": [*one.tags]}
-            for one in loaded
-        ]
-    }
-
-
-async def _check(call: Call, host: str, login: registry_logins.Login) -> str:
-    """Ask the registry from the node that would pull. Return a warning if that is not possible."""
-    from daemon.deploys.steps.images import tool_nodes
-
-    try:
-        node = tool_nodes(call.services)[0]
-    except RefusedError as error:
-        return f"the login was not checked, because {error.what}; see `freecloud doctor`"
-    request = CheckLogin(host, login.username, login.password)
-    return (await call.services.peers.call(node.node_id, CHECK_LOGIN, request, deadline=deadline_in(CHECK_S))).warning
-
-
-def _host(call: Call) -> str:
-    try:
-        return parse_host(call.path("host"))
-    except ValueError as error:
-        raise UsageError("invalid registry", why=str(error), hint="for example, ghcr.io or docker.io") from None
-
-
-def _logins(call: Call) -> registry_logins.RegistryLogins:
+def stored_logins(call: Call) -> registry_logins.RegistryLogins:
     return registry_logins.RegistryLogins(call.services.ledger, call.services.keys)
 
+
+_handler = partial(LazyHandler, "daemon.api.apps.registries_handlers")
 
 OPERATIONS = (
     Operation("GET", "/v1/registries", "read", "List the registries that have a login", list_logins, RegistryLogins),
@@ -91,18 +31,20 @@ OPERATIONS = (
         "/v1/registries/{host}",
         "deploy",
         "Check and store a login for an image registry",
-        log_in,
+        _handler("log_in"),
         RegistryLoggedIn,
         LOGIN,
         adds=True,
     ),
-    Operation("DELETE", "/v1/registries/{host}", "deploy", "Remove a registry's login", log_out, RegistryLoggedOut),
+    Operation(
+        "DELETE", "/v1/registries/{host}", "deploy", "Remove a registry's login", _handler("log_out"), RegistryLoggedOut
+    ),
     Operation(
         "POST",
         "/v1/images/archive",
         "deploy",
         "Store the images of an archive from `docker save`, or of an OCI archive",
-        take_archive,
+        _handler("take_archive"),
         UploadedImages,
         ARCHIVE,
         adds=True,

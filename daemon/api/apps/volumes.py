@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from importlib import import_module
+from functools import partial
 from typing import Any
 
 from daemon.api.feature import NodeHooks
-from daemon.api.operations import ARCHIVE, Call, Operation
+from daemon.api.operations import ARCHIVE, LazyHandler, Operation
 from daemon.api.services import Services
 from daemon.apps.volumes import warnings
 from daemon.documents.volumes import (
@@ -28,9 +27,7 @@ RECOVER = schema((), node="string", force="boolean", dry_run="boolean")
 
 PATH = "/v1/volumes/{app}"
 
-
-def _handler(name: str) -> Callable[[Call], Awaitable[Any]]:
-    return lambda call: getattr(import_module("daemon.api.apps.volumes_handlers"), name)(call)
+_handler = partial(LazyHandler, "daemon.api.apps.volumes_handlers")
 
 
 def _streamed(

@@ -1,4 +1,4 @@
-"""The routes that read the cluster state for a backup, and write it back. Their code is imported on first use.
+"""The routes that read the cluster state for a backup, and write it back.
 
 They carry secrets in plaintext, so the node serves them only on its unix socket.
 """
@@ -8,13 +8,15 @@ from __future__ import annotations
 import json
 from contextlib import aclosing
 from importlib import import_module
-from typing import TYPE_CHECKING
 
 from consensus.ledger.ledger_state import LedgerState
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.backup import MARKER
+from daemon.backup import MARKER, target
+from daemon.backup.context import BackupContext
+from daemon.backup.restoring import restore
+from daemon.backup.saving import read_section
 from daemon.base.clock import deadline_in
 from daemon.documents.apps import Bundle
 from daemon.documents.backup import BackupRecord, RecordRestored, RestoreTarget
@@ -22,9 +24,6 @@ from daemon.web.answers import CONTENT, LINES, Content, Emit, Give, Lines
 from daemon.web.auth import OWNER
 from daemon.web.validation import schema
 from mesh.errors import RefusedError
-
-if TYPE_CHECKING:
-    from daemon.backup.context import BackupContext
 
 FETCH_S = 600.0
 
@@ -40,8 +39,6 @@ def restore_warnings(state: LedgerState) -> list[str]:
 
 def backup_context(services: Services, command_level: int = 0) -> BackupContext:
     """Import the backup rules of all features, and put them together with the components that they use."""
-    from daemon.backup.context import BackupContext
-
     return BackupContext(
         services,
         services.app_databases,
@@ -59,8 +56,6 @@ def backup_context(services: Services, command_level: int = 0) -> BackupContext:
 
 async def read_state(call: Call) -> Lines[BackupRecord]:
     require_local(call)
-    from daemon.backup.saving import read_section
-
     context = backup_context(call.services, int(call.query("level", "0")))
     records = await read_section(context, call.query("section"))
 
@@ -85,31 +80,23 @@ async def read_bundle(call: Call) -> Content:
 
 async def restore_record(call: Call) -> RecordRestored:
     require_local(call)
-    from daemon.backup.restoring import restore
-
     record = await json_of(call, RECORD)
     return {"warnings": await restore(backup_context(call.services), record["kind"], record["fields"])}
 
 
 async def show_target(call: Call) -> RestoreTarget:
     require_local(call)
-    from daemon.backup import target
-
     return await target.describe(backup_context(call.services))
 
 
 async def begin_restore(call: Call) -> RestoreTarget:
     require_local(call)
-    from daemon.backup import target
-
     wanted = await json_of(call, BEGIN)
     return await target.begin(backup_context(call.services), wanted["archive_id"], wanted.get("finished") or "")
 
 
 async def finish_restore(call: Call) -> RestoreTarget:
     require_local(call)
-    from daemon.backup import target
-
     return await target.finish(backup_context(call.services))
 
 

@@ -6,8 +6,9 @@ into FREECLOUD_STANDALONE.
 
 from __future__ import annotations
 
-from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation
+from functools import partial
+
+from daemon.api.operations import LazyHandler, Operation
 from daemon.api.services import Services
 from daemon.documents.hosted import Standalone
 from daemon.edge.standalone.state import standalone_warnings
@@ -16,24 +17,6 @@ from daemon.web.validation import schema
 SET = schema(
     ("remote",), remote="string", public_url="string", allow_http="boolean", folder="string", dry_run="boolean"
 )
-
-
-async def show(call: Call) -> Standalone:
-    from daemon.files.remotes import standalone
-
-    return standalone.describe(call.services, call.path("name"))
-
-
-async def turn_on(call: Call) -> Standalone:
-    from daemon.files.remotes import standalone
-
-    return await standalone.turn_on(call.services, call.path("name"), await json_of(call, SET))
-
-
-async def turn_off(call: Call) -> Standalone:
-    from daemon.files.remotes import standalone
-
-    return await standalone.turn_off(call.services, call.path("name"))
 
 
 def status_warnings(services: Services) -> list[str]:
@@ -45,8 +28,12 @@ def status_warnings(services: Services) -> list[str]:
 
 PATH = "/v1/nodes/{name}/standalone"
 
+_handler = partial(LazyHandler, "daemon.api.cluster.standalone_handlers")
+
 OPERATIONS = (
-    Operation("GET", PATH, "read", "Show the state of a hosted node's bucket", show, Standalone),
-    Operation("PUT", PATH, "admin", "Keep a hosted node's apps in a bucket", turn_on, Standalone, SET, adds=True),
-    Operation("DELETE", PATH, "admin", "Delete a hosted node's apps from its bucket", turn_off, Standalone),
+    Operation("GET", PATH, "read", "Show the state of a hosted node's bucket", _handler("show"), Standalone),
+    Operation(
+        "PUT", PATH, "admin", "Keep a hosted node's apps in a bucket", _handler("turn_on"), Standalone, SET, adds=True
+    ),
+    Operation("DELETE", PATH, "admin", "Delete a hosted node's apps from its bucket", _handler("turn_off"), Standalone),
 )

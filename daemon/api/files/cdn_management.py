@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
 from urllib.parse import urlsplit
 
 import trio
 
 from consensus.ledger.records import Member
 from consensus.proposals.refusal_texts import plain
+from daemon.api.body import json_of
+from daemon.api.files.cdn import PURGE, SET_CDN
 from daemon.api.operations import Call
 from daemon.api.services import Services
 from daemon.cluster.leader_wait import change_deadline
@@ -43,8 +44,9 @@ async def show_cdn(call: Call) -> BucketCdn:
     return await _describe(call.services, await call.services.cdn.directory().read(call.path("bucket")))
 
 
-async def set_cdn(call: Call, wanted: Mapping[str, Any]) -> BucketCdn:
+async def set_cdn(call: Call) -> BucketCdn:
     """Replace a bucket's CDN, and test it. A failed test is a warning, because the CDN may be configured later."""
+    wanted = await json_of(call, SET_CDN)
     services, directory = call.services, call.services.cdn.directory()
     cloudflare = (wanted.get(f"cloudflare_{name}") or "" for name in ("zone", "token", "api"))
     cdn = check_cdn(wanted["urls"], wanted.get("addresses") or (), *cloudflare)
@@ -89,8 +91,9 @@ async def remove_cdn(call: Call) -> BucketCdn:
     return await _describe(call.services, settings)
 
 
-async def purge(call: Call, keys: Sequence[str] | None) -> PurgeResult:
-    """Purge these keys, or the whole bucket for None, and wait for the end, the first error or `PURGE_WAIT_S`."""
+async def purge(call: Call) -> PurgeResult:
+    """Purge the given keys or the whole bucket, and wait for the end, the first error or `PURGE_WAIT_S`."""
+    keys: Sequence[str] | None = (await json_of(call, PURGE)).get("keys")
     if keys is not None and not keys:
         raise UsageError("no keys were given", hint="omit the field to purge the whole bucket")
     for key in keys or ():

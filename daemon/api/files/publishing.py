@@ -9,6 +9,8 @@ from dataclasses import replace
 from typing import Any
 from urllib.parse import urlsplit
 
+from daemon.api.body import json_of
+from daemon.api.files.cdn import PUBLISH
 from daemon.api.operations import Call
 from daemon.api.services import Services
 from daemon.cluster.leader_wait import change_deadline
@@ -37,8 +39,9 @@ async def list_public(call: Call) -> PublicBuckets:
     return {"buckets": found}
 
 
-async def publish(call: Call, wanted: Mapping[str, Any]) -> PublicBucket:
+async def publish(call: Call) -> PublicBucket:
     """Make a bucket public. A setting that is not given stays as it is."""
+    wanted = await json_of(call, PUBLISH)
     changes: dict[str, Any] = {"is_public": True}
     if wanted.get("website") is not None:
         changes["is_website"] = wanted["website"]

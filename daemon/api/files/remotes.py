@@ -6,8 +6,9 @@ stores it in the credential vault before it adds the remote.
 
 from __future__ import annotations
 
-from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation
+from functools import partial
+
+from daemon.api.operations import Call, LazyHandler, Operation
 from daemon.documents.remotes import RemoteRemoved, Remotes, RemoteSettings
 from daemon.web.validation import schema
 
@@ -29,31 +30,17 @@ async def list_remotes(call: Call) -> Remotes:
     return {"remotes": await call.services.remotes.manager().describe()}
 
 
-async def add_remote(call: Call) -> RemoteSettings:
-    from daemon.files.remotes import management
-
-    return await management.add_remote(call.services, await json_of(call, ADD))
-
-
-async def set_cap(call: Call) -> RemoteSettings:
-    from daemon.files.remotes import management
-
-    return await management.set_cap(call.services, call.path("name"), (await json_of(call, CAP))["cap_bytes"])
-
-
-async def remove_remote(call: Call) -> RemoteRemoved:
-    from daemon.files.remotes import management
-
-    return await management.remove_remote(
-        call.services, call.services.remotes, call.path("name"), call.is_set("keep_credential")
-    )
-
-
 PATH = "/v1/remotes"
+
+_handler = partial(LazyHandler, "daemon.api.files.remotes_handlers")
 
 OPERATIONS = (
     Operation("GET", PATH, "read", "List remotes", list_remotes, Remotes),
-    Operation("POST", PATH, "admin", "Add a remote", add_remote, RemoteSettings, ADD, adds=True),
-    Operation("PUT", PATH + "/{name}/cap", "admin", "Change a remote's size cap", set_cap, RemoteSettings, CAP),
-    Operation("DELETE", PATH + "/{name}", "admin", "Remove a remote", remove_remote, RemoteRemoved, query=REMOVE),
+    Operation("POST", PATH, "admin", "Add a remote", _handler("add_remote"), RemoteSettings, ADD, adds=True),
+    Operation(
+        "PUT", PATH + "/{name}/cap", "admin", "Change a remote's size cap", _handler("set_cap"), RemoteSettings, CAP
+    ),
+    Operation(
+        "DELETE", PATH + "/{name}", "admin", "Remove a remote", _handler("remove_remote"), RemoteRemoved, query=REMOVE
+    ),
 )

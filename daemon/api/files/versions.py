@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from daemon.api.body import json_of
 from daemon.api.files.buckets import limit_of
-from daemon.api.operations import ARCHIVE, Call, Operation
+from daemon.api.operations import ARCHIVE, Call, LazyHandler, Operation
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.files import ExportPage, ObjectRestored, ObjectVersion, VersionImported, VersionPage
@@ -50,21 +52,22 @@ async def restore_version(call: Call) -> ObjectRestored:
     return {"bucket": bucket, "key": key, "version": version}
 
 
-async def export_versions(call: Call) -> ExportPage:
-    from daemon.api.files import version_transfer
-
-    return await version_transfer.export_page(call)
-
-
-async def import_version(call: Call) -> VersionImported:
-    from daemon.api.files import version_transfer
-
-    return await version_transfer.import_version(call)
-
+_transfer = partial(LazyHandler, "daemon.api.files.version_transfer")
 
 OPERATIONS = (
-    Operation("GET", BACKUP, "admin", "Export object versions for a backup", export_versions, ExportPage, query=LIST),
-    Operation("POST", BACKUP, "admin", "Import an object version", import_version, VersionImported, ARCHIVE, adds=True),
+    Operation(
+        "GET", BACKUP, "admin", "Export object versions for a backup", _transfer("export_page"), ExportPage, query=LIST
+    ),
+    Operation(
+        "POST",
+        BACKUP,
+        "admin",
+        "Import an object version",
+        _transfer("import_version"),
+        VersionImported,
+        ARCHIVE,
+        adds=True,
+    ),
     Operation("GET", PLACE, "data", "List the object versions in a bucket", list_versions, VersionPage, query=LIST),
     Operation(
         "POST",

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from importlib import import_module
 from typing import Any
 
-from daemon.api.operations import ARCHIVE, Call, Operation
+from daemon.api.operations import ARCHIVE, LazyHandler, Operation
 from daemon.documents.apps import DeployLine
 from daemon.documents.git import (
     FollowedBranch,
@@ -44,8 +42,8 @@ CHANGE = schema((), paused="boolean", poll_s="integer", new_webhook_secret="bool
 CREDENTIAL = schema(("url",), url="string", username="string", token="string")
 
 
-def _handler(module: str, name: str) -> Callable[[Call], Awaitable[Any]]:
-    return lambda call: getattr(import_module(f"daemon.api.git.{module}"), name)(call)
+def _handler(module: str, name: str) -> LazyHandler:
+    return LazyHandler(f"daemon.api.git.{module}", name)
 
 
 OPERATIONS: tuple[Operation[Any], ...] = (

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation
+from functools import partial
+
+from daemon.api.operations import LazyHandler, Operation
 from daemon.documents.telemetry import DestinationChanged, Destinations, ExportTests
 from daemon.web.validation import schema
 
@@ -21,36 +22,19 @@ ADD = schema(
     replace="boolean",
 )
 
-
-async def list_destinations(call: Call) -> Destinations:
-    from daemon.monitoring.export import management
-
-    return await management.list_destinations(call.services)
-
-
-async def add_destination(call: Call) -> DestinationChanged:
-    from daemon.monitoring.export import management
-
-    return await management.add_destination(call.services, call.services.exports, await json_of(call, ADD))
-
-
-async def remove_destination(call: Call) -> DestinationChanged:
-    from daemon.monitoring.export import management
-
-    return await management.remove_destination(call.services, call.services.exports, call.path("name"))
-
-
-async def send_tests(call: Call) -> ExportTests:
-    from daemon.monitoring.export import management
-
-    return await management.send_tests(call.services, call.path("name"))
-
-
 PATH = "/v1/telemetry"
 
+_handler = partial(LazyHandler, "daemon.api.monitoring.telemetry_handlers")
+
 OPERATIONS = (
-    Operation("GET", PATH, "read", "List telemetry destinations", list_destinations, Destinations),
-    Operation("POST", PATH, "admin", "Add a destination", add_destination, DestinationChanged, ADD, adds=True),
-    Operation("DELETE", PATH + "/{name}", "admin", "Remove a destination", remove_destination, DestinationChanged),
-    Operation("POST", PATH + "/{name}/test", "admin", "Test a destination from each node", send_tests, ExportTests),
+    Operation("GET", PATH, "read", "List telemetry destinations", _handler("list_destinations"), Destinations),
+    Operation(
+        "POST", PATH, "admin", "Add a destination", _handler("add_destination"), DestinationChanged, ADD, adds=True
+    ),
+    Operation(
+        "DELETE", PATH + "/{name}", "admin", "Remove a destination", _handler("remove_destination"), DestinationChanged
+    ),
+    Operation(
+        "POST", PATH + "/{name}/test", "admin", "Test a destination from each node", _handler("send_tests"), ExportTests
+    ),
 )

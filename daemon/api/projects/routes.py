@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from importlib import import_module
 from typing import Any
 
-from daemon.api.operations import ARCHIVE, Call, Operation
+from daemon.api.operations import ARCHIVE, LazyHandler, Operation
 from daemon.documents.projects import (
     FolderUpload,
     Project,
@@ -46,8 +44,8 @@ ROLLBACK = schema((), to="integer", keep_data="boolean")
 PATH = "/v1/projects/{name}"
 
 
-def _handler(module: str, name: str) -> Callable[[Call], Awaitable[Any]]:
-    return lambda call: getattr(import_module(f"daemon.api.projects.{module}"), name)(call)
+def _handler(module: str, name: str) -> LazyHandler:
+    return LazyHandler(f"daemon.api.projects.{module}", name)
 
 
 OPERATIONS: tuple[Operation[Any], ...] = (

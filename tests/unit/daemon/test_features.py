@@ -10,13 +10,15 @@ from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, get_type_hints
 
 from daemon.api.cluster.status import extend_by_features, feature_warnings
 from daemon.api.feature import Feature
+from daemon.api.operations import Call, LazyHandler
 from daemon.backup.records import Stage
 from daemon.backup.saving import SECTIONS
 from daemon.startup.features import FEATURES, OPERATIONS
+from daemon.web.answers import Content, Lines
 
 ROOT = Path(__file__).parents[3]
 CURE = "add it to a feature in daemon/startup/features.py"
@@ -31,6 +33,16 @@ def test_every_module_with_operations_belongs_to_a_feature() -> None:
     modules, served = modules_that_define("OPERATIONS"), set(map(id, OPERATIONS))
     assert "daemon.api.cluster.status" in modules
     assert not [name for name in modules if not served.issuperset(map(id, import_module(name).OPERATIONS))], CURE
+
+
+def test_every_lazy_handler_exists_and_returns_the_response_of_its_route() -> None:
+    """mypy checks this for the other handlers."""
+    lazy = [each for each in OPERATIONS if isinstance(each.handler, LazyHandler)]
+    assert lazy
+    for operation in lazy:
+        hints = get_type_hints(operation.handler.load())
+        assert hints.pop("return") in (operation.answer, Lines[operation.answer], Content), operation.handler
+        assert list(hints.values()) == [Call], operation.handler
 
 
 def test_every_module_with_backup_rules_belongs_to_one_feature() -> None:

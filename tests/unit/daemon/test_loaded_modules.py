@@ -5,6 +5,9 @@ from __future__ import annotations
 import subprocess
 import sys
 
+from daemon.api.operations import LazyHandler
+from daemon.startup.features import OPERATIONS
+
 AT_START = "daemon.__main__, daemon.startup.supervisor, daemon.startup.node, daemon.startup.app_wiring"
 FOR_APPS = "scheduler.manifest.manifest_reader, scheduler.bundles.archive_entries"
 
@@ -32,6 +35,12 @@ def test_a_node_with_an_app_has_loaded_what_it_needs_and_no_more() -> None:
     assert not loaded & OF_NO_USE
     of_sql = {name.removeprefix("query.") for name in loaded if name.startswith("query.")}
     assert {name for name in of_sql if not name.startswith(("store", "channel"))} <= TO_KEEP_TABLES
+
+
+def test_a_fresh_node_has_loaded_no_module_of_a_lazy_handler() -> None:
+    lazy = {each.handler.module for each in OPERATIONS if isinstance(each.handler, LazyHandler)}
+    assert lazy
+    assert not lazy & loaded_by(AT_START)
 
 
 def test_a_fresh_node_has_not_loaded_s3_public_buckets_or_remotes() -> None:

@@ -122,8 +122,7 @@ class Runner:
             assert ledger is not None, "a runner needs a ledger or another source of assignments"
             source = LedgerAssignments(config.node_id, ledger, url_of)
         self._me, self._source, self._drain_s = config.node_id, source, config.drain_s
-        self._ledger = ledger
-        self._folders = folders
+        self._ledger, self._folders = ledger, folders
         self._on_change = on_change
         self._entitlement = ExclusiveLease()
         self._between_ticks = Sleep(allow_slack=True)

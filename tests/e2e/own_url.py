@@ -19,7 +19,8 @@ http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler)
 """
 
 
-def deploy(node: Daemon, folder: Path, name: str, lines: str = "") -> None:
+def deploy(node: Daemon, parent: Path, name: str, lines: str = "") -> None:
+    (folder := parent / name).mkdir()
     (folder / "app.py").write_text(APP)
     (folder / "app.yaml").write_text(f"name: {name}\ncommand: python3 app.py\nurl_variable: PUBLIC_URL\n{lines}\n")
     done = node.run("deploy", "--manifest", str(folder / "app.yaml"))

@@ -118,6 +118,7 @@ class ProjectRollback(TypedDict):
     checkpoints: list[ProjectCheckpoint]  # All that are kept, newest first
     services: list[RolledBackService]  # Sorted by app
     volumes: list[RestoredVolumes]  # Empty with `keep_data`
+    databases: list[str]  # The managed PostgreSQL databases that are restored; empty with `keep_data`
     losses: list[str]  # What is undone or removed, one sentence each
     warnings: list[str]  # What cannot be brought back, and what is opened to visitors, one sentence each
 

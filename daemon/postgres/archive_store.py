@@ -144,13 +144,9 @@ class ArchiveStore:
     async def _unpacked(self, path: str) -> AsyncGenerator[bytes, None]:
         if (size_bytes := await self._objects.size(path)) is None:
             raise MissingError(f"the PostgreSQL archive no longer has {path}")
-        async with aclosing(self._objects.chunks(path, size_bytes)) as chunks:
-            reader = zstandard.ZstdDecompressor().stream_reader(BlockingReader(chunks), read_across_frames=True)  # type: ignore[arg-type]
-            try:
-                while piece := await trio.to_thread.run_sync(reader.read, PIECE_BYTES):
-                    yield piece
-            except zstandard.ZstdError as error:
-                raise DamagedError(f"cannot read {path} in the PostgreSQL archive", why=str(error)) from error
+        async with aclosing(unpacked(self._objects, path, size_bytes, f"{path} in the PostgreSQL archive")) as pieces:
+            async for piece in pieces:
+                yield piece
 
     async def prune(self, generations: dict[int, Generation], kept: Base) -> None:
         """Delete what precedes a base backup. Each file goes before those that it needs, so this may be interrupted."""
@@ -166,6 +162,17 @@ class ArchiveStore:
         async for page in self._objects.objects(""):
             for path, _ in page:
                 await self._objects.delete(path)
+
+
+async def unpacked(objects: SystemObjects, path: str, size_bytes: int, subject: str) -> AsyncGenerator[bytes, None]:
+    """Yield the content of an object that is compressed with zstd. `subject` names it in errors."""
+    async with aclosing(objects.chunks(path, size_bytes)) as chunks:
+        reader = zstandard.ZstdDecompressor().stream_reader(BlockingReader(chunks), read_across_frames=True)  # type: ignore[arg-type]
+        try:
+            while piece := await trio.to_thread.run_sync(reader.read, PIECE_BYTES):
+                yield piece
+        except zstandard.ZstdError as error:
+            raise DamagedError(f"cannot read {subject}", why=str(error)) from error
 
 
 class BlockingReader:

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import cast
 
 import trio
 
-from daemon.postgres import dump_checks
+from daemon.postgres import dump_checks, dump_rewind
 from daemon.postgres.dump_extensions import EXTEND_SESSION_PATH, EXTEND_STORED_PATH
 from daemon.postgres.dump_script import Splitter, Statement
 from daemon.postgres.dump_settings import literal, setting_statements, unquote, user_schema_statement
@@ -105,6 +105,8 @@ class ScriptLoad:
         self._schemas: list[Statement] = []
         """Held back until the extensions exist, because the superuser's session cannot see an uncommitted schema."""
         self._created_schemas: list[str] = []
+        self._extensions: list[str] = []
+        self._is_rewind = False
         self._path: str | None = None
         self._bare_paths = {"", '""'}
         """The values of a dump's empty search path, also with the extensions' schemas."""
@@ -112,8 +114,20 @@ class ScriptLoad:
         self.tables = self.rows = 0
         self.warnings: list[str] = []
 
-    async def begin(self) -> None:
-        await self._session.script("BEGIN")
+    async def begin(self, *, rewind: bool) -> None:
+        """Begin the transaction. With `rewind`, the dump replaces all that the database has."""
+        self._is_rewind = rewind
+        if not rewind:
+            await self._session.script("BEGIN")
+            return
+        await self._session.script(dump_rewind.PREPARE)
+        try:
+            await self._session.script(f"BEGIN; {dump_rewind.DROP_OBJECTS}")
+        except SqlError as error:
+            if error.sqlstate == dump_rewind.LOCKED:
+                error.why = "another session has an open transaction in this database"
+            raise
+        await self._drop_others("EXTENSION", dump_rewind.OWN_EXTENSIONS, dump_rewind.KEPT_EXTENSIONS)
 
     async def feed(self, piece: bytes) -> None:
         for found in self._splitter.feed(piece):
@@ -128,6 +142,9 @@ class ScriptLoad:
             raise DamagedError("the backup is empty or truncated", why="it has no SQL statements")
         await self._create_schemas()
         await self._session.script("SET client_encoding = 'UTF8'; SET standard_conforming_strings = on")
+        if self._is_rewind:
+            await self._drop_others("EXTENSION", dump_rewind.OWN_EXTENSIONS, self._extensions)
+            await self._drop_others("SCHEMA", dump_rewind.OWN_SCHEMAS, self._created_schemas)
         if self._has_set_checks_aside:
             await self._widen_path()
             await self._run(dump_checks.PUT_BACK.encode())
@@ -139,6 +156,10 @@ class ScriptLoad:
         await self._session.script("SET CONSTRAINTS ALL IMMEDIATE; SET synchronous_commit = on")
         if self._has_skipped_grants:
             self._warn("GRANT and REVOKE statements were left out; the database's own role owns everything")
+
+    async def _drop_others(self, kind: str, listing: str, kept: Collection[str]) -> None:
+        if names := [quote_name(name) for (name,) in await self._session.rows(listing) if name and name not in kept]:
+            await self._session.script(f"DROP {kind} {', '.join(names)}")
 
     async def _apply(self, found: Statement | bytes) -> None:
         try:
@@ -160,6 +181,7 @@ class ScriptLoad:
             self._schemas.append(statement)
             return
         if extension := EXTENSION.match(text):
+            self._extensions.append(_plain(extension[1]))
             await self._enable(_plain(extension[1]), _plain(extension[2] or b""))
             self._schemas.append(statement)
             return

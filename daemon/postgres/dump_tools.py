@@ -110,7 +110,14 @@ async def _create_dump_role(session: Session, name: str, password: str) -> None:
 
 
 async def run_load(
-    node: PostgresNode, port: int, name: str, take: Take, source: str, settings: Mapping[str, str], replace: bool
+    node: PostgresNode,
+    port: int,
+    name: str,
+    take: Take,
+    source: str,
+    settings: Mapping[str, str],
+    replace: bool,
+    rewind: bool,
 ) -> ScriptLoad:
     """Load a dump in either format, and commit. The caller passes a barrier."""
     context = node.context
@@ -119,7 +126,7 @@ async def run_load(
         if replace:
             await Session(client).script("DROP OWNED BY CURRENT_USER CASCADE")
         try:
-            await load.begin()
+            await load.begin(rewind=rewind)
             first = b""
             while len(first) < len(CUSTOM) and (piece := await take()):
                 first += piece

@@ -21,6 +21,7 @@ from daemon.postgres.dump_tools import Give, Take, outcome_unknown, run_dump, ru
 from daemon.postgres.messages import DUMP_TUNNEL
 from daemon.postgres.node import PostgresNode
 from daemon.postgres.sessions import local_session
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.errors import DeadlineError, ExhaustedError, FreecloudError, MissingError, ProtocolError, UnavailableError
 from mesh.link.methods import FAILURE, failure_of, rebuilt
@@ -54,6 +55,7 @@ class Load:
     source: str
     settings: tuple[tuple[str, str], ...]
     replace: bool
+    rewind: bool = added(30, False)
 
 
 @MESSAGES.message("postgres.loaded")
@@ -79,6 +81,7 @@ async def load_database(
     source: str = "",
     settings: Mapping[str, str] | None = None,
     replace: bool = False,
+    rewind: bool = False,
 ) -> Loaded:
     """Load a dump in either format as the database's own role, in one transaction.
 
@@ -86,6 +89,8 @@ async def load_database(
         source: The managed database that was dumped, if it was one. Its role's privileges go to this database's role.
         settings: To set for the database, from `read_settings`.
         replace: First drop everything that the role owns, in a transaction of its own.
+        rewind: The dump is an earlier one of this database. Drop the present objects and settings in the load's own
+            transaction. This needs feature level 30.
     """
     failure: FreecloudError | None = None
     is_sent = False
@@ -107,7 +112,7 @@ async def load_database(
             if is_sent:
                 return
 
-    request = Load(name, source, tuple((settings or {}).items()), replace)
+    request = Load(name, source, tuple((settings or {}).items()), replace, rewind)
     try:
         async with _open(node, request, f"cannot restore into {name}") as frames:
             with trio.CancelScope() as waiting:
@@ -163,8 +168,8 @@ async def serve(node: PostgresNode, header: bytes, tunnel: Tunnel) -> None:
                 await run_dump(context, port, name, frames.give_soon, is_plain=request.is_plain)
                 await frames.send(END)
                 return
-            settings = dict(request.settings)
-            load = await run_load(node, port, name, frames.take_soon, request.source, settings, request.replace)
+            source, settings = request.source, dict(request.settings)
+            load = await run_load(node, port, name, frames.take_soon, source, settings, request.replace, request.rewind)
             await running.barriers.wait()
             await frames.send(END, MESSAGES.encode(Loaded(load.tables, load.rows, tuple(load.warnings))))
     except FreecloudError as error:

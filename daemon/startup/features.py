@@ -60,6 +60,7 @@ from daemon.backup.secret_kinds import Treatment
 from daemon.base.clock import wall_ms
 from daemon.dashboard import sign_in_api
 from daemon.deploys.job_records import PREFIX as DEPLOY_RECORD
+from daemon.deploys.projects.dump_cleanup import keep_dumps_pruned
 from daemon.deploys.url_restarts import follow_urls
 from daemon.edge.hosted.notices import hosted_warnings, removal_notices
 from daemon.edge.quota.counter import TrafficCounter
@@ -139,6 +140,7 @@ FEATURES = (
     Feature(
         "compose projects",
         projects.OPERATIONS,
+        tasks={"dumps of checkpoints": lambda s: partial(keep_dumps_pruned, s)},
         secret_kinds={
             PROJECT_LOCK: Treatment.LEFT_OUT,  # it lasts only as long as a deploy
             PROJECT_CHECKPOINTS: Treatment.LEFT_OUT,  # they name snapshots, and a backup has only the newest content

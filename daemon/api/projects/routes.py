@@ -107,7 +107,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
         "POST",
         f"{PATH}/rollback",
         "admin",
-        "Return a project's releases and volumes to a checkpoint, and stream the progress",
+        "Return a project's releases and data to a checkpoint, and stream the progress",
         _handler("rollbacks", "roll_back_project"),
         ProjectLine,
         ROLLBACK,

@@ -1,4 +1,4 @@
-"""The checkpoints of a project: its releases, variables and snapshots from just before each change. No I/O.
+"""The checkpoints of a project: its releases, variables, snapshots and dumps from just before each change. No I/O.
 
 All checkpoints of a project share one internal secret, because they hold the values of its variables.
 """
@@ -9,6 +9,7 @@ import json
 import zlib
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, field, replace
+from itertools import pairwise
 from typing import Literal
 
 from mesh.dataclass import dataclass
@@ -20,6 +21,9 @@ LEVEL = 30
 KEPT = 10
 BYTES_MAX = 60 * 1024
 """With the cipher's overhead, the record stays below the ledger's limit for one secret."""
+
+DUMPS_KEPT = 2
+"""This many of the newest checkpoints keep their dumps, each of which is a whole copy of a database."""
 
 RETRY_MS = 3600 * 1000
 """A deploy this soon after a failed one is taken for another attempt at the same update."""
@@ -46,6 +50,14 @@ class SavedVolumes:
 
 
 @dataclass(frozen=True, slots=True)
+class SavedDatabase:
+    """The dump of one managed PostgreSQL database."""
+
+    dump: str  # the id of its object; "" once it has been given up
+    settings: Mapping[str, str] = field(repr=False)  # from ALTER DATABASE and ALTER ROLE, which a dump lacks
+
+
+@dataclass(frozen=True, slots=True)
 class Checkpoint:
     """The state of a project before one deploy or rollback."""
 
@@ -57,6 +69,7 @@ class Checkpoint:
     number: int = 0
     first: int = 0  # the checkpoint before the first attempt at the same update
     has_succeeded: bool = False  # the change that followed it
+    databases: Mapping[str, SavedDatabase] = field(default_factory=dict)  # by name
 
 
 def appended(history: Sequence[Checkpoint], new: Checkpoint, keep: int = 0) -> list[Checkpoint]:
@@ -69,7 +82,7 @@ def appended(history: Sequence[Checkpoint], new: Checkpoint, keep: int = 0) -> l
     if last is not None and last.before == new.before == "deploy" and not last.has_succeeded:
         is_retry = not new.was_healthy or new.created_ms - last.created_ms < RETRY_MS
         first = last.first if is_retry else number
-    kept = [*history, replace(new, number=number, first=first)]
+    kept = _with_fewer_dumps([*history, replace(new, number=number, first=first)], keep)
     needed = {number, default_of(kept), keep}
     while len(kept) > KEPT or len(encode(kept)) > BYTES_MAX:
         if (oldest := next((each for each in kept if each.number not in needed), None)) is None:
@@ -77,6 +90,20 @@ def appended(history: Sequence[Checkpoint], new: Checkpoint, keep: int = 0) -> l
             return [*kept[:-1], replace(kept[-1], apps=bare)]
         kept.remove(oldest)
     return kept
+
+
+def _with_fewer_dumps(history: list[Checkpoint], keep: int) -> list[Checkpoint]:
+    """Give up the dumps of all but the newest checkpoints, the default one, number `keep` and the undo of a rollback.
+
+    Of several rollbacks in a row, the first has saved the data that all of them replaced.
+    """
+    undo = [later.number for each, later in pairwise(history) if (each.before, later.before) == ("deploy", "rollback")]
+    needed = {*(each.number for each in history[-DUMPS_KEPT:]), default_of(history), keep, *undo[-1:]}
+    gone = SavedDatabase("", {})
+    return [
+        each if each.number in needed else replace(each, databases=dict.fromkeys(each.databases, gone))
+        for each in history
+    ]
 
 
 def default_of(history: Sequence[Checkpoint]) -> int:
@@ -107,7 +134,8 @@ def decode(record: bytes | None) -> list[Checkpoint]:
         for each in json.loads(zlib.decompress(record)) if record else ():
             apps = {name: SavedApp(**app) for name, app in each["apps"].items()}
             volumes = {name: SavedVolumes(**saved) for name, saved in each["volumes"].items()}
-            history.append(Checkpoint(**each | {"apps": apps, "volumes": volumes}))
+            databases = {name: SavedDatabase(**saved) for name, saved in each.get("databases", {}).items()}
+            history.append(Checkpoint(**each | {"apps": apps, "volumes": volumes, "databases": databases}))
     except (zlib.error, ValueError, TypeError, KeyError) as error:
         raise DamagedError("cannot read the project's checkpoints", why=type(error).__name__) from error
     return history

@@ -167,7 +167,8 @@ async def _update(services: AppComponents, checked: CheckedUpdate, report: Proje
 async def _save(services: AppComponents, name: str, order: list[str], report: ProjectReport) -> tuple[int, int]:
     """Take the checkpoint, or refuse the update. Return its number, and that of the one to return to."""
     after = {app: order[:index] for index, app in enumerate(order)}
-    saved = await take_checkpoint(services, name, members_of(services.ledger.state, name), after, report.say)
+    members = members_of(services.ledger.state, name)
+    saved = await take_checkpoint(services, name, members, after, report.say, only_whole=True)
     if saved.warnings or saved.checkpoint is None:
         why = "; ".join(saved.warnings.values()) or "it has never run"
         raise FailedError(f"cannot save the data of {name}, so it was not updated", why=why, code="catalog.not-saved")

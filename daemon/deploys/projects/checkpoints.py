@@ -1,4 +1,4 @@
-"""Takes and stores the checkpoint of a project, with a snapshot of all its volumes, and provides its lock."""
+"""Takes and stores the checkpoint of a project, with its volumes and PostgreSQL databases, and provides its lock."""
 
 from __future__ import annotations
 
@@ -9,14 +9,24 @@ import trio
 
 from consensus.ledger.records import ReleaseState
 from daemon.apps.projects import CHECKPOINTS_PREFIX
-from daemon.apps.projects.checkpoints import LEVEL, Checkpoint, SavedApp, SavedVolumes, appended, decode, encode
+from daemon.apps.projects.checkpoints import (
+    LEVEL,
+    Checkpoint,
+    SavedApp,
+    SavedDatabase,
+    SavedVolumes,
+    appended,
+    decode,
+    encode,
+)
+from daemon.apps.projects.databases import project_databases
 from daemon.apps.projects.lock import ProjectLock
 from daemon.apps.projects.members import all_projects
 from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.level_check import require_level
 from daemon.deploys.components import AppComponents
-from daemon.deploys.steps.secrets import app_secrets_of
+from daemon.deploys.steps.secrets import app_secrets_of, mesh_level
 from daemon.deploys.steps.serving import why_unhealthy
 from daemon.deploys.steps.snapshots import needs_snapshot, snapshot_before_release
 from daemon.secrets.records import change_secret, read_secret
@@ -33,7 +43,7 @@ SNAPSHOTS_AT_ONCE = 3
 class Saved:
     """The result of `take_checkpoint`. Everything was saved if there are no warnings."""
 
-    checkpoint: Checkpoint | None  # None if no app has ever run, or if it could not be stored
+    checkpoint: Checkpoint | None  # None if no app has ever run, or if it was not stored
     volumes: Mapping[str, SavedVolumes]  # by app
     warnings: dict[str, str]  # by app or project
 
@@ -44,20 +54,26 @@ async def take_checkpoint(
     apps: Collection[str],
     after: Mapping[str, Collection[str]],
     say: Callable[[str], Awaitable[None]],
+    *,
+    only_whole: bool = False,
 ) -> Saved:
     """Save a project before a deploy. The caller holds its lock, and decides whether a warning stops the deploy.
 
     Args:
-        apps: The apps that the deploy will release. The volumes of the present members are saved too.
+        apps: The apps that the deploy will release. The data of the present members is saved too.
         after: The apps that each app waits for, directly or not.
+        only_whole: Store no checkpoint after a warning. The next attempt would name it as the one to return to.
     """
     checkpoint = await describe_project(services, project, after)
     members = all_projects(services.ledger.state).get(project, {})
-    volumes, warnings = await snapshot_project(services, {*apps, *members}, say)
-    if not checkpoint.apps:
+    apps = {*apps, *members}
+    databases = project_databases(services.ledger.state, apps) if checkpoint.apps else {}
+    checkpoint, warnings = await save_data(services, project, checkpoint, apps, databases, say)
+    volumes = checkpoint.volumes
+    if not checkpoint.apps or (only_whole and warnings):
         return Saved(None, volumes, warnings)
     try:
-        stored = await store_checkpoint(services, project, replace(checkpoint, volumes=volumes))
+        stored = await store_checkpoint(services, project, checkpoint)
     except FreecloudError as error:
         _warn(warnings, project, f"`freecloud projects rollback` cannot undo this deploy: {error}")
         return Saved(None, volumes, warnings)
@@ -95,7 +111,45 @@ async def describe_project(services: AppComponents, project: str, after: Mapping
     return Checkpoint("deploy", wall_ms(), was_healthy, apps, {})
 
 
-async def snapshot_project(
+async def save_data(
+    services: AppComponents,
+    project: str,
+    checkpoint: Checkpoint,
+    apps: Collection[str],
+    databases: Mapping[str, str],
+    say: Callable[[str], Awaitable[None]],
+) -> tuple[Checkpoint, dict[str, str]]:
+    """Save these apps' volumes and these databases at the same time. Return the checkpoint, and warnings by app.
+
+    Args:
+        databases: The name of each database, with the app that gets its warning.
+    """
+    dumps, failures, speaking = dict[str, SavedDatabase](), list[tuple[str, str]](), trio.Lock()
+
+    async def say_in_turn(text: str) -> None:
+        async with speaking:
+            await say(text)
+
+    async def dump_all() -> None:
+        from daemon.deploys.projects.databases import save_database
+
+        for name, app in databases.items():
+            try:
+                dumps[name] = await save_database(services, project, name, say_in_turn)
+            except FreecloudError as error:
+                cause = error.what + f": {error.why}" * bool(error.why)
+                failures.append((app, f"cannot save the PostgreSQL database {name}: {cause}"))
+
+    async with trio.open_nursery() as nursery:
+        if databases and mesh_level(services) >= LEVEL:
+            nursery.start_soon(dump_all)
+        volumes, warnings = await _snapshot_volumes(services, apps, say_in_turn)
+    for app, text in failures:
+        _warn(warnings, app, text)
+    return replace(checkpoint, volumes=volumes, databases=dumps), warnings
+
+
+async def _snapshot_volumes(
     services: AppComponents, apps: Collection[str], say: Callable[[str], Awaitable[None]]
 ) -> tuple[dict[str, SavedVolumes], dict[str, str]]:
     """Take a snapshot of these apps' volumes. Return the snapshots and the warnings of those that failed, by app."""

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
 
+from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.volume_records import AppVolumes
 from consensus.ledger.volume_retention import outlasts
 from daemon.apps.projects.checkpoints import Checkpoint, SavedApp, choose
+from daemon.apps.projects.databases import outside_users
 from daemon.apps.projects.members import members_of
 from daemon.apps.volumes.requests import plan_restore
 from daemon.apps.volumes.warnings import current_view, show_age
@@ -22,6 +25,7 @@ from daemon.secrets.app_secrets import BY_USER
 from mesh.errors import MissingError
 from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.manifest.settings import changes_between
+from scheduler.shared_databases import database_name, databases_in_use
 
 SNAPSHOTS_MEANWHILE, MEANWHILE_MS = 2, 3600 * 1000
 """Stopping an app and saving the present each take a snapshot before the restore begins."""
@@ -32,7 +36,8 @@ async def plan_rollback(
 ) -> tuple[Checkpoint, ProjectRollback]:
     """Return a checkpoint and the plan to return to it. Refuse whatever one of its steps would refuse."""
     await services.ledger.read_barrier(deadline=change_deadline(services))
-    members, history = members_of(services.ledger.state, project), read_checkpoints(services, project)
+    state = services.ledger.state
+    members, history = members_of(state, project), read_checkpoints(services, project)
     target = choose(project, history, number)
     plan: ProjectRollback = {
         "name": project,
@@ -40,6 +45,7 @@ async def plan_rollback(
         "checkpoints": [_document(each) for each in reversed(history)],
         "services": [],
         "volumes": [],
+        "databases": [],
         "losses": [],
         "warnings": [],
     }
@@ -50,13 +56,15 @@ async def plan_rollback(
             await _add_return(services, plan, app, target.apps[app])
         else:
             _add_removal(services, plan, app)
-        if manifest.database_app and not keep_data:
+        if not keep_data and database_name(state, manifest) not in ("", *state.postgres.databases):
             plan["warnings"].append(f"the SQL database of {app} is in no volume, and keeps its present data")
     gone = [app for app in target.apps if app not in members]
     plan["warnings"] += [f"{app} has been removed; to get it back, deploy its compose file" for app in gone]
     for app, record in () if keep_data else sorted(services.ledger.state.volumes.apps.items()):
         if app in target.volumes or app in target.apps:
             _add_restore(services, plan, record, target)
+    if not keep_data:
+        add_databases(state, plan, target, members, wall_ms())
     return target, plan
 
 
@@ -121,6 +129,28 @@ def _add_removal(services: AppComponents, plan: ProjectRollback, app: str) -> No
             f"{app} is removed, because it is newer" + "; its volumes stay" * bool(effects["volumes"])
         )
     plan["services"].append(step)
+
+
+def add_databases(
+    state: LedgerState, plan: ProjectRollback, target: Checkpoint, members: Collection[str], now_ms: int
+) -> None:
+    """Plan to restore the checkpoint's PostgreSQL databases, and warn about each one that keeps its present data."""
+    used = {name for app in members for name in databases_in_use(state, app)} & state.postgres.databases.keys()
+    for name in sorted(used | target.databases.keys()):
+        subject = f"the PostgreSQL database {name}"
+        if name not in state.postgres.databases:
+            plan["warnings"].append(f"{subject} has been dropped, and does not come back")
+        elif others := outside_users(state, name, members):
+            plan["warnings"].append(f"{subject} keeps its present data, because it is also used by {', '.join(others)}")
+        elif (saved := target.databases.get(name)) is None:
+            plan["warnings"].append(f"the checkpoint has no dump of {subject}, which keeps its present data")
+        elif not saved.dump:
+            what, why = f"cannot roll back {plan['name']}", f"the dump of {subject} is no longer stored"
+            raise MissingError(what, why=why, hint="choose a later checkpoint with --to, or add --keep-data")
+        else:
+            plan["databases"].append(name)
+            moment = f"{when(target.created_ms)} ({show_age(now_ms - target.created_ms)} ago)"
+            plan["losses"].append(f"everything written to {subject} since {moment} is undone")
 
 
 def _add_restore(services: AppComponents, plan: ProjectRollback, record: AppVolumes, target: Checkpoint) -> None:

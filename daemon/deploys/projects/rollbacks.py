@@ -1,4 +1,4 @@
-"""Returns a project's releases, variables and volumes to a checkpoint.
+"""Returns a project's releases, variables, volumes and PostgreSQL databases to a checkpoint.
 
 The whole project is stopped meanwhile, so that no release ever runs on the data of another. Every step can be repeated,
 so the same command finishes a rollback that was interrupted.
@@ -13,6 +13,7 @@ import trio
 
 from consensus.ledger.volume_records import for_volumes
 from daemon.apps.projects.checkpoints import Checkpoint, SavedApp
+from daemon.apps.projects.databases import project_databases
 from daemon.apps.volumes.requests import plan_restore
 from daemon.apps.volumes.warnings import current_view
 from daemon.cluster.leader_wait import change_deadline
@@ -22,7 +23,7 @@ from daemon.deploys.projects.checkpoints import (
     describe_project,
     lock_of,
     rollback_command,
-    snapshot_project,
+    save_data,
     store_checkpoint,
 )
 from daemon.deploys.projects.reports import ProjectReport
@@ -37,7 +38,7 @@ from daemon.deploys.views.replica_remarks import has_completed
 from daemon.documents.projects import ProjectLine, ProjectRollback, RestoredVolumes
 from daemon.documents.volumes import VolumeProgress
 from daemon.web.answers import Emit
-from mesh.errors import FreecloudError, rebuild
+from mesh.errors import FailedError, FreecloudError, rebuild
 from mesh.rpc.failures import sole_error
 
 SECOND_WAIT_S = 20.0
@@ -82,7 +83,7 @@ class _Rollback:
             await report.say("stopping the services")
             later = {app: [name for name, each in target.apps.items() if app in each.after] for app in running}
             await _each_after(later, self._stop)
-            present = await self._save(present, [*apps, *(each["app"] for each in plan["volumes"])])
+            present = await self._save(present, plan)
         except (FreecloudError, BaseExceptionGroup):  # nothing has changed yet
             for app in running:
                 await services.scheduler.switch(app, stop=False, deadline=change_deadline(services))
@@ -109,18 +110,31 @@ class _Rollback:
         await stop(self._services, app)
         self._report.states[app] = "stopped", ""
 
-    async def _save(self, present: Checkpoint, apps: Iterable[str]) -> Checkpoint:
-        """Take the checkpoint that undoes this rollback. If a snapshot fails, the restore sets the folder aside."""
-        volumes, warnings = await snapshot_project(self._services, set(apps), self._report.say)
+    async def _save(self, present: Checkpoint, plan: ProjectRollback) -> Checkpoint:
+        """Take the checkpoint that undoes this rollback.
+
+        If a snapshot fails, the restore sets the folder aside. A database is replaced only if it has been saved.
+        """
+        services, project = self._services, self._project
+        apps = {*(each["app"] for each in plan["services"]), *(each["app"] for each in plan["volumes"])}
+        databases = dict.fromkeys(plan["databases"], project) | project_databases(services.ledger.state, apps)
+        present, warnings = await save_data(services, project, present, apps, databases, self._report.say)
+        if unsaved := [name for name in plan["databases"] if name not in present.databases]:
+            hint = "nothing was changed; see `freecloud db postgres status`, or add --keep-data"
+            raise FailedError(f"cannot roll back {project}", why=warnings[databases[unsaved[0]]], hint=hint)
         for app, warning in warnings.items():
             self._report.warn(self._report.service_of(app), warning)
-        saved = await store_checkpoint(
-            self._services, self._project, replace(present, before="rollback", volumes=volumes), keep=self._number
-        )
+        saved = await store_checkpoint(services, project, replace(present, before="rollback"), keep=self._number)
         await self._report.say(f"saved the present state as checkpoint {saved.number}")
         return saved
 
     async def _change(self, target: Checkpoint, plan: ProjectRollback) -> None:
+        for name in plan["databases"]:
+            from daemon.deploys.projects.databases import restore_database
+
+            saved = target.databases[name]
+            warnings = await restore_database(self._services, self._project, name, saved, self._report.say)
+            self._report.warn(self._project, *(f"the database {name}: {text}" for text in warnings))
         for volumes in plan["volumes"]:
             await self._restore(volumes)
         for step in sorted(plan["services"], key=lambda each: each["to"] is not None):  # newer ones may hold ports

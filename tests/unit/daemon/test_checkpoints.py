@@ -13,6 +13,7 @@ from daemon.apps.projects.checkpoints import (
     RETRY_MS,
     Checkpoint,
     SavedApp,
+    SavedDatabase,
     SavedVolumes,
     appended,
     choose,
@@ -55,9 +56,35 @@ def test_a_rollback_keeps_the_checkpoint_that_it_returns_to():
     assert [each.number for each in history] == [1, *range(3, KEPT + 2)]
 
 
+DUMPED = replace(GOOD, databases={"shop": SavedDatabase("ab12", {"app.key": "canary"})})
+DUMPED_FAILED, DUMPED_UNDO = replace(DUMPED, has_succeeded=False), replace(DUMPED, before="rollback")
+
+
+def with_dumps(history):
+    assert all(each.databases.keys() == {"shop"} for each in history), "a rollback must see that a dump is gone"
+    return [each.number for each in history if each.databases["shop"].dump]
+
+
+@pytest.mark.parametrize(
+    ("checkpoints", "kept"),
+    [
+        ([DUMPED] * 5, [4, 5]),
+        ([DUMPED, *[DUMPED_FAILED] * 5], [2, 5, 6]),
+        ([DUMPED_FAILED, *[DUMPED_UNDO] * 5], [1, 2, 5, 6]),  # only 2 has the data from before the rollbacks
+        ([DUMPED, DUMPED_UNDO, DUMPED, DUMPED_UNDO, DUMPED, DUMPED, DUMPED], [4, 6, 7]),
+    ],
+)
+def test_only_the_checkpoints_that_matter_keep_their_dumps(checkpoints, kept):
+    assert with_dumps(history_of(*checkpoints)) == kept
+
+
+def test_a_rollback_keeps_the_dump_that_it_restores():
+    assert with_dumps(appended(history_of(*[DUMPED] * 3), DUMPED_UNDO, keep=2)) == [2, 3, 4]
+
+
 def test_a_checkpoint_is_stored_whole_and_shows_no_value():
-    assert history_of(GOOD) == [replace(GOOD, number=1, first=1)]
-    assert "canary" not in repr(GOOD)
+    assert history_of(DUMPED) == [replace(DUMPED, number=1, first=1)]
+    assert "canary" not in repr(DUMPED)
     with pytest.raises(DamagedError):
         decode(b"damaged")
 

@@ -28,8 +28,11 @@ DESTINATION = ("127.0.19.2", 6721)
 
 RESTORE_WITHOUT_FINISHING = """
 import sys
-from cli.backup import target
 from cli.main import main
+try:
+    from cli.backup import target  # 0.2.0 and earlier
+except ImportError:
+    from daemon.backup.archiving import target
 target.finish = lambda context: None
 sys.exit(main(sys.argv[1:]))
 """

@@ -9,6 +9,8 @@ from __future__ import annotations
 import ast
 import inspect
 import re
+import subprocess
+import sys
 from collections.abc import Iterable, Iterator
 from importlib import import_module
 from itertools import pairwise
@@ -22,7 +24,7 @@ from tests.acceptance import test_authorization as authorization
 from tests.acceptance import test_client_disconnects as disconnects
 from tests.acceptance import test_documents as documents
 from tests.acceptance.test_old_homes import RELEASED_LEVELS
-from tests.tools import archives
+from tests.tools import archives, backup_homes
 from tests.tools.homes import HOMES, level_of
 
 METHODS = {operation.method for operation in OPERATIONS}
@@ -115,6 +117,12 @@ def test_every_command_has_its_json_output_checked() -> None:
 def test_every_released_feature_level_has_a_home() -> None:
     missing = set(RELEASED_LEVELS) - set(map(level_of, HOMES.glob("level-*")))
     assert not missing, "commit, and run `python -m tests.tools.homes HEAD`"
+
+
+def test_the_script_that_writes_a_homes_unfinished_restore_runs_on_this_version() -> None:
+    command = [sys.executable, "-c", backup_homes.RESTORE_WITHOUT_FINISHING, "backup", "restore", "--help"]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
 
 
 def test_the_archives_have_every_kind_of_entry() -> None:

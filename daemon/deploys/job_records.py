@@ -104,7 +104,7 @@ class JobRecords:
             member = core.ledger.state.members.get(node_id)
             what = "stopped" if node_id == core.identity.node_id else "is down"
             cause = f"{subject.decode()} was interrupted, because {member.name if member else node_id} {what}"
-            core.events.add("deploy.interrupted", f"{cause}; a release that it had created continues to roll out")
+            core.events.add("deploy.interrupted", f"{cause}; if it had created its release, that still rolls out")
         self._reported.add(name)
 
     async def _remove(self, name: str) -> None:

@@ -240,9 +240,10 @@ async def test_a_node_reports_the_deploys_of_its_last_boot(mesh):
     async with running_node(mesh) as node:
         await node.records.check()
         ((kind, text),) = node.events
-        assert (kind, text.split(";")[0]) == (
+        assert (kind, *text.split("; ")) == (
             "deploy.interrupted",
             "the deploy of web was interrupted, because n1 stopped",
+            "if it had created its release, that still rolls out",
         )
         assert not mesh.secrets
 

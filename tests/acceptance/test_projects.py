@@ -366,8 +366,10 @@ def test_simultaneous_deploys_through_two_nodes_take_turns(mesh: Cluster, node: 
         folder = write(tmp_path / version / "twice", {"compose.yaml": CHAIN, ".env": values})
         running.append(through.begin("deploy", str(folder), "--compose", "--name", "twice"))
     errors = [each.communicate(timeout=5 * WAIT_S)[1] for each in running]
-    assert [each.returncode for each in running] == [0, 0], errors
-    [last] = [version for version, text in zip("ab", errors, strict=True) if "waiting for another deploy" in text]
+    [second] = [at for at, text in enumerate(errors) if "waiting for another deploy" in text]
+    is_replaced = "replaced this one" in errors[second]  # it was accepted first, but lost the race for the lock
+    assert (running[1 - second].returncode, running[second].returncode) == (0, int(is_replaced)), errors
+    last = "ab"[1 - second if is_replaced else second]
     assert {page(node, f"twice-{name}") for name in ("first", "middle", "last")} == {f"{last}\n"}
 
 

@@ -1,0 +1,42 @@
+"""The programs of the reference mesh, and their installation."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from pathlib import Path
+from types import ModuleType
+
+from tests.e2e.catalog import client_of
+from tests.e2e.cluster import Daemon
+from tests.e2e.reference import compose_project, django_project
+from tests.e2e.reference.commands import run
+from tests.tools.docs import ROOT
+
+ENTRIES = tuple(sorted(path.parent.name for path in ROOT.glob("daemon/apps/catalog/entries/*/entry.yaml")))
+PROJECTS = {"django": django_project, "compose": compose_project}
+PROGRAMS = (*ENTRIES, *PROJECTS)
+
+
+@dataclass(frozen=True)
+class Program:
+    """An installed program. Its client has the functions that tests/e2e/catalog describes."""
+
+    apps: tuple[str, ...]  # the one that the client connects to comes first
+    client: ModuleType
+    user: str | None
+    password: str = field(repr=False)
+
+
+def install(name: str, node: Daemon, folder: Path) -> Program:
+    """Install one of `PROGRAMS`. A project's files are written to `folder`, which must not exist."""
+    if project := PROJECTS.get(name):
+        project.deploy(node, folder)
+        return Program(project.APPS, project, project.USER, project.PASSWORD)
+    run(node, "catalog", "install", name, "--yes")
+    installed = node.client.get(f"/v1/installations/{name}")
+    apps = (name, *(app for app in installed["apps"] if app != name))
+    return Program(apps, client_of(name), installed["sign_in"]["user"], password_of(name, node))
+
+
+def password_of(entry: str, node: Daemon) -> str:
+    return run(node, "catalog", "password", entry).out.strip()

@@ -34,6 +34,7 @@ from bench import (
     orphans,
     overload,
     partitions,
+    reference,
     replica_moves,
     ring,
     sdk,
@@ -106,6 +107,7 @@ _MODULES = (
     attack_timeouts,
     overload,
     slow_nodes,
+    reference,
     endurance,
 )
 

@@ -65,6 +65,7 @@ class AppSummary(TypedDict):
     replicas_at_start: NotRequired[int]  # Number of replicas that `apps start` brings back; absent unless it is stopped
     service: NotRequired[str]  # NAME:PORT at which apps that use it connect; absent unless it is a private service
     compose_project: NotRequired[str]  # Compose project that it belongs to; absent if none
+    installation: NotRequired[str]  # Installation of a catalog entry that it belongs to; absent if none
     healthy: int  # Number of healthy replicas
     asleep: int  # Number of replicas on nodes that are asleep; a request wakes them
     idle: NotRequired[bool]  # Whether it has scaled to zero; a request starts it. Absent on an older node

@@ -80,6 +80,8 @@ def app_summary(services: AppComponents, name: str) -> AppSummary:
         summary["service"] = f"{name}:{manifest.network.port}"
     if manifest.container is not None and manifest.container.project:
         summary["compose_project"] = manifest.container.project
+    if manifest.installation is not None:
+        summary["installation"] = manifest.installation.name
     return summary
 
 

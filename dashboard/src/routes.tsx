@@ -14,6 +14,9 @@ import { NodeScreen } from "@/screens/nodes/NodeScreen";
 import { NodesScreen } from "@/screens/nodes/NodesScreen";
 import { OverviewScreen } from "@/screens/overview/OverviewScreen";
 
+const CatalogScreen = onDemand(async () => (await import("@/screens/catalog/CatalogScreen")).CatalogScreen);
+const InstallScreen = onDemand(async () => (await import("@/screens/catalog/InstallScreen")).InstallScreen);
+const ProjectScreen = onDemand(async () => (await import("@/screens/projects/ProjectScreen")).ProjectScreen);
 const CredentialsScreen = onDemand(
   async () => (await import("@/screens/credentials/CredentialsScreen")).CredentialsScreen,
 );
@@ -29,6 +32,9 @@ export function Routes() {
     <Switch>
       <Route path="/apps" component={AppsScreen} />
       <Route path="/apps/:name/:tab?" component={AppScreen} />
+      <Route path="/projects/:name" component={ProjectScreen} />
+      <Route path="/catalog" component={CatalogScreen} />
+      <Route path="/catalog/:entry" component={InstallScreen} />
       <Route path="/deploy" component={DeployScreen} />
       <Route path="/logs" component={LogsScreen} />
       <Route path="/files/:bucket?" component={FilesScreen} />

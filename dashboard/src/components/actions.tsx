@@ -3,6 +3,7 @@
 import { type FormEvent, forwardRef, type ReactNode } from "react";
 import { toast } from "sonner";
 
+import type { ApiError } from "@/api/errors";
 import { useAction } from "@/api/hooks";
 import { Command } from "@/components/Command";
 import { ProblemAlert } from "@/components/states";
@@ -65,6 +66,8 @@ interface ActionDialogProps {
   canSubmit?: boolean;
   /** Performs the change. A string result is shown as a confirmation; an error stays in the dialog. */
   perform: () => Promise<string | void>;
+  /** Says whether a form field shows this error, so that the dialog does not repeat it. */
+  isShownElsewhere?: (error: ApiError) => boolean;
   onClose: () => void;
   /** Form fields. */
   children?: ReactNode;
@@ -87,7 +90,7 @@ export function ActionDialog(props: ActionDialogProps) {
     <Dialog title={props.title} description={props.description} onClose={() => action.busy || onClose()}>
       <form onSubmit={submit} className="flex flex-col gap-4">
         {props.children}
-        <ProblemAlert error={action.error} />
+        {action.error && !props.isShownElsewhere?.(action.error) && <ProblemAlert error={action.error} />}
         <div className="flex flex-col-reverse gap-4">
           <DialogFooter>
             <Button variant="outline" disabled={action.busy} onClick={onClose}>

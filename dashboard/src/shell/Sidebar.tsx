@@ -10,6 +10,7 @@ import {
   ScrollText,
   Server,
   Settings2,
+  Store,
   Wrench,
 } from "lucide-react";
 import { toast } from "sonner";
@@ -27,6 +28,7 @@ const SECTIONS = [
   { label: "Overview", href: "/", icon: LayoutDashboard },
   { label: "Nodes", href: "/nodes", icon: Server },
   { label: "Apps", href: "/apps", icon: Boxes },
+  { label: "Catalog", href: "/catalog", icon: Store },
   { label: "Logs", href: "/logs", icon: ScrollText },
   { label: "Files", href: "/files", icon: FolderOpen },
   { label: "SQL", href: "/sql", icon: Database },
@@ -43,7 +45,7 @@ const THEMES: [ThemeChoice, string][] = [
 
 export function Navigation({ onNavigate }: { onNavigate?: () => void }) {
   const [location] = useLocation();
-  const section = location.startsWith("/deploy") ? "/apps" : `/${location.split("/")[1] ?? ""}`;
+  const section = /^\/(deploy|projects)/.test(location) ? "/apps" : `/${location.split("/")[1] ?? ""}`;
   return (
     <nav aria-label="Main" className="grid gap-0.5">
       {SECTIONS.map(({ label, href, icon: Icon }) => (

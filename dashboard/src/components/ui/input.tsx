@@ -72,7 +72,10 @@ export function Field({ label, hint, error, className, children }: FieldProps) {
       </label>
       {cloneElement(children, { id, "aria-describedby": note ? `${id}-note` : undefined, "aria-invalid": !!error })}
       {note && (
-        <p id={`${id}-note`} className={cn("text-[13px]", error ? "text-danger" : "text-muted-foreground")}>
+        <p
+          id={`${id}-note`}
+          className={cn("text-[13px] wrap-anywhere", error ? "text-danger" : "text-muted-foreground")}
+        >
           {note}
         </p>
       )}

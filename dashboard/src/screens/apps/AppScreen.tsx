@@ -16,7 +16,7 @@ import { DeployButton } from "@/screens/apps/AppsScreen";
 import { DomainsTab } from "@/screens/apps/DomainsTab";
 import { MetricsTab } from "@/screens/apps/MetricsTab";
 import { hasNetwork, NetworkTab } from "@/screens/apps/NetworkTab";
-import { AppLink, AppStateBadge, useAppUrls } from "@/screens/apps/parts";
+import { AppLink, AppStateBadge, ProjectLink, projectOf, useAppUrls } from "@/screens/apps/parts";
 import { ReleasesTab } from "@/screens/apps/ReleasesTab";
 import { ReplicasTab } from "@/screens/apps/ReplicasTab";
 import { RestartDialog } from "@/screens/apps/RestartDialog";
@@ -24,6 +24,7 @@ import { ScaleDialog } from "@/screens/apps/ScaleDialog";
 import { ChangesBar } from "@/screens/apps/settings/ChangesBar";
 import { StartDialog, StopDialog } from "@/screens/apps/StopDialogs";
 import { VolumesTab } from "@/screens/apps/VolumesTab";
+import { InstalledNote } from "@/screens/catalog/InstalledNote";
 import { LogViewer } from "@/screens/logs/LogViewer";
 import type { App } from "@sdk/schema";
 
@@ -79,6 +80,7 @@ function LoadedApp({ app, tab }: { app: App; tab: string | undefined }) {
   const [dialog, setDialog] = useState<"scale" | "restart" | "stop" | "start">();
   const close = () => setDialog(undefined);
   const [url] = useAppUrls(app.urls);
+  const project = projectOf(app);
   const base = `/apps/${app.name}`;
   const tabs = TABS.filter(({ isFor }) => isFor?.(app) ?? true);
   const Content = tabs.find((each) => each.path === tab)?.Content;
@@ -96,7 +98,7 @@ function LoadedApp({ app, tab }: { app: App; tab: string | undefined }) {
           </span>
           <span>Release {app.release}</span>
           {app.container?.image && <span className="font-mono wrap-anywhere">{app.container.image}</span>}
-          {app.compose_project && <span>Project {app.compose_project}</span>}
+          {project && <ProjectLink name={project}>Project {project}</ProjectLink>}
           {url && <AppLink url={url} />}
           {app.service && (
             <span>
@@ -128,6 +130,7 @@ function LoadedApp({ app, tab }: { app: App; tab: string | undefined }) {
       }
     >
       <Problems app={app} />
+      <InstalledNote app={app} />
       <TabLinks
         label={`Sections of ${app.name}`}
         tabs={tabs.map(({ path, label }) => ({ label, href: path ? `${base}/${path}` : base }))}

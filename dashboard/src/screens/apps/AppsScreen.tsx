@@ -1,4 +1,4 @@
-import { Boxes, Rocket, SearchX } from "lucide-react";
+import { Boxes, Rocket, SearchX, Store } from "lucide-react";
 import { useState } from "react";
 import { Link } from "wouter";
 
@@ -7,13 +7,14 @@ import { Command } from "@/components/Command";
 import { Page } from "@/components/Page";
 import { Empty, Loadable } from "@/components/states";
 import { Sentence } from "@/components/text";
+import { Button, type ButtonProps } from "@/components/ui/button";
 import { Card } from "@/components/ui/card";
 import { Input } from "@/components/ui/input";
 import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@/components/ui/table";
 import { command } from "@/lib/command";
 import { useLive } from "@/live/topics";
 import { DeploysCard } from "@/screens/apps/DeploysCard";
-import { AppLink, AppStateBadge, useAppUrls } from "@/screens/apps/parts";
+import { AppLink, AppStateBadge, ProjectLink, projectOf, useAppUrls } from "@/screens/apps/parts";
 import { SitesCard } from "@/screens/apps/SitesCard";
 import { navigate } from "@/shell/route";
 import type { AppSummary } from "@sdk/schema";
@@ -40,9 +41,13 @@ export function AppsScreen() {
 }
 
 /** Open the deploy wizard, for a new app or for a new release of `app`. */
-export function DeployButton({ app, label = "Deploy" }: { app?: string; label?: string }) {
+export function DeployButton({
+  app,
+  label = "Deploy",
+  variant,
+}: { app?: string; label?: string } & Pick<ButtonProps, "variant">) {
   return (
-    <ActionButton scope="deploy" onClick={() => navigate(app ? `/deploy?app=${app}` : "/deploy")}>
+    <ActionButton scope="deploy" variant={variant} onClick={() => navigate(app ? `/deploy?app=${app}` : "/deploy")}>
       <Rocket /> {label}
     </ActionButton>
   );
@@ -53,15 +58,21 @@ export function NoApps() {
     <Empty
       icon={Boxes}
       title="No apps yet"
-      description="Deploy a folder, an archive or an image from here, or from a terminal."
+      description="Install a program from the catalog, or deploy a folder, an archive or an image of your own."
     >
-      <DeployButton label="Deploy your first app" />
+      <Button asChild>
+        <Link href="/catalog">
+          <Store aria-hidden /> Browse the catalog
+        </Link>
+      </Button>
+      <DeployButton label="Deploy your first app" variant="outline" />
       <Command text={command("deploy")} />
     </Empty>
   );
 }
 
-function AppsTable({ apps }: { apps: AppSummary[] }) {
+/** `inProject` leaves out the links to the apps' project. */
+export function AppsTable({ apps, inProject }: { apps: AppSummary[]; inProject?: boolean }) {
   const [filter, setFilter] = useState("");
   const shown = apps.filter((app) => app.name.includes(filter.trim().toLowerCase()));
   return (
@@ -91,7 +102,7 @@ function AppsTable({ apps }: { apps: AppSummary[] }) {
           </TableHeader>
           <TableBody>
             {shown.map((app) => (
-              <AppRow key={app.name} app={app} />
+              <AppRow key={app.name} app={app} project={inProject ? undefined : projectOf(app)} />
             ))}
           </TableBody>
         </Table>
@@ -100,7 +111,7 @@ function AppsTable({ apps }: { apps: AppSummary[] }) {
   );
 }
 
-function AppRow({ app }: { app: AppSummary }) {
+function AppRow({ app, project }: { app: AppSummary; project: string | undefined }) {
   const [url] = useAppUrls(app.urls);
   return (
     <TableRow>
@@ -108,7 +119,11 @@ function AppRow({ app }: { app: AppSummary }) {
         <Link href={`/apps/${app.name}`} className="link font-medium wrap-anywhere">
           {app.name}
         </Link>
-        {app.compose_project && <span className="ml-2 text-xs text-muted-foreground">in {app.compose_project}</span>}
+        {project && (
+          <ProjectLink name={project} className="ml-2 inline-block text-xs text-muted-foreground underline">
+            {app.installation === app.name ? "sign-in and updates" : `in ${project}`}
+          </ProjectLink>
+        )}
         {app.reason && (
           <p className="line-clamp-2 max-w-xs text-xs wrap-anywhere text-muted-foreground">
             <Sentence text={app.reason} />

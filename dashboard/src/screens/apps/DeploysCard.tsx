@@ -9,14 +9,14 @@ import { useLive } from "@/live/topics";
 /** List the deploys that run on the connected node, whichever client started them; nothing if there are none. */
 export function DeploysCard() {
   const deploys = useLive("jobs").data?.jobs.filter((job) => job.name.startsWith("deploy.")) ?? [];
-  const [cancelling, setCancelling] = useState<{ id: string; text: string }>();
+  const [cancelling, setCancelling] = useState<{ id: string; kind: string; text: string }>();
   return (
     <>
       {deploys.length > 0 && (
         <Card>
           <CardHeader title="Deploys in progress" description="They run on this node, and continue if you leave." />
           <ul aria-label="Deploys in progress" className="divide-y border-t">
-            {deploys.map(({ id, text }, index) => (
+            {deploys.map(({ id, name, text }, index) => (
               <li key={id ?? index} className="flex min-h-12 items-center justify-between gap-4 px-4 py-2">
                 <span className="line-clamp-2 text-sm wrap-anywhere">{text}</span>
                 {id && (
@@ -25,7 +25,7 @@ export function DeploysCard() {
                     needsQuorum={false}
                     variant="outline"
                     size="sm"
-                    onClick={() => setCancelling({ id, text })}
+                    onClick={() => setCancelling({ id, kind: name === "deploy.install" ? "install" : "deploy", text })}
                   >
                     Cancel deploy
                   </ActionButton>
@@ -35,22 +35,38 @@ export function DeploysCard() {
           </ul>
         </Card>
       )}
-      {cancelling && (
-        <ActionDialog
-          title="Cancel this deploy?"
-          description="A release that it has already created continues to roll out."
-          command={command("jobs", "--cancel", cancelling.id)}
-          submitLabel="Cancel deploy"
-          destructive
-          perform={async () => {
-            await call(api.DELETE("/v1/jobs/{id}", { params: { path: { id: cancelling.id } } }));
-            return "The deploy was cancelled";
-          }}
-          onClose={() => setCancelling(undefined)}
-        >
-          <p className="text-sm wrap-anywhere">{cancelling.text}</p>
-        </ActionDialog>
-      )}
+      {cancelling && <CancelDialog {...cancelling} onClose={() => setCancelling(undefined)} />}
     </>
+  );
+}
+
+interface CancelDialogProps {
+  id: string;
+  /** Such as "deploy" or "install". */
+  kind: string;
+  text?: string;
+  onClose: () => void;
+}
+
+export function CancelDialog({ id, kind, text, onClose }: CancelDialogProps) {
+  return (
+    <ActionDialog
+      title={`Cancel this ${kind}?`}
+      description={
+        kind === "install"
+          ? "Everything that it has created is removed."
+          : "A release that it has already created continues to roll out."
+      }
+      command={command("jobs", "--cancel", id)}
+      submitLabel={`Cancel ${kind}`}
+      destructive
+      perform={async () => {
+        await call(api.DELETE("/v1/jobs/{id}", { params: { path: { id } } }));
+        return `The ${kind} was cancelled`;
+      }}
+      onClose={onClose}
+    >
+      {text && <p className="text-sm wrap-anywhere">{text}</p>}
+    </ActionDialog>
   );
 }

@@ -1,10 +1,12 @@
 /** Small pieces that several app screens show. */
 
+import type { ReactNode } from "react";
 import { Link } from "wouter";
 
 import { ExternalLink } from "@/components/text";
 import { Badge, type Tone } from "@/components/ui/badge";
 import { appState } from "@/lib/appState";
+import { cn } from "@/lib/cn";
 import { useConnection } from "@/live/connection";
 import { type AppUrl, browserUrls } from "@/screens/apps/urls";
 import type { AppSummary, Replica } from "@sdk/schema";
@@ -42,6 +44,23 @@ export function NodeLink({ name }: { name: string }) {
   return (
     <Link href={`/nodes/${encodeURIComponent(name)}`} className="link">
       {name}
+    </Link>
+  );
+}
+
+/** Return the installation or the compose project that an app belongs to. */
+export function projectOf(app: AppSummary): string | undefined {
+  return app.installation ?? app.compose_project;
+}
+
+export function projectRoute(name: string): string {
+  return `/projects/${encodeURIComponent(name)}`;
+}
+
+export function ProjectLink({ name, className, children }: { name: string; className?: string; children?: ReactNode }) {
+  return (
+    <Link href={projectRoute(name)} className={cn("link", className)}>
+      {children ?? name}
     </Link>
   );
 }

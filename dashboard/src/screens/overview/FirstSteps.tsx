@@ -6,6 +6,7 @@ import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Card, CardHeader } from "@/components/ui/card";
 import { command } from "@/lib/command";
+import { FirstProgram } from "@/screens/overview/FirstProgram";
 
 interface FirstStepsProps {
   needsNode: boolean;
@@ -18,7 +19,8 @@ export function FirstSteps({ needsNode, needsApp, onAddNode }: FirstStepsProps) 
   const [, navigate] = useLocation();
   return (
     <Card>
-      <CardHeader title={needsNode && needsApp ? "Your mesh is running. Here is what to do next." : "Next step"} />
+      <CardHeader title={needsApp ? "Your mesh is running. Here is what to do next." : "Next step"} />
+      {needsApp && <FirstProgram />}
       <div className="flex border-t max-md:flex-col max-md:divide-y md:divide-x">
         {needsNode && (
           <Step
@@ -26,7 +28,7 @@ export function FirstSteps({ needsNode, needsApp, onAddNode }: FirstStepsProps) 
             text="If this node fails, its data is lost. With three, any one can fail."
             line={command("invite")}
           >
-            <ActionButton scope="admin" onClick={onAddNode}>
+            <ActionButton scope="admin" variant={needsApp ? "outline" : "default"} onClick={onAddNode}>
               <Plus aria-hidden />
               Add node
             </ActionButton>
@@ -34,11 +36,11 @@ export function FirstSteps({ needsNode, needsApp, onAddNode }: FirstStepsProps) 
         )}
         {needsApp && (
           <Step
-            title="Deploy an app"
+            title="Deploy your own app"
             text="Python, Node.js and static projects need no configuration."
             line={command("deploy")}
           >
-            <ActionButton scope="deploy" onClick={() => navigate("/deploy")}>
+            <ActionButton scope="deploy" variant="outline" onClick={() => navigate("/deploy")}>
               <Rocket aria-hidden />
               Deploy an app
             </ActionButton>

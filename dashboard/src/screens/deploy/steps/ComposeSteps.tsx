@@ -13,7 +13,7 @@ import { Badge, type Tone } from "@/components/ui/badge";
 import { Button } from "@/components/ui/button";
 import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { Checkbox, Field, Input, Select, Textarea } from "@/components/ui/input";
-import { AppLink, useAppUrls } from "@/screens/apps/parts";
+import { AppLink, ProjectLink, useAppUrls } from "@/screens/apps/parts";
 import type { PlannedService, ServiceResult } from "@sdk/schema";
 
 import { composeCommand } from "../commands";
@@ -173,6 +173,11 @@ export function ComposeRun({ compose: { options, planned }, run }: { compose: Co
       <Warnings texts={result?.warnings ?? []} />
       <Card>
         <CardHeader title="Services">
+          {result?.services?.some((service) => service.release) && (
+            <ProjectLink name={name} className="text-[13px] font-medium">
+              View the project
+            </ProjectLink>
+          )}
           {result && !isHealthy && (
             <Button size="sm" onClick={() => void planProject(options)}>
               Review again
@@ -192,7 +197,7 @@ export function ComposeRun({ compose: { options, planned }, run }: { compose: Co
   );
 }
 
-function Service({ row, status }: { row: PlannedService | ServiceResult; status: string | undefined }) {
+export function Service({ row, status }: { row: PlannedService | ServiceResult; status?: string }) {
   const result = "state" in row ? row : undefined;
   const [url] = useAppUrls(result?.urls ?? []);
   return (

@@ -82,14 +82,7 @@ export function ProgressCard({ name, ...stages }: StagesProps & { name: string }
       </CardHeader>
       <CardContent className="flex flex-col gap-3">
         <Stages {...stages} />
-        {run.output.length > 0 && (
-          <Lines
-            label={stages.hasFiles ? "Build output" : "Output"}
-            lines={
-              run.droppedLines ? [`(${plural(run.droppedLines, "earlier line")} not shown)`, ...run.output] : run.output
-            }
-          />
-        )}
+        <Output label={stages.hasFiles ? "Build output" : "Output"} run={run} />
       </CardContent>
     </Card>
   );
@@ -127,7 +120,7 @@ function Stages({ run, hasFiles, hasSecrets }: StagesProps) {
   );
 }
 
-function StageIcon({ state }: { state: Result["outcome"] | "waiting" | "active" }) {
+export function StageIcon({ state }: { state: Result["outcome"] | "waiting" | "active" }) {
   const size = "mt-0.5 size-4 shrink-0";
   if (state === "waiting") return <Circle aria-label="Waiting" className={cn(size, "text-input")} />;
   if (state === "active") return <LoaderCircle aria-label="Running" className={cn(size, "animate-spin text-accent")} />;
@@ -244,6 +237,13 @@ function Failure({ name, run, result }: OutcomeProps) {
       </CardContent>
     </Card>
   );
+}
+
+/** A run's output; nothing if it has none. */
+export function Output({ label, run: { output, droppedLines } }: { label: string; run: Run }) {
+  if (output.length === 0) return null;
+  const lines = droppedLines ? [`(${plural(droppedLines, "earlier line")} not shown)`, ...output] : output;
+  return <Lines label={label} lines={lines} />;
 }
 
 /** Lines of output. The view stays at the end unless the user has scrolled up. */

@@ -1,0 +1,38 @@
+import { useState } from "react";
+
+import { api, call } from "@/api/client";
+import { ActionDialog } from "@/components/actions";
+import { Field, Input } from "@/components/ui/input";
+import { command } from "@/lib/command";
+import { discardDraft } from "@/screens/apps/settings/store";
+import { dismiss } from "@/screens/projects/changes";
+import { navigate } from "@/shell/route";
+
+export function RemoveDialog({ project, apps, onClose }: { project: string; apps: string[]; onClose: () => void }) {
+  const [typed, setTyped] = useState("");
+  return (
+    <ActionDialog
+      title={`Remove ${project}?`}
+      description={
+        `This removes ${apps.join(", ")}, with all releases, domains and own secrets, and cannot be undone. ` +
+        "Volumes, their snapshots and databases are kept."
+      }
+      command={command("projects", "rm", project)}
+      submitLabel="Remove project"
+      destructive
+      canSubmit={typed.trim() === project}
+      perform={async () => {
+        const removed = await call(api.DELETE("/v1/projects/{name}", { params: { path: { name: project } } }));
+        for (const app of removed.apps) discardDraft(app.name);
+        dismiss(project);
+        navigate("/apps", { replace: true });
+        return `${project} was removed`;
+      }}
+      onClose={onClose}
+    >
+      <Field label={`Type ${project} to confirm`}>
+        <Input value={typed} onChange={(event) => setTyped(event.target.value)} />
+      </Field>
+    </ActionDialog>
+  );
+}

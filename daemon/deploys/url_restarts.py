@@ -86,14 +86,15 @@ def restart_note(services: AppComponents, app: str, url_before: str) -> str:
 
 async def follow_urls(services: AppComponents) -> None:
     """Restart the apps whose replicas on this node have an outdated URL, until cancelled."""
-    since: dict[tuple[str, str], float] = {}  # by app and new URL
+    # By app, new URL, and whether that awaits a certificate. When that wait ends, the nodes take turns again.
+    since: dict[tuple[str, str, bool], float] = {}
+    me = services.identity.node_id
     async with services.ledger.watch() as changes:
         while True:
             now, wake_at = trio.current_time(), inf
-            since = {change: since.get(change, now) for change in _outdated(services)}
-            for (app, url), noticed_at in since.items():
-                waits = _awaits_certificate(services, url)
-                me = services.identity.node_id
+            due = [(app, url, _awaits_certificate(services, url)) for app, url in _outdated(services)]
+            since = {each: since.get(each, now) for each in due}
+            for (app, url, waits), noticed_at in since.items():
                 due_at = noticed_at + restart_delay(services.ledger.state, app, me, awaits_certificate=waits)
                 if due_at <= now:
                     await _restart(services, app, url)

@@ -6,7 +6,7 @@ import pytest
 
 from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.own_url import deploy, replicas, url_events, wait_for_url
-from tests.e2e.pebble import needs_pebble, pebble
+from tests.e2e.pebble import needs_pebble, pebble, wait_for_certificate
 
 pytestmark = [pytest.mark.nightly, pytest.mark.deadline(900), needs_pebble]
 
@@ -58,7 +58,7 @@ def test_an_adopted_replica_follows_the_settings_of_its_node(ca, tmp_path):
         assert wait_for_url(node, "fixed", "http://from.env") == ["fixed-1"]
         assert wait_for_url(node, "hidden", "http://from.secret") == ["hidden-1"]
 
-        succeed(node, "apps", "set", "wiki", "url_variable=ROOT_URL")
+        succeed(node, "apps", "set", "wiki", "url_variable=ROOT_URL", "release_command=true")
         assert succeed(node, "apps", "exec", "wiki", "--", "printenv", "ROOT_URL").out == f"{url}\n"
 
 
@@ -78,8 +78,10 @@ def test_a_new_domain_restarts_the_replicas_of_three_nodes_once_and_a_new_leader
         assert [each for node in nodes for each in url_events(node, "wiki")] == [url]
 
         assert f"wiki keeps {url}" in succeed(nodes[0], "domains", "add", OTHER, "--app", "wiki").err
+        wait_for_certificate(nodes[0], OTHER)
         start_again(mesh.leader())
         mesh.settle()
         assert "wiki restarts" in succeed(nodes[0], "domains", "remove", WIKI).err
-        wait_for_url(nodes[0], "wiki", f"https://{OTHER}:{ca.https_port}", 3)
-        wait_until("all replicas are new", lambda: replicas(nodes[0], "wiki") == ["wiki-7", "wiki-8", "wiki-9"])
+        wait_for_url(nodes[0], "wiki", other := f"https://{OTHER}:{ca.https_port}", 3)
+        causes = [each for node in nodes for each in url_events(node, "wiki")]
+        assert sorted(causes) in ([other, url], [other])  # the restarted daemon may have had the first event

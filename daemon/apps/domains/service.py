@@ -134,12 +134,12 @@ class Domains:
         return f"http://{name}/" if self._http_port == 80 else f"http://{name}:{self._http_port}/"
 
     def is_first_order_open(self, name: str) -> bool:
-        """Check whether a public name is waiting for the result of the first attempt to get its certificate."""
+        """Check whether a public name is waiting for its first certificate, and no attempt has failed yet."""
         state = self._ledger.state
         if name not in self._public_names() or PREFIX + name in state.secrets or self.authority() is None:
             return False
         order = state.domains.orders.get(name)
-        return order is None or (order.running and order.attempts == 1)
+        return order is None or (order.running and not order.problem)
 
     # --- on every node --------------------------------------------------------------------------------------
 

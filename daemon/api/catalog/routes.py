@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from importlib import import_module
+from functools import partial
 from typing import Any
 
-from daemon.api.operations import Call, Operation
+from daemon.api.operations import LazyHandler, Operation
 from daemon.documents.catalog import (
     Catalog,
     CatalogEntry,
@@ -25,10 +24,7 @@ UPDATE = schema((), entry="string", bundle="string", answers="object")
 
 PATH = "/v1/installations/{name}"
 
-
-def _handler(name: str) -> Callable[[Call], Awaitable[Any]]:
-    return lambda call: getattr(import_module("daemon.api.catalog.handlers"), name)(call)
-
+_handler = partial(LazyHandler, "daemon.api.catalog.handlers")
 
 OPERATIONS: tuple[Operation[Any], ...] = (
     Operation(

@@ -45,6 +45,7 @@ class Work(Generic[Line]):
     run: Callable[[Emit[Line]], Awaitable[None]]  # its last line has the outcome
     can_cancel: bool = True
     failure_event: str = "deploy.failed"
+    keeps_releases: bool = True  # after a cancellation
 
 
 def show_progress(job: Job, line: DeployLine | ProjectLine) -> None:
@@ -121,7 +122,8 @@ class DeployJob(Generic[Line]):
             return
         if self._scope.cancelled_caught:
             what = f"{subject} was cancelled {self._cancelled_how}"
-            why = "a release that it had created continues to roll out" if self.status.done else ""
+            goes_on = self.status.done and self.work.keeps_releases
+            why = "a release that it had created continues to roll out" if goes_on else ""
             self._error = ConflictError(what, why=why, code="deploy.cancelled")
             note("deploy.cancelled", f"{what}; {why}" if why else what)
         elif self._last is None or self._last["outcome"] is None:

@@ -117,6 +117,7 @@ def test_ctrl_c_removes_an_unfinished_install(node, tmp_path):
         command.communicate()
     wait_until("the job to end", lambda: "deploy.cancelled" in node.run("events").out)
     assert traces(node) == before
+    assert "continues to roll out" not in node.run("events").out
 
 
 @pytest.mark.nightly

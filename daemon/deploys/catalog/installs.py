@@ -38,7 +38,7 @@ async def accept_install(services: AppComponents, caller: Caller, request: Catal
             )
         await emit(last)
 
-    return Work("deploy.install", f"the install of {name}", run)
+    return Work("deploy.install", f"the install of {name}", run, keeps_releases=False)
 
 
 def _check_names(services: AppComponents, request: CatalogRequest, releases: InstallationReleases) -> PriorState:

@@ -23,7 +23,7 @@ const merge = createTailwindMerge(() => ({
   theme: {},
   classGroups: {
     ...Object.fromEntries(PLAIN.map((prefix) => [prefix, [{ [prefix]: [any] }]])),
-    display: words("block contents flex grid hidden inline inline-flex table"),
+    display: words("block contents flex grid hidden inline inline-block inline-flex table"),
     position: words("absolute fixed relative static sticky"),
     direction: words("flex-col flex-col-reverse"),
     flex: [{ flex: ["none", like(/^[\d[]/)] }],

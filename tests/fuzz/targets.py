@@ -276,6 +276,12 @@ def manifests(raw: bytes) -> None:
         return
 
 
+URL_VARIABLES = (
+    b"name: a\ncommand: a\nurl_variable: URL\n",
+    b"name: a\ncommand: a\nurl_variable: true\n",
+    b"name: a\ncommand: a\nurl_variable: URL\nuntrusted: true\n",
+    b"name: a\nruntime: static\nurl_variable: URL\n",
+)
 MANIFEST = b"""name: web
 source: ./src
 command: python app.py
@@ -568,7 +574,7 @@ TARGETS = (
     Target(
         "manifests",
         manifests,
-        (MANIFEST, *SMALL, *APP_KINDS, *AUTOSCALE),
+        (MANIFEST, *SMALL, *APP_KINDS, *AUTOSCALE, *URL_VARIABLES),
         (*YAML, *(line.split(b":")[0] + b": " for line in MANIFEST.splitlines())),
         {
             "scheduler/manifest/manifest_reader.py": "",

@@ -46,4 +46,5 @@ def test_the_check_recognises_unsafe_commands() -> None:
 
 def test_no_python_is_started_with_the_current_directory_on_its_path() -> None:
     texts = {name(path): text for path in sources() if re.search(r"-[mc]\b", text := path.read_text())}
-    assert not [f"{path}:{line}" for path, text in texts.items() for line in unsafe_commands(text)]
+    own = {path: text for path, text in texts.items() if "/catalog/entries/" not in path}  # those run as apps
+    assert not [f"{path}:{line}" for path, text in own.items() for line in unsafe_commands(text)]

@@ -54,12 +54,12 @@ def test_a_published_port_is_the_same_before_the_image_has_named_its_own():
 def test_every_field_of_a_manifest_has_been_classified():
     compared = "secrets untrusted kind domains public hosted volumes network wants_postgres extensions container"
     compared += " mounts loopback_ports project"
-    by_the_api = "name image dockerfile images"
+    by_the_api = "name image dockerfile images installation"
     harmless = """command source runtime install env replicas resources health constraints spread rollout restart
         exclusive build root spa release_command cron replicas_set deadline_set autoscale stop packages http
         generated_secrets stored origin commit entrypoint user workdir files secret_files tmpfs read_only init cap_drop
         cap_add shm_bytes architecture hostname extra_hosts health_command health_start_s named docker_defaults ulimits
-        may_complete"""
+        may_complete url_variable"""
     names = {field.name for kind in (Manifest, Container) for field in fields(kind)}
     assert names == {*compared.split(), *by_the_api.split(), *harmless.split()}, "add the new field to `access_of`?"
 

@@ -49,6 +49,7 @@ stop: {signal: INT, grace: 0s}
 packages: [ffmpeg, "nodejs>=20,<23", go=1.22]
 versions: {python: "3.10"}
 sticky: true
+url_variable: PUBLIC_URL
 http: {timeout: 5m, max_body: 1Gi}
 """
 OTHERS = (

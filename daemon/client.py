@@ -21,7 +21,6 @@ from urllib.parse import quote, urlsplit
 
 from daemon import client_environment as environment
 from daemon.sending import body_of
-from daemon.version import VERSION
 from mesh.errors import FailedError, FreecloudError, Kind, ProtocolError, UnreachableError, UsageError, rebuild
 
 ANSWER_BYTES_MAX = 64 * 1024 * 1024
@@ -233,7 +232,7 @@ class Client:
     ) -> tuple[_Closing, http.client.HTTPResponse]:
         connection = self._connection()
         if not any(name.lower() == "user-agent" for name in headers):
-            headers["User-Agent"] = f"freecloud/{VERSION}"
+            headers["User-Agent"] = "freecloud"
         if self._token is not None and self._node is not None:
             headers["Authorization"] = f"Bearer {self._token}"
         if traceparent := environment.traceparent():

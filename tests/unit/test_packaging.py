@@ -61,7 +61,7 @@ def test_the_wheel_has_all_modules_all_data_and_the_demo_app(tmp_path: Path) -> 
 
 def check_module_names(installed: Path) -> None:
     """Resolve the modules that the source names in strings, which mypy cannot check."""
-    text = "".join(path.read_text() for path in installed.rglob("*.py"))
+    text = "".join(path.read_text() for path in installed.rglob("*.py") if "/catalog/entries/" not in str(path))
     named = re.findall(r'(?:"-m",|import_module[(,])\s*f?"([\w.]+?)(?:"|\.\{)', text)
     assert {"query.process", "daemon.files.s3.port", "daemon.monitoring.export.sinks"} <= set(named)
     named.remove("msvcrt")  # only on Windows

@@ -26,7 +26,8 @@ from tests.e2e.postgres_clients import Writers, frozen, postmaster_of, processes
 from tests.tiers import sized
 from tests.tools.postgres_mirror import mirror_environment
 
-ROUNDS = int(os.environ.get("POSTGRES_ROUNDS") or sized(3, full=100))
+FULL_ROUNDS = 100
+ROUNDS = int(os.environ.get("POSTGRES_ROUNDS") or sized(3, full=FULL_ROUNDS))
 SEED = int(os.environ.get("POSTGRES_SEED") or sized(0, full=random.randrange(1 << 32)))
 RECOVERY_S = 120.0
 
@@ -110,16 +111,30 @@ def wait_for_commits(mesh, writers, victim):
     wait_until(f"commits without {victim.name}", is_over, RECOVERY_S)
 
 
-def wait_for_rewind(victim):
-    """Wait until a former primary is being rewound, or has come back without that being seen."""
+def stop_rewind(mesh, victim):
+    """Stop a former primary's pg_rewind with SIGSTOP, and return its pid. Return none if the member is back first."""
+    stopped = []
 
     def is_due():
         if any(Home(victim.home).postgres.glob("*/work/new")):
-            return True
-        members = victim.client.get(PATH)["members"]
+            stopped.extend(processes_of(victim, "pg_rewind"))
+            send_signal(stopped, signal.SIGSTOP)
+            return bool(stopped)
+        members = mesh.rest(victim)[0].client.get(PATH)["members"]
         return any(each["node"] == victim.name and each["state"] in ("serving", "streaming") for each in members)
 
     wait_until(f"the rewind on {victim.name}", is_due, RECOVERY_S, 0.02)
+    return stopped
+
+
+def strike_during_rewind(mesh, victim, fault, rng):
+    """Let any node suffer a fault before the victim's rewind ends. Return whether there was a rewind to catch."""
+    rewind, other = stop_rewind(mesh, victim), rng.choice(mesh.nodes)
+    print(f", then {fault} ({other.name}){' during the rewind' if rewind else ''}", end="", flush=True)
+    with suffering(mesh, other, fault, rng):
+        send_signal(rewind, signal.SIGCONT)
+        time.sleep(rng.uniform(1, 8))
+    return bool(rewind)
 
 
 def wait_until_healed(mesh, writers):
@@ -167,7 +182,7 @@ def interrupted_commits(mesh):
 def test_no_acknowledged_row_is_lost(record_property):
     if lacking := missing():
         pytest.skip(lacking)
-    rng, environment = random.Random(SEED), mirror_environment()
+    rng, environment, in_rewinds = random.Random(SEED), mirror_environment(), 0
     with scratch() as folder, network_cluster(folder) as mesh, closing(Writers(SEED)) as writers:
         mesh.environment |= environment
         grow(mesh, writers)
@@ -184,17 +199,14 @@ def test_no_acknowledged_row_is_lost(record_property):
                 wait_for_commits(mesh, writers, victim) if each.seconds is None else time.sleep(each.seconds)
                 print(f" for {time.monotonic() - began:.1f} s", end="", flush=True)
             if each.during_rewind:
-                wait_for_rewind(victim)
-                other = rng.choice(mesh.nodes)
-                print(f", then {each.second} ({other.name})", end="", flush=True)
-                with suffering(mesh, other, each.second, rng):
-                    time.sleep(rng.uniform(1, 8))
+                in_rewinds += strike_during_rewind(mesh, victim, each.second, rng)
             promotions = compare_rows(mesh.rest(victim)[0], writers)
             print(f"; {promotions} promotions so far", flush=True)
         if len(FIRST_ROUNDS) < ROUNDS:  # a lost row stays lost, so each round also checks the healing of the one before
             promotions = compare_rows(wait_until_healed(mesh, writers)[0], writers)
         rows, interrupted = len({each[0] for each in writers.acknowledged.copy()}), interrupted_commits(mesh)
     summary = f"seed {SEED}: {ROUNDS} rounds, {promotions} promotions, {interrupted} interrupted commits, {rows} rows"
+    summary += f", {in_rewinds} faults during a rewind"
     print(summary)
     record_property("summary", summary)
-    assert promotions and interrupted, summary
+    assert promotions and interrupted and (in_rewinds or ROUNDS < FULL_ROUNDS), summary

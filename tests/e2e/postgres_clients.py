@@ -29,14 +29,14 @@ EXPECTED_ERRORS = ("08", "53", "57")
 Rows = list[tuple[str, ...]]
 
 
-def processes_of(node: Daemon) -> dict[int, str]:
-    """Return the pid and title of each PostgreSQL process of a node's member."""
+def processes_of(node: Daemon, program: str = "postgres") -> dict[int, str]:
+    """Return the pid and title of each process of a node's member, or of one of PostgreSQL's tools there."""
     found, root = {}, Home(node.home).postgres
     for folder in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # it has exited
             if (folder / "cwd").readlink().is_relative_to(root):
                 title = (folder / "cmdline").read_bytes().partition(b"\0")[0].decode()
-                if title.startswith("postgres: ") or title.endswith("/bin/postgres"):
+                if title.startswith(f"{program}: ") or title.endswith(f"/bin/{program}"):
                     found[int(folder.name)] = title
     return found
 

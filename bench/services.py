@@ -3,7 +3,7 @@
 Valkey comes from conda-forge and runs as a service, without persistence. `valkey-benchmark` sends GET requests on 50
 connections without pipelining. It runs in a replica of an app that uses the service, on each of two nodes in network
 namespaces. The direct connection is the same program outside any sandbox, on the replica's own port. `--count` is the
-number of runs of each.
+number of runs of each. The CPU time is that of both daemons, which relay the requests from the other node.
 """
 
 from __future__ import annotations
@@ -17,12 +17,13 @@ from pathlib import Path
 
 from bench.harness import Claim, Figure, Peer, Run, alternate, main
 from bench.meshes import deploy, scratch, unmeasured
+from bench.processes import cpu_s
 from bench.samples import NotMeasuredError, is_scattered, median
 from tests.e2e.cluster import Daemon
 from tests.e2e.internet import Internet, Node, internet, missing
 from tests.e2e.offline_packages import conda_mirror
 
-REQUESTS = {"near": "100000", "far": "25000"}
+REQUESTS = {"near": "100000", "far": "50000"}
 SAME_NODE_SHARE = 0.7
 MESH_PORT = 6700
 BENCHMARK = ("valkey-benchmark", "-t", "get", "-c", "50", "--csv", "-n")
@@ -41,13 +42,16 @@ def measure(run: Run) -> None:
         _deploy(near, "near", CLIENT)
         _deploy(far, "far", CLIENT)
         run.note("measuring")
-        sides = [partial(_direct, near), partial(_as_app, near), partial(_as_app, far)]
+        costs_us: list[float] = []
+        sides = [partial(_direct, near), partial(_as_app, near), partial(_relayed, near, far, costs_us)]
         direct, same, other = alternate(run.count, sides)
     peer = Peer("a direct connection", median(direct))
     for name, rates, share in (("on the same node", same, SAME_NODE_SHARE), ("on another node", other, None)):
         target = None if share is None else share * median(direct)
         basis, scattered = f"median of {len(rates)}", is_scattered(rates)
         run.figure(Figure(f"GET {name}", median(rates), "requests/s", basis, target, peer, scattered, at_least=True))
+    basis = f"both daemons, median of {len(costs_us)}"
+    run.figure(Figure("CPU time of a GET on another node", median(costs_us), "µs", basis))
 
 
 def _start(net: Internet, variables: dict[str, str]) -> list[Node]:
@@ -75,6 +79,15 @@ def _as_app(node: Daemon) -> float:
     done = node.run("apps", "exec", node.name, "-n", "--", *words)
     assert done.status == 0, done.err
     return _rate(done.out.splitlines())
+
+
+def _relayed(near: Daemon, far: Daemon, costs_us: list[float]) -> float:
+    """Return the rate on the other node, and append the daemons' CPU time per request to `costs_us`."""
+    pids = [pid for pid in (near.pid, far.pid) if pid is not None]
+    before_s = sum(map(cpu_s, pids))
+    rate = _as_app(far)
+    costs_us.append((sum(map(cpu_s, pids)) - before_s) * 1e6 / int(REQUESTS[far.name]))
+    return rate
 
 
 def _direct(node: Daemon) -> float:

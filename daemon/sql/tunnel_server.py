@@ -20,10 +20,11 @@ from consensus.ledger.ledger_state import LedgerState
 from daemon.sql.replica_secrets import role_of
 from daemon.sql.untrusted_tunnel import BAD_STARTUP, CANCEL_REQUEST, FULL, KIND, ROLE_REFUSED, SESSIONS_MAX
 from mesh.errors import ExhaustedError, FreecloudError, RefusedError, UnavailableError, UsageError
-from mesh.http.streams import BROKEN, SocketByteStream, join_streams
+from mesh.http.streams import BROKEN, SocketByteStream
 from mesh.names import NodeId, Role
 from mesh.rpc.server import Caller, RpcServer
 from mesh.rpc.tunnel import Tunnel
+from mesh.stream_copy import ABANDONED_S, join_streams
 from query.pgwire.limits import WireLimits
 from scheduler.manifest.manifest import decode_manifest
 
@@ -150,7 +151,7 @@ class TunnelServer:
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(watch)
-            await join_streams(tunnel, session)
+            await join_streams(tunnel, session, ABANDONED_S)
             nursery.cancel_scope.cancel()
 
     async def _cancel(self, node_id: NodeId, packet: bytes) -> None:

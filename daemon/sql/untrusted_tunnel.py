@@ -20,10 +20,11 @@ from daemon.base.children import environment_of
 from daemon.config.home import SQL_PORT, Home
 from daemon.local.loopback_port import LoopbackPort
 from mesh.errors import FreecloudError, UnavailableError, UsageError
-from mesh.http.streams import BROKEN, ByteStream, SocketByteStream, join_streams
+from mesh.http.streams import BROKEN, ByteStream, SocketByteStream
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from mesh.rpc.tunnel import Tunnel
+from mesh.stream_copy import ABANDONED_S, join_streams
 
 if TYPE_CHECKING:
     from query.pgwire.certificates import ServerCertificates
@@ -94,7 +95,7 @@ class UntrustedTunnel:
             return await client.stream.send_all(fatal_message(error))
         self._sessions[node_id] += 1
         try:
-            await join_streams(client.stream, tunnel)
+            await join_streams(client.stream, tunnel, ABANDONED_S)
         finally:
             self._sessions[node_id] -= 1
             await tunnel.aclose()

@@ -224,23 +224,3 @@ BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
 """The exceptions that a stream, including a tunnel between nodes, raises when its peer is gone."""
 
 COPY_BYTES = 64 * 1024
-
-HALF_CLOSED_S = 60.0
-"""How long a tunnel stays open after one side's EOF. An abandoned tunnel looks the same as a half-closed one."""
-
-
-async def join_streams(one: ByteStream, other: ByteStream) -> None:
-    """Copy bytes both ways until both sides finish, either breaks, or `HALF_CLOSED_S` passes after the first EOF."""
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(_copy, one, other, nursery.cancel_scope)
-        nursery.start_soon(_copy, other, one, nursery.cancel_scope)
-
-
-async def _copy(source: ByteStream, sink: ByteStream, both: trio.CancelScope) -> None:
-    try:
-        while data := await source.receive_some(COPY_BYTES):
-            await sink.send_all(data)
-        await finish_sending(sink)
-        both.deadline = trio.current_time() + HALF_CLOSED_S
-    except BROKEN:
-        both.cancel()

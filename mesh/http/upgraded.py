@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import trio
 
-from mesh.http.limits import SEND_BLOCK_BYTES
 from mesh.http.messages import StoppedReading
 from mesh.http.streams import BROKEN, ByteStream, finish_sending, send_within
+from mesh.stream_copy import copy_stream
 
 
 async def proxy_upgraded(
@@ -29,15 +29,21 @@ async def proxy_upgraded(
     both = trio.CancelScope(deadline=trio.current_time() + idle_s)
     stopped: list[ByteStream] = []
 
+    def note_traffic() -> bool:
+        both.deadline = trio.current_time() + idle_s
+        return True
+
     async def pump(source: ByteStream, sink: ByteStream, data: bytes, send_s: float) -> None:
+        async def send(piece: bytes) -> None:
+            note_traffic()
+            if not await send_within(sink, bytes(piece), send_s):
+                stopped.append(sink)
+                raise TimeoutError
+
         try:
-            while data := data or await source.receive_some(SEND_BLOCK_BYTES):
-                both.deadline = trio.current_time() + idle_s
-                if not await send_within(sink, bytes(data), send_s):
-                    stopped.append(sink)
-                    both.cancel()
-                    return
-                data = b""
+            if data:
+                await send(data)
+            await copy_stream(source, sink, may_pass=note_traffic, send=send)
             await finish_sending(sink)
         except BROKEN:
             both.cancel()

@@ -88,6 +88,15 @@ class MuxStream:
         link.mux.send(self._id, payload)
         return link
 
+    async def wait_sent(self) -> bool:
+        """Wait until the link has taken all queued data, which a reset would drop. Return False if the stream ends."""
+        while self._broken is None and not self._closed:
+            if not self._link.mux.queued_bytes(self._id):
+                return True
+            self._link.mux.watch_writable(self._id)
+            await self._writable.park()
+        return False
+
     async def receive(self, bytes_max: int) -> bytes | None:
         """Return the next complete message, or None at the end of the stream.
 

@@ -23,7 +23,6 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FreecloudError, ProtocolError, RefusedError, UnreachableError
-from mesh.http.streams import join_streams
 from mesh.link.link import Link
 from mesh.link.link_table import LinkTable
 from mesh.names import NodeId, Role
@@ -32,6 +31,7 @@ from mesh.rpc.client import LinkClosedError, tunnel_on
 from mesh.rpc.server import Caller, RpcServer
 from mesh.rpc.tunnel import Tunnel
 from mesh.security.trust import TrustStore
+from mesh.stream_copy import ABANDONED_S, join_streams
 from mesh.transports.address import URLS_LEVEL
 from mesh.transports.kinds import Transport
 from mesh.transports.stream import RECEIVE_BYTES, BulkStream, Losses, Stream
@@ -222,14 +222,14 @@ class LinkRelay:
         self.relayed += 1
         self._relayed_per_caller[caller.node_id] += 1
         try:
-            await self._splice(tunnel, link, caller.deadline)
+            await self._carry(tunnel, link, caller.deadline)
         finally:
             self.relayed -= 1
             self._relayed_per_caller[caller.node_id] -= 1
             if not self._relayed_per_caller[caller.node_id]:
                 del self._relayed_per_caller[caller.node_id]
 
-    async def _splice(self, tunnel: Tunnel, link: Link, deadline: float) -> None:
+    async def _carry(self, tunnel: Tunnel, link: Link, deadline: float) -> None:
         peer = link.hello.node_id
         is_old = link.hello.feature_level < URLS_LEVEL
         if is_old and not self._is_trusted(self._me):
@@ -241,7 +241,7 @@ class LinkRelay:
         tunnel.minimize_buffering()
         onward.minimize_buffering()
         try:
-            await join_streams(tunnel, onward)
+            await join_streams(tunnel, onward, ABANDONED_S)
         finally:
             await onward.aclose()
 

@@ -22,6 +22,9 @@ _PIPE_CHUNKS = 8  # the number of writes that a local tunnel buffers
 class Tunnel(Protocol):
     """A bidirectional byte stream that supports half-close."""
 
+    on_closed: Callable[[], None] | None
+    """Called once, when this end is closed or aborted."""
+
     async def send_all(self, payload: bytes) -> None: ...
 
     async def receive_some(self, bytes_max: int) -> bytes: ...
@@ -52,6 +55,7 @@ class RemoteTunnel:
         self._acceptance = acceptance
         self.accepted = not acceptance
         self.closed = False
+        self.on_closed: Callable[[], None] | None = None
         self.opening: trio.CancelScope | None = None  # its deadline holds until the tunnel is accepted
 
     async def accept(self) -> None:
@@ -77,6 +81,10 @@ class RemoteTunnel:
         """Queue bytes from a callback, and return the link to flush. Return None if `send_all` is needed instead."""
         return self._stream.queue(payload) if self.accepted else None
 
+    async def wait_sent(self) -> bool:
+        """Wait until `abort` would drop nothing. Return False if the tunnel is broken or closed."""
+        return await self._stream.wait_sent()
+
     async def receive_declined(self, callback: Callable[[bytes], bool], bytes_max: int) -> bytes:
         """Receive like `receive_some`, but offer what arrives to `callback` until that returns False."""
         await self.accept()
@@ -97,6 +105,7 @@ class RemoteTunnel:
     async def aclose(self) -> None:
         """Close both directions. Queued data is still delivered, followed by EOF."""
         self.closed = True
+        _report_closed(self)
         self._stream.end()
         self._stream.close()
         await trio.lowlevel.checkpoint()
@@ -104,6 +113,7 @@ class RemoteTunnel:
     def abort(self) -> None:
         """Reset the tunnel and discard queued data. The peer gets an error."""
         self.closed = True
+        _report_closed(self)
         self._stream.reset(ResetReason.FAILED)
 
 
@@ -117,6 +127,7 @@ class LocalTunnel:
         self._other: LocalTunnel | None = None
         self._broken = False
         self.used = False
+        self.on_closed: Callable[[], None] | None = None
         self.on_used: Callable[[], None] | None = None
 
     async def send_all(self, payload: bytes) -> None:
@@ -149,6 +160,7 @@ class LocalTunnel:
         await trio.lowlevel.checkpoint()
 
     def close(self) -> None:
+        _report_closed(self)
         self._outgoing.close()
         self._incoming.close()
 
@@ -163,6 +175,12 @@ class LocalTunnel:
             self.used = True
             if self.on_used is not None:
                 self.on_used()
+
+
+def _report_closed(tunnel: Tunnel) -> None:
+    callback, tunnel.on_closed = tunnel.on_closed, None
+    if callback is not None:
+        callback()
 
 
 def local_tunnel() -> tuple[LocalTunnel, LocalTunnel]:

@@ -13,12 +13,12 @@ import trio
 
 from gossip.members import MemberState
 from gossip.view import MemberView
-from mesh.http.streams import join_streams
 from mesh.link.mux_events import UNRESPONSIVE_S
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, RpcServer
 from mesh.rpc.tunnel import Tunnel
+from mesh.stream_copy import ABANDONED_S, join_streams
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.tunnel_handler import CONNECT_S
 from scheduler.ingress.upstreams import ROUND_KIND, TUNNEL_KIND
@@ -38,7 +38,7 @@ def register_detour(server: RpcServer, peers: Peers, local: LocalReplicas) -> No
                 wanted.node, TUNNEL_KIND, RUNTIME.encode(wanted.to), deadline=deadline, allow_untrusted=True
             )
             try:
-                await join_streams(tunnel, onward)
+                await join_streams(tunnel, onward, ABANDONED_S)
             finally:
                 await onward.aclose()
 

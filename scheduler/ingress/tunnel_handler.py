@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import trio
 
-from mesh.http.streams import join_streams
 from mesh.names import Role
 from mesh.rpc.server import Caller, RpcServer
 from mesh.rpc.tunnel import Tunnel
+from mesh.stream_copy import ABANDONED_S, copy_reactor, join_streams
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.upstreams import TUNNEL_KIND
 from scheduler.runtimes.messages import RUNTIME, TunnelTo
@@ -26,9 +26,11 @@ def register_landing(server: RpcServer, local: LocalReplicas) -> None:
         wanted = RUNTIME.decode(header, TunnelTo)
         deadline = min(caller.deadline, trio.current_time() + CONNECT_S)
         with local.tunnel():
-            replica = await local.connect(wanted.replica_id, wanted.assignment_index, deadline=deadline)
+            reactor = copy_reactor()
+            loopback = await local.connect(wanted.replica_id, wanted.assignment_index, deadline=deadline)
+            replica = loopback.within(reactor)
             try:
-                await join_streams(tunnel, replica)
+                await join_streams(tunnel, replica, ABANDONED_S)
             finally:
                 await replica.aclose()
 

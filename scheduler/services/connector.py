@@ -9,13 +9,11 @@ from contextlib import asynccontextmanager, contextmanager, nullcontext
 import trio
 
 from mesh.errors import ExhaustedError, FreecloudError, MissingError, UnavailableError
+from mesh.http.streams import ByteStream
 from scheduler.ingress.context import WAKE_HOLD_S
 from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.routes import AppRoute, Endpoint, Target
-from scheduler.services.streams import DuplexStream, splice
 from scheduler.services.tunnels import ServiceTunnels
-
-__all__ = ["DuplexStream", "ServiceConnector", "splice"]
 
 CONNECT_S = 5.0
 """The time to find a replica that accepts, including the wait for one that is starting."""
@@ -94,7 +92,7 @@ class ServiceConnector:
         return self._rng.choice(ports) if ports else None
 
     @asynccontextmanager
-    async def connect(self, app: str, port: int) -> AsyncIterator[DuplexStream]:
+    async def connect(self, app: str, port: int) -> AsyncIterator[ByteStream]:
         """Connect to a replica, preferably a local one, and close the stream at the end. Wakes an app that is at zero.
 
         Raises:
@@ -124,7 +122,7 @@ class ServiceConnector:
             )
         return endpoint
 
-    async def _open(self, app: str, port: int) -> DuplexStream:
+    async def _open(self, app: str, port: int) -> ByteStream:
         began = trio.current_time()
         deadline = began + CONNECT_S
         tried: set[Target] = set()

@@ -10,15 +10,16 @@ import errno
 import socket
 from array import array
 from collections.abc import Callable
+from contextlib import closing
 from math import inf
 from pathlib import Path
 
 import trio
 
 from mesh.errors import ExhaustedError, FreecloudError, ProtocolError
-from mesh.http.streams import SocketByteStream
 from mesh.loop.descriptors import is_unreserved
-from scheduler.services.connector import ServiceConnector, splice
+from mesh.stream_copy import abort, join_streams, watched
+from scheduler.services.connector import ServiceConnector
 
 REQUEST_BYTES_MAX = 256
 REQUEST_S = 5.0
@@ -76,7 +77,7 @@ class ShimServer:
         return "relay" if port is None else f"direct {port}"
 
     async def _carry(self, request: bytes, sock: socket.socket) -> None:
-        client, app = SocketByteStream(sock), ""
+        app = ""
         try:
             app, port = _parse(request, "carry")
             if not is_unreserved(sock.fileno()):
@@ -84,14 +85,15 @@ class ShimServer:
                 raise ExhaustedError("this node has too many connections", hint=hint, code="limit.descriptors")
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             async with self._connector.connect(app, port) as replica:
-                await splice(client, replica)
+                with closing(watched(sock)) as client:
+                    await join_streams(client, replica)
         except FreecloudError as error:
-            client.abort()
+            abort(sock)
             if trio.current_time() >= self._noted_at + NOTE_AGAIN_S:
                 self._noted_at = trio.current_time()
                 self._note("service.unreachable", f"an app's connection to {app} was reset: {error}")
         finally:
-            await client.aclose()
+            sock.close()
 
 
 def _bind(path: Path) -> socket.socket:

@@ -13,17 +13,18 @@ from functools import partial
 import trio
 
 from mesh.errors import ExhaustedError, RefusedError
+from mesh.http.streams import ByteStream
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, RpcServer
 from mesh.rpc.tunnel import Tunnel
+from mesh.stream_copy import copy_reactor, join_streams
 from scheduler.ingress.local import open_loopback
 from scheduler.ingress.routes import Target
 from scheduler.ingress.tunnel_handler import CONNECT_S
 from scheduler.ingress.upstreams import ROUND_KIND, TUNNEL_KIND
 from scheduler.ports import ContainerPort, LocalPort
 from scheduler.runtimes.messages import RUNTIME, ContainerTunnel, TunnelRound, TunnelTo
-from scheduler.services.streams import DuplexStream, abort, splice
 
 SERVICE_KIND = "service"
 FORWARD_KIND = "service-forward"
@@ -71,7 +72,7 @@ class ServiceTunnels:
         port = self._local_port(target.replica_id, target.assignment_index) if self.is_local(target) else None
         return port if isinstance(port, int) else None
 
-    async def open(self, target: Target, *, container_port: int = 0, deadline: float) -> DuplexStream:
+    async def open(self, target: Target, *, container_port: int = 0, deadline: float) -> ByteStream:
         """Connect to a replica, at this port if it is a container.
 
         Raises:
@@ -91,15 +92,16 @@ class ServiceTunnels:
         kind = SERVICE_KIND if is_known else TUNNEL_KIND
         return await self._tunnel(target.node, kind, RUNTIME.encode(wanted), target.app, deadline)
 
-    async def _connect_here(self, wanted: TunnelTo, deadline: float, container_port: int = 0) -> DuplexStream:
+    async def _connect_here(self, wanted: TunnelTo, deadline: float, container_port: int = 0) -> ByteStream:
         port = self._local_port(wanted.replica_id, wanted.assignment_index)
         if port is None:
             raise RefusedError(f"replica {wanted.replica_id} is not running on this node", code="tunnel.stale")
         if isinstance(port, ContainerPort) and 0 < container_port < 65536:
             port = port._replace(number=container_port)
-        return await open_loopback(port, deadline=deadline)
+        reactor = copy_reactor()
+        return (await open_loopback(port, deadline=deadline)).within(reactor)
 
-    async def _tunnel(self, node: NodeId, kind: str, header: bytes, app: str, deadline: float) -> DuplexStream:
+    async def _tunnel(self, node: NodeId, kind: str, header: bytes, app: str, deadline: float) -> ByteStream:
         counts = self._open.setdefault(node, Counter())
         if counts[app] >= TUNNELS_MAX - counts.total():
             why = f"{counts[app]} are open, and a link has {TUNNELS_MAX} for all apps, of which one gets half at most"
@@ -113,7 +115,8 @@ class ServiceTunnels:
         except BaseException:
             release()
             raise
-        return _CountedTunnel(tunnel, release)
+        tunnel.on_closed = release
+        return tunnel
 
     def _release(self, node: NodeId, app: str) -> None:
         self._open[node] -= Counter([app])
@@ -141,34 +144,8 @@ class ServiceTunnels:
         await _join(tunnel, await self._tunnel(wanted.node, SERVICE_KIND, onward, app, deadline))
 
 
-async def _join(tunnel: Tunnel, onward: DuplexStream) -> None:
+async def _join(tunnel: Tunnel, onward: ByteStream) -> None:
     try:
-        await splice(tunnel, onward)
+        await join_streams(tunnel, onward)
     finally:
         await onward.aclose()
-
-
-class _CountedTunnel:
-    """A tunnel that gives its place on the link back when it is closed."""
-
-    def __init__(self, tunnel: Tunnel, release: Callable[[], None]) -> None:
-        self._tunnel = tunnel
-        self._release: Callable[[], None] | None = release
-
-    async def send_all(self, data: bytes, /) -> None:
-        await self._tunnel.send_all(data)
-
-    async def receive_some(self, max_bytes: int, /) -> bytes:
-        return await self._tunnel.receive_some(max_bytes)
-
-    async def send_eof(self) -> None:
-        await self._tunnel.send_eof()
-
-    def abort(self) -> None:
-        abort(self._tunnel)
-
-    async def aclose(self) -> None:
-        release, self._release = self._release, None
-        if release is not None:
-            release()
-        await self._tunnel.aclose()

@@ -23,7 +23,7 @@ from daemon.api.services import Services
 from daemon.web.validation import schema
 from mesh.errors import UnreachableError, UsageError
 from mesh.http.streams import COPY_BYTES
-from scheduler.services.streams import splice
+from mesh.stream_copy import join_streams
 
 START = schema((), port="integer", check="boolean")
 CONTROL = schema(("type",), type="string", bytes="integer")
@@ -45,14 +45,14 @@ async def serve_proxy(services: Services, app: str, client: WebSocketClient) -> 
         stream = ClientStream(client)
         nursery.start_soon(client.keep_checking)
         nursery.start_soon(stream.read_messages)
-        await splice(stream, replica)
+        await join_streams(stream, replica)
         nursery.cancel_scope.cancel()
     if stream.is_aborted:
         raise UnreachableError(f"lost the connection to a replica of {app}")
 
 
 class ClientStream:
-    """The client's TCP connection as a `DuplexStream`. It works while `read_messages` runs."""
+    """The client's TCP connection as a `ByteStream`. It works while `read_messages` runs."""
 
     def __init__(self, client: WebSocketClient) -> None:
         self._client = client
@@ -82,13 +82,13 @@ class ClientStream:
             case _:
                 raise UsageError("invalid message", why="expected eof, or ack with a number of received bytes")
 
-    async def receive_some(self, max_bytes: int, /) -> bytearray:
+    async def receive_some(self, max_bytes: int, /) -> bytes:
         if self._consumed_bytes >= COPY_BYTES:
             consumed, self._consumed_bytes = self._consumed_bytes, 0
             await self._client.send_text({"type": "ack", "bytes": consumed})
         while not (self._inbound or self._has_eof):
             await self._changed.park()
-        piece = self._inbound[:max_bytes]
+        piece = bytes(self._inbound[:max_bytes])
         del self._inbound[:max_bytes]
         self._consumed_bytes += len(piece)
         return piece

@@ -7,6 +7,7 @@ import logging
 import socket
 from collections import Counter
 from collections.abc import Callable, Container, Mapping
+from contextlib import closing
 from math import inf
 
 import trio
@@ -23,9 +24,9 @@ from mesh.http.streams import endpoints_of
 from mesh.http.visitors import counted_address
 from mesh.loop.accepting import accept_all
 from mesh.loop.descriptors import is_unreserved
+from mesh.stream_copy import abort, join_streams, watched
 from scheduler.runtimes.socket_rules import RESOLVER
 from scheduler.services.connector import ServiceConnector
-from scheduler.services.streams import abort, splice
 
 logger = logging.getLogger(__name__)
 
@@ -186,7 +187,8 @@ class Listeners:
     async def _relay(self, client: trio.SocketStream, app: str, app_port: int) -> None:
         try:
             async with self._connector.connect(app, app_port) as replica:
-                await splice(client, replica)
+                with closing(watched(socket.socket(fileno=client.socket.detach()))) as stream:
+                    await join_streams(stream, replica)
         except FreecloudError as error:  # TCP has no way to tell the client, and `status` shows the app's health
             abort(client)
             self._core.refusals.add_error(error)

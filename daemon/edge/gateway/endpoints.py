@@ -23,9 +23,10 @@ from mesh.http.visitors import claimed_address
 from mesh.names import NodeId
 from mesh.security.handshake_limits import LOOPBACK, source_of
 from mesh.security.validation import NODE_ID
+from mesh.stream_copy import copy_stream
 from mesh.transports.address import HEALTH_PATH, LINK_PATH
 from mesh.transports.kinds import Transport
-from mesh.transports.stream import RECEIVE_BYTES, Stream
+from mesh.transports.stream import Stream
 
 JOINS_PER_ADDRESS = 3
 """Joins that one address may have open. A member accepts eight unproven ones from a gateway."""
@@ -126,7 +127,7 @@ class GatewayEndpoints:
             try:
                 joiner = await _upgrade(exchange)
                 try:
-                    await _splice(joiner, onward)
+                    await _carry_join(joiner, onward)
                 finally:
                     await _close(joiner)
             finally:
@@ -165,19 +166,18 @@ async def _upgrade(exchange: Exchange) -> Stream:
     return stream
 
 
-async def _splice(one: Stream, other: Stream) -> None:
-    """Copy bytes both ways until either side ends, or for `JOIN_S`."""
+async def _carry_join(one: Stream, other: Stream) -> None:
+    """Copy bytes both ways until either side ends, or for `JOIN_S`. Neither stream can be half-closed."""
 
-    async def copy(source: Stream, sink: Stream, stop: Callable[[], None]) -> None:
+    async def carry(source: Stream, sink: Stream) -> None:
         with suppress(*BROKEN):  # the other side learns of it when its stream is closed
-            while piece := await source.receive_some(RECEIVE_BYTES):
-                await sink.send_all(piece)
-        stop()
+            await copy_stream(source, sink)
+        nursery.cancel_scope.cancel()
 
     with trio.move_on_after(JOIN_S):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(copy, one, other, nursery.cancel_scope.cancel)
-            nursery.start_soon(copy, other, one, nursery.cancel_scope.cancel)
+            nursery.start_soon(carry, one, other)
+            nursery.start_soon(carry, other, one)
 
 
 async def _close(stream: Stream) -> None:

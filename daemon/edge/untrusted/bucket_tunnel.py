@@ -15,9 +15,10 @@ from mesh.http.exchange import Exchange
 from mesh.http.limits import HttpLimits
 from mesh.http.messages import Endpoints
 from mesh.http.server import HttpServer
-from mesh.http.streams import ByteStream, join_streams
+from mesh.http.streams import ByteStream
 from mesh.peers.peers import Peers
 from mesh.rpc.tunnel import Tunnel
+from mesh.stream_copy import ABANDONED_S, join_streams
 
 OPEN_S = 5.0
 
@@ -33,7 +34,7 @@ async def serve_connection(peers: Peers, client: ByteStream) -> None:
         except FreecloudError as error:
             return await _refuse(client, error)
         try:
-            await join_streams(client, tunnel)
+            await join_streams(client, tunnel, ABANDONED_S)
         finally:
             await tunnel.aclose()
     finally:

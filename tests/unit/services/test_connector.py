@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from mesh.errors import ExhaustedError, MissingError, UnavailableError
+from mesh.stream_copy import abort, join_streams
 from scheduler.ingress.context import IngressConfig
 from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.local import LocalReplicas
@@ -16,8 +17,7 @@ from scheduler.ingress.routes import AppRoute, Endpoint, RouteTable, Scaling, Ta
 from scheduler.ingress.tunnel_handler import register_landing
 from scheduler.ingress.upstreams import MeshUpstreams
 from scheduler.services import tunnels
-from scheduler.services.connector import ServiceConnector, splice
-from scheduler.services.streams import abort
+from scheduler.services.connector import ServiceConnector
 from scheduler.services.tunnels import ServiceTunnels
 from tests.unit.mesh.nodes import make_nodes, running
 
@@ -101,14 +101,14 @@ async def test_a_local_replica_is_preferred_and_a_stale_one_is_skipped(tmp_path)
 
 
 @pytest.mark.parametrize("cut_off", [False, True])
-async def test_a_spliced_client_sees_half_closes_and_resets_of_a_remote_replica(tmp_path, cut_off):
+async def test_a_joined_client_sees_half_closes_and_resets_of_a_remote_replica(tmp_path, cut_off):
     async with three_nodes(tmp_path) as world:
         world.cut_off = cut_off
         route(world, world.remote)
 
         async def forward(client):
             async with world.connector.connect("cache", 6379) as stream:
-                await splice(client, stream)
+                await join_streams(client, stream)
 
         port = await listen(world.nursery, forward)
 

@@ -46,7 +46,7 @@ DIAL_HOSTED_EVERY_S = 1.0
 
 AGAIN_S = 5.0
 LOOK_EVERY_S = 30.0
-TELL_EVERY_S = 60.0
+DOWN_EVENT_EVERY_S = 60.0
 PROPOSE_S = 10.0
 TURN_S = 0.02
 """Of all nodes that know the same news the first brings it, and the others find it known."""
@@ -149,7 +149,8 @@ class UntrustedPeers:
         self._told: dict[NodeId, tuple[bytes, int]] = {}  # to which start, and as of which entry
         self._news_at: dict[NodeId, float] = {}
         self._missed_since: dict[NodeId, float] = {}
-        self._said: dict[NodeId, tuple[NodeState, float]] = {}
+        self._logged: dict[NodeId, NodeState] = {}
+        self._logged_down_at: dict[NodeId, float] = {}
 
     async def run(self) -> None:
         """Until cancelled."""
@@ -158,7 +159,7 @@ class UntrustedPeers:
             while True:
                 self._take_members()
                 self._reach_all()
-                self._tell_states()
+                self._log_states()
                 is_done = await self._introduce_all()
                 pause_s = LOOK_EVERY_S if is_done else AGAIN_S
                 if self._ledger.state.hosted.keys() - self._peers.linked() - self._peers.paused():
@@ -207,15 +208,19 @@ class UntrustedPeers:
                     self._missed_since[event.node_id] = -inf
                 self._beat()
 
-    def _tell_states(self) -> None:
-        """As events, and not each time that a guest hangs up and comes back: it may do nothing else."""
+    def _log_states(self) -> None:
+        """Add an event for each change. Only losses are rate-limited, so that the log dates every return correctly."""
         now = trio.current_time()
         for node_id, name in self._guests.items():
-            state, (said, said_at) = self.state(node_id), self._said.get(node_id, ("unknown", -inf))
-            if state not in ("unknown", "away", said) and now >= said_at + TELL_EVERY_S:
-                self._said[node_id] = state, now
-                text = f"{name} is alive" if state == "alive" else f"{name} is not responding"
-                self._note(f"node.{state}", text)
+            state = self.state(node_id)
+            if state == self._logged.get(node_id):
+                continue
+            if state == "alive":
+                self._logged[node_id] = state
+                self._note("node.alive", f"{name} is alive")
+            elif state == "down" and now >= self._logged_down_at.get(node_id, -inf) + DOWN_EVENT_EVERY_S:
+                self._logged[node_id], self._logged_down_at[node_id] = state, now
+                self._note("node.down", f"{name} is not responding")
 
     # --- what each side must know of the other ----------------------------------------------------------------
 

@@ -188,6 +188,15 @@ def test_a_gateway_is_dialled_without_a_caller_and_less_often_the_longer_it_is_d
     assert pauses[-1][1] == pytest.approx(RECONNECT_S_MAX)
 
 
+def test_a_gateway_that_is_away_for_five_seconds_is_dialled_again_within_ten():
+    for seed in range(500):
+        run = Run(URL, refusing=(URL,))
+        run.finder._rng.seed(seed)
+        run.finder.is_persistent = True
+        run.until(10.0)
+        assert run.times(URL)[-1] >= 5.0, seed
+
+
 def test_the_end_that_accepts_a_relayed_link_dials_back_at_once():
     run = Run(TCP, relays=(RELAY,))
     run.link(Transport.RELAY, dialled=False)

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import http.client
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -24,7 +23,7 @@ from typing import NamedTuple
 
 from bench import containers_spread
 from bench.harness import Claim, Figure, Peer, Run, alternate, main
-from bench.http import load
+from bench.http_load import load, nginx_archive
 from bench.meshes import app, mesh, moment, scratch
 from bench.processes import processes, pss_mib
 from bench.samples import NotMeasuredError, is_scattered, median
@@ -60,7 +59,7 @@ def measure(run: Run) -> None:
 
 def _measure_replica(run: Run) -> None:
     with scratch() as folder, mesh(folder, 1) as ours:
-        node, archive = ours.nodes[0], _make_archive(folder)
+        node, archive = ours.nodes[0], nginx_archive(folder, NGINX)
         done = node.run("deploy", "--image-archive", str(archive), "--name", APP)
         assert done.status == 0, done.err
         _stop(node)
@@ -75,16 +74,6 @@ def _measure_replica(run: Run) -> None:
             theirs = median([sample[place] for sample in samples])
             peer, basis = Peer(f"podman with {network}", theirs), f"median of {len(values)}"
             run.figure(Figure(name, median(values), unit, basis, theirs, peer, is_scattered(values), at_least=at_least))
-
-
-def _make_archive(folder: Path) -> Path:
-    nginx = Path(shutil.which("nginx") or "")
-    linked = subprocess.run(["ldd", nginx], capture_output=True, text=True, check=True).stdout
-    files = {path: images.Entry(Path(path), 0o755) for path in (str(nginx), *re.findall(r"(/\S+) \(0x", linked))}
-    files |= {"etc/nginx.conf": images.Entry(NGINX), "var/lib/nginx": images.Entry(folder=True, mode=0o755)}
-    config = {"Cmd": [str(nginx), "-c", "/etc/nginx.conf"]}
-    images.make_image(folder / "image", files=files, config=config)
-    return images.save_archive(folder / "image", folder / "image.tar", f"localhost/{APP}:latest")
 
 
 def _ours(node: Daemon) -> Sample:

@@ -5,18 +5,17 @@ started, and must return the same bytes. The proxies' upstream is an nginx that 
 throughput is also reported, because a proxy that comes close to it was not saturated. Then a full daemon gets the same
 load, on its API and on its ingress with nginx deployed behind it. RPCs from another node may then take at most three
 times as long as without load.
+
+The parts https, post, container and remote load the ingress of a full daemon, always at ordinary priority. With
+BENCH_COMMIT in the environment, their daemons run that commit instead of this checkout.
 """
 
 from __future__ import annotations
 
-import http.client
 import os
-import re
-import shutil
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -24,41 +23,25 @@ from pathlib import Path
 
 import trio
 
+from bench import http_paths
 from bench.etcd import free_port
-from bench.harness import Claim, Figure, Peer, Run, alternate, main
+from bench.harness import Claim, Figure, Run, alternate, main
+from bench.http_load import ANSWERS, LOAD_S, READY_S, become_ordinary, load, nginx, nginx_app, rates, serving
 from bench.http_servers import BODY
 from bench.installed import missing_program, python_servers
 from bench.machine import ROOT
-from bench.meshes import deploy, manifest_with, mesh, scratch
+from bench.meshes import deploy, mesh, scratch
 from bench.samples import NotMeasuredError, median, percentile
 from bench.writers import in_place_of, peer_at
 from daemon.cluster.leaders_clock import READ_CLOCK, ReadClock
 from mesh.transports.tcp import split_address
 from tests.e2e.cluster import Daemon
 
-CONNECTIONS = 64
-LOAD_S = 3
 CALL_EVERY_S = 0.002
 CALLS_TIMES_MAX = 3.0
 LOAD_MIN = 2000.0
 """Requests a second: a daemon that kept its members' calls quick by serving hardly anybody would prove nothing."""
 
-READY_S = 20.0
-POLL_S = 0.02
-REQUESTS = re.compile(r"Requests/sec:\s+([\d.]+)")
-FAILURES = re.compile(r"Non-2xx or 3xx responses: (\d+)|Socket errors: (.*)")
-
-NGINX = """\
-daemon off; worker_processes 1; pid {folder}/pid; error_log {folder}/error.log crit;
-events {{ worker_connections 1024; }}
-http {{
-  access_log off; keepalive_requests 1000000000;
-  client_body_temp_path {folder}/body; proxy_temp_path {folder}/proxy; fastcgi_temp_path {folder}/fastcgi;
-  uwsgi_temp_path {folder}/uwsgi; scgi_temp_path {folder}/scgi;
-  {sites}
-}}
-"""
-ANSWERS = 'server {{ listen 127.0.0.1:{port}; location / {{ return 200 "{body}"; }} }}'
 RELAYS = """
   upstream web {{ server 127.0.0.1:{to}; keepalive 64; keepalive_requests 1000000000; }}
   server {{ listen 127.0.0.1:{port}; location / {{
@@ -83,6 +66,8 @@ def measure(run: Run) -> None:
             measure_relay(run, cores[0], folder)
         if "calls" in run.parts:
             measure_calls(run, cores[0], folder)
+        if set(run.parts) & set(http_paths.PARTS):
+            http_paths.measure(run, cores[0], folder / "paths")  # last, because it gives up real-time priority
 
 
 def measure_asgi(run: Run, core: int) -> None:
@@ -165,23 +150,14 @@ def measure_calls(run: Run, core: int, folder: Path) -> None:
         run.figure(Figure(f"answered by the {door} meanwhile", rate, "requests/s", basis, LOAD_MIN, at_least=True))
 
 
-def become_ordinary() -> None:
-    """This thread, and what it starts: an app's control group takes no real-time tasks."""
-    os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
-
-
 @contextmanager
 def daemon_with_nginx(folder: Path, core: int) -> Iterator[tuple[Daemon, Daemon]]:
     """A daemon on this core with nginx as the app `web` on the others; and a member whose daemon was stopped."""
-    settings = NGINX.format(folder="$TMPDIR", sites=ANSWERS.format(port="$PORT", body=BODY.decode()))
-    script = f"cat > $TMPDIR/conf <<END\nmaster_process off; {settings}END\n"
-    script += f"exec {shutil.which('nginx')} -e stderr -c $TMPDIR/conf"
-    changes = {"command": "sh start.sh", "replicas": 1, "resources": {"cpu": 1}}
     with mesh(folder, 2) as nodes:
         node, member = nodes.nodes
         node.run("nodes", "drain", member.name)  # or it would keep its vote, and take the quorum along
         member.run("down")
-        deploy(node, manifest_with(folder, "web", changes, {"start.sh": script}))
+        deploy(node, nginx_app(folder))
         subprocess.run(["taskset", "-apc", str(core), str(node.pid)], check=True, capture_output=True)
         yield node, member
 
@@ -204,71 +180,7 @@ async def call_again_and_again(node: Daemon, member: Daemon, mesh_id: str) -> fl
     return percentile(took, 0.99)
 
 
-def rates(
-    run: Run, name: str, ours: Sequence[float], peer: tuple[str, Sequence[float]], *, least: float | None = None
-) -> None:
-    """A median of requests a second beside a peer's, and how much of it was promised."""
-    basis = f"median of {len(ours)}"
-    theirs = median(peer[1])
-    floor = None if least is None else least * theirs
-    run.figure(Figure(name, median(ours), "requests/s", basis, floor, Peer(peer[0], theirs), at_least=True))
-
-
-def nginx(folder: Path, sites: str) -> list[str]:
-    """The command of an nginx with this configuration."""
-    folder.mkdir()
-    (folder / "nginx.conf").write_text(NGINX.format(folder=folder, sites=sites))
-    program = shutil.which("nginx") or "nginx"
-    return [program, "-p", str(folder), "-e", str(folder / "error.log"), "-c", str(folder / "nginx.conf")]
-
-
-@contextmanager
-def serving(
-    command: list[str], core: int | None, port: int, environment: dict[str, str] | None = None
-) -> Iterator[None]:
-    """A server on one core, once it answers with what is expected."""
-    pinned = command if core is None else ["taskset", "-c", str(core), *command]
-    quiet = subprocess.DEVNULL
-    process = subprocess.Popen(pinned, cwd=ROOT, env=os.environ | (environment or {}), stdout=quiet, stderr=quiet)
-    try:
-        wait_ready(process, port)
-        yield
-    finally:
-        process.terminate()
-        process.wait()
-
-
-def wait_ready(process: subprocess.Popen[bytes], port: int) -> None:
-    limit = time.monotonic() + READY_S
-    while time.monotonic() < limit and process.poll() is None:
-        asked = http.client.HTTPConnection("127.0.0.1", port, timeout=1)
-        try:
-            asked.request("GET", "/", headers={"Host": "web.localhost"})
-            if asked.getresponse().read() == BODY:
-                return
-        except OSError:
-            time.sleep(POLL_S)
-        finally:
-            asked.close()
-    raise NotMeasuredError(f"{process.args!r} does not answer")
-
-
-def load(port: int, path: str = "/", fields: Sequence[str] = ("Host: web.localhost",)) -> float:
-    """Requests a second that were answered, over `LOAD_S`.
-
-    Raises:
-        NotMeasuredError: Some were not.
-    """
-    command = ["wrk", "-t1", f"-c{CONNECTIONS}", f"-d{LOAD_S}s", *(f"-H{field}" for field in fields)]
-    command.append(f"http://127.0.0.1:{port}{path}")
-    said = subprocess.run(command, capture_output=True, text=True, check=True).stdout
-    rate = REQUESTS.search(said)
-    if rate is None or (failed := FAILURES.search(said)):
-        raise NotMeasuredError(f"the load was not served: {failed[0] if rate else said}")
-    return float(rate[1])
-
-
-CLAIM = Claim("http", __doc__ or "", measure, smoke=3, full=7, parts=("asgi", "relay", "calls"))
+CLAIM = Claim("http", __doc__ or "", measure, smoke=3, full=7, parts=("asgi", "relay", "calls", *http_paths.PARTS))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

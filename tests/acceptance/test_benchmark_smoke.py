@@ -16,7 +16,8 @@ import pytest
 import trio
 
 from bench.failover import until_accepted, write
-from bench.http import CONNECTIONS, call_again_and_again
+from bench.http import call_again_and_again
+from bench.http_load import CONNECTIONS
 from bench.ledger import CLIENTS, a_client_of, by_links
 from bench.meshes import APP, deploy, mesh, scratch
 from bench.serf import DOWN, Ear, busy, events, listen

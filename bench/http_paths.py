@@ -1,0 +1,202 @@
+"""The paths that visitors take through a full daemon's ingress; a part of `bench.http`.
+
+The proxy under load has one core. wrk, the app and the other node share the rest. Each row also gives the proxy's CPU
+time for a request, which depends less on the machine's load than the rate does.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Callable, Collection, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from bench.etcd import free_port
+from bench.harness import Figure, Run, alternate
+from bench.http_load import (
+    ANSWERS,
+    LOAD_S,
+    become_ordinary,
+    nginx,
+    nginx_app,
+    nginx_archive,
+    rates,
+    serving,
+    wrk,
+)
+from bench.http_servers import BODY
+from bench.installed import missing_program
+from bench.meshes import deploy, moment, pid_of, unmeasured
+from bench.object_stores import peak_mib
+from bench.processes import cpu_s, processes
+from bench.samples import NotMeasuredError
+from tests.e2e import images, isolation
+from tests.e2e.cluster import Cluster, Daemon, cluster
+from tests.e2e.pebble import pebble, wait_for_certificate, write_certificate
+from tests.old_versions import NoHistory, unpack
+
+PARTS = ("https", "post", "container", "remote")
+DOMAIN = "web.example.com"
+
+PROXIES = """
+  upstream web {{ server 127.0.0.1:{to}; keepalive 64; keepalive_requests 1000000000; }}
+  server {{
+    listen 127.0.0.1:{https} ssl; ssl_protocols TLSv1.3;
+    ssl_certificate {folder}/cert; ssl_certificate_key {folder}/key;
+    location / {{
+      proxy_pass http://web; proxy_http_version 1.1; proxy_set_header Connection ""; proxy_set_header Host $host;
+    }}
+  }}
+  server {{ listen 127.0.0.1:{http}; location / {{
+    proxy_pass http://127.0.0.1:{to}; proxy_http_version 1.1; proxy_set_header Host $host;
+  }} }}
+"""
+"""The plain server opens a connection to its upstream for each request."""
+
+IN_CONTAINER = f"""daemon off; master_process off; pid /tmp/nginx.pid; error_log stderr;
+events {{ worker_connections 1024; }}
+http {{
+  access_log off; keepalive_requests 1000000000;
+  server {{ listen {images.PORT}; location / {{ return 200 "{BODY.decode()}"; }} }}
+}}
+"""
+
+TO_LOOPBACK = 'function wrk.resolve(host, service) wrk.addrs = wrk.lookup("127.0.0.1", service) end\n'
+"""A script for wrk, which sends the URL's host as the TLS server name but must not resolve it."""
+
+POSTS = f'wrk.method = "POST"\nwrk.body = "{"x" * 200}"\n'
+
+
+class Sample(NamedTuple):
+    rate: float
+    cpu_us: float  # of the proxies, for one request
+
+
+@dataclass(frozen=True, slots=True)
+class Stage:
+    """A mesh whose first node runs the app `web`, and an nginx that proxies to the same kind of app."""
+
+    run: Run
+    folder: Path
+    core: int
+    mesh: Cluster
+    nginx_pids: Sequence[int]
+    nginx_ports: dict[str, int]
+
+    def through(self, node: Daemon, *arguments: str) -> Sample:
+        """Load a node's ingress. The CPU time is that of all daemons."""
+        pids, others = [pid_of(each) for each in self.mesh.nodes], os.sched_getaffinity(0)
+        for each, pid in zip(self.mesh.nodes, pids, strict=True):
+            _pin(pid, {self.core} if each is node else others)
+        try:
+            return _sample(pids, arguments)
+        finally:
+            for pid in pids:  # or the replicas that a daemon starts would share its core
+                _pin(pid, others)
+
+    def script(self, text: str) -> str:
+        """Write a script for wrk, and return the option that names it."""
+        (self.folder / "script.lua").write_text(text)
+        return f"-s{self.folder / 'script.lua'}"
+
+    def compare(
+        self, name: str, ours: Callable[[], Sample], peer: str, theirs: Callable[[], Sample], least: float | None
+    ) -> None:
+        own, others = alternate(self.run.count, [ours, theirs])
+        rates(self.run, name, [each.rate for each in own], (peer, [each.rate for each in others]), least=least)
+        costs = (peer, [each.cpu_us for each in others])
+        self.run.medians(f"{name}: CPU time of one", [each.cpu_us for each in own], unit="µs", peer=costs)
+        peak = max(peak_mib(pid_of(node)) for node in self.mesh.nodes)
+        self.run.figure(Figure(f"{name}: largest daemon", peak, "MiB", "peak resident since its start"))
+
+
+def measure(run: Run, core: int, folder: Path) -> None:
+    if missing := missing_program("pebble", "pebble"):
+        raise NotMeasuredError(missing)
+    become_ordinary()
+    if isolation.can_be_apart():
+        isolation.move_apart()
+    folder.mkdir(mode=0o711)
+    with unmeasured(), ExitStack() as stack:
+        authority = stack.enter_context(pebble(folder / "authority"))
+        mesh = stack.enter_context(cluster(folder / "mesh"))
+        mesh.environment |= authority.environment | _program(folder / "program")
+        node = mesh.add(*authority.flags(1))
+        deploy(node, nginx_app(folder, domains=[DOMAIN]))
+        wait_for_certificate(node, DOMAIN)
+        stage = Stage(run, folder, core, mesh, *_start_nginx(stack, folder, core))
+        for part, take in zip(PARTS, (_https, _post, _container, _remote), strict=True):
+            if part in run.parts:
+                take(stage, node)
+
+
+def _program(folder: Path) -> dict[str, str]:
+    """Return the environment that makes the daemons run the commit BENCH_COMMIT, if that is set."""
+    try:
+        return unpack(folder, commit) if (commit := os.environ.get("BENCH_COMMIT")) else {}
+    except NoHistory as error:
+        raise NotMeasuredError(str(error)) from error
+
+
+def _start_nginx(stack: ExitStack, folder: Path, core: int) -> tuple[list[int], dict[str, int]]:
+    """Start an upstream and a proxy for it. Return the pids and the ports of the proxy."""
+    upstream = free_port()
+    answers = ANSWERS.format(port=upstream, body=BODY.decode())
+    stack.enter_context(serving(nginx(folder / "upstream", answers), None, upstream))
+    ports = {"http": free_port(), "https": free_port()}
+    write_certificate(folder / "cert", folder / "key")
+    proxy = nginx(folder / "proxy", PROXIES.format(to=upstream, folder=folder, **ports))
+    master = stack.enter_context(serving(proxy, core, ports["http"]))
+    return [each.pid for each in processes().values() if master in (each.pid, each.parent)], ports
+
+
+def _https(stage: Stage, node: Daemon) -> None:
+    script, port = stage.script(TO_LOOPBACK), node.addresses["https"].rpartition(":")[2]
+    ours = partial(stage.through, node, script, f"https://{DOMAIN}:{port}/")
+    theirs = partial(_sample, stage.nginx_pids, (script, f"https://{DOMAIN}:{stage.nginx_ports['https']}/"))
+    stage.compare("HTTPS requests", ours, "nginx with TLS", theirs, 0.5)
+
+
+def _post(stage: Stage, node: Daemon) -> None:
+    script = stage.script(POSTS)
+    theirs = partial(_sample, stage.nginx_pids, (script, f"http://127.0.0.1:{stage.nginx_ports['http']}/"))
+    stage.compare("small POST requests", _plain(stage, node, "web", script), "nginx", theirs, 0.5)
+
+
+def _container(stage: Stage, node: Daemon) -> None:
+    if why := images.missing():
+        stage.run.skip(f"requests to a container: {why}")
+        return
+    done = node.run("deploy", "--image-archive", str(nginx_archive(stage.folder, IN_CONTAINER)), "--name", "boxed")
+    assert done.status == 0, done.err
+    for name, options, least in (("requests", (), 0.9), ("small POST requests", (stage.script(POSTS),), None)):
+        boxed, plain = (_plain(stage, node, app, *options) for app in ("boxed", "web"))
+        stage.compare(f"{name} to a container", boxed, "a process", plain, least)
+
+
+def _remote(stage: Stage, node: Daemon) -> None:
+    other = stage.mesh.add()  # the only replica stays on the first node
+    stage.mesh.settle()
+    moment("the other node's route", lambda: other.get("web")[0] == 200)
+    remote, local = _plain(stage, other, "web"), _plain(stage, node, "web")
+    stage.compare("requests to a replica on another node", remote, "a local replica", local, None)
+
+
+def _plain(stage: Stage, node: Daemon, app: str, *options: str) -> Callable[[], Sample]:
+    return partial(stage.through, node, *options, f"-HHost: {app}.localhost", f"http://{node.addresses['ingress']}/")
+
+
+def _sample(pids: Sequence[int], arguments: Sequence[str]) -> Sample:
+    before_s = sum(map(cpu_s, pids))
+    rate = wrk(*arguments)
+    if not rate:
+        raise NotMeasuredError(f"no request to {arguments[-1]} was answered")
+    return Sample(rate, 1e6 * (sum(map(cpu_s, pids)) - before_s) / (rate * LOAD_S))
+
+
+def _pin(pid: int, cores: Collection[int]) -> None:
+    subprocess.run(["taskset", "-apc", ",".join(map(str, cores)), str(pid)], check=True, capture_output=True)

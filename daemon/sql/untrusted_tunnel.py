@@ -111,8 +111,8 @@ class UntrustedTunnel:
 
     async def _encrypt(self, client: _Client, timeout: trio.CancelScope) -> bool:
         """Accept a request for TLS and run the handshake. Return False if the request must be declined."""
+        from mesh.http.tls import EncryptedStream, accept_tls
         from query.pgwire.certificates import ServerCertificates
-        from query.pgwire.tls import EncryptedStream, accept_tls
 
         plain = client.stream
         if not isinstance(plain, SocketByteStream):  # it is encrypted already

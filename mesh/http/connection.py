@@ -156,7 +156,7 @@ class HttpConnection:
         finally:
             self._is_throttled = False
         if isinstance(self._stream, ReactorStream) and self._stream.ending:
-            self._stream.send_now((b"",))
+            self._stream.check_connected()
 
     async def pause(self) -> None:
         """Sleep briefly if the client's address is throttled for misbehaving, so that other connections run."""

@@ -394,7 +394,7 @@ async def send_bounded(stream: ByteStream, blocks: Sequence[bytes], limits: Http
         PeerGone: The peer stopped reading.
     """
     size = sum(map(len, blocks))
-    if isinstance(stream, ReactorStream) and size > SEND_BLOCK_BYTES:
+    if isinstance(stream, ReactorStream) and size > SEND_BLOCK_BYTES and not stream.is_encrypted:
         if not await send_large(stream, blocks, limits.body_idle_s):
             raise StoppedReading
         return
@@ -405,7 +405,7 @@ async def send_bounded(stream: ByteStream, blocks: Sequence[bytes], limits: Http
 
 
 async def send_large(stream: ReactorStream, blocks: Sequence[bytes], idle_s: float) -> bool:
-    """Send large blocks with vectored writes, which avoids copying them.
+    """Send large blocks with vectored writes, which avoids copying them. The stream must not be encrypted.
 
     Returns:
         False if the peer read less than `SEND_BLOCK_BYTES` in `idle_s`. The connection is then unusable.

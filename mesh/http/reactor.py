@@ -212,6 +212,7 @@ class ReactorStream:
         "readable",
         "unsent",
     )
+    is_encrypted = False
 
     def __init__(self, sock: socket.socket, reactor: Reactor) -> None:
         sock.setblocking(False)
@@ -345,6 +346,11 @@ class ReactorStream:
             return self._sock.sendmsg(blocks)
         except BlockingIOError:
             return 0
+
+    def check_connected(self) -> None:
+        """Raise OSError if the connection is broken, and not merely half-closed."""
+        with contextlib.suppress(BlockingIOError):
+            self._sock.send(b"")
 
     def push(self, block: bytes) -> bool:
         """Write without blocking, and return whether all was sent. The rest stays in `unsent` for `send_all`."""

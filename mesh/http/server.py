@@ -25,8 +25,9 @@ from mesh.http.messages import Endpoints, HttpRefused, RequestHead, Via
 from mesh.http.penalty_queue import PenaltyQueue
 from mesh.http.proxies import is_within
 from mesh.http.reactor import Reactor, open_reactor
-from mesh.http.streams import ByteStream, SocketByteStream, TlsStream, endpoints_of
-from mesh.http.tls_choice import ChooseContext, choose_context, is_local_plain
+from mesh.http.streams import BROKEN, ByteStream, SocketByteStream, detached, endpoints_of
+from mesh.http.tls import EncryptedReactorStream, EncryptedStream, accept_https
+from mesh.http.tls_choice import ChooseContext, is_local_plain
 from mesh.http.visitor_limit import VisitorLimit
 from mesh.http.visitors import counted_address, is_private
 from mesh.loop.accepting import accept_all
@@ -89,7 +90,7 @@ class HttpServer:
         self._limits = limits
         self._tls = tls
         self.reactor: Reactor | None = None
-        """The running server's epoll reactor, which handlers may use for upstreams. None with TLS or without epoll."""
+        """The running server's epoll reactor, which handlers may use for upstreams. None without epoll."""
         self._counts = Counts()
         self._penalty_queue, self._timeout_queue = PenaltyQueue(), PenaltyQueue()
         self._connections: dict[HttpConnection, None] = {}
@@ -132,10 +133,7 @@ class HttpServer:
 
     @asynccontextmanager
     async def _run_reactor(self) -> AsyncIterator[None]:
-        """Run the epoll dispatcher for this server's sockets during the block. A TLS server cannot use it."""
-        if self._tls is not None:
-            yield
-            return
+        """Run the epoll dispatcher for this server's sockets during the block."""
         async with open_reactor() as self.reactor:
             try:
                 yield
@@ -260,11 +258,11 @@ class HttpServer:
                     self._admission.count_rejection("limit.descriptors")
                     return
                 if secured is not None:
-                    if tls is not None and not isinstance(secured, TlsStream):
+                    if tls is not None and not isinstance(secured, EncryptedReactorStream | EncryptedStream):
                         endpoints = replace(endpoints, scheme="http")
                     await self.serve_stream(secured, endpoints, admitted=admitted)
         finally:
-            stream.socket.close()  # still open if it was evicted during the handshake
+            stream.socket.close()  # still open if it was evicted before its first byte
             self._release(admitted)
 
     def _counted_address(self, endpoints: Endpoints) -> str:
@@ -281,21 +279,33 @@ class HttpServer:
     async def _secure(self, stream: trio.SocketStream, tls: Tls | None) -> ByteStream | None:
         """Wrap an accepted socket as a `ByteStream`, with TLS if configured. Return None if the handshake fails."""
         if tls is None:
-            return SocketByteStream.over(stream) if self.reactor is None else self.reactor.adopt(stream)
-        try:
-            with trio.move_on_after(self._limits.head_time_s):
-                if self._limits.allows_local_plain and await is_local_plain(stream):
-                    return SocketByteStream.over(stream)
-                transport: trio.abc.HalfCloseableStream = stream
-                if not isinstance(tls, ssl.SSLContext):
-                    transport, tls = await choose_context(stream, tls)
-                wrapped = trio.SSLStream(transport, tls, server_side=True, https_compatible=True)
-                await wrapped.do_handshake()
-                return TlsStream(wrapped)
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
-            return None
+            return self._adopt(stream)
+        with trio.move_on_after(self._limits.head_time_s):
+            try:
+                is_plain = self._limits.allows_local_plain and await is_local_plain(stream)
+            except BROKEN:
+                return None
+            return self._adopt(stream) if is_plain else await self._encrypt(detached(stream), tls)
         self._counts.timed_out += 1
+        self._counts.reached["http_head_s"] += 1
         return None
+
+    def _adopt(self, stream: trio.SocketStream) -> ByteStream:
+        return SocketByteStream.over(stream) if self.reactor is None else self.reactor.adopt(stream)
+
+    async def _encrypt(self, sock: socket.socket, tls: Tls) -> ByteStream | None:
+        """Run the handshake. Close the socket if it fails or is cancelled."""
+        plain = SocketByteStream(sock)
+        try:
+            session = await accept_https(plain, tls)
+        except BaseException as error:
+            sock.close()
+            if isinstance(error, BROKEN):
+                return None
+            raise
+        if self.reactor is None:
+            return EncryptedStream(plain, session)
+        return EncryptedReactorStream(sock, self.reactor, session)
 
 
 def _with_proxies(endpoints: Endpoints, limits: HttpLimits) -> Endpoints:

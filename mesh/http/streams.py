@@ -1,4 +1,4 @@
-"""The `ByteStream` interface under the HTTP engine, its socket and TLS adapters, and I/O helpers with timeouts."""
+"""The `ByteStream` interface under the HTTP engine, its socket adapter, and I/O helpers with timeouts."""
 
 from __future__ import annotations
 
@@ -38,6 +38,11 @@ def endpoints_of(sock: trio.socket.SocketType, scheme: str) -> Endpoints:
     return Endpoints(scheme, (client[0], client[1]), (server[0], server[1]))
 
 
+def detached(stream: trio.SocketStream) -> socket.socket:
+    """Take over a trio stream's socket. The trio stream becomes unusable."""
+    return socket.socket(stream.socket.family, socket.SOCK_STREAM, fileno=stream.socket.detach())
+
+
 async def finish_sending(stream: ByteStream) -> None:
     """Half-close the stream, if it supports that."""
     send_eof = getattr(stream, "send_eof", None)
@@ -68,28 +73,6 @@ class PrefixedStream:
         await self._stream.aclose()
 
 
-class TlsStream:
-    """Adapts trio's TLS stream to `ByteStream`: reads return bytes, and `send_eof` sends no TLS close_notify."""
-
-    def __init__(
-        self, stream: trio.SSLStream[trio.SocketStream] | trio.SSLStream[trio.abc.HalfCloseableStream]
-    ) -> None:
-        self._stream = stream
-
-    async def send_all(self, data: bytes, /) -> None:
-        await self._stream.send_all(data)
-
-    async def receive_some(self, max_bytes: int, /) -> bytes:
-        return bytes(await self._stream.receive_some(max_bytes))
-
-    async def send_eof(self) -> None:
-        """Half-close the underlying transport, so that a rejected client sees EOF before the lingering close ends."""
-        await self._stream.transport_stream.send_eof()
-
-    async def aclose(self) -> None:
-        await self._stream.aclose()
-
-
 class SocketByteStream:
     """A `ByteStream` over a socket that tries each operation before it waits for readiness.
 
@@ -108,8 +91,7 @@ class SocketByteStream:
     @classmethod
     def over(cls, stream: trio.SocketStream) -> SocketByteStream:
         """Take over a trio stream's socket. The trio stream becomes unusable."""
-        family = stream.socket.family
-        return cls(socket.socket(family, socket.SOCK_STREAM, fileno=stream.socket.detach()))
+        return cls(detached(stream))
 
     async def send_all(self, data: bytes, /) -> None:
         sent = await self.send_nowait(data)

@@ -13,10 +13,10 @@ import trio
 
 from mesh.http.reactor import Reactor, ReactorStream
 from mesh.http.streams import BROKEN, ByteStream, SocketByteStream, endpoints_of, send_within
+from mesh.http.tls import EncryptedReactorStream, EncryptedStream, TlsSession, accept_tls
 from mesh.http.tls_choice import ChooseContext
 from query.pgwire.framing import FatalError
 from query.pgwire.login import Client
-from query.pgwire.tls import EncryptedReactorStream, EncryptedStream, TlsSession, accept_tls
 from query.pgwire.transport import Answer, ClientGone, ClientIdleTimeout, Stalled
 
 logger = logging.getLogger(__name__)

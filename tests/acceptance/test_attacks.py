@@ -12,8 +12,9 @@ from bench.meshes import scratch
 from bench.processes import pss_mib
 from tests.e2e.attack_kinds import CLOSED
 from tests.e2e.attacked_node import MEMORY_MIB_MAX, OTHER_APP, AttackedNode, attacked_node
-from tests.e2e.attackers import ADDRESSES, APP, ATTACKS, BOTH, Attack, attacked
+from tests.e2e.attackers import ADDRESSES, APP, ATTACKS, BOTH, OVER_TLS, Attack, attacked
 from tests.e2e.cluster import wait_until
+from tests.e2e.pebble import needs_pebble, pebble
 
 pytestmark = pytest.mark.nightly
 
@@ -21,10 +22,12 @@ ASKED = 10
 SOON = {"http_head_s": 2, "http_body_idle_s": 2, "http_body_mib": 1, "websocket_ping_s": 1, "auth_failures": 2}
 COUNTED_AS = {
     ("half-open", "mesh"): "limit.handshakes",
+    ("half-open", "https"): "http_head_s",
     ("mute-websockets", "http"): "websocket_ping_s",
     ("mute-websockets", "ingress"): "limit.send-time",
+    ("mute-websockets", "https"): "limit.send-time",
     ("giant-messages", "http"): "limit.websocket-message",
-    **dict.fromkeys(product(("deaf", "crumbs", "pongs"), BOTH), "limit.slow-lane"),
+    **dict.fromkeys(product(("deaf", "crumbs", "pongs"), (*BOTH, "https")), "limit.slow-lane"),
 }
 """Where attackers are told no code."""
 
@@ -35,6 +38,13 @@ IDLE = [attack for attack in ATTACKS if attack.kind == "idle"]
 def node() -> Iterator[AttackedNode]:
     for_all = {"streams_a_token": len(ADDRESSES), "api_bodies_mib_a_second": 1024}  # or few would come to other limits
     with scratch() as folder, attacked_node(folder, SOON | for_all) as made:
+        made.deploy(OTHER_APP)
+        yield made
+
+
+@pytest.fixture(scope="module")
+def https_node() -> Iterator[AttackedNode]:
+    with scratch() as folder, pebble(folder / "ca") as ca, attacked_node(folder / "mesh", SOON, ca) as made:
         made.deploy(OTHER_APP)
         yield made
 
@@ -58,6 +68,16 @@ def serves(node: AttackedNode, attack: Attack, pid: int | None) -> None:
 
 @pytest.mark.parametrize("attack", [attack for attack in ATTACKS if attack not in IDLE], ids=str)
 def test_attackers_meet_the_limit_and_others_are_served(node: AttackedNode, attack: Attack) -> None:
+    meets_its_limit(node, attack)
+
+
+@needs_pebble
+@pytest.mark.parametrize("attack", OVER_TLS, ids=str)
+def test_the_https_port_has_the_same_limits(https_node: AttackedNode, attack: Attack) -> None:
+    meets_its_limit(https_node, attack)
+
+
+def meets_its_limit(node: AttackedNode, attack: Attack) -> None:
     pid, before = node.daemon.pid, node.counted()
     needs_place = attack.kind.endswith("bodies")  # a replica has 64 for them, and a token 8
     meeting = 50 if needs_place else len(ADDRESSES)

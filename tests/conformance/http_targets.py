@@ -46,10 +46,10 @@ of the case, and after so many in the middle of a large one, which would take a 
 
 @dataclass(frozen=True, slots=True)
 class Door:
-    """One of four.
+    """One of five.
 
-    "server": an echo behind the API's server and limits. "tls": the same as beyond loopback, where the server has no
-    reactor. "relay": an echo behind an ingress. "daemon": the API's port of a real one, which echoes nothing.
+    "server": an echo behind the API's server and limits. "tls": the same with TLS. "relay": an echo behind an ingress.
+    "https": the same on the ingress's HTTPS port. "daemon": the API's port of a real one, which echoes nothing.
     """
 
     name: str
@@ -57,13 +57,17 @@ class Door:
     token: str = ""  # for its `BUCKET`
     forwarded: list[bytearray] = dataclasses.field(default_factory=list)  # by the relay, on each of its connections
 
+    @property
+    def is_ingress(self) -> bool:
+        return self.name in ("relay", "https")
+
     def addressed(self, request: bytes) -> bytes:
         """The request, so that it gets as far as it can.
 
         The ingress finds the app by the path where the host is another. The API reads no body of a stranger, so for
         the daemon a plain POST becomes the PUT of an object.
         """
-        if self.name == "relay" and b"example.test" not in request.lower():
+        if self.is_ingress and b"example.test" not in request.lower():
             return re.sub(rb"\AGET /", b"GET /apps/example/", request)
         if self.name != "daemon":
             return request
@@ -81,22 +85,22 @@ class Door:
     async def _listening(self) -> AsyncIterator[int]:
         if self.name == "daemon":
             yield self.port
-        elif self.name == "relay":
-            async with field_of(INGRESS) as field:
+        elif self.is_ingress:
+            tls = server_context() if self.name == "https" else None
+            async with field_of(INGRESS, tls=tls) as field, trio.open_nursery() as nursery:
                 await field.replica(APPS[0], lenient_echo)
                 await field.raw_replica(APPS[0], partial(tap, field.upstreams.ports[APPS[0]], self.forwarded))
                 field.upstreams.ports |= dict.fromkeys(APPS, field.upstreams.ports[APPS[0]])
                 field.ingress.set_routes(table_of(*APPS))
-                yield field.port
+                yield field.port if tls is None else await plain_port_for(field.port, nursery)
+                nursery.cancel_scope.cancel()
         else:
             async with trio.open_nursery() as nursery:
                 listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
                 tls = server_context() if self.name == "tls" else None
                 await nursery.start(partial(serve_asgi, limits=API_LIMITS, tls=tls), echo, listeners)
-                if tls is not None:
-                    secure = partial(carry_by_tls, listeners[0].socket.getsockname()[1])
-                    listeners = await nursery.start(partial(trio.serve_tcp, secure, 0, host="127.0.0.1"))
-                yield listeners[0].socket.getsockname()[1]
+                port = listeners[0].socket.getsockname()[1]
+                yield port if tls is None else await plain_port_for(port, nursery)
                 nursery.cancel_scope.cancel()
 
 
@@ -110,6 +114,11 @@ async def lenient_echo(exchange: Exchange) -> None:
 def server_context() -> ssl.SSLContext | None:
     with tempfile.TemporaryDirectory() as folder:
         return api_tls(create_identity(Path(folder) / "identity"), "192.0.2.1:6780")
+
+
+async def plain_port_for(tls_port: int, nursery: trio.Nursery) -> int:
+    listeners = await nursery.start(partial(trio.serve_tcp, partial(carry_by_tls, tls_port), 0, host="127.0.0.1"))
+    return int(listeners[0].socket.getsockname()[1])
 
 
 async def carry_by_tls(port: int, plain: trio.SocketStream) -> None:

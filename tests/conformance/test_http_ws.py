@@ -41,8 +41,8 @@ READER_LIMITS = HttpLimits()
 def doors_for(case: dict[str, Any]) -> tuple[str, ...]:
     """What is to be refused needs no echo, and goes to the daemon itself. That refuses any handshake of a stranger."""
     if case["expect"] not in ("reject", "close"):
-        return "relay", "server", "tls"
-    return ("relay", "server", "tls", "daemon") if case.get("kind") == "handshake" else ("relay", "tls", "daemon")
+        return "relay", "https", "server", "tls"
+    return "relay", "https", *(["server"] if case.get("kind") == "handshake" else []), "tls", "daemon"
 
 
 def marks_for(door: str) -> list[pytest.MarkDecorator]:
@@ -57,7 +57,6 @@ def cases(name: str, *, kind: str | None = None) -> Any:
             if case.get("kind") == kind
             for door in doors_for(case)
             for way in ("whole", "bytewise", "warm")
-            if (door, way) != ("tls", "warm")  # the quick ways of a warm connection are the reactor's
         ]
     return pytest.mark.parametrize(("case", "door", "way"), found, indirect=["door"])
 
@@ -157,7 +156,7 @@ async def is_open(stream: trio.SocketStream) -> bool:
     return bool(told.answers)
 
 
-@pytest.mark.nightly_except("-(server|daemon)-whole$", "-relay-warm$")
+@pytest.mark.nightly_except("-(server|daemon)-whole$", "-(relay|https)-warm$")
 @cases("http1-cases.jsonl")
 async def test_http1_case_is_answered_as_the_rfc_says(case: dict[str, Any], way: str, door: Door) -> None:
     expect = case["expect"]
@@ -184,7 +183,7 @@ async def test_http1_case_is_answered_as_the_rfc_says(case: dict[str, Any], way:
         assert all(status in case.get("statuses", [400]) for status in refused), refused
         if "canary" in case:
             assert len(served) <= 1 and told.closed
-        if door.name == "relay":
+        if door.is_ingress:
             reached = [target for said in door.forwarded for target in whole_requests(bytes(said))]
             assert len([target for target in reached if target not in (b"/warm", b"/again")]) == len(served), reached
         nursery.cancel_scope.cancel()  # last: a wait behind it would end the test, and pass it

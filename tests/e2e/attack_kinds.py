@@ -8,6 +8,7 @@ import json
 import os
 import re
 import socket
+import ssl
 import struct
 import tarfile
 from collections import Counter
@@ -186,10 +187,44 @@ async def trickle(stream: trio.SocketStream, attacker: Attacker) -> None:
         await stream.send_all(b"x")
 
 
-async def flood(stream: trio.SocketStream, attacker: Attacker, block: bytes) -> None:
+class TlsClient:
+    """A TLS connection with the parts of `trio.SocketStream` that the attacks use. Reads may be cancelled."""
+
+    def __init__(self, plain: trio.SocketStream, context: ssl.SSLContext, host: str) -> None:
+        self._plain, self._incoming, self._outgoing = plain, ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=host)
+        self.socket, self.getsockopt, self.setsockopt = plain.socket, plain.getsockopt, plain.setsockopt
+
+    async def shake_hands(self) -> None:
+        while True:
+            with suppress(ssl.SSLWantReadError):
+                self._tls.do_handshake()
+                break
+            await self.send_all(b"")
+            if not self._incoming.write(await self._plain.receive_some()):
+                raise trio.BrokenResourceError
+        await self.send_all(b"")
+
+    def encrypt(self, data: bytes) -> bytes:
+        while data:
+            data = data[self._tls.write(data) :]
+        return self._outgoing.read()
+
+    async def send_all(self, data: bytes) -> None:
+        await self._plain.send_all(self.encrypt(data))
+
+    async def receive_some(self, max_bytes: int = 65536) -> bytes:
+        while True:
+            with suppress(ssl.SSLWantReadError):
+                return self._tls.read(max_bytes)
+            if not self._incoming.write(await self._plain.receive_some()):
+                return b""
+
+
+async def flood(stream: trio.SocketStream | TlsClient, attacker: Attacker, block: bytes) -> None:
     """Again and again; it is noted when the server has taken nothing of it for two seconds."""
     while True:
-        rest = memoryview(block)
+        rest = memoryview(stream.encrypt(block) if isinstance(stream, TlsClient) else block)
         while rest:
             with trio.move_on_after(2.0) as waiting:
                 try:

@@ -13,9 +13,10 @@ from functools import partial
 from itertools import cycle
 from pathlib import Path
 
-from tests.e2e.attackers import APP
+from tests.e2e.attackers import APP, SUFFIX
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.insider import calling_member
+from tests.e2e.pebble import Pebble, wait_for_certificate
 
 OTHER_APP = "page"
 HONEST = cycle(f"127.9.{number}.1" for number in range(1, 101))
@@ -31,6 +32,7 @@ class AttackedNode:
     daemon: Daemon
     token: str
     stolen_token: str
+    authority: Pebble | None = None  # set if the node serves HTTPS
 
     def deploy(self, app: str) -> None:
         """Run `attacked_app` under this name."""
@@ -42,6 +44,8 @@ class AttackedNode:
         done = self.daemon.run("deploy", "--manifest", str(folder / "app.yaml"))
         assert done.status == 0, done.err
         wait_until("it serves", lambda: self.daemon.get(app)[0] == 200)
+        if self.authority is not None:
+            wait_for_certificate(self.daemon, f"{app}.{SUFFIX}")
 
     def counted(self) -> Counter[str]:
         """How often each of its limits was hit or reached so far."""
@@ -50,12 +54,16 @@ class AttackedNode:
 
     def ask(self, door: str, app: str = APP) -> None:
         """One honest request on a connection of its own: to the app at the ingress, else to the API with a token."""
-        if door == "ingress":
+        if door in ("ingress", "https"):
             path, headers = "/", {"Host": f"{app}.localhost"}
         else:
             door, path, headers = "http", "/v1/nodes", {"Authorization": f"Bearer {self.token}"}
         address = self.daemon.addresses[door]
         with closing(http.client.HTTPConnection(address, timeout=30, source_address=(next(HONEST), 0))) as connection:
+            if door == "https" and self.authority is not None:
+                connection.connect()
+                context = self.authority.client_context()
+                connection.sock = context.wrap_socket(connection.sock, server_hostname=f"{app}.{SUFFIX}")
             connection.request("GET", path, headers=headers)
             response = connection.getresponse()
             body = response.read()
@@ -72,19 +80,23 @@ class AttackedNode:
 
 
 @contextmanager
-def attacked_node(folder: Path, limits: Mapping[str, int]) -> Iterator[AttackedNode]:
+def attacked_node(folder: Path, limits: Mapping[str, int], authority: Pebble | None = None) -> Iterator[AttackedNode]:
     """A mesh of one with these `[limits]`, which runs the app that attackers ask for."""
     with cluster(folder) as mesh:
         (folder / "n1").mkdir()
         settings = "".join(f"{name} = {value}\n" for name, value in limits.items())
         (folder / "n1" / "freecloud.toml").write_text(f"[limits]\n{settings}")
-        (daemon,) = mesh.start(1)
+        flags = []
+        if authority is not None:
+            mesh.environment.update(authority.environment)
+            flags = [*authority.flags(1), "--domain-suffix", SUFFIX]
+        (daemon,) = mesh.start(1, *flags)
         honest, stolen = (
             daemon.client.post(
                 "/v1/tokens", {"name": name, "scopes": ["read", "deploy", "admin"], "life_ms": 86_400_000}
             )
             for name in ("honest", "stolen")
         )
-        node = AttackedNode(daemon, honest["token"], stolen["token"])
+        node = AttackedNode(daemon, honest["token"], stolen["token"], authority)
         node.deploy(APP)
         yield node

@@ -6,21 +6,24 @@ The first line of its input is a stolen API token. It answers each further line 
 from __future__ import annotations
 
 import json
+import ssl
 import subprocess
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import Any
 
 import trio
 
 from mesh.loop.descriptors import raise_limit
 from tests.e2e import attack_kinds
-from tests.e2e.attack_kinds import ARRIVED, CLOSED, DROPPED, HELD_BACK, Act, Attacker
+from tests.e2e.attack_kinds import ARRIVED, CLOSED, DROPPED, HELD_BACK, Act, Attacker, TlsClient
 
 ADDRESSES = tuple(f"127.{1 + number // 100}.{1 + number % 100}.1" for number in range(200))
 APP = "victim"
+SUFFIX = "apps.example.com"
 
 CONNECTING_MAX = 256
 """More at once would overrun the listener's queue, and be connected only in their own opinion."""
@@ -96,6 +99,12 @@ ATTACKS = (
 )
 """What meets the limits of any node; `bench.attacks` measures what it costs others."""
 
+OVER_TLS = (
+    *(replace(attack, door="https") for attack in ATTACKS if attack.door == "ingress" and attack.kind != "idle"),
+    Attack("half-open", "https", 400, attack_kinds.half_open, ARRIVED, CLOSED),
+)
+"""The attacks on the ingress, at its HTTPS port. Only the last one does not finish its handshake."""
+
 EXCESSES = (
     *(Attack("crowds", door, 600, attack_kinds.idle, CLOSED, CLOSED) for door in BOTH),
     Attack("silence", "mesh", 400, attack_kinds.idle, CLOSED, CLOSED),
@@ -123,6 +132,8 @@ async def run(attack: Attack, host: str, port: int, token: str) -> None:
     tally: Counter[str] = Counter()
     connecting = trio.Semaphore(CONNECTING_MAX)
     fields = f"Host: localhost\r\nAuthorization: Bearer {token}" if attack.door == "http" else f"Host: {APP}.localhost"
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
 
     async def again_and_again(source: str) -> None:
         """Whoever is thrown out comes back."""
@@ -135,7 +146,11 @@ async def run(attack: Attack, host: str, port: int, token: str) -> None:
                         await sock.connect((host, port))
                 attacker.note(ARRIVED)
                 try:
-                    await attack.act(trio.SocketStream(sock), attacker)
+                    stream: Any = trio.SocketStream(sock)
+                    if attack.door == "https" and attack.kind != "half-open":
+                        stream = TlsClient(stream, context, f"{APP}.{SUFFIX}")
+                        await stream.shake_hands()
+                    await attack.act(stream, attacker)
                 except trio.BrokenResourceError:
                     attacker.note(CLOSED)
             await trio.sleep(0.01)
@@ -176,6 +191,6 @@ def attacked(
 
 if __name__ == "__main__":
     raise_limit()
-    (chosen,) = (each for each in (*ATTACKS, *EXCESSES) if [each.kind, each.door] == sys.argv[1:3])
+    (chosen,) = (each for each in (*ATTACKS, *OVER_TLS, *EXCESSES) if [each.kind, each.door] == sys.argv[1:3])
     where, _, at = sys.argv[3].rpartition(":")
     trio.run(run, chosen, where, int(at), input())

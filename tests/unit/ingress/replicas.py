@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
@@ -101,12 +102,14 @@ class Field:
 
 
 @asynccontextmanager
-async def field_of(config: IngressConfig | None = None, shed: Shed | None = None) -> AsyncIterator[Field]:
+async def field_of(
+    config: IngressConfig | None = None, shed: Shed | None = None, tls: ssl.SSLContext | None = None
+) -> AsyncIterator[Field]:
     upstreams = Ports()
     ingress = Ingress(config or IngressConfig(), upstreams, random.Random(7), shed)
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     async with trio.open_nursery() as nursery:
-        await nursery.start(ingress.run, listeners)
+        await nursery.start(ingress.run, *([listeners] if tls is None else [[], {listeners[0]: tls}]))
         yield Field(nursery, ingress, upstreams, listeners[0].socket.getsockname()[1])
         nursery.cancel_scope.cancel()
 

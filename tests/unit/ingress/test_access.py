@@ -12,7 +12,6 @@ import trio.testing
 from daemon.config.config import PRIVATE_NETWORKS
 from mesh.http.limits import GatewayMode, HttpLimits
 from mesh.http.messages import Endpoints, Via
-from mesh.http.streams import TlsStream
 from scheduler.ingress.context import IngressConfig
 from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.probe import request_page
@@ -182,7 +181,7 @@ async def test_websockets_and_https_follow_the_rule(tmp_path):
             fields = {name.title(): value for name, value in HANDSHAKE.items()}
             assert (await visit(field, "/apps/admin/", x_forwarded_for=visitor, **fields)).status == status
             plain = await trio.open_tcp_stream(*listener.socket.getsockname())
-            async with ClientConnection(TlsStream(trio.SSLStream(plain, client, https_compatible=True))) as secure:
+            async with ClientConnection(trio.SSLStream(plain, client, https_compatible=True)) as secure:
                 assert (await ask(secure, "/apps/admin/", x_forwarded_for=visitor)).status == status
 
 

@@ -18,7 +18,6 @@ import trio
 from mesh.http.exchange import Exchange
 from mesh.http.limits import HttpLimits
 from mesh.http.messages import Endpoints
-from mesh.http.streams import TlsStream
 from scheduler.ingress.context import IngressConfig
 from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.public_names import PublicNames, https_location
@@ -46,11 +45,9 @@ class Site:
     https_port: int
     trust: ssl.SSLContext
 
-    async def tls(self) -> TlsStream:
-        return TlsStream(
-            await trio.open_ssl_over_tcp_stream(
-                "127.0.0.1", self.https_port, ssl_context=self.trust, https_compatible=True
-            )
+    async def tls(self) -> trio.SSLStream[trio.SocketStream]:
+        return await trio.open_ssl_over_tcp_stream(
+            "127.0.0.1", self.https_port, ssl_context=self.trust, https_compatible=True
         )
 
 

@@ -13,12 +13,13 @@ import trio
 
 from mesh.http.asgi import Receive, Scope, Send, serve_asgi
 from mesh.http.limits import HttpLimits
+from mesh.http.reactor import Reactor
 from mesh.http.streams import ByteStream
 from mesh.loop.clock import run
 from mesh.names import NodeId
 from scheduler.ingress.context import IngressConfig
 from scheduler.ingress.ingress import Ingress
-from scheduler.ingress.local import open_loopback
+from scheduler.ingress.local import ReplicaStream, open_loopback, open_loopback_now
 from scheduler.ingress.routes import AppRoute, RouteTable, Target
 
 BODY = b"Hello, world!"
@@ -42,6 +43,9 @@ class OnePort:
 
     def is_local(self, target: Target) -> bool:
         return True
+
+    def open_now(self, target: Target, reactor: Reactor) -> ReplicaStream | None:
+        return open_loopback_now(self._port, reactor)
 
     async def open(self, target: Target, *, deadline: float) -> ByteStream:
         return await open_loopback(self._port, deadline=deadline)

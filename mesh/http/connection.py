@@ -43,8 +43,8 @@ FAST_PATH_S = 1.0
 REQUEST_BYTES = 1024
 """The assumed size of a request, used to estimate a client's pipelining depth from its unread bytes."""
 
-FastPath = Callable[["HttpConnection", RequestHead], FastPathRequest | None]
-"""A fast-path callback that accepts a bodyless request, or returns None to leave it to the handler.
+FastPath = Callable[["HttpConnection", RequestHead, bytes], FastPathRequest | None]
+"""A fast-path callback that accepts a request with its whole body, or returns None to leave it to the handler.
 
 It responds later through `HttpConnection.respond`.
 """
@@ -111,6 +111,7 @@ class HttpConnection:
         self._parked_stream: ReactorStream | None = None
         self._fast_path = fast_path
         self._request: RequestHead | None = None  # read while the task was parked
+        self._unparsed: bytes | None = None  # likewise, but not yet given to the reader
         self._fast_request: FastPathRequest | None = None
         self._exchange: Exchange | None = None  # the request being handled
         self.draining = False
@@ -341,6 +342,11 @@ class HttpConnection:
         elif await stream.park(self._on_readable, until) or self._fast_request is not None:
             self._parked_stream = None
             request, self._request = self._request, None
+            unparsed, self._unparsed = self._unparsed, None
+            if unparsed is not None:
+                self._reader.receive(unparsed)
+                if self._fast_request is not None:
+                    self._reader.next_request()  # the handler reads the body, which follows
             return True, request if self._fast_request is None else self._fast_request.request
         self._parked_stream = None
         if data is None and (data := stream.receive_last(self.limits.read_bytes)) is None:
@@ -366,11 +372,14 @@ class HttpConnection:
             if data is None:
                 return
             request = self._request = self._reader.read_whole(data)
+            body = b""
             if request is None:
-                self._reader.receive(data)
-            elif fast_path is not None and request.keep_alive and not request.upgrade and not stream.unsent:
+                self._unparsed = data
+                if fast_path is not None and (whole := self._reader.peek_with_body(data)) is not None:
+                    request, body = whole
+            if fast_path is not None and request and request.keep_alive and not request.upgrade and not stream.unsent:
                 self.now = stream.reactor.now
-                self._fast_request = fast_path(self, request)
+                self._fast_request = fast_path(self, request, body)
         except OSError:
             pass  # the task will hit the same error and report it
         except Exception as error:
@@ -391,15 +400,19 @@ class HttpConnection:
         return self._parked_stream is not None and self._parked_stream.is_parked
 
     def respond(self, status: int, fields: ResponseFields, body: bytes) -> None:
-        """Send the whole response to a GET from a callback, without going through the connection's task.
+        """Send the whole response from a callback, without going through the connection's task.
 
         With its headers, the response must fit in `limits.BATCHED_WRITE_BYTES_MAX`.
         """
         stream = self._parked_stream
         assert stream is not None and self._fast_request is not None
-        sent = stream.send_soon(encode_response(status, fields, b"" if fields.dated else date(), body))
+        if body:
+            block = encode_response(status, fields, b"" if fields.dated else date(), body)
+        else:
+            block = ResponseWriter(self._fast_request.request, keep_alive=True).encode(status, fields, b"", date=date())
+        sent = stream.send_soon(block)
         assert sent, "the previous response has been sent, and this one is small"
-        self._fast_request = None
+        self._fast_request = self._unparsed = None
         self._counts.requests += 1
         if self._penalty_queue.penalties:
             self._penalty_queue.credit(self._address)

@@ -169,6 +169,22 @@ class RequestReader(_Reader):
             return None
         return request if request.framing is Framing.NONE else None
 
+    def peek_with_body(self, data: bytes) -> tuple[RequestHead, bytes] | None:
+        """Return the head and body if received bytes are exactly one request with a Content-Length, or else None.
+
+        The reader does not change, so the same bytes can still be passed to `receive`.
+        """
+        end, inbox = data.find(b"\r\n\r\n") + 4, self._inbox
+        if end < 4 or not self.complete or inbox.buffer or inbox.ended:
+            return None
+        try:
+            request = parse_request_head(data[:end], self._limits)
+        except HttpRefused:
+            return None
+        if request.framing is not Framing.LENGTH or request.content_length != len(data) - end:
+            return None
+        return None if request.expects_continue else (request, data[end:])
+
 
 class ResponseReader(_Reader):
     """Parses the responses that a client receives on one connection."""
@@ -202,16 +218,16 @@ class ResponseReader(_Reader):
     def read_whole(self, data: bytes) -> tuple[ResponseHead, bytes] | None:
         """Parse received bytes without buffering them, if they are exactly one response. Return its head and body.
 
-        This fast path handles only a keep-alive response to a GET, with a Content-Length. For anything else return
-        None, and the caller must buffer the bytes with `receive`.
+        This handles only a final response that has a Content-Length or no body, and not one to HEAD. For anything
+        else return None, and the caller must buffer the bytes with `receive`.
         """
         end, inbox = data.find(b"\r\n\r\n") + 4, self._inbox
-        if end < 4 or not self.complete or inbox.buffer or inbox.ended:
+        if end < 4 or self._in_body or self.failed or inbox.buffer or inbox.ended:
             return None
         try:
             head = parse_response_head(data[:end], "GET", self._limits)
         except HttpRefused:
             return None
-        if head.framing is not Framing.LENGTH or head.content_length != len(data) - end or not head.keep_alive:
-            return None
-        return head, data[end:]
+        if head.framing is Framing.LENGTH:
+            return (head, data[end:]) if head.content_length == len(data) - end else None
+        return (head, b"") if head.framing is Framing.NONE and head.status >= 200 and end == len(data) else None

@@ -245,6 +245,8 @@ class _RelayAttempt:
             sent_at, self._upstream.sent_at = self._upstream.sent_at, None
             if sent_at is not None:
                 self._began = sent_at
+                if isinstance(stream := self._upstream.stream, ReactorStream) and stream.unsent:
+                    await self._send(b"")  # the rest of what the fast path began to write
             else:
                 framing = Framing.LENGTH if content else Framing.NONE
                 head = upstream_head(request, self._exchange.endpoints, address, (framing, len(content)))

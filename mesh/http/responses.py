@@ -125,7 +125,7 @@ class ResponseWriter:
 
 
 def encode_response(status: int, fields: ResponseFields, date: bytes, body: bytes) -> bytes:
-    """Serialise a complete keep-alive response to a GET, giving the same bytes as `ResponseWriter`."""
+    """Serialise a complete keep-alive response that has a body, giving the same bytes as `ResponseWriter`."""
     line = _STATUS_LINES.get(status) or f"HTTP/1.1 {status:03d} \r\n".encode()
     dated = b"" if fields.dated else b"date: %b\r\n" % date
     return b"%b%bcontent-length: %d\r\n%b\r\n%b" % (line, fields.lines, len(body), dated, body)

@@ -344,7 +344,7 @@ def _shedding(handler: Handler, shed: Shed) -> Handler:
 
 
 def _shedding_fast_path(shed: Shed, fast_path: FastPath) -> FastPath:
-    def guarded(connection: HttpConnection, request: RequestHead) -> FastPathRequest | None:
-        return fast_path(connection, request) if shed() is None else None
+    def guarded(connection: HttpConnection, request: RequestHead, body: bytes) -> FastPathRequest | None:
+        return fast_path(connection, request, body) if shed() is None else None
 
     return guarded

@@ -30,12 +30,12 @@ class VisitorLimit:
     def guard(self, fast_path: FastPath) -> FastPath:
         """Wrap a fast path, so that it declines the requests of a visitor who is at the limit."""
 
-        def guarded(connection: HttpConnection, request: RequestHead) -> FastPathRequest | None:
+        def guarded(connection: HttpConnection, request: RequestHead, body: bytes) -> FastPathRequest | None:
             if self._full and connection.endpoints.via is not None:
                 endpoints = visitor_endpoints(request, connection.endpoints, self._limits.trusted_proxies)
                 if _address_of(endpoints) in self._full:
                     return None
-            return fast_path(connection, request)
+            return fast_path(connection, request, body)
 
         return guarded
 

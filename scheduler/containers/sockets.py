@@ -44,6 +44,9 @@ class _Stock:
 _stocks: dict[Path, _Stock] = {}
 """By run folder, the most recently used last."""
 
+_refills: dict[Path, trio.Event] = {}
+"""The requests for sockets that are under way. Other callers wait for them, because a new stock replaces the old."""
+
 
 async def container_socket(run_folder: Path) -> socket.socket:
     """Return an unconnected, non-blocking TCP socket of the container's network. Connect it to `CONTAINER_ADDRESS`.
@@ -52,20 +55,44 @@ async def container_socket(run_folder: Path) -> socket.socket:
         OSError: The container is not running.
     """
     await trio.lowlevel.checkpoint_if_cancelled()
+    deadline = trio.current_time() + ANSWER_S_MAX
+    while (sock := stocked_socket(run_folder)) is None:
+        if (refilled := _refills.get(run_folder)) is not None:
+            with trio.move_on_at(deadline) as limit:
+                await refilled.wait()
+            if limit.cancelled_caught:
+                raise TimeoutError(errno.ETIMEDOUT, "the container's launcher is not answering")
+            continue
+        _refills[run_folder] = trio.Event()
+        try:
+            await _refill(run_folder)
+        finally:
+            _refills.pop(run_folder).set()
+    return sock
+
+
+def stocked_socket(run_folder: Path) -> socket.socket | None:
+    """Return a socket like `container_socket` if that needs no request to the keeper, or else None."""
     stock = _stocks.pop(run_folder, None)
-    if stock is None or not stock.sockets or not stock.is_current():
-        if stock is not None:
-            stock.close()
-        channel, descriptors = await _ask(run_folder, GET_SOCKETS)
-        stock = _Stock(channel, [socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, fd) for fd in descriptors])
-        for folder in [each for each, other in _stocks.items() if each == run_folder or not other.is_current()]:
-            _stocks.pop(folder).close()
-        if len(_stocks) >= STOCKS_MAX:
-            _stocks.pop(next(iter(_stocks))).close()
+    if stock is None:
+        return None
+    if not stock.sockets or not stock.is_current():
+        stock.close()
+        return None
     _stocks[run_folder] = stock
     sock = stock.sockets.pop()
     sock.setblocking(False)
     return sock
+
+
+async def _refill(run_folder: Path) -> None:
+    channel, descriptors = await _ask(run_folder, GET_SOCKETS)
+    stock = _Stock(channel, [socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, fd) for fd in descriptors])
+    for folder in [each for each, other in _stocks.items() if not other.is_current()]:
+        _stocks.pop(folder).close()
+    if len(_stocks) >= STOCKS_MAX:
+        _stocks.pop(next(iter(_stocks))).close()
+    _stocks[run_folder] = stock
 
 
 def forget_sockets(run_folder: Path) -> None:

@@ -1,4 +1,7 @@
-"""The ingress fast path, for a GET without a body to a local replica that has an idle pooled connection.
+"""The ingress fast path, for small requests that arrive whole on a connection that has been used before.
+
+A GET needs an idle pooled connection to its replica. A request that must not be repeated, such as a POST, needs a
+replica on this node, and gets a new connection to it.
 
 One callback forwards the request and another the response, without waking the client connection's task. That costs a
 fifth of the normal path. The task takes over on the normal path if anything unusual happens: no response within a
@@ -10,6 +13,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
@@ -19,7 +23,7 @@ from mesh.faults import report_logged
 from mesh.http.connection import HttpConnection
 from mesh.http.forwarding import Address, prefixed_fields, upstream_head
 from mesh.http.messages import Endpoints, Framing, RequestHead, ResponseHead
-from mesh.http.relay import Upstream
+from mesh.http.relay import REPLAY_BYTES_MAX, Upstream
 from mesh.http.server import RESERVED_PREFIX
 from mesh.http.visitors import visitor_endpoints
 from scheduler.ingress.context import IngressContext
@@ -27,6 +31,7 @@ from scheduler.ingress.demand import Meter
 from scheduler.ingress.local import ReplicaStream
 from scheduler.ingress.public_names import CHALLENGE_PATH, needs_https
 from scheduler.ingress.request_log import End, RequestLog, RequestRecord
+from scheduler.ingress.responding import body_bytes_max
 from scheduler.ingress.routes import AppMatch, Target, find_app
 from scheduler.ingress.sticky import named_replica, token_in
 
@@ -41,10 +46,11 @@ ANSWER_BYTES_MAX = 16 * 1024
 
 REQUEST_ID_CHARACTERS_MAX = 64
 NO_BODY = (Framing.NONE, 0)
+UNSAFE_METHODS = frozenset(("POST", "PUT", "PATCH", "DELETE"))
 
 
 class IngressFastPath:
-    """Forwards simple GET requests on the fast path, sharing the ingress's balancer, pool and request log.
+    """Forwards small requests on the fast path, sharing the ingress's balancer, pool and request log.
 
     Args:
         shared: Any context of the ingress, for the parts that all of them share.
@@ -69,9 +75,10 @@ class IngressFastPath:
         self.accounts = accounts
         self.tracer: IngressTracer | None = None
 
-    def take(self, client: HttpConnection, request: RequestHead) -> FastPathRequest | None:
+    def take(self, client: HttpConnection, request: RequestHead, body: bytes) -> FastPathRequest | None:
         """Pass the request on, if it is one of the many; None leaves it to the ingress."""
-        if request.method != "GET":
+        is_get = request.method == "GET" and not body
+        if not is_get and request.method not in UNSAFE_METHODS:
             return None
         endpoints = client.endpoints
         if endpoints.via is not None:
@@ -84,6 +91,8 @@ class IngressFastPath:
         if names.hosts and (  # a gateway always has some
             request.path.startswith(self._left_paths) or needs_https(asked, request, endpoints, names.secure_host)
         ):
+            return None
+        if body and len(body) > min(REPLAY_BYTES_MAX, body_bytes_max(context.config, route.http)):
             return None
         now, targets = client.now, route.ready
         if route.http is not None and route.http.sticky:
@@ -102,13 +111,13 @@ class IngressFastPath:
             meter.begin(now)
         if self.tracer is not None:
             taken.trace = self.tracer.sample(now, request)
-        if not (is_local and taken.trace is None and taken.send()):
+        if not (is_local and taken.trace is None and (taken.send() if is_get else taken.send_once(body))):
             client.hand_over()  # to the replica that was drawn: another draw would favour those of this node
         return taken
 
 
 class FastPathRequest:
-    """A simple GET request that is proxied to a local replica by callbacks alone, to save the cost of waking a task.
+    """A small request that is proxied by callbacks alone, to save the cost of waking a task.
 
     If anything unusual happens, the task of the client's connection takes the request over.
     """
@@ -165,6 +174,30 @@ class FastPathRequest:
         self._stream, stream.on_ready = stream, self._look
         return True
 
+    def send_once(self, body: bytes) -> bool:
+        """Send the request to a replica of this node over a new connection. Return False if the task must go on.
+
+        It is written at once, because only that shows whether the connection is established.
+        """
+        if (upstream := self._shortcut.pool.open_now(self.target)) is None:
+            return False
+        stream = upstream.stream
+        assert isinstance(stream, ReplicaStream)
+        address = address_of(self.asked.prefix, self.target.assignment_index)
+        framing = (Framing.LENGTH, len(body)) if body else NO_BODY
+        block = upstream_head(self.request, self._endpoints, address, framing) + body
+        with suppress(OSError):  # nothing was sent, so the task connects again and reports the error
+            stream.push(block)
+        if len(stream.unsent) == len(block):
+            stream.discard_unsent()
+            upstream.close()
+            return False
+        self._upstream, self._stream = upstream, stream
+        if stream.unsent:
+            return False
+        stream.on_ready = self._look
+        return True
+
     def abandon(self) -> None:
         """The client has left, or its connection was ended."""
         if self._upstream is not None:
@@ -215,7 +248,7 @@ class FastPathRequest:
         shortcut, now = self._shortcut, stream.reactor.now
         stream.on_ready = None
         shortcut.balancer.end(now, self.target, now - self.began)
-        if not shortcut.pool.keep(now, self.target, upstream):
+        if not (head.keep_alive and shortcut.pool.keep(now, self.target, upstream)):
             upstream.close()
         self._conclude(now, End.SERVED, head.status, len(body))
 

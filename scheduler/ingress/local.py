@@ -8,9 +8,11 @@ them as soon as the replica leaves its route table.
 from __future__ import annotations
 
 import contextlib
+import errno
 import socket
 from collections import Counter
 from collections.abc import Callable, Iterator
+from functools import partial
 
 import trio
 
@@ -131,6 +133,33 @@ async def open_loopback(
     raise DeadlineError(f"timed out connecting to port {port} on this node")
 
 
+def open_loopback_now(
+    port: LocalPort, reactor: Reactor, on_closed: Callable[[], None] | None = None
+) -> ReplicaStream | None:
+    """Begin to connect like `open_loopback`, from a callback. Return None if that needs a wait, or fails.
+
+    The kernel normally completes the handshake within the call. If it has not, the first write sends nothing.
+    """
+    sock = None
+    try:
+        if isinstance(port, int):
+            sock, address = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK), ("127.0.0.1", port)
+        else:
+            from scheduler.containers.model import CONTAINER_ADDRESS
+            from scheduler.containers.sockets import stocked_socket
+
+            sock, address = stocked_socket(port.run_folder), (CONTAINER_ADDRESS, port.number)
+        if sock is not None and is_unreserved(sock.fileno()):
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if sock.connect_ex(address) in (0, errno.EINPROGRESS):
+                return ReplicaStream(sock, reactor, on_closed)
+    except OSError:
+        pass  # `open_loopback` meets the same error, and reports it
+    if sock is not None:
+        sock.close()
+    return None
+
+
 class LocalReplicas:
     """Connects to this node's replicas, and counts the open connections so that a replica can be drained.
 
@@ -171,6 +200,14 @@ class LocalReplicas:
         except BaseException:
             self._leave(replica_id)
             raise
+
+    def connect_now(self, replica_id: str, assignment_index: int, reactor: Reactor) -> ReplicaStream | None:
+        """Begin to connect from a callback, as `open_loopback_now` does. Return None if `connect` is needed."""
+        port = self._local_port(replica_id, assignment_index)
+        stream = None if port is None else open_loopback_now(port, reactor, partial(self._leave, replica_id))
+        if stream is not None:
+            self._open[replica_id] += 1
+        return stream
 
     async def wait_idle(self, replica_id: str) -> None:
         """Return when no connection to this replica is open. It may wait for long: the caller has a deadline."""

@@ -6,17 +6,26 @@ from dataclasses import replace
 
 from mesh.http.exchange import Exchange
 from mesh.http.forwarding import SAFE_METHODS
-from mesh.http.limits import HttpLimits
+from mesh.http.limits import DEFAULT_LIMITS
 from mesh.http.messages import Headers, Via
 from mesh.http.relay import Outcome, RelayLimits, RelayStatus
 from mesh.http.responses import problem
 from scheduler.ingress import front_page, waking_page
-from scheduler.ingress.context import IngressContext
+from scheduler.ingress.context import IngressConfig, IngressContext
 from scheduler.ingress.public_names import CHALLENGE_PATH
 from scheduler.ingress.request_log import End
 from scheduler.ingress.routes import PATH_PREFIX, AppMatch, Redirect, host_name
 from scheduler.manifest.container_spec import ANSWER_S, BODY_BYTES
 from scheduler.manifest.manifest import Http
+
+
+def body_bytes_max(config: IngressConfig, http: Http | None) -> int:
+    """Return the largest request body of an app with these settings."""
+    of_node = config.http.body_bytes_max
+    if http is None:
+        return of_node
+    is_raised = http.docker_defaults and of_node == DEFAULT_LIMITS.body_bytes_max
+    return http.body_bytes_max or (BODY_BYTES if is_raised else of_node)
 
 
 class IngressResponder:
@@ -42,13 +51,6 @@ class IngressResponder:
         if not (timeout_s := http.timeout_s or (ANSWER_S if is_raised else 0.0)):
             return limits
         return replace(limits, response_s=timeout_s, idle_s=max(limits.idle_s, timeout_s))
-
-    def _body_limit(self) -> tuple[int, str]:
-        """Return the largest request body of the app, and the hint for a larger one."""
-        http, of_node = self._http or Http(), self._context.config.http.body_bytes_max
-        is_raised = http.docker_defaults and of_node == HttpLimits().body_bytes_max
-        hint = f"raise `http.max_body` in {http.settings_file}"
-        return http.body_bytes_max or (BODY_BYTES if is_raised else of_node), hint
 
     async def _answer_challenge(self) -> bool:
         """Answer an ACME challenge of this mesh. Other tokens are left to the app, which may run its own client."""

@@ -29,8 +29,9 @@ from scheduler.ingress.fast_path import NO_BODY, FastPathRequest, address_of, re
 from scheduler.ingress.hedging import PATIENCE_S_MAX, HedgeAttempt
 from scheduler.ingress.public_names import CHALLENGE_PATH, https_location, needs_https
 from scheduler.ingress.request_log import End, RequestRecord
-from scheduler.ingress.responding import IngressResponder
+from scheduler.ingress.responding import IngressResponder, body_bytes_max
 from scheduler.ingress.routes import AppMatch, AppRoute, Redirect, Target, find_app
+from scheduler.manifest.manifest import Http
 
 if TYPE_CHECKING:
     from scheduler.ingress.request_queues import Hold
@@ -153,7 +154,9 @@ class ProxyRequest(IngressResponder):
         """Pass the request on, and count it as demand if the app is autoscaled."""
         self._apply_settings()
         body = RequestBody(self._exchange)
-        if body.small:
+        if self._taken is not None:
+            body.buffer_received()  # all of it; a cancellation here would lose the fast path's connection
+        elif body.small:
             await body.read_all()  # a slow client holds no replica's place meanwhile
         else:
             body.buffer_received()
@@ -182,8 +185,9 @@ class ProxyRequest(IngressResponder):
         http = self._http = route.http if route is not None else None
         if http is not None and http.sticky:
             self._token = sticky.token_in(self._request, self._app)
-        if self._request.framing is not Framing.NONE:
-            self._exchange.limit_body(*self._body_limit())
+        if self._request.framing is not Framing.NONE and self._taken is None:  # the fast path has checked its own
+            hint = f"raise `http.max_body` in {(http or Http()).settings_file}"
+            self._exchange.limit_body(body_bytes_max(self._context.config, http), hint)
 
     def _count_as_waiting(self, is_waiting: bool) -> None:
         if self._meter is not None and is_waiting != self._is_counted:
@@ -323,7 +327,7 @@ class ProxyRequest(IngressResponder):
             if (
                 outcome is None
                 or outcome.result is not RelayStatus.NO_RESPONSE
-                or not body.replayable
+                or not (self._safe and body.replayable)
                 or self._at != target
             ):
                 return outcome

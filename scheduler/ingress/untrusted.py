@@ -11,13 +11,14 @@ from dataclasses import replace
 import trio
 
 from mesh.http.forwarding import Address
+from mesh.http.reactor import Reactor
 from mesh.http.relay import Outcome, RelayLimits, RequestBody
 from mesh.http.streams import ByteStream
 from mesh.http.visitors import VISITOR_FIELD
 from mesh.http.ws_handshake import refused_handshake
 from mesh.names import NodeId
 from scheduler.ingress.context import HOLD_FIELD, WAKE_HOLD_S
-from scheduler.ingress.local import LocalReplicas
+from scheduler.ingress.local import LocalReplicas, ReplicaStream
 from scheduler.ingress.public_names import CHALLENGE_PATH
 from scheduler.ingress.public_tunnels import PUBLIC_KIND
 from scheduler.ingress.request_log import End
@@ -52,6 +53,9 @@ class GatewayUpstreams:
 
     def is_local(self, target: Target) -> bool:
         return bool(target.replica_id)
+
+    def open_now(self, target: Target, reactor: Reactor) -> ReplicaStream | None:
+        return self._local.connect_now(target.replica_id, target.assignment_index, reactor)
 
     async def open(self, target: Target, *, deadline: float) -> ByteStream:
         if self.is_local(target):

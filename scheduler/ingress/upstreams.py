@@ -16,7 +16,7 @@ from mesh.http.reactor import Reactor, ReactorStream
 from mesh.http.relay import RelayLimits, Upstream
 from mesh.http.streams import ByteStream
 from mesh.names import NodeId
-from scheduler.ingress.local import LocalReplicas, LoopbackStream
+from scheduler.ingress.local import LocalReplicas, LoopbackStream, ReplicaStream
 from scheduler.ingress.routes import Target
 from scheduler.runtimes.messages import RUNTIME, TunnelRound, TunnelTo
 
@@ -55,6 +55,9 @@ class Upstreams(Protocol):
             FreecloudError: It could not be reached, and nothing was sent to it.
         """
 
+    def open_now(self, target: Target, reactor: Reactor) -> ReplicaStream | None:
+        """Begin a connection to a replica of this node without waiting. Return None if `open` is needed."""
+
 
 class TunnelOpener(Protocol):
     """The part of `mesh.peers.peers.Peers` that opens tunnels to other nodes."""
@@ -86,6 +89,9 @@ class MeshUpstreams:
     def is_local(self, target: Target) -> bool:
         return target.node == self._node_id
 
+    def open_now(self, target: Target, reactor: Reactor) -> ReplicaStream | None:
+        return self._local.connect_now(target.replica_id, target.assignment_index, reactor)
+
     async def open(self, target: Target, *, deadline: float) -> ByteStream:
         if self.is_local(target):
             return await self._local.connect(target.replica_id, target.assignment_index, deadline=deadline)
@@ -116,7 +122,7 @@ class UpstreamPool:
     ) -> None:
         self._upstreams = upstreams
         self.is_local = upstreams.is_local
-        self._reactor = reactor
+        self.reactor = reactor
         self._limits = limits
         self._idle_s = idle_s
         self._idle: dict[Target, list[Upstream]] = {}
@@ -130,7 +136,7 @@ class UpstreamPool:
         """A new connection; raises as `Upstreams.open` does."""
         if self.is_local(target):
             local = await self._upstreams.open(target, deadline=deadline)
-            if isinstance(local, LoopbackStream) and (reactor := self._reactor()) is not None:
+            if isinstance(local, LoopbackStream) and (reactor := self.reactor()) is not None:
                 local = local.within(reactor)
             return Upstream(local, self._limits)
         self._count(target, 1)
@@ -140,6 +146,11 @@ class UpstreamPool:
             self._count(target, -1)
             raise
         return Upstream(stream, self._limits, on_closed=lambda: self._count(target, -1))
+
+    def open_now(self, target: Target) -> Upstream | None:
+        """Begin a new connection to a replica of this node, from a callback. Return None if `open` is needed."""
+        stream = None if (reactor := self.reactor()) is None else self._upstreams.open_now(target, reactor)
+        return None if stream is None else Upstream(stream, self._limits)
 
     def has_room(self, target: Target) -> bool:
         """Whether its app may have one more connection to that node."""

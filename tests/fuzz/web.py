@@ -1,7 +1,7 @@
 """HTTP and WebSocket for the fuzzer.
 
-A reader has quick ways (`read_whole`, `receive_body`) beside the ordinary one. Each input goes both, and has to come to
-the same: two parsers that differ are how requests are smuggled (attack 26).
+A reader has quick ways (`read_whole`, `peek_with_body`, `receive_body`) beside the ordinary one. Each input goes both,
+and has to come to the same: two parsers that differ are how requests are smuggled (attack 26).
 """
 
 from __future__ import annotations
@@ -86,6 +86,10 @@ class Reading:
 
     def quickly(self, piece: bytes) -> None:
         whole = None if self._method == "HEAD" else self._reader.read_whole(piece)
+        if whole is None and isinstance(self._reader, RequestReader):
+            whole = self._reader.peek_with_body(piece)
+            if whole is not None and len(whole[1]) > LIMITS.body_bytes_max // 2:  # as the fast path does for an app
+                whole = None
         if whole is not None:
             self._told += whole if isinstance(whole, tuple) else (whole, b"")
             return

@@ -14,12 +14,13 @@ import trio
 from mesh.errors import UnreachableError
 from mesh.http.exchange import Exchange
 from mesh.http.limits import HttpLimits
+from mesh.http.reactor import Reactor
 from mesh.http.server import HttpServer, Shed
 from mesh.http.streams import ByteStream
 from mesh.names import NodeId
 from scheduler.ingress.context import IngressConfig
 from scheduler.ingress.ingress import Ingress
-from scheduler.ingress.local import open_loopback
+from scheduler.ingress.local import ReplicaStream, open_loopback, open_loopback_now
 from scheduler.ingress.routes import AppRoute, RouteTable, Target
 from tests.unit.http.client import ClientConnection, ClientResponse
 
@@ -57,6 +58,12 @@ class Ports:
 
     def is_local(self, target: Target) -> bool:
         return target not in self.elsewhere
+
+    def open_now(self, target: Target, reactor: Reactor) -> ReplicaStream | None:
+        if target not in self.ports or target in self.gates:
+            return None
+        self.opened.append(target)
+        return open_loopback_now(self.ports[target], reactor)
 
     async def open(self, target: Target, *, deadline: float) -> ByteStream:
         self.opened.append(target)

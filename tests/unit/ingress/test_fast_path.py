@@ -14,13 +14,19 @@ import trio
 
 from mesh.http.exchange import Exchange
 from mesh.http.http1 import ResponseReader
-from mesh.http.limits import DEFAULT_LIMITS
+from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
 from mesh.http.messages import HttpRefused, ResponseHead, Signal
 from mesh.http.reactor import EPOLL
 from scheduler.ingress import balance, fast_path
+from scheduler.ingress.context import IngressConfig
 from scheduler.ingress.fast_path import ANSWER_BYTES_MAX, FastPathRequest
+from scheduler.ingress.ingress import Ingress
+from scheduler.ingress.local import ReplicaStream
 from scheduler.ingress.request_log import End
+from tests.conformance.http_targets import server_context
+from tests.e2e.attack_kinds import TlsClient
 from tests.unit.http.client import ClientConnection
+from tests.unit.http.test_tls import trusting
 from tests.unit.ingress.replicas import Field, field_of, read_request, table_of, target_of
 from tests.unit.ingress.test_ingress import tell
 
@@ -30,6 +36,7 @@ ONE = target_of("web-1")
 PLAIN = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 LONG = b"x" * (2 * ANSWER_BYTES_MAX)
 GET = b"GET /x?y=1 HTTP/1.1\r\nHost: web.localhost\r\n\r\n"
+POST = b"POST /x HTTP/1.1\r\nHost: web.localhost\r\nContent-Length: 3\r\n\r\nabc"
 
 
 @pytest.fixture
@@ -130,6 +137,8 @@ HEADS = {
     "head": b"HEAD / HTTP/1.1\r\nHost: web.localhost\r\n\r\n",
     "options": b"OPTIONS * HTTP/1.1\r\nHost: web.localhost\r\n\r\n",
     "post": b"POST / HTTP/1.1\r\nHost: web.localhost\r\nContent-Length: 3\r\n\r\nabc",
+    "delete": b"DELETE /x HTTP/1.1\r\nHost: web.localhost\r\n\r\n",
+    "chunked": b"POST / HTTP/1.1\r\nHost: web.localhost\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n",
     "get-with-a-body": b"GET / HTTP/1.1\r\nHost: web.localhost\r\nContent-Length: 3\r\n\r\nabc",
     "two-hosts": b"GET / HTTP/1.1\r\nHost: web.localhost\r\nHost: web.localhost\r\n\r\n",
     "an-empty-line-before": b"\r\n" + GET,
@@ -150,7 +159,8 @@ async def test_a_request_is_answered_as_on_a_new_connection(taken: list[FastPath
                     await answer_to(stream, GET)
                 answers.append(await answer_to(stream, head))
         assert answers[0] == answers[1]
-    assert len(taken) == (head in (HEADS["plain"], HEADS["absolute"], HEADS["by-path"], HEADS["forged"]))
+    fast = ("plain", "absolute", "by-path", "forged", "post", "delete")
+    assert len(taken) == (head in [HEADS[name] for name in fast])
 
 
 async def test_requests_sent_at_once_are_answered_in_order(taken: list[FastPathRequest]) -> None:
@@ -341,6 +351,114 @@ async def test_a_request_that_comes_as_the_ingress_drains_is_answered() -> None:
             assert b"connection: close" in await stream.receive_some(65536)
 
 
+@pytest.fixture
+def woken(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The methods of the requests that a connection's task has served or finished."""
+    methods: list[str] = []
+    handle = Ingress.handle
+
+    async def note(self: Ingress, exchange: Exchange) -> None:
+        methods.append(exchange.request.method)
+        await handle(self, exchange)
+
+    monkeypatch.setattr(Ingress, "handle", note)
+    return methods
+
+
+@pytest.mark.parametrize(
+    ("answer", "needs_task"),
+    [
+        (PLAIN, False),
+        (b"HTTP/1.1 204 No Content\r\n\r\n", False),
+        (b"HTTP/1.1 303 See Other\r\nLocation: /y\r\nContent-Length: 0\r\n\r\n", False),
+        (b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok", False),
+        (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n", True),
+        (b"", True),
+    ],
+    ids=["whole", "no-content", "redirect", "the-last", "chunked", "none"],
+)
+async def test_a_post_is_sent_once_on_a_new_connection(woken: list[str], answer: bytes, needs_task: bool) -> None:
+    received: list[list[bytes]] = []
+
+    async def record(stream: trio.SocketStream) -> None:
+        received.append(requests := [])
+        while request := await read_request(stream):
+            requests.append(request)
+            if not answer:
+                return
+            await stream.send_all(answer)
+
+    async with field_of() as field:
+        await field.raw_replica(ONE, record)
+        field.ingress.set_routes(table_of(ONE))
+        async with await field.connect() as stream:
+            first, *later = [await answer_to(stream, POST) for _ in range(3)]
+        assert later == [first, first] and first.startswith(answer[:12] or b"HTTP/1.1 502")
+        assert received == [received[0]] * 3 and [request[-7:] for request in received[0]] == [b"\r\n\r\nabc"]
+        assert len(woken) == (3 if needs_task else 1)
+        assert field.ingress.statistics().in_flight == field.ingress.target_statistics()[0].in_flight == 0
+
+
+async def test_a_post_whose_connection_is_refused_goes_to_another_replica(taken: list[FastPathRequest]) -> None:
+    dead = target_of("web-2")
+    async with field_of() as field:
+        await field.replica(ONE, echo)
+        field.ingress.set_routes(table_of(ONE))
+        with socket.socket() as deaf:
+            deaf.bind(("127.0.0.1", 0))
+            field.upstreams.ports[dead] = deaf.getsockname()[1]
+            async with await field.connect() as stream:
+                await answer_to(stream, GET)
+                field.ingress.set_routes(table_of(ONE, dead))
+                while dead not in [each.target for each in taken]:
+                    assert (await answer_to(stream, POST)).endswith(b"abc")
+
+
+@pytest.mark.parametrize("accepted", [0, 20])
+async def test_a_post_that_the_kernel_does_not_take_whole_arrives_once(
+    monkeypatch: pytest.MonkeyPatch, taken: list[FastPathRequest], accepted: int
+) -> None:
+    def push(self: ReplicaStream, block: bytes) -> bool:
+        self.unsent = block[self.send_now([block[:accepted]]) :]
+        return False
+
+    monkeypatch.setattr(ReplicaStream, "push", push)
+    async with field_of() as field:
+        replica = await field.replica(ONE, echo)
+        field.ingress.set_routes(table_of(ONE))
+        async with await field.connect() as stream:
+            await answer_to(stream, GET)
+            assert (await answer_to(stream, POST)).endswith(b"abc")
+        assert len(taken) == 1 and replica.statistics().requests == 2
+
+
+async def test_a_post_over_the_body_limit_reaches_no_replica() -> None:
+    async with field_of(IngressConfig(http=HttpLimits(body_bytes_max=2))) as field:
+        replica = await field.replica(ONE, echo)
+        field.ingress.set_routes(table_of(ONE))
+        async with await field.connect() as stream:
+            await answer_to(stream, GET)
+            assert (await answer_to(stream, POST)).startswith(b"HTTP/1.1 413")
+        assert replica.statistics().requests == 1
+
+
+async def test_https_takes_the_fast_path(woken: list[str]) -> None:
+    async with field_of(tls=server_context()) as field:
+        await field.replica(ONE, echo)
+        field.ingress.set_routes(table_of(ONE))
+        async with await field.connect() as plain:
+            stream = TlsClient(plain, trusting(), "web.localhost")
+            await stream.shake_hands()
+            for request, end in [(GET, b"https"), (POST, b"httpsabc")] * 3:
+                assert (await answer_to(stream, request)).endswith(end)
+    assert woken == ["GET"]
+
+
+async def echo(exchange: Exchange) -> None:
+    scheme = exchange.request.header(b"x-forwarded-proto") or b""
+    await exchange.respond(200, [], scheme + await exchange.receive())
+
+
 def whole(body: bytes) -> bytes:
     return b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
 
@@ -351,7 +469,7 @@ def at_once(stream: trio.SocketStream, data: bytes) -> None:
         assert same.send(data) == len(data)
 
 
-async def answer_to(stream: trio.SocketStream, request: bytes) -> bytes:
+async def answer_to(stream: trio.SocketStream | TlsClient, request: bytes) -> bytes:
     """One answer as it came, but for the time."""
     method = request.split()[0].decode()
     reader, told = ResponseReader(DEFAULT_LIMITS), b""

@@ -77,6 +77,9 @@ class Node:
     def is_local(self, target: Target) -> bool:
         return target != TRUSTED
 
+    def open_now(self, target: object, reactor: object) -> None:
+        return None
+
     async def open(self, target: Target, *, deadline: float) -> ByteStream:
         await trio.lowlevel.checkpoint()
         if target == TRUSTED and self.behind is not None:

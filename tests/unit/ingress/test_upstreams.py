@@ -24,6 +24,9 @@ class Memory:
     def is_local(self, target: object) -> bool:
         return self.local
 
+    def open_now(self, target: object, reactor: object) -> None:
+        return None
+
     async def open(self, target: object, *, deadline: float) -> trio.StapledStream:
         near, far = trio.testing.memory_stream_pair()
         self.far_ends.append(far)

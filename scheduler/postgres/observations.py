@@ -38,7 +38,7 @@ class Symptom(Enum):
     FULL = auto()
     FAILING = auto()  # it is silent, or reports a problem
     STALLED = auto()  # a replica does not stream although the primary answers
-    DIVERGED = auto()  # a former primary cannot be rewound, because no replica streams
+    DIVERGED = auto()  # a former primary cannot be rewound, because no replica streams from the new one
     HANDING_OVER = auto()
     CUT_OFF = auto()
 
@@ -63,6 +63,8 @@ class Observations:
         """When a copy to each node was last given up."""
         self.resumed_at: dict[Step, float] = {}
         """When the last HAND_OVER or CUT_OFF for the present primary was given up."""
+        self.failovers_given_up = 0
+        """How many, since a primary last worked."""
 
     def observe(self, node: NodeId, report: Report, at: float) -> None:
         self._reports[node] = report, at
@@ -72,6 +74,8 @@ class Observations:
         self.server, self.hosts, self.now = server, hosts, now
         if server.primary.id != self._primary:
             self._primary, self.resumed_at = server.primary.id, {}
+        if self.leads():
+            self.failovers_given_up = 0
         symptoms = [(kind, member.id) for member in server.members for kind in self._symptoms(member)]
         self._since = {symptom: self._since.get(symptom, now) for symptom in symptoms}
 
@@ -86,7 +90,7 @@ class Observations:
             Symptom.FAILING: report is None or bool(report.problem),
             # A replica also stops streaming when the primary dies, and replacing it then would prevent the failover.
             Symptom.STALLED: member in server.replicas and self.leads() and not self.streams(member),
-            Symptom.DIVERGED: state is State.DIVERGED and not any(map(self.streams, server.replicas)),
+            Symptom.DIVERGED: state is State.DIVERGED and self.leads() and not any(map(self.streams, server.replicas)),
             Symptom.HANDING_OVER: is_held and not server.is_cut_off,
             Symptom.CUT_OFF: is_held and server.is_cut_off,
         }

@@ -30,6 +30,9 @@ CUT_OFF_S = 3.0
 AGAIN_S = 30.0
 """The pause before the same kind of change is tried again after a RESUME, unless the primary is silent or lost."""
 
+DOUBLINGS_MAX = 6
+"""That pause doubles with each failover in a row that is given up, because each interrupts the primary's recovery."""
+
 COPY_BESIDE_S = 10.0
 """The time that a former primary waits for a replica before its node gets a new copy beside the old files."""
 
@@ -99,11 +102,13 @@ def _promote(seen: Observations, *, needs_all_wal: bool) -> ChangeChain | None:
 
 def _resume(seen: Observations, reason: str) -> ChangeChain:
     seen.resumed_at[Step.HAND_OVER if seen.server.successor else Step.CUT_OFF] = seen.now
+    seen.failovers_given_up += not seen.server.successor
     return seen.step(Step.RESUME, seen.server.primary, reason)
 
 
 def _is_pausing(seen: Observations, step: Step) -> bool:
-    return step in seen.resumed_at and seen.now - seen.resumed_at[step] < AGAIN_S * seen.patience
+    factor = 1 << min(max(seen.failovers_given_up - 1, 0), DOUBLINGS_MAX)
+    return step in seen.resumed_at and seen.now - seen.resumed_at[step] < AGAIN_S * factor * seen.patience
 
 
 def replace_replica(seen: Observations) -> ChangeChain | None:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import pairwise
 
 import pytest
 
+from consensus.ledger.ledger_replication import after_step
 from consensus.ledger.postgres_records import LEVEL, STAR_LEVEL, Member, Origin, Server, Step
 from mesh.errors import UsageError
 from scheduler.postgres.model import NOBODY, Host, Report, Standing, State, duty_of
@@ -132,6 +134,7 @@ def ending(position, timeline=1, **changes):
         ("ab+c", "abc", {"a": SILENT, "c": STALLED}, STAR, (Step.CUT_OFF, "a", 60)),
         ("ab+c", "abc", {"c": {"state": State.DIVERGED}}, REJOINING, None),
         ("ab+c", "abc", {"b": HUNG, "c": {"state": State.DIVERGED}}, REJOINING, (Step.REMOVE, "c", 10)),
+        ("ab+c", "abc", {"a": {"is_primary": False}, "b": STALLED, "c": {"state": State.DIVERGED}}, REJOINING, None),
         ("abc", "abc", {"a": DEPARTING}, STAR, (Step.HAND_OVER, "b", 0)),
         ("abc", "abc", {"a": DEPARTING, "b": {"position": 0}}, STAR, None),
         ("abc", "abc", {"a": DEPARTING, "c": DEPARTING}, STAR, None),
@@ -172,6 +175,20 @@ def test_only_a_hand_over_that_was_given_up_delays_the_next(given_up, second):
             planner.observe(node, replace(report, **(STOPPED if now < 4 else DEPARTING) if node == "a" else {}), now)
         change = planner.plan(server_of("abc", **(given_up if now < 4 else STAR)), hosts, now, STAR_LEVEL)
         assert now < 4 or (change and change.step) == (Step.HAND_OVER if now == second else None)
+
+
+def test_failovers_that_a_replica_blocks_leave_the_primary_more_and_more_time_to_recover():
+    planner, hosts = Planner(lambda: "new"), {node: Host(node) for node in "abc"}
+    server, steps = server_of("abc", **STAR), []
+    for now in range(300):
+        planner.observe("a", Report("a", State.STOPPED if server.is_held else State.STARTING, server.epoch), now)
+        planner.observe("b", Report("b", State.RUNNING, server.epoch, **ending(9)), now)
+        planner.observe("c", Report("c", State.RUNNING, server.epoch), now)  # it never says where its WAL ends
+        if change := planner.plan(server, hosts, now, STAR_LEVEL):
+            server = after_step(server, change, 9)
+            steps.append((change.step, now))
+    pauses = [(second[0], second[1] - first[1]) for first, second in pairwise(steps) if first[0] is Step.RESUME]
+    assert pauses == [(Step.CUT_OFF, 30), (Step.CUT_OFF, 60), (Step.CUT_OFF, 120)]
 
 
 def test_in_a_star_either_replica_acknowledges_and_none_streams_while_they_are_cut_off():

@@ -21,11 +21,13 @@ async def fails():
     raise UnavailableError("no answer")
 
 
-async def stop_reason(*, leader=fails, standby=fails, age_s=60, is_full=False, hangs=False, voters=3, is_primary=True):
+async def stop_reason(
+    *, leader=fails, standby=fails, spare="n3", age_s=60, is_full=False, hangs=False, voters=3, is_primary=True
+):
     """Return why the member stops before the leader would replace it, or None if it keeps running."""
     configuration = SimpleNamespace(all_voters=lambda: range(voters))
     ledger = SimpleNamespace(configuration=configuration, is_full=is_full, age=lambda: age_s)
-    server = SimpleNamespace(standby=standby and "n2", is_star=True)
+    server = SimpleNamespace(standby=standby and "n2", spare=spare, is_star=True)
     context = SimpleNamespace(core=SimpleNamespace(ledger=ledger), server=server, patience=1, read_barrier=leader)
     running = SimpleNamespace(is_serving=is_primary, barriers=SimpleNamespace(wait=standby))
     running.probe = SimpleNamespace(latest=SimpleNamespace(has_failed=hangs))
@@ -52,6 +54,7 @@ async def test_a_standby_does_not_keep_a_primary_with_a_full_or_hanging_disk_run
         {"leader": answers, "is_full": True},
         {"standby": answers},
         {"standby": None},
+        {"spare": None, "leader": trio.sleep_forever},
         {"voters": 2},
         {"is_primary": False},
     ],

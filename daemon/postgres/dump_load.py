@@ -17,6 +17,7 @@ from daemon.postgres import dump_checks, dump_rewind
 from daemon.postgres.dump_extensions import EXTEND_SESSION_PATH, EXTEND_STORED_PATH
 from daemon.postgres.dump_script import Splitter, Statement
 from daemon.postgres.dump_settings import literal, setting_statements, unquote, user_schema_statement
+from daemon.postgres.readers import RESERVE_DEFINERS
 from daemon.postgres.sessions import Session, quote_name
 from mesh.errors import DamagedError, FreecloudError, UsageError
 from query.attached.readers import PREFIX, reader_of
@@ -159,6 +160,7 @@ class ScriptLoad:
             await self._run(text.encode())
         if not self._source_role:
             await self._run(EXTEND_STORED_PATH.encode())
+            await self._run(RESERVE_DEFINERS.encode())
         await self._session.script("SET CONSTRAINTS ALL IMMEDIATE; SET synchronous_commit = on")
         if self._has_skipped_grants:
             self._warn("GRANT and REVOKE statements were left out; the database's own role owns everything")

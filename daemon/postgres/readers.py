@@ -38,6 +38,18 @@ DO $$ DECLARE writer regprocedure; BEGIN
 END $$"""
 """Recording these as the initial privileges keeps them out of dumps, which only a superuser could restore otherwise."""
 
+RESERVE_DEFINERS = """\
+DO $$ DECLARE names text; BEGIN
+    SELECT pg_catalog.string_agg(oid::pg_catalog.regprocedure::text, ', ') INTO names FROM pg_catalog.pg_proc
+    WHERE prosecdef AND prorettype <> 'pg_catalog.trigger'::pg_catalog.regtype AND proacl IS NULL
+        AND xmin = pg_catalog.pg_current_xact_id()::xid;
+    IF names IS NOT NULL THEN
+        EXECUTE 'REVOKE ALL ON ROUTINE ' || names || ' FROM PUBLIC';
+        RAISE WARNING 'read-only logins need GRANT EXECUTE to call these SECURITY DEFINER functions: %', names;
+    END IF;
+END $$"""
+"""For a load without privileges, which cannot tell whether the original let readers write through these functions."""
+
 _SETTINGS = """\
 SELECT coalesce(r.rolname, ''), coalesce(d.datname, ''), CASE WHEN length(setting) < 4096 THEN setting END
 FROM pg_db_role_setting s LEFT JOIN pg_database d ON d.oid = s.setdatabase LEFT JOIN pg_roles r ON r.oid = s.setrole,

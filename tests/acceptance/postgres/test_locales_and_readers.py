@@ -152,6 +152,9 @@ def test_a_move_into_another_locale_warns(node, deploy):
 @pytest.mark.nightly
 def test_dumps_name_their_locale_and_keep_the_readers_policies(node, tmp_path):
     fill(node, "saved", "en")
+    with connect(node, "saved") as session:
+        session.execute("CREATE FUNCTION erase() RETURNS void SECURITY DEFINER LANGUAGE sql AS 'DELETE FROM names'")
+        session.execute("REVOKE EXECUTE ON FUNCTION erase FROM PUBLIC")
     plain, custom = tmp_path / "plain.sql", tmp_path / "custom"
     run(node, "db", "backup", str(plain), "--database", "saved")
     custom.write_bytes(b"".join(node.client.content("GET", f"{PATH}/databases/saved/dump")))
@@ -161,14 +164,18 @@ def test_dumps_name_their_locale_and_keep_the_readers_policies(node, tmp_path):
         admit(node, "dora", "loaded")
         restore = ("db", "restore", str(path), "--database", "loaded")
         assert "may only read" in run(node, *restore, "--role", "dora", status=4)
-        assert ("create the database with `--locale en`" in run(node, *restore)) == (locale != "en")
+        report = run(node, *restore)
+        assert ("create the database with `--locale en`" in report) == (locale != "en")
+        assert "SECURITY DEFINER functions: public.erase()" in report
         with log_in(node, "dora", "loaded") as reader:
             assert value(reader, "SELECT count(*) FROM secured") == 2
-            check_read_only(reader)
+            check_read_only(reader, ("DELETE FROM names", "SELECT lo_create(0)", "SELECT erase()"))
+        with connect(node, "loaded") as owner:
+            owner.execute("SELECT erase()")
         printed(node, "drop", "loaded", "--yes")
 
     with connect(node, "saved") as session:
-        session.execute("DROP TABLE secured; SELECT lo_unlink(4242)")
+        session.execute("DROP TABLE secured; DROP FUNCTION erase; SELECT lo_unlink(4242)")
     assert "`--locale en`" in run(node, "db", "backup", str(tmp_path / "csv"), "--database", "saved", "--csv")
     printed(node, "create", "loaded", "--locale", "sv")
     assert "does not name its locale" in run(node, "db", "restore", str(tmp_path / "csv"), "--database", "loaded")

@@ -11,7 +11,7 @@ from pathlib import Path
 import trio
 
 from consensus.ledger.ledger_packages import LockedFile
-from consensus.ledger.postgres_records import Member, Server, Settings
+from consensus.ledger.postgres_records import Member, Server
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.data_directory import DataDirectory
 from daemon.postgres.isolation import wait_for_isolation
@@ -66,7 +66,7 @@ class MemberDriver:
         self._crashes = self._refusals = 0
         self._refused_at = -inf
         self._started_with: tuple[tuple[LockedFile, ...], dict[str, int]] | None = None
-        self._settings: Settings = ()  # the server's, when the process started
+        self._before_promotion: dict[str, int] = {}  # the primary's startup settings when this last was a standby
 
     def report(self) -> Report:
         report, server = Report(self.member.id, self._state, problem=self._problem), self._context.server
@@ -131,9 +131,9 @@ class MemberDriver:
         if (server := self._context.server) is None:
             return None
         wanted = server.files, startup_values(server, self._is_primary())
-        # A promoted standby keeps its higher values until the next change.
+        # A promoted standby keeps its higher values until one of them is changed.
         is_promoted = self._started_with == (server.files, startup_values(server, False))
-        return self._started_with if is_promoted and self._settings == server.settings else wanted
+        return self._started_with if is_promoted and self._before_promotion == wanted[1] else wanted
 
     async def _run_once(self) -> None:
         """Start the process, and return when it must be restarted."""
@@ -155,7 +155,7 @@ class MemberDriver:
         if not is_standby and self._must_step_down():
             return
         startup = startup_values(server, not is_standby)
-        self._started_with, self._settings = (files, startup), server.settings
+        self._started_with, self._before_promotion = (files, startup), startup_values(server, True)
         text = configuration(server, self.member, duty, startup, machine_of(context, self.replication))
         async with self._start(prefix, text) as postmaster:
             running = RunningMember(context, self.member, self.directory, self.replication, postmaster, startup, duty)
@@ -252,7 +252,7 @@ class MemberDriver:
             self._has_crashed = running.postmaster.has_exited() or self._context.core.ledger.is_full
             if server is not None and duty_of(server, self.member.id) is not None:
                 with trio.CancelScope(shield=True):
-                    await running.postmaster.shut_down()
+                    await running.shut_down()
         if failure is not None:
             raise failure
 
@@ -260,6 +260,8 @@ class MemberDriver:
         wait = self._context.core.change_signal.reader()
         while not (was_primary and self._must_step_down()):
             was_primary |= self._is_primary()
+            if not was_primary and (server := self._context.server) is not None:
+                self._before_promotion = startup_values(server, True)
             await wait(inf)
         if (server := self._context.server) is not None and server.successor and not server.is_cut_off:
             # The shutdown writes a checkpoint in any case, and reports a server that fails.

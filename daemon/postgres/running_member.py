@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import replace
 from math import inf
 
@@ -52,6 +52,9 @@ SELECT active, CASE WHEN NOT active THEN pg_drop_replication_slot(slot_name) END
 FROM pg_replication_slots
 WHERE slot_name <> ALL (string_to_array($1, ',')) AND slot_name LIKE 'member\\_%'
 """
+
+REWIND_SLOT, REWIND_SLOT_S = "member_rewind", 0.75
+"""Keeps the WAL since the last checkpoint, which pg_rewind reads. After the next start, `DROP_SLOTS` matches it."""
 
 STALE = re.compile(
     r"could not (start WAL streaming|receive data from WAL stream): ERROR:  .*(has already been removed"
@@ -135,6 +138,16 @@ class RunningMember:
         finally:
             self._has_passed_barrier, self._epoch = False, 0
             self.barriers.end()
+
+    async def shut_down(self) -> None:
+        """Stop the process cleanly. A primary first reserves the WAL that its last checkpoint would remove."""
+        server = self._context.server
+        if server is not None and server.is_star and self._duty.is_primary and not self.postmaster.has_exited():
+            # Stopping is more urgent: without the slot, the worst result is a full copy in place of a rewind.
+            with trio.move_on_after(REWIND_SLOT_S), suppress(FreecloudError):
+                async with self.session() as session:
+                    await session.rows(CREATE_SLOT, REWIND_SLOT)
+        await self.postmaster.shut_down()
 
     async def admit_follower(self, epoch: int, follower: Member) -> int:
         """Reserve WAL for another member, and return the port for it to connect to."""

@@ -10,10 +10,13 @@ import psycopg
 import pytest
 
 from daemon.config.home import Home
+from scheduler.postgres.settings import WAL_KEEP_KB
 from tests.acceptance.postgres.test_operations import printed
 from tests.e2e.cluster import wait_until
 from tests.e2e.managed_postgres import COPIES_S, PATH, connect, wait_for_copies
-from tests.e2e.postgres_clients import frozen, processes_of, send_signal, superuser_on
+from tests.e2e.postgres_clients import frozen, postmaster_of, processes_of, send_signal, superuser_on
+
+SEGMENT_KB = 8 << 10
 
 
 @contextmanager
@@ -64,6 +67,8 @@ def test_sigterm_hands_over_with_the_commits_that_waited_for_no_replica(mesh):
             session.execute("DROP TABLE handed_over")
         assert primary.up().status == 0
         assert wait_for_copies(mesh, 3) == [standby, spare, primary]
+    with superuser_on(primary, "postgres") as session:
+        wait_until("its slots are dropped", lambda: not session.execute("TABLE pg_replication_slots").fetchall())
 
 
 def test_a_crashed_primary_is_rewound_and_the_replica_that_is_furthest_takes_over(mesh):
@@ -85,6 +90,38 @@ def test_a_crashed_primary_is_rewound_and_the_replica_that_is_furthest_takes_ove
         assert wait_for_copies(mesh, 3) == [spare, standby, primary]
     with superuser_on(primary, "first") as session:
         wait_until("the replay", lambda: session.execute("TABLE rewound").fetchall() == [(1,), (3,)])
+
+
+@pytest.mark.nightly
+def test_a_silent_primary_is_rewound_although_much_wal_follows_its_last_checkpoint(mesh):
+    primary, standby, _ = wait_for_copies(mesh, 3)
+    with superuser_on(primary, "first") as session:
+        session.execute("CHECKPOINT")
+        for _ in range(WAL_KEEP_KB // SEGMENT_KB + 4):
+            session.execute("SELECT pg_logical_emit_message(true, 'a', 'b')")
+            session.execute("SELECT pg_switch_wal()")
+    home = Home(primary.home).postgres
+    wait_until("the archive", lambda: not any(home.glob("*/work/data/pg_wal/archive_status/*.ready")), COPIES_S)
+    with keeping_files(*mesh.nodes):
+        primary.signal_daemon(signal.SIGSTOP)
+        try:
+            wait_until("a promotion", lambda: standby.client.get(PATH)["members"][0]["node"] != primary.name, COPIES_S)
+        finally:
+            primary.signal_daemon(signal.SIGCONT)
+        assert wait_for_copies(mesh, 3)[2] == primary
+
+
+@pytest.mark.nightly
+def test_a_promoted_replica_does_not_restart_for_its_higher_connection_limit(mesh):
+    node = wait_for_copies(mesh, 3)[0]
+    printed(node, "set", "max_connections=50")
+    printed(node, "set", "work_mem=8MB")
+    standby = wait_for_copies(mesh, 3)[1]
+    process = postmaster_of(standby)
+    printed(node, "switchover")
+    printed(node, "set", "--reset", "work_mem")  # it returns when no member needs a restart
+    assert (wait_for_copies(mesh, 3)[0], postmaster_of(standby)) == (standby, process)
+    printed(node, "set", "--reset", "max_connections")
 
 
 @pytest.mark.parametrize("place", [1, 2])

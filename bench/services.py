@@ -3,7 +3,8 @@
 Valkey comes from conda-forge and runs as a service, without persistence. `valkey-benchmark` sends GET requests on 50
 connections without pipelining. It runs in a replica of an app that uses the service, on each of two nodes in network
 namespaces. The direct connection is the same program outside any sandbox, on the replica's own port. `--count` is the
-number of runs of each. The CPU time is that of both daemons, which relay the requests from the other node.
+number of runs of each. The CPU time is that of both daemons, which relay the requests from the other node. A single
+connection shows the time that they add to a request.
 """
 
 from __future__ import annotations
@@ -16,7 +17,8 @@ from functools import partial
 from pathlib import Path
 
 from bench.harness import Claim, Figure, Peer, Run, alternate, main
-from bench.meshes import deploy, scratch, unmeasured
+from bench.meshes import deploy, pid_of, scratch, unmeasured
+from bench.object_stores import peak_mib
 from bench.processes import cpu_s
 from bench.samples import NotMeasuredError, is_scattered, median
 from tests.e2e.cluster import Daemon
@@ -26,7 +28,8 @@ from tests.e2e.offline_packages import conda_mirror
 REQUESTS = {"near": "100000", "far": "50000"}
 SAME_NODE_SHARE = 0.7
 MESH_PORT = 6700
-BENCHMARK = ("valkey-benchmark", "-t", "get", "-c", "50", "--csv", "-n")
+BENCHMARK = ("valkey-benchmark", "-t", "get", "--csv")
+ONE_CONNECTION = ("-c", "1", "-n", "5000")
 
 COMMON = "packages: [valkey-server]\nresources: {cpu: 1, memory: 128Mi}\n"
 SERVER = "kind: service\nport: 6379\ncommand: valkey-server --bind 127.0.0.1 --port $PORT --save ''\n"
@@ -44,7 +47,9 @@ def measure(run: Run) -> None:
         run.note("measuring")
         costs_us: list[float] = []
         sides = [partial(_direct, near), partial(_as_app, near), partial(_relayed, near, far, costs_us)]
-        direct, same, other = alternate(run.count, sides)
+        sides += [partial(_direct, near, ONE_CONNECTION), partial(_as_app, far, ONE_CONNECTION)]
+        direct, same, other, direct_alone, other_alone = alternate(run.count, sides)
+        peak = max(peak_mib(pid_of(node)) for node in (near, far))
     peer = Peer("a direct connection", median(direct))
     for name, rates, share in (("on the same node", same, SAME_NODE_SHARE), ("on another node", other, None)):
         target = None if share is None else share * median(direct)
@@ -52,6 +57,9 @@ def measure(run: Run) -> None:
         run.figure(Figure(f"GET {name}", median(rates), "requests/s", basis, target, peer, scattered, at_least=True))
     basis = f"both daemons, median of {len(costs_us)}"
     run.figure(Figure("CPU time of a GET on another node", median(costs_us), "µs", basis))
+    peer, basis = Peer(peer.name, 1e6 / median(direct_alone)), f"one connection, median of {len(other_alone)}"
+    run.figure(Figure("time of a GET on another node", 1e6 / median(other_alone), "µs", basis, peer=peer))
+    run.figure(Figure("peak RSS of a daemon", peak, "MiB", "the larger of two"))
 
 
 def _start(net: Internet, variables: dict[str, str]) -> list[Node]:
@@ -74,8 +82,12 @@ def _deploy(node: Daemon, name: str, lines: str) -> None:
     deploy(node, manifest)
 
 
-def _as_app(node: Daemon) -> float:
-    words = (*BENCHMARK, REQUESTS[node.name], "-h", "valkey", "-p", "6379")
+def _load(node: Daemon) -> Sequence[str]:
+    return "-c", "50", "-n", REQUESTS[node.name]
+
+
+def _as_app(node: Daemon, load: Sequence[str] = ()) -> float:
+    words = (*BENCHMARK, *(load or _load(node)), "-h", "valkey", "-p", "6379")
     done = node.run("apps", "exec", node.name, "-n", "--", *words)
     assert done.status == 0, done.err
     return _rate(done.out.splitlines())
@@ -83,17 +95,17 @@ def _as_app(node: Daemon) -> float:
 
 def _relayed(near: Daemon, far: Daemon, costs_us: list[float]) -> float:
     """Return the rate on the other node, and append the daemons' CPU time per request to `costs_us`."""
-    pids = [pid for pid in (near.pid, far.pid) if pid is not None]
+    pids = [pid_of(near), pid_of(far)]
     before_s = sum(map(cpu_s, pids))
     rate = _as_app(far)
     costs_us.append((sum(map(cpu_s, pids)) - before_s) * 1e6 / int(REQUESTS[far.name]))
     return rate
 
 
-def _direct(node: Daemon) -> float:
+def _direct(node: Daemon, load: Sequence[str] = ()) -> float:
     port = node.run("apps", "exec", "valkey", "-n", "--", "printenv", "PORT").out.strip()
     program = next(Path(node.home, "packages").glob(f"*/bin/{BENCHMARK[0]}"))
-    words = [*node.prefix, str(program), *BENCHMARK[1:], REQUESTS[node.name], "-h", "127.0.0.1", "-p", port]
+    words = [*node.prefix, str(program), *BENCHMARK[1:], *(load or _load(node)), "-h", "127.0.0.1", "-p", port]
     return _rate(subprocess.run(words, check=True, capture_output=True, text=True, timeout=120).stdout.splitlines())
 
 

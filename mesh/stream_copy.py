@@ -11,6 +11,7 @@ import struct
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from math import inf
+from typing import Any
 
 import trio
 
@@ -61,7 +62,7 @@ async def join_streams(one: ByteStream, other: ByteStream, half_closed_s: float 
     This ends early if a stream breaks, or after `half_closed_s` of silence in the only open direction. Then, and when
     the task is cancelled, each stream that has not been sent everything is reset, so that it does not look complete.
     """
-    unfinished = [one, other]
+    unfinished, behind = [one, other], set[int]()
     is_broken = was_reset = False
 
     def extend(seconds: float) -> None:
@@ -73,7 +74,9 @@ async def join_streams(one: ByteStream, other: ByteStream, half_closed_s: float 
 
         async def send(piece: bytes) -> None:
             extend(inf)  # a slow reader is not silent
+            behind.add(id(sink))
             await sink.send_all(piece)
+            behind.remove(id(sink))
             extend(half_closed_s)
 
         try:
@@ -97,8 +100,11 @@ async def join_streams(one: ByteStream, other: ByteStream, half_closed_s: float 
             nursery.start_soon(carry, one, other)
             nursery.start_soon(carry, other, one)
     finally:
-        for stream in unfinished:
-            abort(stream)
+        for sink in unfinished:
+            source = other if sink is one else one
+            # A handler is cancelled as soon as the peer closes its tunnel, before the task can see the EOF.
+            if was_reset or id(sink) in behind or not (isinstance(source, RemoteTunnel) and source.is_at_eof):
+                abort(sink)
 
 
 def abort(stream: object) -> None:
@@ -114,18 +120,21 @@ async def copy_stream(
     source: ByteStream,
     sink: ByteStream,
     *,
-    may_pass: Callable[[], bool] = lambda: True,
+    may_pass: Callable[[], bool] | None = None,
+    on_received: Callable[[], None] | None = None,
     send: Callable[[bytes], Awaitable[None]] | None = None,
 ) -> None:
     """Copy one way until the source's EOF, which is not passed on. Raise one of `BROKEN` if either stream breaks.
 
     Args:
         may_pass: Is called after a callback has received a piece. If it returns False, the piece goes to `send`.
+        on_received: Is called for each piece that a socket's callback receives. `may_pass` is then put off until the
+            reactor has read all ready sockets, so that they can share a costly check.
         send: Replaces `sink.send_all` for the pieces that the task copies. It gets b"" to wait for a piece that passed.
     """
     send = send or sink.send_all
     if isinstance(source, ReactorStream | RemoteTunnel) and isinstance(sink, ReactorStream | RemoteTunnel):
-        await _CallbackCopy(source, sink, may_pass).run(send)
+        await _CallbackCopy(source, sink, may_pass, on_received).run(send)
         return
     while piece := await source.receive_some(COPY_BYTES):
         await send(piece)
@@ -134,21 +143,30 @@ async def copy_stream(
 class _CallbackCopy:
     """One direction of a copy. It holds at most one piece, and reads nothing while that piece waits."""
 
-    __slots__ = ("_acknowledge", "_failure", "_is_passed", "_left", "_may_pass", "_sink", "_source")
-
     def __init__(
-        self, source: ReactorStream | RemoteTunnel, sink: ReactorStream | RemoteTunnel, may_pass: Callable[[], bool]
+        self,
+        source: ReactorStream | RemoteTunnel,
+        sink: ReactorStream | RemoteTunnel,
+        may_pass: Callable[[], bool] | None,
+        on_received: Callable[[], None] | None,
     ) -> None:
-        self._source, self._sink, self._may_pass = source, sink, may_pass
-        self._acknowledge: Callable[[], None] | None = getattr(source, "acknowledge", None)  # that of a replica
-        self._left: bytes | None = None  # what the socket's callback has read for the task
+        self._source: Any = source  # each callback knows the kind of both streams
+        self._sink: Any = sink
+        self._may_pass, self._on_received = may_pass, on_received
+        self._pass_on = self._pass_to_tunnel if isinstance(sink, RemoteTunnel) else self._pass_to_socket
+        self._receive: Any = getattr(source, "receive_copied", None) or getattr(source, "receive_now", None)
+        self._left: bytes | None = None  # what the socket's callback has read and not passed on
         self._is_passed = False  # the piece that woke the task is in the sink's buffer already
         self._failure: OSError | None = None  # of a callback; the kernel would not report it to the task again
 
     async def run(self, send: Callable[[bytes], Awaitable[None]]) -> None:
-        while piece := await self._next_piece():
-            is_passed, self._is_passed = self._is_passed, False
-            await send(b"" if is_passed else piece)
+        try:
+            while piece := await self._next_piece():
+                is_passed, self._is_passed = self._is_passed, False
+                await send(b"" if is_passed else piece)
+        finally:
+            self._left = None
+            del self._pass_on  # a reference cycle would keep both streams until the next collection
 
     async def _next_piece(self) -> bytes:
         """Copy in callbacks until a piece must wait, and return that piece, or b"" at EOF."""
@@ -163,39 +181,49 @@ class _CallbackCopy:
         return await source.receive_some(COPY_BYTES) if piece is None else piece
 
     def _read(self) -> None:
-        source: ReactorStream = self._source  # type: ignore[assignment]  # only a socket calls this
+        if self._left is not None:  # `flush` is due, and wakes the task
+            return
+        source = self._source
         try:
-            piece = source.receive_now(COPY_BYTES)
+            piece = self._left = self._receive(COPY_BYTES)
         except OSError as error:
             self._failure, piece = error, b""
-        if piece is None:
+        if not piece:
+            if piece is not None:
+                source.unpark()
+        elif self._on_received is None:
+            self.flush()
+        else:
+            self._on_received()
+            source.reactor.send_soon(self)
+
+    def flush(self) -> None:
+        """Pass on the piece that `_read` has received, or wake the task for it."""
+        source = self._source
+        if not source.is_parked:
             return
-        if self._acknowledge is not None:
-            self._acknowledge()
-        if not (piece and self._pass_on(piece, source.reactor)):
-            self._left = piece
-            source.unpark()
-        elif source.readable:  # the task reads the rest, and lets other tasks run meanwhile
-            source.unpark()
+        if self._pass_on(self._left, source.reactor):
+            self._left = None
+            if not source.readable:  # otherwise the task reads the rest, and lets other tasks run meanwhile
+                return
+        source.unpark()
 
-    def _pass_on(self, piece: bytes, reactor: Reactor | None = None) -> bool:
-        """Write a piece without waiting, and return False if the task is needed.
-
-        A link is flushed once for all the pieces that the calling reactor or link has ready.
-        """
-        sink = self._sink
-        if not self._may_pass():
+    def _pass_to_tunnel(self, piece: Any, reactor: Reactor | None = None) -> bool:
+        """Queue a piece, or return False. The link is flushed once for all that the calling reactor or link has."""
+        if (self._may_pass is not None and not self._may_pass()) or (link := self._sink.queue(piece)) is None:
             return False
-        if isinstance(sink, RemoteTunnel):
-            if (link := sink.queue(piece)) is None:
-                return False
-            if reactor is None:
-                link.wake()
-            else:
-                reactor.send_soon(link)
-            return True
+        if reactor is None:
+            link.wake()
+        else:
+            reactor.send_soon(link)
+        return True
+
+    def _pass_to_socket(self, piece: Any, reactor: Reactor | None = None) -> bool:
+        """Write a piece without waiting, and return False if the task is needed."""
+        if self._may_pass is not None and not self._may_pass():
+            return False
         try:
-            if sink.push(piece):
+            if self._sink.push(piece):
                 return True
         except OSError as error:
             self._failure = error

@@ -139,7 +139,7 @@ class Reactor:
     def _send_all(self) -> None:
         while self._outgoing:
             outgoing, self._outgoing = self._outgoing, []
-            for stream in outgoing:
+            for stream in dict.fromkeys(outgoing):  # many sockets may feed one link
                 stream.flush()
 
     async def _flush(self) -> None:

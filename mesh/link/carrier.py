@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
+from mesh.link.frame_rate import FramePace
 from mesh.link.mux import Mux
 from mesh.link.priorities import Priority
 
@@ -13,6 +14,7 @@ class Carrier(Protocol):
     """A multiplexed connection that carries calls. `mesh.link.link.Link` implements it."""
 
     mux: Mux
+    frame_pace: FramePace | None
     assembled_bytes: int  # held in incomplete messages, over all streams
 
     @property

@@ -53,6 +53,9 @@ class FrameKind(IntEnum):
     REPEAT = 11
 
 
+DATA, NOTICE = int(FrameKind.DATA), int(FrameKind.NOTICE)
+"""The two frequent kinds, for code that runs for every frame."""
+
 PRIORITY_BITS = 0x03
 MORE = 0x10
 END = 0x20

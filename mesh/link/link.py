@@ -19,8 +19,8 @@ from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError, UpgradeNeeded
 from mesh.link.bulk_pool import BulkPool
 from mesh.link.close_reason import CloseReason, read_close_reason
-from mesh.link.frame_rate import FrameRate
-from mesh.link.framing import PAYLOAD_BYTES_MAX, Frame, FrameKind, encode_frame
+from mesh.link.frame_rate import FramePace, FrameRate
+from mesh.link.framing import DATA, NOTICE, PAYLOAD_BYTES_MAX, Frame, FrameKind, encode_frame
 from mesh.link.hello import Hello, HelloResult
 from mesh.link.link_streams import LargeCallLimiter, MuxStream
 from mesh.link.methods import Caller
@@ -130,6 +130,7 @@ class Link:
         self.transport = Transport.TCP
         self.via = ""  # the relay's node id, the address that was dialled, or the host that the connection came from
         self.frame_rate: FrameRate | None = None  # set only for an untrusted peer
+        self.frame_pace: FramePace | None = None  # set only on an untrusted node
         self._now = reader()
         self.opened_at = self._now()
         self.mux = Mux(config, dialled=dialled, now=self.opened_at)
@@ -323,17 +324,20 @@ class Link:
             self._end(_protocol_failure(error))
 
     def _on_data(self, received: bytes) -> None:
-        now, only_oneways = self._now(), True
+        now, mux, only_oneways = self._now(), self.mux, True
         for frame in self._hello_result.decoder.feed(received):
             if self.frame_rate is not None:
                 self.frame_rate.consume(now, len(frame.payload))
-            if frame.kind == FrameKind.NOTICE:
-                self.mux.receive(now, frame)
+            if frame.kind == NOTICE:
+                mux.receive(now, frame)
+            elif frame.kind == DATA:
+                mux.receive_data(now, frame)
+                only_oneways = False
             else:
                 self._handle_frame(now, frame)
                 only_oneways = False
         self._dispatch_events()
-        if not only_oneways:  # other frames may make the mux queue a reply, such as a pong
+        if not only_oneways and (mux.draining or mux.has_frames()):  # a reply, such as a pong
             self._try_flush()
 
     def _handle_frame(self, now: float, frame: Frame) -> None:
@@ -443,7 +447,10 @@ class Link:
                     self.wake()  # so that immediate responses share one write
                 try:
                     for event in events:
-                        if not isinstance(event, OneWayReceived):
+                        if type(event) is StreamData:
+                            if (stream := self._streams.get(event.stream)) is not None:
+                                stream.feed(event)
+                        elif not isinstance(event, OneWayReceived):
                             self._dispatch(event)
                         elif event.payload[0]:
                             self._handler.handle_oneway(self._peer, event.priority, event.payload)
@@ -454,9 +461,6 @@ class Link:
 
     def _dispatch(self, event: MuxEvent) -> None:
         match event:
-            case StreamData():
-                if (stream := self._streams.get(event.stream)) is not None:
-                    stream.feed(event)
             case StreamOpened():
                 self._serve(event)
             case StreamWritable():

@@ -83,10 +83,19 @@ class MuxStream:
     def queue(self, payload: bytes) -> Carrier | None:
         """Queue one message and return the link, which the caller must flush. Return None if `send` is needed."""
         link = self._link
-        if self._broken is not None or self._closed or link.mux.queued_bytes(self._id) > self._queue_bytes:
+        if self._broken is not None or self._closed:
             return None
-        link.mux.send(self._id, payload)
-        return link
+        if (pace := link.frame_pace) is not None:
+            if pace.must_wait(now := trio.current_time()):
+                return None
+            pace.reserve(now, len(payload))
+        return link if link.mux.offer(self._id, payload, self._queue_bytes) else None
+
+    async def send_paced(self, payload: bytes) -> None:
+        """Send like `send`. On an untrusted node, first wait until the peer's limit on small frames allows it."""
+        if (pace := self._link.frame_pace) is not None and (wait_s := pace.reserve(trio.current_time(), len(payload))):
+            await trio.sleep(wait_s)
+        await self.send(payload)
 
     async def wait_sent(self) -> bool:
         """Wait until the link has taken all queued data, which a reset would drop. Return False if the stream ends."""
@@ -177,17 +186,21 @@ class MuxStream:
         """Whether the peer has reset the stream or the link has closed."""
         return self._broken is not None
 
+    @property
+    def is_at_eof(self) -> bool:
+        return self._end_received and not self._received
+
     # Called by the link.
 
     def feed(self, event: StreamData) -> None:
-        if self.on_data is not None and not (self._received or event.end) and self.on_data(event.payload):
-            self._link.mux.consumed(self._id, len(event.payload))
-            if self._link.mux.has_frames():
+        _, payload, more, end = event
+        if self.on_data is not None and payload and not (self._received or end) and self.on_data(payload):
+            if self._link.mux.consumed(self._id, len(payload)):
                 self._link.wake()
             return
-        if event.payload or not event.end:
-            self._received.append((event.payload, event.more))
-        self._end_received = event.end
+        if payload or not end:
+            self._received.append((payload, more))
+        self._end_received = end
         self._readable.unpark_all()
 
     def notify_writable(self) -> None:
@@ -225,8 +238,7 @@ class MuxStream:
         if len(payload) > bytes_max:
             self._received.appendleft((payload[bytes_max:], more))
             payload, more = payload[:bytes_max], True
-        self._link.mux.consumed(self._id, len(payload))
-        if self._link.mux.has_frames():
+        if self._link.mux.consumed(self._id, len(payload)):
             self._link.wake()
         return payload, more
 

@@ -20,6 +20,7 @@ from collections import deque
 
 from mesh.errors import ExhaustedError, ProtocolError
 from mesh.link.framing import (
+    DATA,
     END,
     MORE,
     OPEN_BYTES_MAX,
@@ -124,6 +125,21 @@ class Mux:
         stream.send_ended = end
         self._schedule(stream_id, stream)
 
+    def offer(self, stream_id: int, payload: bytes, queued_bytes_max: int) -> bool:
+        """Queue a message like `send`, or return False if the stream's send queue is over the limit."""
+        stream = self._streams.get(stream_id)
+        if stream is not None and stream.queued_bytes > queued_bytes_max:
+            return False
+        if stream is None or stream.send_ended or len(payload) > PAYLOAD_BYTES_MAX:
+            self.send(stream_id, payload)
+            return True
+        stream.queue.append((payload, 0))
+        stream.queued_bytes += len(payload)
+        if not stream.scheduled:
+            stream.scheduled = True
+            self._priorities[stream.priority].ready.append(stream_id)
+        return True
+
     def queued_bytes(self, stream_id: int) -> int:
         """Return the number of bytes in the stream's send queue."""
         return stream.queued_bytes if (stream := self._streams.get(stream_id)) else 0
@@ -133,20 +149,24 @@ class Mux:
         if (stream := self._streams.get(stream_id)) is not None:
             stream.watched = True
 
-    def consumed(self, stream_id: int, count: int) -> None:
-        """Record that the reader has consumed `count` bytes, and return flow-control credit to the peer when due."""
+    def consumed(self, stream_id: int, count: int) -> bool:
+        """Record that the reader has consumed `count` bytes, and queue flow-control credit for the peer when due.
+
+        Return whether control frames, such as that credit, are waiting to be sent.
+        """
         stream = self._streams.get(stream_id)
         if stream is None or count == 0:
-            return
+            return bool(self._urgent)
         stream.unread_bytes -= count
         if stream.unread_bytes < 0:
             raise AssertionError("more was consumed than had arrived")
         self._return_credit(stream.priority, count)
-        if stream.end_received:
-            return
-        stream.uncredited_bytes += count
-        if credit := self._priorities[stream.priority].take_credit(stream):
-            self._queue_urgent(encode_frame(FrameKind.WINDOW, credit.to_bytes(4, "big"), stream=stream_id))
+        if not stream.end_received:
+            stream.uncredited_bytes += count
+            is_due = stream.uncredited_bytes * 4 >= self._config.initial_window_bytes  # no window is smaller
+            if is_due and (credit := self._priorities[stream.priority].take_credit(stream)):
+                self._queue_urgent(encode_frame(FrameKind.WINDOW, credit.to_bytes(4, "big"), stream=stream_id))
+        return bool(self._urgent)
 
     def minimize_buffering(self, stream_id: int) -> None:
         """Minimize a stream's buffering: keep its receive window just large enough that its reader stays busy."""
@@ -242,7 +262,7 @@ class Mux:
                     message = assembled
                 self.events.append(tuple.__new__(OneWayReceived, (priority, message)))
             case FrameKind.DATA:
-                self._receive_data(frame)
+                self.receive_data(now, frame)
             case FrameKind.OPEN:
                 self._receive_open(frame)
             case FrameKind.WINDOW:
@@ -280,31 +300,34 @@ class Mux:
         self._opened_by_peer += 1
         self.events.append(StreamOpened(stream_id, priority, frame.payload))
 
-    def _receive_data(self, frame: Frame) -> None:
-        size = len(frame.payload)
-        stream = self._streams.get(frame.stream)
+    def receive_data(self, now: float, frame: Frame) -> None:
+        """Process a DATA frame, as `receive` does."""
+        self.keepalive.last_heard = now
+        _, flags, stream_id, payload = frame
+        size = len(payload)
+        stream = self._streams.get(stream_id)
         if stream is None:
             # This is legitimate if the frame was in flight when this side reset or refused the stream. It still counts
             # against its priority's window.
-            self._priorities[frame.flags & PRIORITY_BITS].debit(size)
-            self._return_credit(Priority(frame.flags & PRIORITY_BITS), size)
+            self._priorities[flags & PRIORITY_BITS].debit(size)
+            self._return_credit(Priority(flags & PRIORITY_BITS), size)
             return
         if stream.end_received:
             raise ProtocolError("unexpected frame", why="data after the end of a stream")
-        if frame.flags & PRIORITY_BITS != stream.priority:
+        if flags & PRIORITY_BITS != stream.priority:
             raise ProtocolError("unexpected frame", why="a stream changed its priority")
         if size > stream.receive_window:
             raise ProtocolError("the peer exceeded a stream's flow-control window", code="limit.window")
-        self._priorities[stream.priority].debit(size)
+        self._priorities[flags & PRIORITY_BITS].debit(size)
         stream.receive_window -= size
         stream.unread_bytes += size
-        stream.end_received = bool(frame.flags & END)
+        end = stream.end_received = flags & END != 0
         if stream.discards:
-            self.consumed(frame.stream, size)
+            self.consumed(stream_id, size)
         else:
-            self.events.append(StreamData(frame.stream, frame.payload, bool(frame.flags & MORE), stream.end_received))
-        if stream.is_closed:
-            self._forget(frame.stream)
+            self.events.append(tuple.__new__(StreamData, (stream_id, payload, flags & MORE != 0, end)))
+        if end and stream.end_sent:
+            self._forget(stream_id)
 
     def _receive_window(self, frame: Frame) -> None:
         credit = int.from_bytes(frame.payload, "big")
@@ -390,16 +413,12 @@ class Mux:
         return due and not any(priority.oneways.queue for priority in self._priorities)
 
     def _next_stream_frame(self, state: PriorityState) -> bytes | None:
-        """Return a frame of the next stream in round-robin order, or None if that stream cannot send now."""
+        """Return the next stream's next frame, trimmed to the flow-control windows, or None if it cannot send now."""
         stream_id = state.ready.popleft()
         stream = self._streams.get(stream_id)
         if stream is None:
             return None
         stream.scheduled = False
-        return self._stream_frame(stream_id, stream, state)
-
-    def _stream_frame(self, stream_id: int, stream: StreamState, state: PriorityState) -> bytes | None:
-        """Return the stream's next frame, trimmed to fit the flow-control windows, or None if it cannot send now."""
         if not stream.queue:
             return None
         view, flags = stream.queue[0]
@@ -411,30 +430,29 @@ class Mux:
         if flags == RESET_MARK:
             self._forget(stream_id)
             return encode_frame(FrameKind.RESET, bytes([ResetReason.CANCELLED]), stream=stream_id)
-        size = min(len(view), stream.send_window, state.send_window)
-        if size == 0 and len(view) > 0:
+        size = len(view)
+        if size <= stream.send_window and size <= state.send_window:
+            stream.queue.popleft()
+        elif size := min(stream.send_window, state.send_window):
+            stream.queue[0] = (view[size:], flags)
+            view, flags = view[:size], MORE
+        else:
             if stream.send_window > 0:
                 state.blocked[stream_id] = None
             return None
-        data, rest = view[:size], view[size:]
-        if rest:
-            stream.queue[0] = (rest, flags)
-            flags = MORE
-        else:
-            stream.queue.popleft()
         stream.send_window -= size
         state.send_window -= size
         stream.queued_bytes -= size
-        frame = encode_frame(FrameKind.DATA, data, stream=stream_id, flags=flags | stream.priority)
-        if flags & END:
-            stream.end_sent = True
+        frame = encode_frame(DATA, view, stream=stream_id, flags=flags | stream.priority)
         if stream.queue:
             self._schedule(stream_id, stream)
         elif stream.watched:
             stream.watched = False
             self.events.append(StreamWritable(stream_id))
-        if stream.is_closed:
-            self._forget(stream_id)
+        if flags & END:
+            stream.end_sent = True
+            if stream.end_received:
+                self._forget(stream_id)
         return frame
 
     # Book-keeping.

@@ -64,8 +64,9 @@ class StreamOpened:
     header: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class StreamData:
+class StreamData(NamedTuple):
+    """A frame of data has arrived. This event is a tuple because tuples are cheap to create."""
+
     stream: int
     payload: bytes
     more: bool  # the message continues in the next frame

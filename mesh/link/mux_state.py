@@ -40,7 +40,7 @@ class StreamState:
         self.send_window = window_bytes
         self.receive_window = window_bytes
         self.window_growth_bytes = 0  # the growth of the receive window beyond its initial size
-        self.queue: deque[tuple[memoryview, int]] = deque()  # (payload, flags)
+        self.queue: deque[tuple[bytes | memoryview, int]] = deque()  # (payload, flags)
         self.queued_bytes = 0
         self.unread_bytes = 0  # received, and not consumed by the reader
         self.uncredited_bytes = 0  # consumed, and not credited to the peer yet
@@ -51,11 +51,6 @@ class StreamState:
         self.watched = False  # a sender is waiting for the queue to empty
         self.discards = False  # closed locally: incoming data is dropped, and queued data is still sent
         self.minimal_buffering = False  # its window is no wider than it takes to keep the reader busy
-
-    @property
-    def is_closed(self) -> bool:
-        """Whether both sides have sent END."""
-        return self.end_sent and self.end_received
 
 
 class PriorityState:
@@ -83,7 +78,8 @@ class PriorityState:
         self._uncredited_bytes += count
         # Return credit a quarter of the window at a time, or sooner if the peer has less than that left. Otherwise
         # unread streams could hold the rest of the window and block the active streams forever.
-        if self._uncredited_bytes < min(self._window_bytes // 4, max(self._receive_window, 1)):
+        owed = self._uncredited_bytes
+        if owed < self._window_bytes // 4 and (owed < self._receive_window or not owed):
             return 0
         credit, self._uncredited_bytes = self._uncredited_bytes, 0
         self._receive_window += credit

@@ -12,14 +12,14 @@ import trio
 from mesh.errors import RefusedError
 from mesh.link.clones import LIVENESS_PING_S, older_wins, rejection_reason, same_boot
 from mesh.link.close_reason import EXPLANATIONS, CloseReason, Reason, close_reason_frame
-from mesh.link.frame_rate import FrameRate
+from mesh.link.frame_rate import FramePace, FrameRate
 from mesh.link.hello import Hello, exchange_hellos
 from mesh.link.link import Link
 from mesh.link.link_table import LinkTable
 from mesh.link.mux_events import MuxConfig
 from mesh.link.repeats import REPEATS_LEVEL
 from mesh.loop.batch import Batch
-from mesh.names import NodeId
+from mesh.names import NodeId, Role
 from mesh.security.tls import UNKNOWN_PEER, TlsStream
 from mesh.security.trust import TrustedPeer, TrustStore
 from mesh.transports.kinds import Transport
@@ -66,7 +66,8 @@ class Handshaker:
             await self._reject(tls, Reason.REMOVED)
         if peer is None or certificate != peer.certificate:
             raise RefusedError("the peer is not a known member of this mesh", code=UNKNOWN_PEER)
-        hello_result = await exchange_hellos(tls, self._hello(), peer.node_id)
+        own = self._hello()
+        hello_result = await exchange_hellos(tls, own, peer.node_id)
         await self._resolve_clone(tls, hello_result.hello)
         await self._drain_dead_link(hello_result.hello, transport, dialled)
         if self._trust.by_certificate(peer.certificate) is None:
@@ -82,6 +83,8 @@ class Handshaker:
         link.transport, link.via = transport, via
         if not peer.trusted:
             link.frame_rate = FrameRate(link.opened_at)
+        if not self._trust.role_ok(own.node_id, Role.TRUSTED):
+            link.frame_pace = FramePace()
         return link
 
     def _config_for(self, peer: TrustedPeer, hello: Hello, transport: Transport, via: str) -> MuxConfig:

@@ -71,7 +71,7 @@ class RemoteTunnel:
         with memoryview(payload) as view:
             for start in range(0, len(view), PAYLOAD_BYTES_MAX):
                 # Copied: the caller may use its buffer again once this returns, and the queue outlives the call.
-                await self._stream.send(bytes(view[start : start + PAYLOAD_BYTES_MAX]))
+                await self._stream.send_paced(bytes(view[start : start + PAYLOAD_BYTES_MAX]))
 
     async def receive_some(self, bytes_max: int = 64 * 1024) -> bytes:
         await self.accept()
@@ -80,6 +80,11 @@ class RemoteTunnel:
     def queue(self, payload: bytes) -> Carrier | None:
         """Queue bytes from a callback, and return the link to flush. Return None if `send_all` is needed instead."""
         return self._stream.queue(payload) if self.accepted else None
+
+    @property
+    def is_at_eof(self) -> bool:
+        """Whether the peer has finished sending, and everything was read."""
+        return self._stream.is_at_eof
 
     async def wait_sent(self) -> bool:
         """Wait until `abort` would drop nothing. Return False if the tunnel is broken or closed."""

@@ -13,6 +13,7 @@ import socket
 from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
+from math import inf
 
 import trio
 
@@ -23,6 +24,12 @@ from mesh.loop.descriptors import is_unreserved
 from scheduler.ports import LocalPort, socket_for
 
 _QUICKACK: int | None = getattr(socket, "TCP_QUICKACK", None)  # Linux alone
+
+QUICK_READS = 16
+"""After so many answers in one piece each, a copied connection saves the extra packet of an immediate acknowledgement.
+
+Its first answer in several pieces may then be delayed, and ends the saving for good.
+"""
 
 
 def _acknowledge(sock: socket.socket) -> None:
@@ -80,11 +87,28 @@ class ReplicaStream(ReactorStream):
     It acknowledges received data immediately, to avoid TCP's delayed-ACK stall.
     """
 
-    __slots__ = ("_on_closed",)
+    __slots__ = ("_has_read", "_on_closed", "_quick_reads")
 
     def __init__(self, sock: socket.socket, reactor: Reactor, on_closed: Callable[[], None] | None) -> None:
         super().__init__(sock, reactor)
         self._on_closed = on_closed
+        self._has_read = False  # since the last `push`
+        self._quick_reads: float = QUICK_READS
+
+    def push(self, block: bytes) -> bool:
+        self._has_read = False
+        return ReactorStream.push(self, block)
+
+    def receive_copied(self, max_bytes: int) -> bytes | None:
+        """Read like `receive_now` for `mesh.stream_copy`, which cannot tell whether an answer is complete."""
+        if piece := self.receive_now(max_bytes):
+            if self._has_read:
+                self._quick_reads = inf
+            self._has_read = True
+            if self._quick_reads:
+                self._quick_reads -= 1
+                _acknowledge(self._sock)
+        return piece
 
     async def receive_before(self, max_bytes: int, deadline: float) -> bytes | None:
         piece = await super().receive_before(max_bytes, deadline)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import socket
+from contextlib import closing
+
 import pytest
 import trio
 import trio.testing
@@ -9,7 +12,8 @@ import trio.testing
 from mesh.errors import RefusedError, UnreachableError
 from mesh.http.relay import RelayLimits
 from mesh.http.streams import BROKEN
-from scheduler.ingress.local import LocalReplicas, LoopbackStream, open_loopback
+from mesh.stream_copy import copy_reactor
+from scheduler.ingress.local import QUICK_READS, LocalReplicas, LoopbackStream, ReplicaStream, open_loopback
 from scheduler.ingress.upstreams import UpstreamPool
 from tests.unit.ingress.replicas import Ports, target_of
 
@@ -103,6 +107,30 @@ async def test_an_app_that_writes_twice_does_not_wait_for_a_delayed_acknowledgem
     monkeypatch.setattr("scheduler.ingress.local._QUICKACK", None)
     delayed = await _second_write_s()
     assert delayed < 0.02 or quick < delayed / 2
+
+
+async def test_a_copied_connection_is_acknowledged_at_once_while_its_answers_may_have_several_pieces(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    acknowledged: list[socket.socket] = []
+    monkeypatch.setattr("scheduler.ingress.local._acknowledge", acknowledged.append)
+    mine, app = socket.socketpair()
+
+    def count_for(answers: int, pieces: int) -> int:
+        acknowledged.clear()
+        for _ in range(answers):
+            assert stream.push(b"ask")
+            assert app.recv(3) == b"ask"
+            for _ in range(pieces):
+                app.send(b"piece")
+                stream.readable = True
+                assert stream.receive_copied(100) == b"piece"
+        return len(acknowledged)
+
+    with app, closing(ReplicaStream(mine, copy_reactor(), None)) as stream:
+        assert count_for(100, pieces=1) == QUICK_READS
+        assert count_for(1, pieces=2) == 1
+        assert count_for(100, pieces=1) == 100
 
 
 async def _second_write_s() -> float:

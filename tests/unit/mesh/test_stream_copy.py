@@ -2,7 +2,7 @@
 
 import os
 import socket
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from types import SimpleNamespace
 
 import pytest
@@ -10,6 +10,7 @@ import trio
 import trio.testing
 
 from mesh.http.streams import SocketByteStream
+from mesh.link.frame_rate import BURST_MAX, PER_SECOND_MAX, FramePace, FrameRate
 from mesh.names import Role
 from mesh.stream_copy import abort, copy_stream, join_streams, watched
 from tests.unit.mesh.nodes import make_nodes, running, soon
@@ -198,3 +199,81 @@ async def test_small_pieces_pass_without_the_task_unless_they_are_held():
     source.close()
     sink.close()
     assert by_task == [b"first", b"held!"]
+
+
+async def test_sockets_that_are_ready_together_are_all_read_before_the_first_check():
+    pairs, steps = [(tcp_pair(), tcp_pair()) for _ in range(3)], []
+
+    def may_pass():
+        steps.append("check")
+        return True
+
+    async def copy(near, far):
+        with closing(watched(near)) as source, closing(watched(far)) as sink:
+            await copy_stream(source, sink, may_pass=may_pass, on_received=lambda: steps.append("read"))
+
+    async with trio.open_nursery() as nursery:
+        for (near, _), (far, _) in pairs:
+            nursery.start_soon(copy, near, far)
+        for _ in range(2):  # the task copies the first piece
+            await trio.testing.wait_all_tasks_blocked()
+            steps.clear()
+            for (_, client), _ in pairs:
+                os.write(client.socket.fileno(), b"row")
+            assert [await read(server, 3) for _, (_, server) in pairs] == [b"row"] * 3
+        for (_, client), (_, server) in pairs:
+            await client.aclose()
+            await server.aclose()
+    assert steps == ["read"] * 3 + ["check"] * 3
+
+
+def test_paced_frames_stay_within_the_peers_limit():
+    pace, limit, now = FramePace(), FrameRate(0.0), 0.0
+    for _ in range(10 * BURST_MAX):
+        now += pace.reserve(now, 1)
+        limit.consume(now, 1)
+    assert now == pytest.approx(10 * BURST_MAX / (PER_SECOND_MAX / 2), rel=0.05)
+
+
+async def test_tiny_writes_on_an_untrusted_node_wait_and_then_share_a_frame(tmp_path, monkeypatch):
+    monkeypatch.setattr(FramePace, "EVERY_S", 1.0)
+    trusted, untrusted = make_nodes(tmp_path, 2)
+    far, app = tcp_pair()
+
+    async def serve(caller, header, tunnel):
+        with closing(watched(far)) as stream:
+            await copy_stream(stream, tunnel)
+
+    untrusted.server.register_tunnel("copy", Role.TRUSTED, serve)
+    async with running([trusted, untrusted]), app:
+        for node in (trusted, untrusted):
+            node.knows(trusted.member(), untrusted.member(trusted=False))
+        await app.send_all(b".")
+        tunnel = await trusted.peers.open_tunnel(untrusted.id, "copy", b"", deadline=soon(), allow_untrusted=True)
+        for _ in range(9):
+            await trio.testing.wait_all_tasks_blocked()
+            await app.send_all(b".")
+        await app.send_eof()
+        frames = []
+        while frame := await tunnel.receive_some(100):
+            frames.append(frame)
+        assert b"".join(frames) == b"." * 10
+        assert len(frames) <= 4
+        assert trusted.peers.any_link_to(untrusted.id).frame_pace is None
+
+
+async def test_a_tunnel_that_is_closed_in_order_does_not_reset_the_server(tmp_path):
+    first, second = make_nodes(tmp_path, 2)
+    far, server = tcp_pair()
+
+    async def serve(caller, header, tunnel):
+        with closing(watched(far)) as stream:
+            await join_streams(tunnel, stream)
+
+    second.server.register_tunnel("copy", Role.TRUSTED, serve)
+    async with running([first, second]), server:
+        tunnel = await first.peers.open_tunnel(second.id, "copy", b"", deadline=soon())
+        await trio.testing.wait_all_tasks_blocked()
+        await tunnel.send_all(b"last")
+        await tunnel.aclose()
+        assert await read_rest(server) == b"last"

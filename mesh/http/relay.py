@@ -25,6 +25,7 @@ from mesh.http.reactor import ReactorStream
 from mesh.http.responses import encode_lines
 from mesh.http.streams import BROKEN, ByteStream, receive_until, send_within
 from mesh.http.upgraded import proxy_upgraded
+from mesh.rpc.tunnel import RemoteTunnel
 
 INTERIM_RESPONSES_MAX = 32
 """The most 1xx responses that an upstream may send before the final one. Go's client allowed 5."""
@@ -159,8 +160,8 @@ class Upstream:
         self._on_closed = on_closed
 
     def close(self) -> None:
-        """Close the connection synchronously. The stream must be a `ReactorStream`."""
-        assert isinstance(self.stream, ReactorStream)
+        """Close the connection synchronously. The stream must be a `ReactorStream` or a tunnel."""
+        assert isinstance(self.stream, ReactorStream | RemoteTunnel)
         self._notify_closed()
         self.stream.close()
 

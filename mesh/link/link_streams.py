@@ -70,6 +70,7 @@ class MuxStream:
         self._writable = trio.lowlevel.ParkingLot()
         self.on_data: Callable[[bytes], bool] | None = None
         """Gets each payload that arrives while none is buffered. If it returns True, the reader never sees it."""
+        self.on_ready: Callable[[], None] | None = None  # called when data is buffered, or the stream ends or breaks
         self.on_broken: Callable[[], None] | None = None  # called once, when the stream breaks
         self.on_closed: Callable[[], None] | None = None  # called once, when the stream is closed locally
 
@@ -145,6 +146,15 @@ class MuxStream:
             if fragment[0]:
                 return fragment[0]
 
+    @property
+    def readable(self) -> bool:
+        """Whether `receive_some` may return or raise without waiting."""
+        return bool(self._received) or self._end_received or self._broken is not None
+
+    def receive_now(self, bytes_max: int) -> bytes | None:
+        """Return buffered bytes, or None. Only `receive_some` reports the end of the stream, or its error."""
+        return (self._take_fragment(bytes_max)[0] or None) if self._received else None
+
     def end(self) -> None:
         """Close the sending direction. The peer may continue to send."""
         if not self._end_sent and not self._closed and self._broken is None:
@@ -202,6 +212,8 @@ class MuxStream:
             self._received.append((payload, more))
         self._end_received = end
         self._readable.unpark_all()
+        if self.on_ready is not None:
+            self.on_ready()
 
     def notify_writable(self) -> None:
         self._writable.unpark_all()
@@ -210,6 +222,8 @@ class MuxStream:
         if self._broken is None:
             self._broken = (reason, why)
             self._unpark()
+            if self.on_ready is not None:
+                self.on_ready()
             if self.on_broken is not None:
                 self.on_broken()
 
@@ -234,6 +248,9 @@ class MuxStream:
             if self._broken is not None:
                 raise StreamBroken(*self._broken)
             await self._readable.park()
+        return self._take_fragment(bytes_max)
+
+    def _take_fragment(self, bytes_max: int) -> tuple[bytes, bool]:
         payload, more = self._received.popleft()
         if len(payload) > bytes_max:
             self._received.appendleft((payload[bytes_max:], more))

@@ -86,6 +86,11 @@ class RemoteTunnel:
         """Whether the peer has finished sending, and everything was read."""
         return self._stream.is_at_eof
 
+    @property
+    def incoming(self) -> MuxStream:
+        """The underlying stream, for reading from a callback."""
+        return self._stream
+
     async def wait_sent(self) -> bool:
         """Wait until `abort` would drop nothing. Return False if the tunnel is broken or closed."""
         return await self._stream.wait_sent()
@@ -108,12 +113,15 @@ class RemoteTunnel:
         self._stream.minimize_buffering()
 
     async def aclose(self) -> None:
+        self.close()
+        await trio.lowlevel.checkpoint()
+
+    def close(self) -> None:
         """Close both directions. Queued data is still delivered, followed by EOF."""
         self.closed = True
         _report_closed(self)
         self._stream.end()
         self._stream.close()
-        await trio.lowlevel.checkpoint()
 
     def abort(self) -> None:
         """Reset the tunnel and discard queued data. The peer gets an error."""

@@ -1,20 +1,22 @@
 """The ingress fast path, for small requests that arrive whole on a connection that has been used before.
 
-A GET needs an idle pooled connection to its replica. A request that must not be repeated, such as a POST, needs a
+A GET needs an idle connection or tunnel to its replica. A request that must not be repeated, such as a POST, needs a
 replica on this node, and gets a new connection to it.
 
 One callback forwards the request and another the response, without waking the client connection's task. That costs a
 fifth of the normal path. The task takes over on the normal path if anything unusual happens: no response within a
-second, a long or broken response, more data from the client, or a draining server.
+second, a long or broken response, more data from the client, or a draining server. It also takes over a request to
+another node when that is due to be hedged.
 """
 
 from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
 from functools import lru_cache
+from math import inf
 from typing import TYPE_CHECKING
 
 import trio
@@ -26,8 +28,13 @@ from mesh.http.messages import Endpoints, Framing, RequestHead, ResponseHead
 from mesh.http.relay import REPLAY_BYTES_MAX, Upstream
 from mesh.http.server import RESERVED_PREFIX
 from mesh.http.visitors import visitor_endpoints
+from mesh.link.link_streams import MuxStream
+from mesh.loop.sleep import Sleep
+from mesh.names import NodeId
+from mesh.rpc.tunnel import RemoteTunnel
 from scheduler.ingress.context import IngressContext
 from scheduler.ingress.demand import Meter
+from scheduler.ingress.hedging import HEDGES_LEAVE
 from scheduler.ingress.local import ReplicaStream
 from scheduler.ingress.public_names import CHALLENGE_PATH, needs_https
 from scheduler.ingress.request_log import End, RequestLog, RequestRecord
@@ -74,6 +81,11 @@ class IngressFastPath:
         self.demands = shared.demands
         self.accounts = accounts
         self.tracer: IngressTracer | None = None
+        self.untrusted: Container[NodeId] = ()
+        """Nodes that get no fast-path requests, because their responses could exceed `mesh.link.frame_rate`."""
+        self.hedge_at: dict[FastPathRequest, float] = {}
+        """The open requests to other nodes that a second replica could serve."""
+        self._hedge_sleep = Sleep()
 
     def take(self, client: HttpConnection, request: RequestHead, body: bytes) -> FastPathRequest | None:
         """Pass the request on, if it is one of the many; None leaves it to the ingress."""
@@ -111,9 +123,27 @@ class IngressFastPath:
             meter.begin(now)
         if self.tracer is not None:
             taken.trace = self.tracer.sample(now, request)
-        if not (is_local and taken.trace is None and (taken.send() if is_get else taken.send_once(body))):
+        if taken.trace is not None or target.node in self.untrusted:
+            is_sent = False
+        else:
+            is_sent = taken.send() if is_get else is_local and taken.send_once(body)
+        if not is_sent:
             client.hand_over()  # to the replica that was drawn: another draw would favour those of this node
+        elif not is_local and len(targets) > 1 and not (route.http and route.http.timeout_s):
+            patience_s = min(self.balancer.patience_s(other) for other in targets if other != target)
+            self.hedge_at[taken] = now + patience_s
+            self._hedge_sleep.shorten(now + patience_s)
         return taken
+
+    async def hand_over_late(self) -> None:
+        """Wake the task of each request that is due to be hedged, if the retry budget allows that, until cancelled."""
+        while True:
+            await self._hedge_sleep.until(min(self.hedge_at.values(), default=inf))
+            now = trio.current_time()
+            for late in [request for request, due in self.hedge_at.items() if due <= now]:
+                del self.hedge_at[late]
+                if self._budget.reserve >= 1 + HEDGES_LEAVE:
+                    late.client.hand_over()
 
 
 class FastPathRequest:
@@ -123,7 +153,6 @@ class FastPathRequest:
     """
 
     __slots__ = (
-        "_client",
         "_endpoints",
         "_shortcut",
         "_stream",
@@ -131,6 +160,7 @@ class FastPathRequest:
         "asked",
         "at_ms",
         "began",
+        "client",
         "context",
         "meter",
         "request",
@@ -150,10 +180,10 @@ class FastPathRequest:
         now: float,
     ) -> None:
         self._shortcut = shortcut
-        self._client = client
+        self.client = client
         self._endpoints = endpoints
         self._upstream: Upstream | None = None
-        self._stream: ReplicaStream | None = None
+        self._stream: ReplicaStream | MuxStream | None = None
         self.context = context
         self.request = request
         self.asked = asked
@@ -164,14 +194,21 @@ class FastPathRequest:
         self.at_ms = int(time.time() * 1000)
 
     def send(self) -> bool:
-        """Pass the request on to a replica of this node, over a connection at rest; False if there is none."""
-        upstream = self._upstream = self._shortcut.pool.take(self.target)
-        if upstream is None or not isinstance(stream := upstream.stream, ReplicaStream):
-            return False  # or there is no reactor on this system
-        address = address_of(self.asked.prefix, self.target.assignment_index)
-        if not stream.send_soon(upstream_head(self.request, self._endpoints, address, NO_BODY)):
+        """Send the request over an idle connection or tunnel. Return False if the task must send it."""
+        pool = self._shortcut.pool
+        upstream = self._upstream = pool.take(self.target)
+        if upstream is None:
             return False
-        self._stream, stream.on_ready = stream, self._look
+        stream, address = upstream.stream, address_of(self.asked.prefix, self.target.assignment_index)
+        head = upstream_head(self.request, self._endpoints, address, NO_BODY)
+        if isinstance(stream, ReplicaStream) and stream.send_soon(head):
+            self._stream = stream
+        elif isinstance(stream, RemoteTunnel) and (reactor := pool.reactor()) and (link := stream.queue(head)):
+            reactor.send_soon(link)  # one write carries the requests of all ready clients
+            self._stream = stream.incoming
+        else:
+            return False
+        self._stream.on_ready = self._look
         return True
 
     def send_once(self, body: bytes) -> bool:
@@ -200,13 +237,14 @@ class FastPathRequest:
 
     def abandon(self) -> None:
         """The client has left, or its connection was ended."""
-        if self._upstream is not None:
-            self._upstream.close()
+        if (upstream := self.hand_over()) is not None:
+            upstream.close()
         self._shortcut.balancer.release(self.target)
         self._conclude(trio.current_time(), End.CLIENT_GONE, 0)
 
     def hand_over(self) -> Upstream | None:
         """The connection to the replica, if it has one, for whoever goes on."""
+        self._shortcut.hedge_at.pop(self, None)
         if self._stream is not None and self._upstream is not None:
             self._stream.on_ready = None
             self._upstream.sent_at = self.began
@@ -216,37 +254,42 @@ class FastPathRequest:
         """Something has come from the replica: a whole answer is passed on."""
         stream, upstream = self._stream, self._upstream
         assert stream is not None and upstream is not None
-        if stream.unsent:  # it speaks before it was asked, so nobody knows whose answer comes next
+        if isinstance(stream, ReplicaStream) and stream.unsent:  # data before the request is no response to it
             stream.discard_unsent()
             upstream.close()
             self._stream = self._upstream = None
-            self._client.hand_over()
+            self.client.hand_over()
             return
-        if not self._client.is_parked:
+        if not self.client.is_parked:
             return  # its task has been woken, and will read this
         try:
             piece = stream.receive_now(ANSWER_BYTES_MAX)
             if piece is None:
+                if not stream.readable:  # otherwise the tunnel has ended
+                    return
+            elif (answer := upstream.reader.read_whole(piece)) is not None:
+                self._pass_on(stream, upstream, *answer)
                 return
-            answer = upstream.reader.read_whole(piece)
-            if answer is not None:
-                head, body = answer
-                self._pass_on(stream, upstream, head, body)
-                return
-            upstream.reader.receive(piece)
-            stream.acknowledge()
+            else:
+                upstream.reader.receive(piece)
+                if isinstance(stream, ReplicaStream):
+                    stream.acknowledge()
         except OSError:
             pass  # the task meets the same, and says so
         except Exception as error:
             logger.exception("forwarding a response failed")
             report_logged("an HTTP request", error)
-        self._client.hand_over()
+        self.client.hand_over()
 
-    def _pass_on(self, stream: ReplicaStream, upstream: Upstream, head: ResponseHead, body: bytes) -> None:
+    def _pass_on(self, stream: ReplicaStream | MuxStream, upstream: Upstream, head: ResponseHead, body: bytes) -> None:
         fields = prefixed_fields(head, self.request, self._endpoints, self.asked.prefix)
-        self._client.respond(head.status, fields, body)
-        shortcut, now = self._shortcut, stream.reactor.now
-        stream.on_ready = None
+        self.client.respond(head.status, fields, body)
+        shortcut, stream.on_ready = self._shortcut, None
+        if isinstance(stream, ReplicaStream):
+            now = stream.reactor.now
+        else:
+            now = trio.current_time()
+            shortcut.hedge_at.pop(self, None)
         shortcut.balancer.end(now, self.target, now - self.began)
         if not (head.keep_alive and shortcut.pool.keep(now, self.target, upstream)):
             upstream.close()

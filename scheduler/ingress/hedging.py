@@ -5,7 +5,7 @@ The proxy first waits for as long as that second replica usually takes to respon
 Without hedging, one slow replica out of three delays a third of the requests until the balancer learns that it is slow,
 and one in a hundred after that. The first replica to begin responding wins. Connecting is part of the race, because a
 slow node is also slow to connect. The loser is awaited in the background, so that the balancer learns its latency. A
-request on the local fast path is hedged only if its response is late.
+fast-path request to a local replica is hedged only after a second.
 
 Source: Dean and Barroso, "The Tail at Scale" (2013): hedged requests, sent after the 95th percentile.
 """
@@ -35,6 +35,9 @@ logger = logging.getLogger(__name__)
 
 PATIENCE_S_MAX = 1.0
 """Nobody else is asked where even quick replicas take longer: such requests are costly, and their clients patient."""
+
+HEDGES_LEAVE = 10.0
+"""The retries that a hedged request must leave in the budget, because a response is worth more than a quick one."""
 
 LEARN_S = 2.0
 """So long is a loser waited for; a replica that leaves waits for it, too."""

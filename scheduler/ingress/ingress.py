@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import random
 import ssl
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -18,6 +18,7 @@ from mesh.http.head import LENGTH_MAX
 from mesh.http.messages import Endpoints, HttpRefused, PeerGone, RequestHead, Via
 from mesh.http.server import HttpServer, HttpStatistics, Shed
 from mesh.http.streams import BROKEN, ByteStream
+from mesh.names import NodeId
 from scheduler.ingress.access import InsideRule
 from scheduler.ingress.balance import Balancer, RetryBudget, TargetStatistics
 from scheduler.ingress.context import IngressConfig, IngressContext, Wake, WakeApp
@@ -119,6 +120,9 @@ class Ingress:
     def set_wake(self, wake: Wake) -> None:
         self._all.wake = self._public.wake = wake
 
+    def set_untrusted(self, nodes: Container[NodeId]) -> None:
+        self._shortcut.untrusted = nodes
+
     def set_tracer(self, tracer: IngressTracer | None) -> None:
         self._shortcut.tracer = tracer
 
@@ -177,6 +181,7 @@ class Ingress:
                 async with trio.open_nursery() as self._tasks:
                     self._tasks.start_soon(self.pool.expire)
                     self._tasks.start_soon(self.hedging.run)
+                    self._tasks.start_soon(self._shortcut.hand_over_late)
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(keep)

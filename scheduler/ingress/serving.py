@@ -26,7 +26,7 @@ from scheduler.ingress import sticky, waking_page
 from scheduler.ingress.context import HOLD_FIELD, WAKE_HOLD_S, IngressContext
 from scheduler.ingress.demand import Meter
 from scheduler.ingress.fast_path import NO_BODY, FastPathRequest, address_of, request_id_of
-from scheduler.ingress.hedging import PATIENCE_S_MAX, HedgeAttempt
+from scheduler.ingress.hedging import HEDGES_LEAVE, PATIENCE_S_MAX, HedgeAttempt
 from scheduler.ingress.public_names import CHALLENGE_PATH, https_location, needs_https
 from scheduler.ingress.request_log import End, RequestRecord
 from scheduler.ingress.responding import IngressResponder, body_bytes_max
@@ -35,9 +35,6 @@ from scheduler.manifest.manifest import Http
 
 if TYPE_CHECKING:
     from scheduler.ingress.request_queues import Hold
-
-HEDGES_LEAVE = 10.0
-"""Retries that have to be possible beside one more second question: an answer is worth more than a quick one."""
 
 SENT_MAX = 3
 """So often is one request sent at most, whatever the reasons."""

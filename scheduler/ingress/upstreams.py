@@ -16,6 +16,7 @@ from mesh.http.reactor import Reactor, ReactorStream
 from mesh.http.relay import RelayLimits, Upstream
 from mesh.http.streams import ByteStream
 from mesh.names import NodeId
+from mesh.rpc.tunnel import RemoteTunnel
 from scheduler.ingress.local import LocalReplicas, LoopbackStream, ReplicaStream
 from scheduler.ingress.routes import Target
 from scheduler.runtimes.messages import RUNTIME, TunnelRound, TunnelTo
@@ -26,8 +27,11 @@ ROUND_KIND = "ingress-round"
 IDLE_LOCAL_MAX = 64
 """Kept open to one replica of this node; making one costs as much as half a request."""
 
-IDLE_REMOTE_MAX = 2
-"""Of tunnels: each idle one holds a stream of a link that bundles and logs share."""
+IDLE_TUNNELS_MAX = 64
+"""To one node, for all its replicas. Each holds a stream of a link that services, bundles and logs share."""
+
+IDLE_TUNNELS_MIN = 2
+"""To one replica, even if the other replicas of its node have used up `IDLE_TUNNELS_MAX`."""
 
 TUNNELS_MAX = 448
 """To one node, of the 512 streams that its link has for them, for logs and for sources. An app gets no more of them
@@ -129,6 +133,7 @@ class UpstreamPool:
         self._served: Collection[Target] | None = None  # None: nothing is known yet
         self._tunnels: Counter[NodeId] = Counter()
         self._tunnels_of: Counter[tuple[NodeId, str]] = Counter()  # by node and app
+        self._idle_tunnels: Counter[NodeId] = Counter()  # these are also in `_tunnels`
         self._none_rests = True  # as far as `expire` knows, which has to be told of the first alone
         self._changed = trio.Event()
 
@@ -141,6 +146,10 @@ class UpstreamPool:
             return Upstream(local, self._limits)
         self._count(target, 1)
         try:
+            while self._spare(target) < 0 and (idle := self._with_idle_tunnels(target.node)):
+                oldest = min(idle, key=lambda each: self._idle[each][0].idle_since)
+                self._idle_tunnels[oldest.node] -= 1
+                await self._idle[oldest].pop(0).aclose()
             stream = await self._upstreams.open(target, deadline=deadline)
         except BaseException:
             self._count(target, -1)
@@ -153,17 +162,33 @@ class UpstreamPool:
         return None if stream is None else Upstream(stream, self._limits)
 
     def has_room(self, target: Target) -> bool:
-        """Whether its app may have one more connection to that node."""
-        if self.is_local(target):
+        """Whether its app may have one more connection to that node. `open` closes idle tunnels to make room."""
+        if self.is_local(target) or (spare := self._spare(target)) > 0:
             return True
-        return self._tunnels_of[target.node, target.app] < TUNNELS_MAX - self._tunnels[target.node]
+        own = sum(len(self._idle[each]) for each in self._with_idle_tunnels(target.node) if each.app == target.app)
+        return spare + self._idle_tunnels[target.node] + own > 0
+
+    def _spare(self, target: Target) -> int:
+        """Return the tunnels that all apps have left to the target's node, less those that its app has."""
+        return TUNNELS_MAX - self._tunnels[target.node] - self._tunnels_of[target.node, target.app]
+
+    def _with_idle_tunnels(self, node: NodeId) -> list[Target]:
+        if not self._idle_tunnels[node]:
+            return []
+        return [each for each, resting in self._idle.items() if resting and each.node == node]
 
     def take(self, target: Target) -> Upstream | None:
         """The connection that rested for the shortest time, if there is one."""
         resting = self._idle.get(target)
         while resting:
             upstream = resting.pop()
-            if not (isinstance(upstream.stream, ReactorStream) and upstream.stream.readable):
+            stream = upstream.stream
+            if not self.is_local(target):
+                self._idle_tunnels[target.node] -= 1
+            if isinstance(stream, ReactorStream):
+                if not stream.readable:
+                    return upstream
+            elif not (isinstance(stream, RemoteTunnel) and stream.incoming.readable):
                 return upstream
             upstream.close()  # its server has closed it meanwhile, or speaks unasked
         return None
@@ -181,9 +206,15 @@ class UpstreamPool:
         resting = self._idle.get(target)
         if resting is None:
             resting = self._idle[target] = []
-        limit = IDLE_LOCAL_MAX if self.is_local(target) else IDLE_REMOTE_MAX
-        if len(resting) >= limit or (self._served is not None and target not in self._served):
+        if self._served is not None and target not in self._served:
             return False
+        if self.is_local(target):
+            if len(resting) >= IDLE_LOCAL_MAX:
+                return False
+        elif len(resting) >= IDLE_TUNNELS_MIN and self._idle_tunnels[target.node] >= IDLE_TUNNELS_MAX:
+            return False
+        else:
+            self._idle_tunnels[target.node] += 1
         upstream.idle_since = now
         resting.append(upstream)
         if self._none_rests:
@@ -224,6 +255,8 @@ class UpstreamPool:
             resting = self._idle[target]
             expired += [upstream for upstream in resting if upstream.idle_since <= moment]
             kept = [upstream for upstream in resting if upstream.idle_since > moment]
+            if not self.is_local(target):
+                self._idle_tunnels[target.node] -= len(resting) - len(kept)
             if kept:
                 self._idle[target] = kept
             else:

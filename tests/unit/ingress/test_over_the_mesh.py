@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import base64
 import json
+import math
 import random
+import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 import trio
+import trio.testing
 
 from mesh.errors import RefusedError
 from mesh.http.asgi import asgi_handler
+from mesh.http.reactor import EPOLL
 from mesh.http.server import HttpServer
 from mesh.names import NodeId
+from mesh.stream_copy import abort
 from scheduler.ingress.context import IngressConfig
 from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.local import LocalReplicas
@@ -27,8 +33,12 @@ from scheduler.ingress.tunnel_handler import register_landing
 from scheduler.ingress.upstreams import MeshUpstreams
 from scheduler.runtimes.messages import RUNTIME, TunnelTo
 from tests.unit.http.client import ClientConnection
-from tests.unit.ingress.replicas import table_of
+from tests.unit.ingress.replicas import Raw, read_request, table_of
+from tests.unit.ingress.test_fast_path import GET, LONG, PLAIN
+from tests.unit.ingress.test_fast_path import woken as woken
 from tests.unit.mesh.nodes import Node, make_nodes, running
+
+needs_epoll = pytest.mark.skipif(not EPOLL, reason="this system has no epoll")
 
 OPEN = (
     b"GET /ws HTTP/1.1\r\nHost: web.localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
@@ -62,6 +72,7 @@ class Two:
     ) -> None:
         self.a, self.b, self.helper = a, b, helper
         self.cut_off: set[NodeId] = set()  # whom A asks the helper for
+        self.ports: dict[tuple[str, int], int] = {}  # of B's replicas
         self.ingress = ingress
         self.port = port
         self.target = target
@@ -78,8 +89,8 @@ async def two_nodes(folder: Path) -> AsyncIterator[Two]:
     async with running([a, b, helper]) as nursery:
         listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
         await nursery.start(HttpServer(asgi_handler(app)).run, listeners)
-        port = listeners[0].socket.getsockname()[1]
-        here = LocalReplicas(lambda replica, index: port if (replica, index) == ("web-1", 7) else None)
+        ports = {("web-1", 7): listeners[0].socket.getsockname()[1]}
+        here = LocalReplicas(lambda replica, index: ports.get((replica, index)))
         register_landing(b.server, here)
         register_detour(helper.server, helper.peers, LocalReplicas(lambda replica, index: None))
         cut_off: set[NodeId] = set()
@@ -92,7 +103,7 @@ async def two_nodes(folder: Path) -> AsyncIterator[Two]:
         await nursery.start(ingress.run, doors)
         ingress.set_routes(table_of(target))
         two = Two(a, b, helper, ingress, doors[0].socket.getsockname()[1], target, here)
-        two.cut_off = cut_off
+        two.cut_off, two.ports = cut_off, ports
         yield two
         nursery.cancel_scope.cancel()
 
@@ -167,3 +178,149 @@ async def test_a_replica_is_idle_once_the_askers_routes_have_dropped_it(tmp_path
         assert two.here.connections() == {"web-1": 1}  # at rest, at the far end of a tunnel
         two.ingress.set_routes(table_of())
         await two.here.wait_idle("web-1")
+
+
+@asynccontextmanager
+async def warm_tunnel(two: Two, answer: Raw) -> AsyncIterator[trio.SocketStream]:
+    """Yield a client whose first request has left an idle tunnel. `answer` then gets the replica's connection."""
+    is_first = True
+
+    async def serve(stream: trio.SocketStream) -> None:
+        nonlocal is_first
+        if is_first:
+            is_first = False
+            await answer_all(stream, 1)
+            await answer(stream)
+        else:
+            await answer_all(stream)
+
+    async with trio.open_nursery() as nursery:
+        (listener,) = await nursery.start(partial(trio.serve_tcp, serve, 0, host="127.0.0.1"))
+        two.ports["web-1", 7] = two.ports["web-2", 8] = listener.socket.getsockname()[1]
+        async with await two.connect() as client:
+            assert await get(client) == b"ok"
+            yield client
+        nursery.cancel_scope.cancel()
+
+
+async def answer_all(stream: trio.SocketStream, count: float = math.inf) -> None:
+    while count and await read_request(stream):
+        await stream.send_all(PLAIN)
+        count -= 1
+
+
+async def get(client: trio.SocketStream) -> bytes:
+    """Send a GET when the ingress is at rest, and return the body of its response."""
+    await trio.testing.wait_all_tasks_blocked()
+    await client.send_all(GET)
+    head, _, body = (await read_request(client)).partition(b"\r\n\r\n")
+    (length,) = re.findall(rb"content-length: (\d+)", head)
+    while len(body) < int(length):
+        body += await client.receive_some()
+    return body
+
+
+@pytest.fixture
+def no_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make a request hang if the fast path misses an event, instead of moving to its task after a second."""
+    monkeypatch.setattr("mesh.http.connection.FAST_PATH_S", 3600.0)
+
+
+@needs_epoll
+@pytest.mark.parametrize("is_trusted", [True, False])
+async def test_a_get_to_a_trusted_node_takes_the_fast_path(
+    tmp_path: Path, woken: list[str], no_timeout: None, is_trusted: bool
+) -> None:
+    async with two_nodes(tmp_path) as two, warm_tunnel(two, answer_all) as client:
+        two.ingress.set_untrusted(() if is_trusted else (two.b.id,))
+        assert [await get(client) for _ in range(20)] == [b"ok"] * 20
+        assert len(woken) == (1 if is_trusted else 21)
+        assert two.here.tunnels == 1
+        assert [(record.end, record.node) for record in two.ingress.requests()] == [(End.SERVED, two.b.id)] * 21
+        assert [each.in_flight for each in two.ingress.target_statistics()] == [0]
+
+
+@needs_epoll
+@pytest.mark.parametrize("event", ["long response", "response in parts", "replica closes", "replica resets"])
+async def test_the_task_takes_over_a_request_to_another_node(tmp_path: Path, no_timeout: None, event: str) -> None:
+    body = {"long response": LONG, "response in parts": b"parts"}.get(event, b"ok")
+
+    async def answer(stream: trio.SocketStream) -> None:
+        await read_request(stream)
+        head = b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(body)
+        if event == "long response":
+            await stream.send_all(head + body)
+        elif event == "response in parts":
+            await stream.send_all(head)
+            await trio.sleep(0.01)
+            await stream.send_all(body)
+        elif event == "replica resets":
+            abort(stream)
+
+    async with two_nodes(tmp_path) as two, warm_tunnel(two, answer) as client:
+        with trio.fail_after(30):
+            assert await get(client) == body
+        assert two.here.tunnels == (2 if event.startswith("replica") else 1)
+
+
+@needs_epoll
+async def test_a_request_does_not_wait_on_a_link_that_has_closed(tmp_path: Path, no_timeout: None) -> None:
+    async def cut(stream: trio.SocketStream) -> None:
+        await read_request(stream)
+        link = two.a.peers.link_to(two.b.id)
+        assert link is not None
+        link.close("the test cuts it")
+        await trio.sleep_forever()
+
+    async with two_nodes(tmp_path) as two, warm_tunnel(two, cut) as client:
+        with trio.fail_after(30):
+            await get(client)  # the result depends on when the link may be dialled again
+        await trio.testing.wait_all_tasks_blocked()
+        assert two.ingress.requests()[-1].tries == 2
+
+
+@needs_epoll
+async def test_a_late_request_to_another_node_is_hedged(tmp_path: Path, no_timeout: None) -> None:
+    async def hang(stream: trio.SocketStream) -> None:
+        await trio.sleep_forever()
+
+    async with two_nodes(tmp_path) as two, warm_tunnel(two, hang) as client:
+        other = Target("web", "web-2", 8, two.b.id)
+        two.ingress.set_routes(table_of(two.target, other))
+        for _ in range(50):  # so that the first replica is chosen
+            two.ingress.balancer.begin(other)
+        with trio.fail_after(30):
+            assert await get(client) == b"ok"
+        await trio.testing.wait_all_tasks_blocked()
+        record = two.ingress.requests()[-1]
+        assert (record.replica_id, record.retries) == ("web-2", 1)
+
+
+@needs_epoll
+async def test_a_client_that_leaves_frees_its_tunnel(tmp_path: Path) -> None:
+    asked = trio.Event()
+
+    async def wait_for_the_end(stream: trio.SocketStream) -> None:
+        await read_request(stream)
+        asked.set()
+        await stream.receive_some()
+
+    async with two_nodes(tmp_path) as two, warm_tunnel(two, wait_for_the_end) as client:
+        await trio.testing.wait_all_tasks_blocked()
+        await client.send_all(GET)
+        await asked.wait()
+        abort(client)
+        await client.aclose()
+        await two.here.wait_idle("web-1")
+        assert two.ingress.requests()[-1].end is End.CLIENT_GONE
+
+
+async def test_a_tunnel_that_ended_while_it_was_idle_is_not_used(tmp_path: Path) -> None:
+    async def close(stream: trio.SocketStream) -> None:
+        await trio.lowlevel.checkpoint()
+
+    async with two_nodes(tmp_path) as two, warm_tunnel(two, close) as client:
+        await trio.sleep(0.1)
+        assert await get(client) == b"ok"
+        await trio.testing.wait_all_tasks_blocked()
+        assert two.ingress.requests()[-1].tries == 1

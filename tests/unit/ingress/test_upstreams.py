@@ -8,7 +8,15 @@ import trio.testing
 
 from mesh.errors import UnreachableError
 from mesh.http.relay import RelayLimits
-from scheduler.ingress.upstreams import IDLE_LOCAL_MAX, IDLE_REMOTE_MAX, TUNNELS_MAX, UpstreamPool
+from scheduler.ingress.routes import Target
+from scheduler.ingress.upstreams import (
+    IDLE_LOCAL_MAX,
+    IDLE_S,
+    IDLE_TUNNELS_MAX,
+    IDLE_TUNNELS_MIN,
+    TUNNELS_MAX,
+    UpstreamPool,
+)
 from tests.unit.ingress.replicas import target_of
 
 ONE, TWO = target_of("web-1"), target_of("web-2")
@@ -69,7 +77,7 @@ async def test_connections_to_a_replica_that_is_gone_rest_no_longer() -> None:
 
 
 @pytest.mark.autojump
-@pytest.mark.parametrize(("local", "limit"), [(True, IDLE_LOCAL_MAX), (False, IDLE_REMOTE_MAX)])
+@pytest.mark.parametrize(("local", "limit"), [(True, IDLE_LOCAL_MAX), (False, IDLE_TUNNELS_MAX)])
 async def test_only_so_many_rest(local: bool, limit: int) -> None:
     memory = Memory(local=local)
     pool = UpstreamPool(memory, RelayLimits())
@@ -102,6 +110,40 @@ async def test_an_app_that_takes_tunnels_leaves_as_many_to_the_others() -> None:
     for upstream in taken[:2]:
         await upstream.aclose()
     assert pool.has_room(ONE)
+
+
+@pytest.mark.autojump
+async def test_the_replicas_of_a_node_share_its_idle_tunnels() -> None:
+    pool = UpstreamPool(Memory(local=False), RelayLimits())
+    neighbour = target_of("other-1", app="other", node=ONE.node)
+
+    async def kept(target: Target) -> int:
+        return sum([pool.keep(0, target, await pool.open(target, deadline=1)) for _ in range(IDLE_TUNNELS_MAX + 1)])
+
+    counts = [await kept(each) for each in (ONE, neighbour, TWO)]
+    assert counts == [IDLE_TUNNELS_MAX, IDLE_TUNNELS_MIN, IDLE_TUNNELS_MAX]
+    assert all(pool.take(ONE) for _ in range(10))
+    assert await kept(neighbour) == 10 - IDLE_TUNNELS_MIN
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(pool.expire)
+        await trio.sleep(IDLE_S + 1)
+        nursery.cancel_scope.cancel()
+    assert await kept(neighbour) == IDLE_TUNNELS_MAX
+
+
+@pytest.mark.autojump
+@pytest.mark.parametrize("app", ["web", "other"])
+async def test_idle_tunnels_are_closed_to_make_room(app: str) -> None:
+    memory = Memory(local=False)
+    pool, idle = UpstreamPool(memory, RelayLimits()), target_of("idle-1", app=app, node=ONE.node)
+    for upstream in [await pool.open(idle, deadline=1) for _ in range(IDLE_TUNNELS_MAX)]:
+        await pool.put_back(idle, upstream)
+    busy = 0
+    while pool.has_room(ONE):
+        await pool.open(ONE, deadline=1)
+        busy += 1
+    assert busy == TUNNELS_MAX // 2
+    assert [await closed(far) for far in memory.far_ends] == [True] * IDLE_TUNNELS_MAX + [False] * busy
 
 
 async def test_a_tunnel_that_could_not_be_opened_takes_no_room() -> None:

@@ -57,7 +57,7 @@ PROXIES = """
 """
 """The plain server opens a connection to its upstream for each request."""
 
-IN_CONTAINER = f"""daemon off; master_process off; pid /tmp/nginx.pid; error_log stderr;
+IN_CONTAINER = f"""daemon off; master_process off; user app app; pid /tmp/nginx.pid; error_log stderr;
 events {{ worker_connections 1024; }}
 http {{
   access_log off; keepalive_requests 1000000000;

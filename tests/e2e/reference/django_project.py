@@ -23,6 +23,7 @@ USER, PASSWORD = "owner", "django-canary-83b1"
 PROCFILE = "web: gunicorn project.wsgi\nworker: python manage.py work\n"
 CHEAP_HASHER = 'PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]\n'
 """The client signs in for each read. On a busy machine, the default hasher would take up most of that time."""
+ANY_DOMAIN = 'ALLOWED_HOSTS.append(".example.com")\n'
 TASKS = "/admin/tasks/task/"
 ACCEPTED, REFUSED = 302, 200
 """Django shows a form again if it refuses it."""
@@ -32,7 +33,7 @@ def deploy(node: Daemon, folder: Path) -> None:
     shutil.copytree(ROOT / "examples/django", folder, ignore=shutil.ignore_patterns("*.yaml", "__pycache__"))
     (folder / "Procfile").write_text(PROCFILE)
     with (folder / "project/settings.py").open("a") as settings:
-        settings.write(CHEAP_HASHER)
+        settings.write(CHEAP_HASHER + ANY_DOMAIN)
     run(node, "deploy", folder)
     run(node, "deploy", folder, "--process", "worker")
     create = ("python", "manage.py", "createsuperuser", "--noinput", f"--username={USER}", "--email=owner@example.com")

@@ -103,7 +103,12 @@ class ReferenceMesh:
         self.write(name, FIRST_MARK)
 
     def add_domain(self, name: str) -> None:
-        """Give a program the domain NAME.example.com, and wait until it is served over HTTPS."""
+        """Give a program the domain NAME.example.com, and wait until its client works over HTTPS."""
+        self.serve_domain(name)
+        self.wait_until_answers(name)
+
+    def serve_domain(self, name: str) -> None:
+        """Add the domain, and wait until all nodes have its certificate and no replica has the old URL."""
         app, domain = self.programs[name].apps[0], f"{name}.example.com"
         before = self.replicas(app)
         added = run(self.node, "domains", "add", domain, "--app", app, "--json").json
@@ -114,7 +119,6 @@ class ReferenceMesh:
             wait_until(
                 f"{app} restarts with its new URL", lambda: before.keys().isdisjoint(self.replicas(app)), ANSWER_S
             )
-        self.wait_until_answers(name)
 
     def schedule_backups(self) -> None:
         """Schedule a daily backup to `backups`, and wait for the first one."""

@@ -9,7 +9,7 @@ from cli import output
 if TYPE_CHECKING:
     from daemon.documents.ingress import ReplicaScore
 
-HEADINGS = ("replica", "node", "score", "in flight", "latency", "zone", "pressure")
+HEADINGS = ("replica", "node", "score", "in flight", "latency", "distance", "zone", "pressure")
 
 
 def print_scores(scores: list[ReplicaScore]) -> None:
@@ -29,6 +29,7 @@ def _row(score: ReplicaScore) -> list[str]:
         f"{score['score']:.2f}" + (" (avoided)" if score["avoided"] else ""),
         str(score["in_flight"]),
         f"{score['latency_ms']:.0f} ms" if score["latency_ms"] > 20 else "<=20 ms",
+        f"x{score.get('distance_factor', 1):g}",
         f"x{score['zone_factor']:g}",
         f"x{score['pressure_factor']:.3g}" + (f" ({used})" if used else ""),
     ]

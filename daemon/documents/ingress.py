@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 RequestEnd = Literal[
     "served",
@@ -38,9 +38,10 @@ class ReplicaScore(TypedDict):
     id: str  # Replica id
     node: str  # Name of the replica's node
     zone: str  # Zone of that node; may be empty
-    score: float  # (in_flight + 1) x latency_ms / 20 x zone_factor x pressure_factor; at least 1
+    score: float  # (in_flight + 1) x latency_ms / 20 x distance_factor x zone_factor x pressure_factor; at least 1
     in_flight: int  # Requests in progress from this node
     latency_ms: float  # Recent time to the start of a response; at least 20
+    distance_factor: NotRequired[float]  # 1 on this node; elsewhere 1.5 to 3, from the round trip
     zone_factor: float  # 1.5 if this node has a zone and the replica is outside it; otherwise 1
     pressure_factor: float  # 1 to 3, from the CPU or the memory use
     cpu_percent: int | None  # Use of `resources.cpu`, rounded down to a coarse step; null if low or not reported

@@ -394,7 +394,8 @@ class AppServices:
 
     def _set_routes(self, routes: RouteTable) -> None:
         members, views = self._mesh.ledger.state.members, self._mesh.views.view()
-        self._ingress.balancer.set_factors(cost_factors(routes.targets(), self._me, members, views))
+        factors = cost_factors(routes.targets(), self._me, members, views, self._mesh.peers.rtt_s)
+        self._ingress.balancer.set_factors(factors)
         self._ingress.set_untrusted({node_id for node_id, member in members.items() if not member.trusted})
         self._ingress.set_routes(routes)
 

@@ -6,7 +6,7 @@ one. It is scaled by latency only if the two latencies differ more than twofold,
 evenly despite noisy measurements. A replica that failed is used only as a last resort, for a period that doubles with
 each failure.
 
-The cost is also multiplied by a factor for the replica's zone and its CPU and memory pressure
+The cost is also multiplied by a factor for the replica's distance, its zone and its CPU and memory pressure
 (`scheduler.ingress.factors`). With light traffic nothing is in flight, so the smallest difference in that factor would
 decide every draw and starve a replica. Between replicas whose factors differ, the new request therefore counts as a
 random fraction of a request. Of two idle replicas, one that costs r times as much then gets 1 / (2r) of the requests.
@@ -84,7 +84,7 @@ class TargetStatistics:
 class Score(NamedTuple):
     """A replica's load-balancing cost, with the measurements behind it. Cheaper replicas are preferred.
 
-    An idle, fast replica in this node's zone, with low CPU and memory use, costs 1.
+    An idle, fast replica on this node, with low CPU and memory use, costs 1.
     """
 
     cost: float

@@ -78,6 +78,8 @@ def test_a_replica_moves_to_a_node_that_joins_without_a_failed_request(mesh: Clu
     assert not failed, "\n".join(failed)
     expected = {"n1": 1.0, "n2": 1.5}
     wait_until("both scores", lambda: {one["node"]: one["zone_factor"] for one in scores(first, APP)} == expected)
+    distances = {one["node"]: one["distance_factor"] for one in scores(first, APP)}
+    assert distances["n1"] == 1 < distances["n2"]
     why = run(first, "apps", "why", APP)
     assert "on n1 to spread the replicas over nodes" in why
     assert "SCORE" in why and "PRESSURE" in why

@@ -24,7 +24,7 @@ def replica_scores(services: Services, app: str) -> list[ReplicaScore]:
     scores: list[ReplicaScore] = []
     for target in (*route.ready, *route.suspected):
         score = services.ingress.balancer.score(now, target)
-        factors = factors_of(target, services.identity.node_id, members, views)
+        factors = factors_of(target, services.identity.node_id, members, views, services.peers.rtt_s)
         member = members.get(target.node)
         scores.append(
             {
@@ -34,6 +34,7 @@ def replica_scores(services: Services, app: str) -> list[ReplicaScore]:
                 "score": round(score.cost, 2),
                 "in_flight": score.in_flight,
                 "latency_ms": round(score.latency_s * 1000, 1),
+                "distance_factor": factors.distance,
                 "zone_factor": factors.zone,
                 "pressure_factor": factors.pressure,
                 "cpu_percent": factors.cpu_percent or None,

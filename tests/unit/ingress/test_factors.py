@@ -1,8 +1,9 @@
-"""Zones and pressure shift requests between replicas, and starve none of them."""
+"""Distance, zones and pressure shift requests between replicas, and starve none of them."""
 
 from __future__ import annotations
 
 import heapq
+import math
 import random
 from collections import Counter
 from collections.abc import Mapping
@@ -14,7 +15,7 @@ from gossip.record import ReplicaPressure
 from gossip.view import MemberView
 from scheduler.agent.pressure import CPU_MARGIN, CPU_STEPS, Stepper
 from scheduler.ingress.balance import Balancer, Score
-from scheduler.ingress.factors import Factors, cost_factors
+from scheduler.ingress.factors import Factors, cost_factors, distance_factor
 from scheduler.ingress.routes import Target
 from tests.unit.gossip.network import a_record
 from tests.unit.ingress.test_balance import ALL, ONE, THREE, TWO
@@ -56,7 +57,7 @@ def test_under_load_the_requests_in_flight_follow_the_factor(factor: float) -> N
 @pytest.mark.parametrize("latency_s", [0.005, 0.1, 1.0])
 @pytest.mark.parametrize("pause_s", [0.01, 2.0])
 def test_the_highest_factor_starves_no_replica(latency_s: float, pause_s: float) -> None:
-    assert shares({ONE: 4.5}, dict.fromkeys(ALL, latency_s), pause_s)[ONE] > 0.04
+    assert shares({ONE: 13.5}, dict.fromkeys(ALL, latency_s), pause_s)[ONE] > 0.01
 
 
 @pytest.mark.parametrize("pause_s", [0.001, 0.1])
@@ -95,8 +96,21 @@ def test_the_factors_come_from_the_zones_and_from_the_record_of_the_replicas_own
     pressures = (ReplicaPressure("web-3", 100, 90), ReplicaPressure("web-1", 400, 0))
     third = nodes[2].node_id
     views = {third: MemberView(third, MemberState.ALIVE, 1, 0.0, a_record("c", pressures=pressures), 0.0, "")}
-    assert cost_factors(targets, nodes[0].node_id, members, views) == {targets[2]: 1.5 * 2.5, targets[3]: 1.5}
-    assert cost_factors(targets, nodes[3].node_id, members, views) == {targets[2]: 2.5}
+    found = cost_factors(targets, nodes[0].node_id, members, views, lambda node: 0.021 if node == third else 0.001)
+    assert found == {targets[1]: 1.5, targets[2]: 2.5 * 1.5 * 2.5, targets[3]: 1.5 * 1.5}
+    found = cost_factors(targets, nodes[3].node_id, members, views, lambda node: 0.001)
+    assert found == {targets[0]: 1.5, targets[1]: 1.5, targets[2]: 1.5 * 2.5}
+
+
+@pytest.mark.parametrize(("rtt_s", "factor"), [(0.0001, 1.5), (0.009, 1.5), (0.021, 2.5), (0.4, 3.0), (math.inf, 1.5)])
+def test_the_distance_factor_is_coarse_and_bounded(rtt_s: float, factor: float) -> None:
+    assert distance_factor(rtt_s) == factor
+
+
+@pytest.mark.parametrize("pause_s", [0.0005, 0.1])
+def test_under_equal_load_the_nearer_replica_gets_more_requests(pause_s: float) -> None:
+    found = shares({TWO: distance_factor(0.001), THREE: distance_factor(0.021)}, dict.fromkeys(ALL, 0.02), pause_s)
+    assert found[ONE] > found[TWO] + 0.1 > found[THREE] + 0.2 > 0.3
 
 
 @pytest.mark.parametrize(

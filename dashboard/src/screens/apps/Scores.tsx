@@ -15,7 +15,7 @@ export function Scores({ scores }: { scores: ReplicaScore[] }) {
       />
       <Table label="Scores" className="whitespace-nowrap">
         <TableHeader>
-          {["Replica", "Score", "In flight", "Latency", "Zone", "Pressure"].map((title) => (
+          {["Replica", "Score", "In flight", "Latency", "Distance", "Zone", "Pressure"].map((title) => (
             <TableHead key={title}>{title}</TableHead>
           ))}
         </TableHeader>
@@ -45,6 +45,7 @@ function ScoreRow({ score }: { score: ReplicaScore }) {
         {score.latency_ms <= 20 && "≤ "}
         {formatNumber(score.latency_ms)} ms
       </TableCell>
+      <Factor value={score.distance_factor ?? 1} cause={score.node} />
       <Factor value={score.zone_factor} cause={score.zone} />
       <Factor value={score.pressure_factor} cause={uses.join(", ")} />
     </TableRow>

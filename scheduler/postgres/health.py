@@ -236,7 +236,8 @@ class Health:
             hint = f"{why}; start {self.name(primary)} or {self.name(absent[0])}, or if both are lost, see {RECOVER}"
         elif self.can_promote:
             name = self.name(primary)
-            hint = f"start {name}, or promote the standby without loss by `freecloud nodes drain {name}`"
+            first = "wait for it" if self._is_coming_up(primary) else f"start {name}"
+            hint = f"{first}, or promote the standby without loss by `freecloud nodes drain {name}`"
         elif primary.node not in self.reports:
             hint = f"start {self.name(primary)}, or if it is lost, see {RECOVER}"
         elif problem := self.report(primary).problem:
@@ -244,6 +245,11 @@ class Health:
         else:
             hint = "new connections wait for it"
         return Problem(DOWN, "primary", f"PostgreSQL is unavailable, because {self.trouble(primary)}", hint, True)
+
+    def _is_coming_up(self, member: Member) -> bool:
+        """Check that a member is starting or connecting, as after each promotion, and has not failed to start."""
+        report = self.report(member)
+        return self.is_up(member) or (report.state in (State.INSTALLING, State.STARTING) and not report.problem)
 
     def successors(self) -> str:
         """Name the members of which a failover promotes one."""
@@ -256,6 +262,9 @@ class Health:
             return f"the spare on {self.name(server.spare)} takes its place within seconds"
         if self.has_quorum and server.joiner is not None and (server.joiner.node in self.reports or not server.is_star):
             return f"they resume when the copy to {self.name(server.joiner)} is complete"
+        if self.has_quorum and (coming := list(filter(self._is_coming_up, server.synchronous))):
+            names = " or ".join(map(self.name, coming))
+            return f"they resume when {names} streams; if this lasts, see `freecloud db postgres logs` and {RECOVER}"
         names = " or ".join(map(self.name, server.synchronous))
         repair = f"start or repair {names}" if names else "start or add another node"
         if not self.has_quorum:

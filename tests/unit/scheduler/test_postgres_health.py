@@ -49,6 +49,7 @@ def health(copies=3, nodes=None, *, silent="", in_sync=True, standings=(), **cha
         (health(silent="a", b={"problem": "cannot replicate"}), "b takes over", ["postgres-down primary"]),
         (health(silent="a", in_sync=False), "start a, or if it is lost", ["postgres-down primary"]),
         (health(2, silent="a"), "without loss by `freecloud nodes drain a`", ["postgres-down primary"]),
+        (health(2, b={"is_streaming": False}), "they resume when b streams", ["postgres-down writes"]),
         (health(2, 3, silent="a"), "the standby on b takes over", ["postgres-down primary"]),
         (health(1, a=BROKEN), "is broken; its data directory is missing", ["postgres-down primary"]),
         (health(c=BROKEN), "the spare on c is broken", ["postgres-standby spare", "postgres-member c"]),
@@ -79,6 +80,8 @@ def star(*counts, **changes):
         (star(silent="a"), "the standby on b or the spare on c takes over unless it returns within seconds", "a"),
         (star(3, 5, silent="ac"), "a failover needs both replicas, but the spare on c does not answer; start a", "ab"),
         (star(2, 3, silent="a"), "the standby on b takes over unless it returns within a minute", "ab"),
+        (star(2, a={"state": State.STARTING}), "is starting; wait for it, or promote", "ab"),
+        (star(2, b={"state": State.STARTING, "problem": "no room"}), "cannot start; start or repair b", "a"),
         (star(1), "a single copy", "a"),
     ],
 )

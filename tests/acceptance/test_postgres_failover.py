@@ -121,7 +121,8 @@ def stop_rewind(mesh, victim):
             send_signal(stopped, signal.SIGSTOP)
             return bool(stopped)
         members = mesh.rest(victim)[0].client.get(PATH)["members"]
-        return any(each["node"] == victim.name and each["state"] in ("serving", "streaming") for each in members)
+        working = (each for each in members if each["role"] != "joining" and each["state"] in ("serving", "streaming"))
+        return any(each["node"] == victim.name for each in working)
 
     wait_until(f"the rewind on {victim.name}", is_due, RECOVERY_S, 0.02)
     return stopped
@@ -172,6 +173,17 @@ def grow(mesh, writers):
         writers.add(node)
 
 
+@contextmanager
+def logs_on_failure(mesh):
+    try:
+        yield
+    except AssertionError as error:
+        for home in (Home(node.home) for node in mesh.nodes):
+            for path in (home.daemon_log, *home.postgres.glob("server.log")):
+                error.add_note(f"{path} ends:\n{path.read_text(errors='replace')[-8000:]}")
+        raise
+
+
 def interrupted_commits(mesh):
     logs = (path for node in mesh.nodes for path in Home(node.home).postgres.glob("server.log*"))
     return sum(path.read_bytes().count(b"wait for synchronous replication") for path in logs)
@@ -183,7 +195,7 @@ def test_no_acknowledged_row_is_lost(record_property):
     if lacking := missing():
         pytest.skip(lacking)
     rng, environment, in_rewinds = random.Random(SEED), mirror_environment(), 0
-    with scratch() as folder, network_cluster(folder) as mesh, closing(Writers(SEED)) as writers:
+    with scratch() as folder, network_cluster(folder) as mesh, logs_on_failure(mesh), closing(Writers(SEED)) as writers:
         mesh.environment |= environment
         grow(mesh, writers)
         for number, each in zip(range(1, ROUNDS + 1), rounds(random.Random(SEED)), strict=False):

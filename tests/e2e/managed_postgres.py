@@ -33,13 +33,12 @@ def postgres_cluster(folder: Path, count: int, *flags: str) -> Iterator[Cluster]
 def wait_for_copies(mesh: Cluster, count: int) -> list[Daemon]:
     """Wait until the chain has this many working members. Return their nodes, beginning with the primary's."""
 
-    def chain() -> list[Daemon] | None:
+    def chain() -> list[Daemon]:
         status = next(node for node in mesh.nodes if node.pid is not None).client.get(PATH)
         members = status["members"]
         is_working = all(each["state"] in ("serving", "streaming") and each["role"] != "joining" for each in members)
-        if status["in_sync"] and is_working and len(members) == count:
-            return [next(node for node in mesh.nodes if node.name == each["node"]) for each in members]
-        return None
+        assert status["in_sync"] and is_working and len(members) == count, (members, status["reason"])
+        return [next(node for node in mesh.nodes if node.name == each["node"]) for each in members]
 
     return wait_until(f"{count} copies of the PostgreSQL server", chain, COPIES_S, 0.2)
 

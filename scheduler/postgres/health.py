@@ -166,6 +166,8 @@ class Health:
         report = self.report(member)
         if member.node not in self.reports:
             verb = "does not answer"
+        elif member == self.server.primary and self.server.successor:
+            verb = "is handing over"
         elif report.state is State.RUNNING:
             verb = "admits no clients yet" if member == self.server.primary else "is not streaming"
         elif report.problem and report.state not in (State.BROKEN, State.STOPPED, State.DIVERGED, State.REWINDING):
@@ -228,6 +230,8 @@ class Health:
         absent = [each for each in server.replicas if not self.can_answer(each)]
         if not self.has_quorum:
             hint = "the mesh needs a quorum to start or replace it; see `freecloud status`"
+        elif server.successor and primary.node in self.reports and all(map(self.is_up, server.replicas)):
+            hint = "new connections wait for its successor"
         elif self.is_failing_over and server.standby is not None:
             time = "a minute" if server.is_star and server.spare is None else "seconds"
             hint = f"{self.successors()} takes over unless it returns within {time}"

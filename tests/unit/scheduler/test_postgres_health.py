@@ -233,3 +233,9 @@ def test_an_absent_part_time_node_is_no_problem_and_the_guarantee_names_its_arch
     assert not state.problems() and "`freecloud recover` on b would then restore" in state.guarantee()
     state = with_part_time(health(1, 2, b={"unfit": "it is linux-aarch64"}), "b")
     assert "b cannot restore its archive: it is linux-aarch64" in state.guarantee()
+
+
+def test_a_hand_over_is_not_described_as_a_failure():
+    state = star(a={"state": State.STARTING})
+    state = replace(state, server=replace(state.server, successor="b"))
+    assert "the primary on a is handing over; new connections wait for its successor" in state.guarantee()

@@ -84,6 +84,7 @@ def test_only_the_database_that_is_being_rebuilt_holds_its_clients(mesh):
         )
     age_collations(primary, "slow")
     printed(primary, "set", "max_locks_per_transaction=65")
+    primary, other, _ = wait_for_copies(mesh, 3)  # the restart has moved the primary
     wait_until("status says why", lambda: "slow admits no clients" in "".join(index_warnings(other)))
     for node in (primary, other):
         connect(node).close()

@@ -11,7 +11,7 @@ from mesh.rpc.server import CallType, Method
 from scheduler.postgres.model import MESSAGES, Report
 
 SESSION_TUNNEL, REPLICATION_TUNNEL = "postgres-session", "postgres-replication"
-DUMP_TUNNEL = "postgres-dump"
+DUMP_TUNNEL, SIDE_LINK_TUNNEL = "postgres-dump", "postgres-side-link"
 
 
 @MESSAGES.message("postgres.get-report")

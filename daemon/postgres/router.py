@@ -2,6 +2,7 @@
 
 The SQL process asks through a unix socket; `query.attached.managed` describes the requests. On the primary's node it
 gets a direct connection, and checks the answers itself. For every other connection, the primary's daemon checks them.
+On other nodes, the SQL process reaches that daemon over a side link if it can, and otherwise through its own daemon.
 """
 
 from __future__ import annotations
@@ -11,15 +12,15 @@ from array import array
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing, contextmanager, suppress
-from functools import partial
 from math import inf
+from weakref import WeakKeyDictionary
 
 import trio
 
 from consensus.ledger.postgres_records import Member
 from daemon.base.clock import deadline_in
 from daemon.postgres.context import STATUS_HINT, PostgresContext
-from daemon.postgres.messages import SESSION_TUNNEL
+from daemon.postgres.messages import SESSION_TUNNEL, SIDE_LINK_TUNNEL
 from daemon.postgres.running_member import RunningMember
 from daemon.postgres.sessions import Session, connect_port, superuser_session
 from daemon.postgres.tunnels import carry_client, carry_server
@@ -27,9 +28,12 @@ from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FreecloudError, UnavailableError
 from mesh.http.reactor import Reactor, ReactorStream, open_reactor
 from mesh.loop.accepting import ACCEPT_RETRY_S, OUT_OF_RESOURCES
-from mesh.names import NodeId
+from mesh.names import NodeId, Role
+from mesh.rpc.server import Caller, RpcServer
 from mesh.rpc.tunnel import Tunnel
-from query.attached.managed import ALL_HELD, PACKET_BYTES_MAX, SESSIONS_MAX, WAIT_S
+from query.attached.commit_watch import CommitWatch
+from query.attached.managed import ALL_HELD, PACKET_BYTES_MAX, SESSIONS_MAX, WAIT_S, Gate
+from query.attached.primary_link import SESSION_KIND
 from scheduler.postgres.model import MESSAGES
 from scheduler.volumes.tools.workers import background
 
@@ -64,6 +68,7 @@ class Router:
         self._bound: dict[trio.CancelScope, str] = {}  # the work that ends with each primary, by member id
         self._tunnels: Counter[NodeId] = Counter()
         self._reactor: Reactor | None = None
+        self._cleared: WeakKeyDictionary[CommitWatch, set[str]] = WeakKeyDictionary()  # see `Gate`
 
     async def run(self) -> None:
         """Serve the SQL process, and end the connections to former primaries, until cancelled."""
@@ -109,7 +114,22 @@ class Router:
         raise UnavailableError(f"the primary on {self._context.name_of(server.primary.node)} {why}", code=UNAVAILABLE)
 
     async def serve_tunnel(self, header: bytes, tunnel: Tunnel) -> None:
-        wanted = MESSAGES.decode(header, OpenSession)
+        await self._serve_session(MESSAGES.decode(header, OpenSession), tunnel)
+
+    async def serve_side_link(self, node: NodeId, header: bytes, tunnel: Tunnel) -> None:
+        """Serve the sessions of another node's SQL process, while the member that `header` names is the primary."""
+
+        async def serve(caller: Caller, database: bytes, session: Tunnel) -> None:
+            await self._serve_session(OpenSession(primary.id, database.decode(errors="replace")), session)
+
+        primary, server = self._context.require_server().primary, RpcServer()
+        if (primary.id.encode(), primary.node) != (header, self._context.me):
+            raise UnavailableError("the primary has just changed", code=UNAVAILABLE)
+        server.register_tunnel(SESSION_KIND, Role.TRUSTED, serve)
+        with self._while_primary(primary):
+            await self._context.core.peers.side_links.serve(node, tunnel, server)
+
+    async def _serve_session(self, wanted: OpenSession, tunnel: Tunnel) -> None:
         running = self.local_primary(wanted.database)
         if running is not self._running(wanted.member):
             raise UnavailableError("the primary has just changed", code=UNAVAILABLE)
@@ -118,8 +138,8 @@ class Router:
             stream = self._watch(socket.socket(fileno=connection.socket.detach()))
             with closing(stream), self._while_primary(primary):
                 watch = running.postmaster.watch
-                catch_up = partial(watch.catch_up, running.barriers.wait)
-                await carry_server(tunnel, stream, partial(watch.is_clear, wanted.database), catch_up)
+                gate = Gate(watch, wanted.database, self._cleared.setdefault(watch, set()), running.barriers.wait)
+                await carry_server(tunnel, stream, gate)
 
     def _watch(self, connection: socket.socket) -> ReactorStream:
         """Hand a socket to the reactor, or close it and raise UnavailableError."""
@@ -208,6 +228,8 @@ class Router:
                         if operation == "barrier":
                             await self._barrier()
                             await channel.send(b"passed")
+                        elif operation == "link":
+                            await self._hold_side_link(channel)
                         elif operation.startswith("scratch-"):
                             await channel.send((await self._about_scratch(operation, arguments.split())).encode())
                         else:
@@ -219,6 +241,19 @@ class Router:
                     await self._carry(channel, found[0], found[1])
             except FreecloudError as error:
                 await channel.send(f"unavailable {error.why or error.what}".encode())
+
+    async def _hold_side_link(self, channel: trio.socket.SocketType) -> None:
+        """Invite the SQL process to a side link. Return when that must end, which closing `channel` tells it."""
+        primary, side_links = self._context.require_server().primary, self._context.core.peers.side_links
+        with self._while_primary(primary):
+            header, deadline = primary.id.encode(), deadline_in(TRY_S)
+            invitation, tunnel = await side_links.invite(primary.node, SIDE_LINK_TUNNEL, header, deadline)
+            try:
+                await channel.send(" ".join(("link", *invitation.words())).encode())
+                with suppress(trio.BrokenResourceError):
+                    await tunnel.receive_some(1)
+            finally:
+                tunnel.abort()
 
     async def _about_scratch(self, operation: str, words: list[str]) -> str:
         from daemon.postgres.scratch_logins import answer

@@ -15,6 +15,7 @@ from daemon.postgres.messages import (
     INSPECT,
     REPLICATION_TUNNEL,
     SESSION_TUNNEL,
+    SIDE_LINK_TUNNEL,
     Create,
     GetReport,
     Inspect,
@@ -47,6 +48,7 @@ class PostgresService:
         server.register(CREATE, self._serve_create)
         server.register(INSPECT, self._serve_inspection)
         server.register_tunnel(SESSION_TUNNEL, Role.TRUSTED, self._serve_session)
+        server.register_tunnel(SIDE_LINK_TUNNEL, Role.TRUSTED, self._serve_side_link)
         server.register_tunnel(REPLICATION_TUNNEL, Role.TRUSTED, self._serve_replication)
         server.register_tunnel(DUMP_TUNNEL, Role.TRUSTED, self._serve_dump)
 
@@ -127,6 +129,9 @@ class PostgresService:
 
     async def _serve_session(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         await self.node.router.serve_tunnel(header, tunnel)
+
+    async def _serve_side_link(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
+        await self.node.router.serve_side_link(caller.node_id, header, tunnel)
 
     async def _serve_dump(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         from daemon.postgres.dumps import serve

@@ -8,7 +8,6 @@ That cancels the work on the primary's node, including answers that wait for the
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 import trio
@@ -18,6 +17,7 @@ from mesh.http.reactor import ReactorStream
 from mesh.http.streams import BROKEN
 from mesh.rpc.tunnel import Tunnel
 from mesh.stream_copy import abort, copy_stream
+from query.attached.managed import Gate
 
 GONE_S = 15.0
 """The time for the server to finish after the SQL process has closed its socket or its sending side.
@@ -56,17 +56,8 @@ async def carry_client(client: ReactorStream, tunnel: Tunnel) -> None:
         abort(tunnel)
 
 
-async def carry_server(
-    tunnel: Tunnel,
-    server: ReactorStream,
-    is_clear: Callable[[], bool] = lambda: True,
-    catch_up: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
-) -> None:
-    """Join a tunnel to the local server until that closes the connection.
-
-    Args:
-        is_clear, catch_up: Those of a `CommitWatch`, if answers must wait for the standby.
-    """
+async def carry_server(tunnel: Tunnel, server: ReactorStream, gate: Gate | None = None) -> None:
+    """Join a tunnel to the local server until that closes the connection. Each answer must pass `gate`."""
 
     async def carry_requests() -> None:
         try:
@@ -77,15 +68,21 @@ async def carry_server(
         except BROKEN:
             nursery.cancel_scope.cancel()
 
-    async def send_answer(piece: bytes) -> None:
-        if not is_clear():
-            await catch_up()
-        await tunnel.send_all(piece)
-
     async with trio.open_nursery() as nursery:
         nursery.start_soon(carry_requests)
-        try:
-            await copy_stream(server, tunnel, may_pass=is_clear, send=send_answer)
-        except (*BROKEN, FreecloudError):
-            pass  # the caller closes the tunnel, and the client's node reports the lost connection
+        # The caller closes the tunnel, and the client's node reports the lost connection.
+        with suppress(*BROKEN, FreecloudError):
+            await (copy_stream(server, tunnel) if gate is None else _copy_answers(server, tunnel, gate))
         nursery.cancel_scope.cancel()
+
+
+async def _copy_answers(server: ReactorStream, tunnel: Tunnel, gate: Gate) -> None:
+    async def send(piece: bytes) -> None:
+        if not gate.is_open():
+            await gate.wait()
+        await tunnel.send_all(piece)
+
+    def may_pass() -> bool:
+        return gate.database in gate.cleared or gate.is_open()
+
+    await copy_stream(server, tunnel, may_pass=may_pass, on_received=gate.cleared.clear, send=send)

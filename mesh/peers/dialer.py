@@ -387,13 +387,16 @@ class Dialer:
             FreecloudError: The connection failed at all of the peer's TCP addresses.
         """
         error: FreecloudError = UnreachableError("the peer has no known address")
-        for path in self.paths(link.hello.node_id).finder.direct:
-            if path.transport is Transport.TCP:
-                try:
-                    return await self._start_bulk(await self._dial_address(path.target), link, boot_nonce)
-                except FreecloudError as failure:
-                    error = failure
+        for address in self.tcp_addresses(link.hello.node_id):
+            try:
+                return await self._start_bulk(await self._dial_address(address), link, boot_nonce)
+            except FreecloudError as failure:
+                error = failure
         raise error
+
+    def tcp_addresses(self, node_id: NodeId) -> list[str]:
+        """List a peer's TCP addresses that this node may dial, beginning with the last one that worked."""
+        return [path.target for path in self.paths(node_id).finder.direct if path.transport is Transport.TCP]
 
     async def _start_bulk(self, stream: Stream, link: Link, boot_nonce: bytes) -> BulkConnection:
         try:

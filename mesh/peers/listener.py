@@ -13,9 +13,10 @@ from mesh.link.link import Link
 from mesh.loop.accepting import accept_filtered
 from mesh.names import NodeId
 from mesh.peers.handshake import Handshaker
+from mesh.peers.side_links import Arrival, SideLinks
 from mesh.rpc.bulk_server import BulkServer
 from mesh.security.handshake_limits import HandshakeSlot, Progress, UnauthenticatedBudget
-from mesh.security.tls import ALPN_BULK, ALPN_JOIN, ALPN_MESH, TlsContexts, TlsStream
+from mesh.security.tls import ALPN_BULK, ALPN_JOIN, ALPN_MESH, ALPN_SIDE, TlsContexts, TlsStream
 from mesh.security.trust import TrustStore
 from mesh.transports.kinds import Transport
 from mesh.transports.stream import Stream
@@ -38,6 +39,7 @@ class Port:
         contexts: TlsContexts,
         handshaker: Handshaker,
         bulk_server: BulkServer,
+        side_links: SideLinks,
         *,
         run_link: Callable[[Link], Awaitable[None]],
         join: Callable[[TlsStream, Callable[[], None]], Awaitable[None]],
@@ -48,6 +50,7 @@ class Port:
         self._contexts = contexts
         self._handshaker = handshaker
         self._bulk_server = bulk_server
+        self._side_links = side_links
         self._run_link = run_link
         self._join = join
         self._on_failed = on_failed
@@ -87,7 +90,7 @@ class Port:
     async def _serve_socket(self, sock: trio.socket.SocketType, slot: HandshakeSlot) -> None:
         stream = TcpStream(sock)
         try:
-            await self._serve(stream, slot, Transport.TCP, (ALPN_MESH, ALPN_JOIN, ALPN_BULK), sock)
+            await self._serve(stream, slot, Transport.TCP, (ALPN_MESH, ALPN_JOIN, ALPN_BULK, ALPN_SIDE), sock)
         finally:
             with trio.move_on_after(1.0, shield=True):
                 await stream.aclose()
@@ -100,7 +103,7 @@ class Port:
         protocols: tuple[str, ...],
         sock: trio.socket.SocketType | None = None,
     ) -> None:
-        authenticated: Link | tuple[Link, BulkConnection] | None = None
+        authenticated: Link | tuple[Link, BulkConnection] | Arrival | None = None
         try:
             with slot.scope:
                 if sock is not None:
@@ -119,17 +122,19 @@ class Port:
             self._budget.release(slot)
         if isinstance(authenticated, Link):
             await self._run_link(authenticated)
+        elif isinstance(authenticated, Arrival):
+            await authenticated.hand_over(tls)
         elif authenticated is not None:
             await self._bulk_server.serve(tls, *authenticated)
 
     async def _authenticate(
         self, tls: TlsStream, slot: HandshakeSlot, transport: Transport
-    ) -> Link | tuple[Link, BulkConnection] | None:
-        """Authenticate an inbound TLS connection, whose ALPN protocol says which of three kinds it is.
+    ) -> Link | tuple[Link, BulkConnection] | Arrival | None:
+        """Authenticate an inbound TLS connection, whose ALPN protocol says which of four kinds it is.
 
         For a member's main connection, return the new `Link`. For an extra connection for large RPCs, return the
-        member's existing `Link` and the new connection. A join request is served here and returns None, as does an
-        unknown protocol from a newer member.
+        member's existing `Link` and the new connection. For a side link, return who expects it. A join request is
+        served here and returns None, as does an unknown protocol from a newer member.
         """
         if tls.protocol() == ALPN_MESH:
             peer = self._trust.by_certificate(tls.peer_certificate() or b"")
@@ -140,6 +145,10 @@ class Port:
             link, connection = await self._bulk_server.admit(tls)
             self._budget.authenticated(slot, link.hello.node_id)
             return link, connection
+        if tls.protocol() == ALPN_SIDE:
+            arrival = await self._side_links.admit(tls)
+            self._budget.authenticated(slot, arrival.node_id)
+            return arrival
         if tls.protocol() == ALPN_JOIN:
             slot.scope.deadline = inf  # the join protocol has its own timeouts, which it reports to the joiner
             await self._join(tls, lambda: self._budget.authenticated(slot))

@@ -36,6 +36,7 @@ from mesh.peers.listener import Port
 from mesh.peers.path_status import PeerPath, describe_path
 from mesh.peers.peer_statistics import PeersStatistics, statistics_of
 from mesh.peers.relay import LinkRelay
+from mesh.peers.side_links import SideLinks
 from mesh.rpc.bulk_server import BulkServer
 from mesh.rpc.client import LinkClosedError, call_on, stream_on, tunnel_on
 from mesh.rpc.server import RpcServer
@@ -98,6 +99,7 @@ class Peers:
         self.batch = Batch()
         self._handshaker = Handshaker(trust, self._links, lambda: self._hello(), self._config, self.batch)
         self._bulk_server = BulkServer(trust, self._links, self._handle_bulk)
+        self.side_links = SideLinks(trust, self._links, lambda node_id: self._dialer.tcp_addresses(node_id))
         self._budget = UnauthenticatedBudget(handshakes or HandshakeLimits())
         self._port = self._make_port()
         self._nursery: trio.Nursery | None = None
@@ -140,6 +142,7 @@ class Peers:
             self._contexts,
             self._handshaker,
             self._bulk_server,
+            self.side_links,
             run_link=self._run_link,
             join=self._serve_joiner,
             on_failed=self._note_unknown_peer,

@@ -13,17 +13,21 @@ import errno
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 import trio
 
 from mesh.errors import ProtocolError, RefusedError, UnreachableError
-from mesh.security.identity import Identity
-from mesh.security.trust import TrustStore
 from mesh.transports.stream import RECEIVE_BYTES, BulkStream, Losses, Stream
+
+if TYPE_CHECKING:  # the SQL process needs no libsodium for its side link
+    from mesh.security.identity import Identity
+    from mesh.security.trust import TrustStore
 
 ALPN_MESH = "freecloud-mesh/1"
 ALPN_JOIN = "freecloud-join/1"
 ALPN_BULK = "freecloud-bulk/2"
+ALPN_SIDE = "freecloud-side/1"
 
 _RECORD_BYTES = 16 * 1024
 
@@ -74,7 +78,7 @@ class TlsContexts:
         context.num_tickets = 0
         context.verify_mode = ssl.CERT_OPTIONAL
         self._load_own(context)
-        context.set_alpn_protocols([ALPN_MESH, ALPN_JOIN, ALPN_BULK])
+        context.set_alpn_protocols([ALPN_MESH, ALPN_JOIN, ALPN_BULK, ALPN_SIDE])
         return context
 
     def dial(self, certificate: bytes, *, protocol: str = ALPN_MESH) -> ssl.SSLContext:
@@ -110,6 +114,15 @@ def join_context() -> ssl.SSLContext:
     context = _context(ssl.PROTOCOL_TLS_CLIENT)
     context.verify_mode = ssl.CERT_NONE
     context.set_alpn_protocols([ALPN_JOIN])
+    return context
+
+
+def side_context(certificate: bytes) -> ssl.SSLContext:
+    """Build the client context of a side link. It accepts only this member's certificate, and presents none."""
+    context = _context(ssl.PROTOCOL_TLS_CLIENT)
+    context.verify_mode = ssl.CERT_REQUIRED
+    context.load_verify_locations(cadata=certificate)
+    context.set_alpn_protocols([ALPN_SIDE])
     return context
 
 

@@ -4,13 +4,15 @@ Each request is one packet on a new connection to the daemon's socket, and has o
 
     connect SECONDS DATABASE   local OFFSET HELD…   with a socket to PostgreSQL, its log and its pidfd
                                remote               with a socket that the daemon joins to the primary's node
+    link                       link INVITATION      to a side link, which must end when the daemon closes this socket
     barrier                    passed
     scratch-parents DATABASE…  parents DATABASE…    those that may have scratch databases
     scratch-login NAME PARENT… login PARENT USER PASSWORD   for the scratch database NAME of one of these parents
                                missing [PARENT LIMIT]       with a parent that has reached its limit
 
 The reply `unavailable TEXT` means that no primary admitted clients within SECONDS. The answers on a local connection
-must pass a `Gate`; those on a remote one are checked by the daemon of the primary's node.
+must pass a `Gate`; those on a remote one are checked by the daemon of the primary's node. After the reply
+`remote`, sessions use a side link to that daemon if one can be opened (`query.attached.primary_link`).
 """
 
 from __future__ import annotations
@@ -20,13 +22,20 @@ import socket
 from array import array
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import ExitStack
+from typing import TYPE_CHECKING
 
 import trio
 
 from mesh.dataclass import dataclass
+from mesh.http.streams import ByteStream, SocketByteStream
 from query.attached.commit_watch import CommitWatch
 from query.errors import SqlError, SqlUnavailable
 from query.pgwire.framing import FatalError
+
+if TYPE_CHECKING:
+    from mesh.rpc.tunnel import RemoteTunnel
+    from query.attached.primary_link import PrimaryLink
 
 WAIT_S = 45.0
 """The time for which a new connection waits for a primary, as during a promotion."""
@@ -73,8 +82,11 @@ class Gate:
 class Route:
     """A connection to the primary on which nothing has been sent."""
 
-    socket: socket.socket
+    connection: socket.socket | RemoteTunnel
     gate: Gate | None  # None if the primary's node checks the answers
+
+    def stream(self) -> ByteStream:
+        return SocketByteStream(self.connection) if isinstance(self.connection, socket.socket) else self.connection
 
 
 class ManagedServer:
@@ -84,6 +96,7 @@ class ManagedServer:
         self._path = path
         self._watches: dict[int, tuple[CommitWatch, set[str]]] = {}  # by the inode of the log
         self._users: Counter[CommitWatch] = Counter()
+        self._link: PrimaryLink | None = None
 
     async def connect(self, database: str, wait_s: float) -> Route:
         """Connect to the primary, and wait for one if necessary. The caller must `release` the route.
@@ -91,11 +104,14 @@ class ManagedServer:
         Raises:
             SqlError: 57P03.
         """
-        words, descriptors = await self._ask(f"connect {wait_s:.3f} {database}")
+        deadline = trio.current_time() + wait_s
+        if self._link is not None and (tunnel := await self._link.open_session(database, deadline)) is not None:
+            return Route(tunnel, None)
+        words, descriptors = await self._ask(f"connect {max(deadline - trio.current_time(), 0):.3f} {database}")
         connection = socket.socket(fileno=descriptors[0])
         connection.setblocking(False)
         if words[0] == "remote":
-            return Route(connection, None)
+            return Route(await self._prefer_link(connection, database, deadline), None)
         log, process = descriptors[1:]
         inode = os.fstat(log).st_ino
         if inode in self._watches:
@@ -108,6 +124,22 @@ class ManagedServer:
         self._users[watch] += 1
         return Route(connection, Gate(watch, database, cleared, self._barrier))
 
+    async def _prefer_link(
+        self, relayed: socket.socket, database: str, deadline: float
+    ) -> socket.socket | RemoteTunnel:
+        """Exchange a connection through this node's daemon for one over the side link, if that opens."""
+        if self._link is None:
+            from query.attached.primary_link import PrimaryLink
+
+            self._link = PrimaryLink(self._path)
+        with ExitStack() as stack:
+            stack.enter_context(relayed)
+            await self._link.start()
+            if (tunnel := await self._link.open_session(database, deadline)) is not None:
+                return tunnel
+            stack.pop_all()
+        return relayed
+
     async def scratch_parents(self, databases: Iterable[str]) -> list[str]:
         """Return those of these databases that may have scratch databases. This does not wait for a primary."""
         return (await self._ask(" ".join(("scratch-parents", *databases))))[0][1:]
@@ -117,7 +149,10 @@ class ManagedServer:
         return (await self._ask(" ".join(("scratch-login", name, *parents))))[0]
 
     def release(self, route: Route) -> None:
-        route.socket.close()
+        if isinstance(route.connection, socket.socket):
+            route.connection.close()
+        else:
+            route.connection.abort()
         if route.gate is not None:
             watch = route.gate.watch
             self._users[watch] -= 1

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import trio
 
-from mesh.http.streams import SocketByteStream
+from mesh.http.streams import BROKEN
 from query.attached.address import Address, parse_url
 from query.attached.client import CHUNK_BYTES, LOGIN_BYTES_MAX
 from query.attached.managed import WAIT_S, ManagedServer, Route, lost_primary, unavailable
@@ -90,8 +90,8 @@ class ManagedRelay(Relay):
     async def _send_cancel(self, login: Login, timeout_s: float) -> None:
         route = await self._server.connect(self.instance.database, timeout_s)
         try:
-            with suppress(OSError):
-                stream = SocketByteStream(route.socket)
+            with suppress(*BROKEN):
+                stream = route.stream()
                 await stream.send_all(requests.cancel(login.protocol.process, login.protocol.key))
                 await stream.receive_some(1)  # the server closes the connection once it has acted
         finally:
@@ -111,7 +111,7 @@ async def _authenticate(route: Route, address: Address, settings: dict[str, str]
     protocol = ClientProtocol(
         address.user, address.database, settings, password=address.password, nonce=nonce, policy=POLICY
     )
-    stream, received_bytes = SocketByteStream(route.socket), 0
+    stream, received_bytes = route.stream(), 0
     notices: list[Notice] = []
     while not isinstance(event := protocol.next_event(), Ready):
         if isinstance(event, Failed):
@@ -123,7 +123,7 @@ async def _authenticate(route: Route, address: Address, settings: dict[str, str]
                 if output := protocol.take_output():
                     await stream.send_all(output)
                 chunk = await stream.receive_some(CHUNK_BYTES)
-            except OSError:
+            except BROKEN:
                 chunk = b""
             if not chunk:
                 raise lost_primary()
@@ -132,4 +132,4 @@ async def _authenticate(route: Route, address: Address, settings: dict[str, str]
             if route.gate is not None and not route.gate.is_open():  # the client sees settings, notices and errors
                 await route.gate.wait()
             protocol.receive(chunk)
-    return Login(route.socket, protocol, notices, route.gate)
+    return Login(route.connection, protocol, notices, route.gate)

@@ -6,14 +6,14 @@ import socket
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import trio
 
 from mesh.dataclass import dataclass
 from query.attached.address import parse_url
 from query.attached.client import CANCEL_S, InstanceClient
-from query.attached.forwarding import Forwarder
+from query.attached.forwarding import Forwarder, SocketForwarder, TunnelForwarder
 from query.attached.managed import Gate
 from query.attached.urls import InstanceUrls
 from query.backend import Notice, TransactionStatus
@@ -26,6 +26,9 @@ from query.pgwire.framing import FatalError
 from query.pgwire.protocol import ServerProtocol
 from query.pgwire.server import RelayedSession
 from query.pgwire.socket_transport import SocketTransport
+
+if TYPE_CHECKING:
+    from mesh.rpc.tunnel import RemoteTunnel
 
 LAST_CANCEL_S = 1.0
 QUEUE_S = 30.0
@@ -48,7 +51,7 @@ T = TypeVar("T")
 class Login:
     """A connection to the server that is ready for its first statement."""
 
-    socket: socket.socket
+    connection: socket.socket | RemoteTunnel
     protocol: ClientProtocol
     notices: Sequence[Notice]
     gate: Gate | None = None
@@ -128,7 +131,10 @@ class Relay(RelayedSession):
         assert login is not None, "`connect` comes first"
         if self._ending is not None:
             raise self._ending
-        self._forwarder = Forwarder(line, login.socket, protocol.executed, self._lost(), login.gate)
+        if isinstance(login.connection, socket.socket):
+            self._forwarder = SocketForwarder(line, login.connection, protocol.executed, self._lost(), login.gate)
+        else:
+            self._forwarder = TunnelForwarder(line, login.connection, protocol.executed, self._lost())
         for notice in (*self._notices, *login.notices):
             protocol.say(replies.notice_response(notice))
         for name, value in login.protocol.parameters.items():

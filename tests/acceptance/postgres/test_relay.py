@@ -3,7 +3,7 @@
 import os
 import signal
 import subprocess
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import psycopg
 import pytest
@@ -67,6 +67,21 @@ def test_a_client_of_protocol_3_2_can_log_in_and_cancel(node):
         wait_for_sleepers(node, 1)
         psql.send_signal(signal.SIGINT)
         assert "canceling statement due to user request" in psql.communicate(timeout=60)[1]
+
+
+def test_a_session_on_another_node_does_not_pass_through_that_nodes_daemon(mesh):
+    node = wait_for_copies(mesh, 3)[2]
+
+    def answers_without_the_daemon():
+        with ThreadPoolExecutor() as threads, connect(node) as connection:
+            node.signal_daemon(signal.SIGSTOP)
+            try:
+                done, _ = wait([threads.submit(connection.execute, "SELECT 1")], timeout=1)
+            finally:
+                node.signal_daemon(signal.SIGCONT)
+        return [each.result().fetchone() for each in done] == [(1,)]
+
+    wait_until("a session uses the side link", answers_without_the_daemon, poll_s=1)
 
 
 @pytest.mark.nightly

@@ -3,7 +3,6 @@
 import os
 import socket
 from contextlib import asynccontextmanager, closing
-from functools import partial
 
 import pytest
 import trio
@@ -13,6 +12,7 @@ from mesh.http.reactor import ReactorStream, open_reactor
 from mesh.loop.linux_calls import memory_file
 from mesh.names import Role
 from query.attached.commit_watch import CommitWatch
+from query.attached.managed import Gate
 from tests.unit.daemon.test_managed_relay import is_silent, read, read_rest
 from tests.unit.mesh.nodes import make_nodes, running, soon
 from tests.unit.query.test_commit_watch import warning
@@ -48,8 +48,7 @@ async def joined(folder):
 
     async def serve(caller, header, tunnel):
         with closing(ReactorStream(session.far, reactor)) as stream:
-            catch_up = partial(session.watch.catch_up, session.barrier.wait)
-            await carry_server(tunnel, stream, partial(session.watch.is_clear, "shop"), catch_up)
+            await carry_server(tunnel, stream, Gate(session.watch, "shop", set(), session.barrier.wait))
 
     async def carry(tunnel):
         with closing(ReactorStream(session.near, reactor)) as stream:

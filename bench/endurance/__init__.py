@@ -9,6 +9,8 @@ Each read is checked against the clients' history, and at the end so is every st
 is then restored on another machine and checked. Finally, a loss is planted in each restored store, which the checker
 must notice. `--count` is the number of minutes. The logs and every request are kept in `.soak/endurance/`. There is no
 peer.
+
+The part `hosted` takes the hosted node of an idle mesh away for 5 s, and times its return.
 """
 
 from __future__ import annotations
@@ -16,4 +18,4 @@ from __future__ import annotations
 from bench.endurance.run import measure
 from bench.harness import Claim
 
-CLAIM = Claim("endurance", __doc__ or "", measure, smoke=3, full=60, realtime=False)
+CLAIM = Claim("endurance", __doc__ or "", measure, smoke=3, full=60, realtime=False, parts=("faults", "hosted"))

@@ -17,6 +17,7 @@ from typing import Any
 
 from bench.endurance.clients import Client, HealthCheck, Request
 from bench.endurance.faults import Round, rounds
+from bench.endurance.hosted_return import measure_return
 from bench.endurance.machines import Mesh, command, kill_machine, started_mesh
 from bench.endurance.report import Outage, Sample, report_growth, report_requests, sample
 from bench.endurance.stores import Pages
@@ -59,7 +60,11 @@ def measure(run: Run) -> None:
 
     if why := missing():
         raise NotMeasuredError(why)
-    endure(run, schedule(), EVIDENCE / time.strftime("%Y%m%d-%H%M%S"))
+    evidence = EVIDENCE / time.strftime("%Y%m%d-%H%M%S")
+    if "faults" in run.parts:
+        endure(run, schedule(), evidence)
+    if "hosted" in run.parts:
+        measure_return(run, evidence / "hosted-return")
 
 
 def endure(run: Run, schedule: Iterable[Round], evidence: Path) -> None:

@@ -122,6 +122,7 @@ async def copy_stream(
     *,
     may_pass: Callable[[], bool] | None = None,
     on_received: Callable[[], None] | None = None,
+    may_skip: Callable[[bytes], bool] | None = None,
     send: Callable[[bytes], Awaitable[None]] | None = None,
 ) -> None:
     """Copy one way until the source's EOF, which is not passed on. Raise one of `BROKEN` if either stream breaks.
@@ -130,11 +131,12 @@ async def copy_stream(
         may_pass: Is called after a callback has received a piece. If it returns False, the piece goes to `send`.
         on_received: Is called for each piece that a socket's callback receives. `may_pass` is then put off until the
             reactor has read all ready sockets, so that they can share a costly check.
+        may_skip: Returns whether a piece that a socket's callback has received may be left out.
         send: Replaces `sink.send_all` for the pieces that the task copies. It gets b"" to wait for a piece that passed.
     """
     send = send or sink.send_all
     if isinstance(source, ReactorStream | RemoteTunnel) and isinstance(sink, ReactorStream | RemoteTunnel):
-        await _CallbackCopy(source, sink, may_pass, on_received).run(send)
+        await _CallbackCopy(source, sink, may_pass, on_received, may_skip).run(send)
         return
     while piece := await source.receive_some(COPY_BYTES):
         await send(piece)
@@ -149,10 +151,11 @@ class _CallbackCopy:
         sink: ReactorStream | RemoteTunnel,
         may_pass: Callable[[], bool] | None,
         on_received: Callable[[], None] | None,
+        may_skip: Callable[[bytes], bool] | None,
     ) -> None:
         self._source: Any = source  # each callback knows the kind of both streams
         self._sink: Any = sink
-        self._may_pass, self._on_received = may_pass, on_received
+        self._may_pass, self._on_received, self._may_skip = may_pass, on_received, may_skip
         self._pass_on = self._pass_to_tunnel if isinstance(sink, RemoteTunnel) else self._pass_to_socket
         self._receive: Any = getattr(source, "receive_copied", None) or getattr(source, "receive_now", None)
         self._left: bytes | None = None  # what the socket's callback has read and not passed on
@@ -191,6 +194,8 @@ class _CallbackCopy:
         if not piece:
             if piece is not None:
                 source.unpark()
+        elif self._may_skip is not None and not source.readable and self._may_skip(piece):
+            self._left = None
         elif self._on_received is None:
             self.flush()
         else:

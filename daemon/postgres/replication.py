@@ -18,7 +18,7 @@ from daemon.base.clock import deadline_in
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.messages import REPLICATION_TUNNEL
 from daemon.postgres.sessions import connect_port
-from daemon.postgres.tunnels import carry_client, carry_server
+from daemon.postgres.tunnels import carry_replica, carry_server
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, UnavailableError
 from mesh.http.reactor import Reactor, ReactorStream, open_reactor
@@ -121,7 +121,7 @@ class Replication:
                     return
                 try:
                     with closing(self._watch(connection)) as stream:
-                        await carry_client(stream, tunnel)
+                        await carry_replica(stream, tunnel)
                 except UnavailableError as error:
                     self.problem = f"cannot replicate: {error.what}"
                 finally:

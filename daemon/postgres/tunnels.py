@@ -8,10 +8,12 @@ That cancels the work on the primary's node, including answers that wait for the
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 
 import trio
 
+from daemon.postgres.status_updates import StatusUpdates
 from mesh.errors import FreecloudError
 from mesh.http.reactor import ReactorStream
 from mesh.http.streams import BROKEN
@@ -26,7 +28,13 @@ It is longer than `query.attached.forwarding.GONE_S`, after which that process c
 """
 
 
-async def carry_client(client: ReactorStream, tunnel: Tunnel) -> None:
+async def carry_replica(replica: ReactorStream, tunnel: Tunnel) -> None:
+    """Join a replica's socket to a tunnel like `carry_client`, without the status updates that the next one repeats."""
+    updates = StatusUpdates()
+    await carry_client(replica, tunnel, lambda piece: updates.is_needless(replica.reactor.now, piece))
+
+
+async def carry_client(client: ReactorStream, tunnel: Tunnel, may_skip: Callable[[bytes], bool] | None = None) -> None:
     """Join a client's socket to a tunnel, until the server has finished or the client has left."""
 
     def watch_client() -> None:
@@ -41,7 +49,7 @@ async def carry_client(client: ReactorStream, tunnel: Tunnel) -> None:
     async def carry_requests() -> None:
         with suppress(*BROKEN):  # the other direction still delivers the server's last error
             with suppress(OSError):  # the client has left an answer unread
-                await copy_stream(client, tunnel, send=send_request)
+                await copy_stream(client, tunnel, may_skip=may_skip, send=send_request)
             await tunnel.send_eof()
         scope.deadline = min(scope.deadline, trio.current_time() + GONE_S)
 

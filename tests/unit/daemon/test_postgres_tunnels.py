@@ -2,17 +2,21 @@
 
 import os
 import socket
+import struct
 from contextlib import asynccontextmanager, closing
 
 import pytest
 import trio
+import trio.testing
 
-from daemon.postgres.tunnels import carry_client, carry_server
+from daemon.postgres.status_updates import RECENT_S, StatusUpdates
+from daemon.postgres.tunnels import carry_client, carry_replica, carry_server
 from mesh.http.reactor import ReactorStream, open_reactor
 from mesh.loop.linux_calls import memory_file
 from mesh.names import Role
 from query.attached.commit_watch import CommitWatch
 from query.attached.managed import Gate
+from query.pgwire.replies import message
 from tests.unit.daemon.test_managed_relay import is_silent, read, read_rest
 from tests.unit.mesh.nodes import make_nodes, running, soon
 from tests.unit.query.test_commit_watch import warning
@@ -42,7 +46,7 @@ class Session:
 
 
 @asynccontextmanager
-async def joined(folder):
+async def joined(folder, carry_near=carry_client):
     first, second = make_nodes(folder, 2)
     session = Session()
 
@@ -52,7 +56,7 @@ async def joined(folder):
 
     async def carry(tunnel):
         with closing(ReactorStream(session.near, reactor)) as stream:
-            await carry_client(stream, tunnel)
+            await carry_near(stream, tunnel)
 
     second.server.register_tunnel("session", Role.TRUSTED, serve)
     async with open_reactor() as reactor, running([first, second]), trio.open_nursery() as nursery:
@@ -105,3 +109,43 @@ async def test_a_slow_reader_holds_the_writer_back_and_gets_everything(tmp_path,
         await trio.sleep(1)
         assert not sent.is_set()
         assert await read_rest(reader) == data
+
+
+def update(written, flushed, wants_reply=False):
+    return message(b"d", b"r" + struct.pack(">QQQQ?", written, flushed, 0, 0, wants_reply))
+
+
+@pytest.mark.parametrize(
+    ("after_s", "piece", "is_needless"),
+    [
+        (0.0, update(2, 1), True),
+        (0.0, update(2, 2), False),
+        (0.0, update(2, 0), False),  # a receiver that never reports a flush
+        (0.0, update(2, 1, wants_reply=True), False),
+        (RECENT_S, update(2, 1), False),
+        (0.0, update(2, 1) + update(2, 2), False),
+        (0.0, b"Q" + update(2, 1)[1:], False),
+    ],
+)
+def test_only_a_report_of_unflushed_wal_soon_after_another_is_needless(after_s, piece, is_needless):
+    updates = StatusUpdates()
+    assert not updates.is_needless(0.0, update(1, 1))
+    assert updates.is_needless(after_s, piece) is is_needless
+
+
+def test_a_replica_that_never_catches_up_with_its_flushes_is_still_heard():
+    updates = StatusUpdates()
+    passed = [step for step in range(1, 41) if not updates.is_needless(step * RECENT_S / 4, update(step + 1, step))]
+    assert passed == list(range(1, 41, 4))
+
+
+async def test_the_primary_gets_every_flush_of_a_replica_and_its_eof(tmp_path, monkeypatch):
+    monkeypatch.setattr("daemon.postgres.status_updates.RECENT_S", 1000.0)
+    async with joined(tmp_path, carry_replica) as session:
+        for piece in (update(1, 1), update(2, 1), update(2, 2), update(3, 2), update(3, 3)):
+            await trio.testing.wait_all_tasks_blocked()
+            await session.client.send_all(piece)
+        await trio.testing.wait_all_tasks_blocked()
+        os.write(session.client.socket.fileno(), update(4, 3))
+        session.client.socket.shutdown(socket.SHUT_WR)
+        assert await read_rest(session.backend) == update(1, 1) + update(2, 2) + update(3, 3) + update(4, 3)

@@ -3,7 +3,8 @@
 Three daemons are compared with PostgreSQL 15 and one synchronous standby, on the same disk, both with fsync. pgbench
 runs single-row reads, single-row inserts and TPC-B, with prepared statements and 1, 16 and 64 clients. The workloads
 are repeated through psycopg, a typical driver, with an added aggregate over 100,000 rows. Clients use Unix sockets, at
-the leader and at a follower, and both places have the same target ratios.
+the leader and at a follower, and both places have the same target ratios. TPC-B at a follower should also reach half
+the leader's rate.
 
 TPC-B's tables have 64 branches here, so that 64 clients do not all wait for one row, and 100,000 accounts in all. The
 part `1m-accounts` repeats pgbench's loads with ten times the accounts, with 1 and 16 clients, and gives peak memory.
@@ -100,12 +101,13 @@ class Load:
     name: str
     script: str
     shares: tuple[float, float, float]
+    follower_share: float | None = None  # of the leader's rate
 
 
 LOADS = (
     Load("reads", SELECT, (0.5, 0.35, 0.5)),
     Load("inserts", INSERT, (0.35, 0.35, 0.5)),
-    Load("tpc-b", TPC_B, (0.25, 0.25, 0.25)),
+    Load("tpc-b", TPC_B, (0.25, 0.25, 0.25), follower_share=0.5),
 )
 
 PSYCOPG_SHARES = {("reads", 16): 0.8}
@@ -170,7 +172,16 @@ def _measure_load(run: Run, folder: Path, load: Load, clients: int, conninfos: S
     name = f"{load.name}, {_count(clients)}"
     run.note(name)
     sides = [pgbench(folder, load, clients, conninfo) for conninfo in conninfos]
-    _report_rates(run, name, load.shares[CLIENTS.index(clients)], alternate(run.count, sides))
+    samples = alternate(run.count, sides)
+    _report_rates(run, name, load.shares[CLIENTS.index(clients)], samples)
+    if load.follower_share is not None:
+        leads, follows = map(median, samples[:2])
+        what, basis, peer = (
+            f"{name}, a follower against the leader",
+            f"median of {run.count}",
+            Peer("the leader", leads),
+        )
+        run.figure(Figure(what, follows, "a second", basis, load.follower_share * leads, peer, at_least=True))
 
 
 def _report_rates(run: Run, name: str, share: float | None, samples: Sequence[Sequence[float]]) -> None:

@@ -265,6 +265,11 @@ class Ledger:
         else:
             on_done(False)
 
+    def share_commit(self, reader: NodeId) -> None:
+        """On the leader, send a follower what it needs to apply all committed entries, without the usual batching."""
+        self._group.share_commit(trio.current_time(), reader)
+        self.host.wake()
+
     async def wait_index(self, index: int, *, deadline: float) -> None:
         """Wait until this node has applied the entry at `index`.
 

@@ -190,6 +190,12 @@ class Raft:
         needed, boots = len(voters) // 2 + 1, tuple(filter(None, map(self._roles.fences.trusted_boot, voters)))
         return (needed, boots) if len(boots) >= needed else None
 
+    def share_commit(self, now: float, reader: NodeId) -> None:
+        """Send a follower its missing entries and the commit index now, in messages that need no reply first."""
+        if self._roles.leadership is not None:
+            self._at(now)
+            self._core.read_at[reader] = self._core.log.commit
+
     def committed_after(self, index: int) -> tuple[LogEntry, ...]:
         """Return the committed entries after `index`, or none if some of them are compacted."""
         log = self._core.log

@@ -159,6 +159,12 @@ class Group:
         if self._replica is not None:
             self._replica.raft.send_commit_soon(node_id)
 
+    def share_commit(self, now: float, reader: NodeId) -> None:
+        """Have the leader bring a follower up to its commit index at once; see `Raft.share_commit`."""
+        self._core.now = now
+        if self._replica is not None:
+            self._replica.raft.share_commit(now, reader)
+
     def read(self, now: float, token: int) -> None:
         """Request a linearizable read. The outcome is a `ReadReady` or `ReadRefused` with the same token."""
         self._core.now = now

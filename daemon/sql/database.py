@@ -355,8 +355,6 @@ class Database:
                         f"the database process has too many requests in progress (the limit is {CALLS_MAX})"
                     )
                 calls.begin(message)
-            elif isinstance(message, Passed | Closed):
-                self._locks.take(message)
             elif isinstance(message, SpanBatch):
                 from query.channel.spans import read_batch
 
@@ -370,8 +368,14 @@ class Database:
                 raise ProtocolError(f"unexpected message {type(message).__name__} from the database process")
 
         def take_all(messages: Iterable[Message]) -> None:
+            about_locks = []
             for message in messages:
-                take(message)
+                if isinstance(message, Passed | Closed):
+                    about_locks.append(message)
+                else:
+                    take(message)
+            if about_locks:
+                self._locks.take(*about_locks)
 
         try:
             await line.hear(take_all)

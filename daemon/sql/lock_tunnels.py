@@ -8,8 +8,9 @@ link breaks, either process exits, or the leader or the node's role changes.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from itertools import count
 from math import inf
 
@@ -17,25 +18,28 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import PART_TIME_LEVEL
+from mesh.added_fields import added
 from mesh.backoff import Backoff
 from mesh.dataclass import dataclass
 from mesh.errors import DeadlineError, FreecloudError, UnavailableError
+from mesh.link.framing import PAYLOAD_BYTES_MAX
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, RpcServer
-from mesh.rpc.tunnel import Tunnel
+from mesh.rpc.tunnel import RemoteTunnel, Tunnel
 from mesh.versioned import Codec, Limits
 from query.channel.messages import (
     AboutLocks,
     AdvisoryLocksKnown,
     Closed,
     Decoder,
+    GuessesKnown,
     KeeperAt,
     Passed,
     TenuresKnown,
     encode,
 )
-from query.store.entries import TENURES_LEVEL
+from query.store.entries import GUESSES_LEVEL, TENURES_LEVEL
 from query.store.lock_leases import ADVISORY_LEVEL
 
 logger = logging.getLogger(__name__)
@@ -49,6 +53,12 @@ FIRST_PAUSE_S, LAST_PAUSE_S = 0.05, 10.0
 
 HAND_OVER_S = 10.0
 """For this node to catch up with a message, and for its process to be started."""
+
+SHARED_S = 0.05
+"""How long a follower waits for the entries that the leader sends beside a message, before it requests them."""
+
+SERIES_S = 0.025
+"""If the leader's messages follow each other this closely, it gets a read lease, which saves followers a barrier."""
 
 UNSENT_BYTES_MAX = 16 * 1024 * 1024
 RECEIVED_BYTES_MAX = 64 * 1024
@@ -64,6 +74,7 @@ class Carried:
 
     applied: int  # by its sender
     payload: bytes
+    has_lease: bool = added(GUESSES_LEVEL, False)  # the sender had a read lease, so `applied` is a read index
 
 
 class _End:
@@ -75,6 +86,11 @@ class _End:
         self.is_known = False
         """To the process."""
         self.first_said_at = inf
+        self.follower: NodeId | None = None
+        """On the leader, the node at the other end."""
+        self.shared = 0
+        """The applied index up to which that node has been sent the log."""
+        self._idle: RemoteTunnel | None = None  # the tunnel, while the sending task has nothing to do
         self._unsent = bytearray()
         self._has_unsent = trio.Event()
 
@@ -85,11 +101,23 @@ class _End:
             self.scope.cancel()
         else:
             self._unsent += said
+
+    def flush(self) -> None:
+        """Send the buffered messages, directly if possible: waking the sending task costs more than sending."""
+        tunnel = self._idle if len(self._unsent) <= PAYLOAD_BYTES_MAX else None
+        if self._unsent and tunnel is not None and (link := tunnel.queue(bytes(self._unsent))) is not None:
+            self._unsent.clear()
+            link.wake()
+        elif self._unsent:
             self._has_unsent.set()
 
     async def send(self, tunnel: Tunnel) -> None:
         while True:
-            await self._has_unsent.wait()
+            self._idle = tunnel if isinstance(tunnel, RemoteTunnel) else None
+            try:
+                await self._has_unsent.wait()
+            finally:
+                self._idle = None
             unsent, self._unsent, self._has_unsent = self._unsent, bytearray(), trio.Event()
             await tunnel.send_all(bytes(unsent))
 
@@ -104,22 +132,45 @@ class LockTunnels:
         self._say: Callable[[AboutLocks], None] | None = None
         self._started = trio.Event()
         self._told_level = 0
+        self._told_guesses: GuessesKnown | None = None
+        self._unleased_at = self._lease_asked_at = -inf
         self.wanted = trio.Event()
         """Another node asks for a lock, and there is no process."""
         server.register_tunnel(LOCKS_KIND, Role.TRUSTED, self._serve)
 
-    def take(self, said: Passed | Closed) -> None:
-        """What the process says; of a tunnel that has ended it is about to hear so."""
-        if (end := self._ends.get(said.tunnel)) is None:
-            return
-        if isinstance(said, Closed):
-            end.scope.cancel()
-        else:
-            end.put(encode(Carried(self._ledger.state.applied, said.payload), CARRIED))
+    def take(self, *messages: Passed | Closed) -> None:
+        """Relay the process's messages. Those for a closed tunnel are dropped; the process is about to learn of it."""
+        has_lease = self._told_guesses is not None and self._ledger.leader == self._me and self._check_lease()
+        applied, used = self._ledger.state.applied, set()
+        for said in messages:
+            if (end := self._ends.get(said.tunnel)) is None:
+                continue
+            if isinstance(said, Closed):
+                end.scope.cancel()
+            else:
+                end.put(encode(Carried(applied, said.payload, has_lease), CARRIED))
+                used.add(end)
+        with self._peers.batch:
+            for end in used:
+                if end.follower is not None and end.shared < applied:
+                    end.shared = applied
+                    self._ledger.share_commit(end.follower)
+                end.flush()
+
+    def _check_lease(self) -> bool:
+        """Return whether this leader has a read lease. If not, request one for a series of messages."""
+        if self._ledger.has_lease():
+            return True
+        now = trio.current_time()
+        if self._lease_asked_at + SERIES_S < now < self._unleased_at + SERIES_S:
+            self._lease_asked_at = now
+            self._ledger.try_read_barrier(lambda is_confirmed: None)  # only the lease is wanted
+        self._unleased_at = now
+        return False
 
     async def run(self, say: Callable[[AboutLocks], None]) -> None:
         """For one life of the process: tell it where the locks are kept, whenever that changes."""
-        self._say, self._told_level = say, 0
+        self._say, self._told_level, self._told_guesses = say, 0, None
         self._tell_level()
         self._started.set()
         try:
@@ -159,6 +210,10 @@ class LockTunnels:
         if self._told_level < ADVISORY_LEVEL <= mesh.feature_level:
             self._say(AdvisoryLocksKnown())
         self._told_level = mesh.feature_level
+        guesses = GuessesKnown(self._ledger.configuration.includes(self._me))
+        if mesh.feature_level >= GUESSES_LEVEL and guesses != self._told_guesses:
+            self._say(guesses)
+            self._told_guesses = guesses
 
     async def _reach(self, leader: NodeId, say: Callable[[AboutLocks], None], is_part_time: bool) -> None:
         """Have a tunnel to the leader. While it gives none, as an older program does, the process keeps its own locks,
@@ -195,6 +250,7 @@ class LockTunnels:
         if self._ledger.leader != self._me:
             raise UnavailableError("this node is not the leader")
         with self._end() as end:
+            end.follower = caller.node_id
             try:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._carry, end, tunnel)
@@ -220,7 +276,10 @@ class LockTunnels:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(end.send, tunnel)
                 decoder = Decoder[Carried](CARRIED)
-                while received := await tunnel.receive_some(RECEIVED_BYTES_MAX):
+                receive: Callable[[int], Awaitable[bytes]] = tunnel.receive_some
+                if isinstance(tunnel, RemoteTunnel):
+                    receive = partial(tunnel.receive_declined, partial(self._hand_over_now, end, decoder))
+                while received := await receive(RECEIVED_BYTES_MAX):
                     for carried in decoder.feed(received):
                         await self._hand_over(end, carried)
                 nursery.cancel_scope.cancel()
@@ -231,9 +290,31 @@ class LockTunnels:
             with trio.CancelScope(shield=True):  # it waits for nobody
                 await tunnel.aclose()
 
+    def _hand_over_now(self, end: _End, decoder: Decoder[Carried], received: bytes) -> bool:
+        """Deliver whole messages in the link's callback. Return False, and deliver none, if the task has to."""
+        if self._say is None or not decoder.is_empty or end.scope.cancel_called:
+            return False
+        own = Decoder[Carried](CARRIED)
+        try:
+            messages = list(own.feed(received))
+        except FreecloudError:  # the task will meet the same error
+            return False
+        if not own.is_empty or not all(map(self._has_applied, messages)):
+            return False
+        for carried in messages:
+            end.is_known = True
+            self._say(Passed(end.number, carried.payload, carried.has_lease))
+        return True
+
+    def _has_applied(self, carried: Carried) -> bool:
+        return self._ledger.state.applied >= carried.applied and self._ledger.state.is_in_sync
+
     async def _hand_over(self, end: _End, carried: Carried) -> None:
         deadline = trio.current_time() + HAND_OVER_S
-        if self._ledger.state.applied < carried.applied:
+        if not self._has_applied(carried) and self._told_guesses == GuessesKnown(is_replica=True):
+            with trio.move_on_after(SHARED_S):  # a leader of an older version sends no entries for a message
+                await self._ledger.wait_index(carried.applied, deadline=deadline)
+        if not self._has_applied(carried):
             await self._ledger.read_barrier(deadline=deadline)  # who only waits is told with the next heartbeat
         if self._say is None:
             self.wanted.set()
@@ -242,4 +323,4 @@ class LockTunnels:
         if self._say is None:
             raise DeadlineError("timed out starting the database process")
         end.is_known = True
-        self._say(Passed(end.number, carried.payload))
+        self._say(Passed(end.number, carried.payload, carried.has_lease))

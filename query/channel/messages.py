@@ -183,6 +183,14 @@ class AdvisoryLocksKnown:
     """Announces that all nodes support advisory locks (feature level `ADVISORY_LEVEL`)."""
 
 
+@CHANNEL.message("guesses-known")
+@dataclass(frozen=True, slots=True)
+class GuessesKnown:
+    """Announces that all nodes support guessed lock requests (feature level `GUESSES_LEVEL`)."""
+
+    is_replica: bool  # the leader sends this node its entries; an observer has to request them
+
+
 @CHANNEL.message("passed")
 @dataclass(frozen=True, slots=True)
 class Passed:
@@ -190,6 +198,7 @@ class Passed:
 
     tunnel: int
     payload: bytes
+    is_current: bool = False  # this node has applied every write that was complete when the leader sent the message
 
 
 @CHANNEL.message("closed")
@@ -229,7 +238,7 @@ class HolderAnswer:
     response: bytes
 
 
-AboutLocks = KeeperAt | TenuresKnown | AdvisoryLocksKnown | Passed | Closed
+AboutLocks = KeeperAt | TenuresKnown | AdvisoryLocksKnown | GuessesKnown | Passed | Closed
 Call = Propose | ReadBarrier | Age
 AboutTraces = SetTracing | SpanBatch
 AboutHolders = AskHolder | HolderAnswer
@@ -248,6 +257,11 @@ class Decoder(Generic[Heard]):
     def __init__(self, codec: Codec) -> None:
         self._codec = codec
         self._pending = bytearray()
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no part of a message is buffered."""
+        return not self._pending
 
     def feed(self, received: bytes) -> Iterator[Heard]:
         """Every message that these bytes complete.

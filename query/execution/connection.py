@@ -42,6 +42,7 @@ SESSION_READERS = ("currval_oid", "lastval", "show_config_by_name", "show_config
 
 VOLATILE_NAMES = frozenset(map(sql_name, (*VOLATILE, "lock_row", *SESSION_READERS)))
 SET_CONFIG = sql_name("set_config_by_name")
+RANDOM_UUID = sql_name("gen_random_uuid")
 
 Defined = tuple[tuple[str, int, int], ...]
 
@@ -66,6 +67,10 @@ class Connection:
         """The session's host of user-defined code, once it has run any."""
         self.is_calling = False
         """A user-defined function is running inside a statement."""
+        self.is_trial = False
+        """The statement runs only to find its locks; see `query.session.dispatch.trial_runs`."""
+        self.trial_uuids: deque[Value] = deque()
+        """The random UUIDs of that run. The real run gets the same ones, so that it needs the same key locks."""
         self._known: set[str] = set()
         self._given: list[Sequence[Row]] = []  # from `cursor_over` to its virtual table
         self._session: tuple[Access, Overlay, Runner] | None = None
@@ -212,7 +217,15 @@ class Connection:
         call, name = self._called(does, needed.types), needed.name
         if name not in VOLATILE_NAMES:
             return call
+        if name == RANDOM_UUID:
+            call = partial(self._random_uuid, call)
         return lambda *given: call(*given) if self.routines is None else self.routines.call_volatile(name, call, given)
+
+    def _random_uuid(self, generate: Callable[[], Value]) -> Value:
+        if self.is_trial:
+            self.trial_uuids.append(generate())
+            return self.trial_uuids[-1]
+        return self.trial_uuids.popleft() if self.trial_uuids else generate()
 
     def _call_routine(self, *arguments: Value) -> Any:
         return self.host().call(*arguments)

@@ -33,6 +33,9 @@ class SlowStatements:
             del self._passes[statement]
         return not left
 
+    def __contains__(self, statement: int) -> bool:
+        return statement in self._passes
+
     def was_long(self, statement: int) -> None:
         """Record that a statement exceeded its time slice."""
         self._passes[statement] = PASSES

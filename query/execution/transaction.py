@@ -399,6 +399,12 @@ class Transaction:
             self._images = Images(self.tools.connection, self.registration)
         return self._images
 
+    def undo_trial(self, version: int) -> list[Taken]:
+        """Undo a statement's trial run, and return the sequence values that it drew without putting them back."""
+        taken, self.taken = self.taken, []
+        self._again(version)
+        return taken
+
     def _again(self, version: int) -> None:
         """Undo the statement's writes and put back its sequence values, before it restarts."""
         self.tools.overlay.undo(version)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import accumulate, count
+from math import inf
 
 from mesh.dataclass import dataclass
 from mesh.loop.future import OneShotFuture
@@ -17,7 +18,7 @@ from query.execution.concurrency.locks import UPDATE, RowLocks, deadlock
 from query.execution.runner import Runner
 from query.locking.advisory.messages import InSession
 from query.locking.insert_locks import HeldInsertLocks
-from query.locking.messages import ASKED_BYTES_MAX, LAYERS_MAX, Ask, Granted, LetGo, ToKeeper, Want
+from query.locking.messages import ASKED_BYTES_MAX, LAYERS_MAX, Ask, Basis, Granted, LetGo, ToKeeper, Want
 from query.store.entries import NO_TENURE
 
 KEYS_HELD_MAX = 100_000
@@ -55,7 +56,14 @@ class LockClient:
         """The last one that it has told."""
         self._numbers = count(1)
         self.holders: dict[Holder, int] = {}
-        self._asked: dict[int, OneShotFuture[Granted | None]] = {}
+        self._asked: dict[int, Callable[[Granted | None], None]] = {}
+        self._queued: dict[Holder, int] = {}  # the waiting request of each fast-path statement
+        self.guessed: set[Holder] = set()
+        """The transactions whose last lock layer has only guessed locks, which no statement relies on yet."""
+        self.is_reply_current = False
+        """While a request's callback runs: whether the reply also served as a read barrier."""
+        self.leased_at = -inf
+        """When the last answered guess was sent, if the leader had a read lease then."""
 
     async def obtain(
         self, holder: Holder, wants: Sequence[Want], runner: Runner, *, is_last: bool = False
@@ -67,17 +75,11 @@ class LockClient:
         Raises:
             SqlError: 40P01; 40001, no keeper stays; as `Runner.wait_lock`.
         """
-        if holder.keys_got >= KEYS_HELD_MAX:
-            wants = [want for want in wants if not want.is_key or want.strength != UPDATE]
-        left = new = [want for want in wants if not self._has(holder, want)]
-        if new:  # `as_parent` goes with its rows each time: it may be an earlier keeper who has granted that
-            left = [want for want in wants if want.oid < 0 and want not in new] + new
+        left = new = self.settle(holder, wants)
         waits, times_let_go = False, holder.times_let_go
         while left:
             fit = sum(size <= ASKED_BYTES_MAX for size in accumulate(want.size for want in left))
-            number, layer = next(self._numbers), min(len(holder.layers) - 1, LAYERS_MAX)
-            name = self.name_of(holder)
-            ask = Ask(number, name, _merged(holder), layer, tuple(left[:fit]), waits, is_last)
+            ask = self._request(holder, left[:fit], waits=waits, is_last=is_last)
             granted = await self._answer(ask, runner.wait_lock if waits else runner.wait)
             if holder.times_let_go != times_let_go:  # by another task, while the answer was on its way
                 return LockResult(is_anew=True)
@@ -86,8 +88,7 @@ class LockClient:
                 if holder.lapses > LAPSES_MAX:
                     raise SqlError("40001", "could not serialize access: the node that manages locks is not responding")
                 return LockResult(is_anew=True)
-            for want in left[: granted.count]:
-                self._note(holder, want, is_last=is_last)
+            self.note(holder, left[: granted.count], is_last=is_last)
             left = left[granted.count :]
             if granted.is_deadlock:
                 raise deadlock()
@@ -95,6 +96,59 @@ class LockClient:
                 return LockResult(is_anew=True, refused=left[0], taken=granted.taken)
             waits |= granted.count < fit
         return LockResult(waits, new)
+
+    def settle(self, holder: Holder, wants: Sequence[Want]) -> list[Want]:
+        """Return the locks that a statement has to request. If it has to, first release the ones that it guessed.
+
+        Waiting with a lock that the statement does not need could cause a deadlock.
+        """
+        missing = self.missing(holder, wants)
+        if missing and holder in self.guessed:
+            self.drop_guess(holder)
+            return self.missing(holder, wants)
+        self.guessed.discard(holder)
+        return missing
+
+    def drop_guess(self, holder: Holder) -> None:
+        """Release a transaction's guessed locks, unless its statement has come to rely on them."""
+        if holder in self.guessed:
+            self._locks.release(holder, kept=len(holder.layers) - 1)
+
+    def missing(self, holder: Holder, wants: Sequence[Want]) -> list[Want]:
+        """Return those of these locks that the transaction has to request."""
+        if holder.keys_got >= KEYS_HELD_MAX:
+            wants = [want for want in wants if not want.is_key or want.strength != UPDATE]
+        new = [want for want in wants if not self._has(holder, want)]
+        # `as_parent` goes with its rows each time: it may be an earlier keeper who has granted that
+        return new and [want for want in wants if want.oid < 0 and want not in new] + new
+
+    def ask_soon(
+        self,
+        holder: Holder,
+        wants: Sequence[Want],
+        tell: Callable[[Granted | None], None],
+        *,
+        is_last: bool,
+        basis: Basis | None = None,
+    ) -> None:
+        """Request locks that fit into one message, without a task. The caller must `note` or release what it gets.
+
+        Args:
+            tell: Called later with the reply, or with None if the tunnel ends. It is not called if the request waits
+                and the transaction releases locks meanwhile.
+            basis: Makes the request a guess. Any other request waits for its locks.
+        """
+        ask = self._request(holder, wants, waits=basis is None, is_last=is_last, basis=basis)
+        self._asked[ask.number] = tell
+        if ask.waits:
+            self._queued[holder] = ask.number
+        self._say(ask)
+
+    def _request(
+        self, holder: Holder, wants: Sequence[Want], *, waits: bool, is_last: bool, basis: Basis | None = None
+    ) -> Ask:
+        number, layer = next(self._numbers), min(len(holder.layers) - 1, LAYERS_MAX)
+        return Ask(number, self.name_of(holder), _merged(holder), layer, tuple(wants), waits, is_last, basis)
 
     def name_of(self, holder: Holder) -> int:
         """Return the number by which the keeper knows a transaction until it ends."""
@@ -110,12 +164,13 @@ class LockClient:
         """None: the tunnel has ended, as it does when the keeper is silent."""
         if self._locks.keeper is not self:
             return None
-        answer = self._asked[ask.number] = OneShotFuture[Granted | None]()
+        answer = OneShotFuture[Granted | None]()
+        self._asked[ask.number] = answer.set_result
         try:
             self._say(ask)
             await wait(answer.wait)
         finally:
-            del self._asked[ask.number]
+            self._asked.pop(ask.number, None)
         return answer.result if self._locks.keeper is self else None
 
     def _has(self, holder: Holder, want: Want) -> bool:
@@ -123,30 +178,36 @@ class LockClient:
             return self._locks.tables.has(holder, want.oid, want.mode)
         return holder.has(want.oid, want.rows()[want.oid], want.strength)
 
-    def _note(self, holder: Holder, want: Want, *, is_last: bool) -> None:
-        if want.mode:
-            self._locks.tables.give(holder, want.oid, want.mode)
-        else:
-            holder.keys_got += len(want.numbers) if want.is_key and want.strength == UPDATE else 0
-            self._locks.give(holder, want.rows(), want.strength, are_keys=want.is_key and not is_last)
+    def note(self, holder: Holder, granted: Sequence[Want], *, is_last: bool) -> None:
+        """Record granted locks in this process's lock table."""
+        for want in granted:
+            if want.mode:
+                self._locks.tables.give(holder, want.oid, want.mode)
+            else:
+                holder.keys_got += len(want.numbers) if want.is_key and want.strength == UPDATE else 0
+                self._locks.give(holder, want.rows(), want.strength, are_keys=want.is_key and not is_last)
 
     def release(self, holder: Holder, kept: int | None) -> None:
         """See `RowLocks.release`."""
         self.permits.release(holder)
+        self.guessed.discard(holder)
+        self._asked.pop(self._queued.pop(holder, 0), None)  # the lock manager drops that request without a reply
         name = self.holders.pop(holder, None) if kept is None else self.holders.get(holder)
         if name is not None:
             self._say(LetGo(name, _merged(holder), kept and min(kept, LAYERS_MAX), holder.has_committed))
 
-    def take(self, granted: Granted) -> None:
-        """An answer has come; who asked may have given up."""
-        if (answer := self._asked.get(granted.number)) is not None:
-            answer.set_result(granted)
+    def take(self, granted: Granted, *, is_current: bool) -> None:
+        """Pass a reply to its requester, unless that has given up. See `Passed` for `is_current`."""
+        self.is_reply_current = is_current
+        if (tell := self._asked.pop(granted.number, None)) is not None:
+            tell(granted)
 
     def end(self) -> None:
         """The tunnel is gone, and the locks with it."""
         self.permits.lapse()
-        for answer in self._asked.values():
-            answer.set_result(None)
+        self.guessed.clear()
+        while self._asked:
+            self._asked.popitem()[1](None)
 
 
 def _merged(holder: Holder) -> int:

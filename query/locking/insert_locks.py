@@ -37,6 +37,9 @@ class HeldInsertLocks:
     def __bool__(self) -> bool:
         return bool(self._held or self._returning)
 
+    def covers(self, scope: Scope) -> bool:
+        return scope in self._held
+
     def use(self, holder: Holder, scope: Scope) -> bool:
         """Whether this transaction may insert without asking. Nothing may follow then but its commit."""
         self._inserts[scope] += 1

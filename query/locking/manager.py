@@ -19,6 +19,7 @@ from query.execution.concurrency.locked_rows import SKIP_LOCKED
 from query.execution.concurrency.locks import BlockedRequest, RowLocks
 from query.execution.concurrency.row_numbers import PAGE
 from query.execution.concurrency.table_locks import AGAINST_WRITING, MODES
+from query.locking.guesses import GuessChecker
 from query.locking.insert_locks import GrantedInsertLocks
 from query.locking.messages import LAYERS_MAX, Ask, FromKeeper, Granted, LetGo, Want
 from query.store.entries import SQL, Commit
@@ -35,11 +36,14 @@ class LockManager:
     Args:
         locks: This process's lock table.
         access: Proposes entries through the local node.
+        checker: Detects stale guesses.
         say: Sends a message to the other node.
     """
 
-    def __init__(self, locks: RowLocks, access: Access, say: Callable[[FromKeeper], None]) -> None:
-        self._locks, self._access, self._say = locks, access, say
+    def __init__(
+        self, locks: RowLocks, access: Access, checker: GuessChecker, say: Callable[[FromKeeper], None]
+    ) -> None:
+        self._locks, self._access, self._checker, self._say = locks, access, checker, say
         self.permits = GrantedInsertLocks(locks, say)
         self.holders: dict[int, Holder] = {}
         self._requests: dict[int, _Request] = {}  # the last one of each
@@ -59,6 +63,10 @@ class LockManager:
             before.end()
         holder = self.holders.setdefault(said.holder, Holder())
         holder.follow(said.merged, layer)
+        if isinstance(said, Ask) and said.basis is not None:
+            is_granted = self._checker.is_current(said.basis, said.wants) and self._take_all(holder, said)
+            self._say(Granted(said.number, len(said.wants) if is_granted else 0))
+            return
         if isinstance(said, Ask):
             request = self._requests[said.holder] = _Request(self._locks, self._access, holder, said, self._say)
             request.begin()
@@ -67,6 +75,13 @@ class LockManager:
             del self.holders[said.holder]
         holder.has_committed = said.has_committed
         self._locks.release(holder, kept=said.kept)
+
+    def _take_all(self, holder: Holder, ask: Ask) -> bool:
+        """Take all of a guess's locks without waiting, or none. They are the only ones in their layer."""
+        if all(_take(self._locks, holder, want, is_last=ask.is_last) is None for want in ask.wants):
+            return True
+        self._locks.release(holder, kept=ask.layer)
+        return False
 
     def end(self) -> None:
         """The tunnel is gone: all its locks lapse."""
@@ -79,6 +94,14 @@ class LockManager:
 
 def _is_sound(want: Want) -> bool:
     return want.mode in ("", *MODES) and all(len(page) == PAGE // 8 for _, page in want.pages)
+
+
+def _take(locks: RowLocks, holder: Holder, want: Want, *, is_last: bool) -> Holder | None:
+    if want.mode:
+        return locks.take_table(holder, want.oid, want.mode)
+    if want.is_key:
+        return locks.take_keys(holder, {want.strength: want.rows()}, is_last=is_last)
+    return locks.take(holder, want.rows(), want.strength)
 
 
 class _Request:
@@ -115,11 +138,7 @@ class _Request:
         if want.mode in AGAINST_WRITING:
             self._closing.close()
             self._closing.enter_context(locks.tables.closing(holder, want.oid, locks.writers(want.oid)))
-        if want.mode:
-            return locks.take_table(holder, want.oid, want.mode)
-        if want.is_key:
-            return locks.take_keys(holder, {want.strength: want.rows()}, is_last=self._ask.is_last)
-        return locks.take(holder, want.rows(), want.strength)
+        return _take(locks, holder, want, is_last=self._ask.is_last)
 
     def _answer(self, is_deadlock: bool) -> None:
         self._closing.close()

@@ -6,10 +6,12 @@ from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 from itertools import islice
 
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.versioned import Codec, Limits
 from query.execution.concurrency.locks import FEW_ROWS, UPDATE, Keys
 from query.execution.concurrency.row_numbers import PAGE, RowNumbers
+from query.store.entries import GUESSES_LEVEL
 
 LOCKS = Codec(Limits(total_bytes_max=256 * 1024))
 
@@ -72,6 +74,14 @@ def keys_wanted(keys: Keys) -> Iterator[Want]:
                 yield from rows_wanted(key, strength, values, is_key=True)
 
 
+@dataclass(frozen=True, slots=True)
+class Basis:
+    """The state of a follower's copy from which it guessed a statement's locks."""
+
+    index: int  # of the last log entry in that copy
+    tables: tuple[int, ...]  # in which a change to any row, and not only to a requested one, makes the guess stale
+
+
 @LOCKS.message("locks.ask")
 @dataclass(frozen=True, slots=True)
 class Ask:
@@ -84,6 +94,7 @@ class Ask:
     wants: tuple[Want, ...]
     waits: bool
     is_last: bool  # see `RowLocks.take_keys`
+    basis: Basis | None = added(GUESSES_LEVEL, None)  # makes it a guess, which is granted completely or not at all
 
 
 @LOCKS.message("locks.granted")

@@ -11,11 +11,12 @@ import trio
 
 from mesh.errors import FreecloudError, ProtocolError, UpgradeNeeded
 from query.access import NEWEST_S, Access
-from query.channel.messages import AboutLocks, AdvisoryLocksKnown, Closed, KeeperAt, Passed, TenuresKnown
+from query.channel.messages import AboutLocks, AdvisoryLocksKnown, Closed, GuessesKnown, KeeperAt, Passed, TenuresKnown
 from query.execution.concurrency.locks import RowLocks
 from query.locking.advisory.messages import Reply, ToManager
 from query.locking.advisory.node import AdvisoryNode, Link
 from query.locking.client import LockClient
+from query.locking.guesses import GuessChecker
 from query.locking.manager import HOLDERS_MAX, LockManager
 from query.locking.messages import LOCKS, FromKeeper, Granted, PartTime, Permitted, Tenure, ToKeeper, WantsPermit
 from query.store.entries import SQL
@@ -36,6 +37,7 @@ class TunnelEnds:
     def __init__(self, locks: RowLocks, access: Access, say: Callable[[Passed | Closed], None]) -> None:
         self._locks, self._access, self._say = locks, access, say
         self._to_keeper = 0
+        self._checker = GuessChecker(access)
         self._keepers: dict[int, LockManager] = {}
         self._part_time: set[int] = set()  # the tunnels from such nodes
         self._must_introduce = False  # this part-time node has sent nothing through its tunnel yet
@@ -61,9 +63,7 @@ class TunnelEnds:
         locks = self._locks
         match message:
             case KeeperAt(tunnel, is_leader, is_part_time):
-                if locks.keeper is not None:
-                    locks.keeper.end()
-                self._to_keeper = tunnel
+                before, self._to_keeper = locks.keeper, tunnel
                 locks.is_part_time = self._must_introduce = is_part_time and not is_leader
                 locks.go_by(LockClient(locks, partial(self._pass, tunnel)) if tunnel else None)
                 if is_leader:
@@ -72,15 +72,19 @@ class TunnelEnds:
                     self._advisory.follow(Link(partial(self._pass, tunnel), locks.keeper.name_of))
                 else:
                     self._advisory.follow(None)
+                if before is not None:  # last, because its callbacks may start statements
+                    before.end()
             case AdvisoryLocksKnown():
                 self._advisory.is_supported = True
+            case GuessesKnown(is_replica):
+                locks.may_guess, locks.is_replica = True, is_replica
             case TenuresKnown():
                 self._begin_tenure()
             case Closed(tunnel):
                 self._close(tunnel)
-            case Passed(tunnel, payload):
+            case Passed(tunnel, payload, is_current):
                 try:
-                    self._hear(tunnel, payload)
+                    self._hear(tunnel, payload, is_current=is_current)
                 except (ProtocolError, UpgradeNeeded) as error:
                     logger.warning("invalid lock message from another node: %s", error)
                     self._say(Closed(tunnel))
@@ -123,11 +127,11 @@ class TunnelEnds:
         if (tenure := self._locks.tenure) is not None:
             self._pass(tunnel, Tenure(sub_epoch(tenure, tunnel) if tunnel in self._part_time else tenure))
 
-    def _hear(self, tunnel: int, payload: bytes) -> None:
+    def _hear(self, tunnel: int, payload: bytes, *, is_current: bool) -> None:
         said: object = LOCKS.decode(payload)
         if tunnel == self._to_keeper and self._locks.keeper is not None:
             if isinstance(said, Granted):
-                self._locks.keeper.take(said)
+                self._locks.keeper.take(said, is_current=is_current)
             elif isinstance(said, Permitted):
                 self._locks.keeper.permits.take(said)
             elif isinstance(said, Tenure):
@@ -140,7 +144,7 @@ class TunnelEnds:
         if not isinstance(said, ToKeeper | ToManager):
             raise ProtocolError("unexpected reply sent to the lock manager")
         if tunnel not in self._keepers:
-            self._keepers[tunnel] = LockManager(self._locks, self._access, partial(self._pass, tunnel))
+            self._keepers[tunnel] = LockManager(self._locks, self._access, self._checker, partial(self._pass, tunnel))
             if isinstance(said, PartTime):
                 self._part_time.add(tunnel)
             self._tell_tenure(tunnel)

@@ -30,7 +30,7 @@ from query.parse.statement import is_one, parse, split
 from query.prepared import Execution, Prepared, Row
 from query.session.config import set_commands
 from query.session.config.read_levels import NEWEST, see
-from query.session.dispatch import commands, confirmed_reads, fast_path, offload
+from query.session.dispatch import commands, confirmed_reads, fast_path, offload, trial_runs
 from query.session.dispatch.described_types import made_sure
 from query.session.dispatch.queries import open_reading, read_asking
 from query.session.dispatch.retries import TRIES_MAX, execute_within
@@ -366,11 +366,27 @@ class SqlSession:
     ) -> Execution:
         state = self.state
         is_leased = state.is_leased()
+        if not is_leased and trial_runs.is_useful(state, prepared, transaction, is_last=is_last):
+            async with trial_runs.caught_up_and_locked(state, prepared, parameters, transaction, is_last=is_last):
+                return await self._execute_begun(prepared, parameters, transaction, is_last=is_last, is_leased=False)
         if (result := await self._catch_up(prepared, parameters, is_leased=is_leased)) is not None:
             return result
         if state.held is not None:
             await offload.mind_catalog(state)
         transaction.begin_statement(state.stored_catalog())
+        return await self._execute_begun(prepared, parameters, transaction, is_last=is_last, is_leased=is_leased)
+
+    async def _execute_begun(
+        self,
+        prepared: PreparedStatement,
+        parameters: Sequence[Value],
+        transaction: Transaction,
+        *,
+        is_last: bool,
+        is_leased: bool,
+    ) -> Execution:
+        """Execute a statement that its transaction has begun, after a read barrier or under a read lease."""
+        state = self.state
         plan = await self._plan(prepared, transaction.catalog)
         if plan.calls_routines and not prepared.is_fixed:
             return await commands.host_of(state).execute_calling(prepared, parameters, is_last=is_last)

@@ -40,6 +40,9 @@ DEFAULT_PRIVILEGES_LEVEL = 28
 READERS_LEVEL = 30
 """The cluster feature level that adds GRANT SELECT ON DATABASE, for read-only logins to managed databases."""
 
+GUESSES_LEVEL = 30
+"""The cluster feature level that adds guessed lock requests; see `query.locking.guesses`."""
+
 SHARDS_LEVEL = 17
 """The cluster feature level that adds sharded tables and attached PostgreSQL servers."""
 

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
 from bench.meshes import scratch
+from query.store.entries import GUESSES_LEVEL
+from tests.acceptance.test_released_mesh import upgrade, use_released_version
+from tests.acceptance.test_second_release import levels
 from tests.acceptance.test_sql_guarantees import DONE, needs_programs, told, value
 from tests.e2e.bank_clients import Connection, connect
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, cluster, wait_until
 from tests.e2e.pgbench import open_branches, pgbench, unbalanced
+from tests.old_versions import THIRD_RELEASE
 
 ADD = "UPDATE counts SET n = n + 1"
 ROWS = 5000
@@ -59,8 +65,35 @@ def waiting(node: Daemon, text: str) -> Future[str]:
 @needs_programs
 def test_pgbench_through_all_nodes_at_once_has_no_failure(mesh: Cluster) -> None:
     open_branches(mesh.nodes[0])
-    words = "--no-vacuum", "--protocol=prepared", "--client=2", "--transactions=20"
+    transfer_through_all(mesh)
 
+
+@pytest.mark.nightly
+@needs_programs
+def test_released_nodes_share_their_locks_with_new_ones_in_both_roles(tmp_path: Path) -> None:
+    with scratch() as folder, cluster(folder) as mesh:
+        use_released_version(mesh, tmp_path, THIRD_RELEASE)
+        mesh.start(3)
+        open_branches(mesh.nodes[0])
+        old, new, last = leader_first(mesh)
+        for node in (new, last):
+            upgrade(node)
+            mesh.settle()
+        transfer_through_all(mesh)
+        old.signal_daemon(signal.SIGTERM)
+        wait_until("the old daemon has exited", lambda: old.pid is None)
+        wait_until("a new node leads", lambda: mesh.leader() in (new, last))
+        assert old.up().status == 0
+        mesh.settle()
+        transfer_through_all(mesh)
+        assert levels(mesh) == {GUESSES_LEVEL - 1}
+        upgrade(old)
+        wait_until("the feature level is raised", lambda: min(levels(mesh)) >= GUESSES_LEVEL)
+        transfer_through_all(mesh)
+
+
+def transfer_through_all(mesh: Cluster) -> None:
+    words = "--no-vacuum", "--protocol=prepared", "--client=2", "--transactions=20"
     with ThreadPoolExecutor(3) as threads:
         for done in threads.map(lambda node: pgbench(node, *words), mesh.nodes):
             assert "processed: 40/40" in done.stdout, done.stdout + done.stderr

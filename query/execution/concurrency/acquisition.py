@@ -55,7 +55,7 @@ async def take_changed(
             other = locks.take(holder, {each.table.oid: each.numbers}, each.strength)
     if other is None and keys:
         if transaction.tools.runner.was_aside and not is_last and any(each.written.conflict for each in found):
-            races.layer_of_keys = _new_layer(transaction)
+            races.layer_of_keys = new_layer(transaction)
         other = locks.take_keys(holder, keys, is_last=is_last)
     return other
 
@@ -75,7 +75,7 @@ async def is_late(transaction: Transaction, found: Sequence[Changed], races: Rac
     return False
 
 
-def _new_layer(transaction: Transaction) -> int:
+def new_layer(transaction: Transaction) -> int:
     """Start a layer, a group of locks that the transaction can release separately, and return its number.
 
     Earlier layers since the last savepoint are merged first.
@@ -108,7 +108,9 @@ def _give_back_unwanted(transaction: Transaction, found: Sequence[Changed], keys
     rows = [each.numbers for each in found]
     wanted = rows, [len(values) if any(rows) else values for each in keys.values() for values in each.values()]
     if not races.asked_for:
-        _new_layer(transaction)
+        keeper = transaction.tools.locks.keeper
+        if keeper is None or transaction.holder not in keeper.guessed:  # a guess has begun the layer
+            new_layer(transaction)
     elif wanted != races.asked_for and sum(map(len, rows)) <= FEW_ROWS:
         give_back_keys(transaction, races)
     races.asked_for = wanted
@@ -226,27 +228,32 @@ async def take_table(transaction: Transaction, table: int, mode: str, *, wait: b
         raise SqlError("55P03", f'could not obtain lock on relation "{transaction.catalog.table(table).name}"')
 
 
-async def _ask(transaction: Transaction, found: Sequence[Changed], keys: Keys, *, is_last: bool) -> LockResult:
-    tools, locked = transaction.tools, transaction.locked
+def wants_of(transaction: Transaction, found: Sequence[Changed], keys: Keys) -> list[Want]:
+    """Return the locks that a statement needs from the remote lock manager, in the order in which they are taken."""
+    locked = transaction.locked
     shared = [each for each in found if transaction.stored.find(each.table.oid) is not None]
     targets: set[int] = set()
     if not shared:  # a new table is private, but the tables it references are not, and the commit needs the lock epoch
         targets = {key.target for each in found for key in each.table.foreign_keys} & transaction.stored.objects.keys()
         keys = {KEY_SHARE: {oid: rows for oid, rows in keys.get(KEY_SHARE, {}).items() if oid in targets}}
+    tables = {each.table.oid for each in shared} | {table for table, _, _ in locked.wanted}
+    wants = [Want(table, WRITING) for table in sorted(tables.union(targets, locked.parents))]
+    for (table, strength, wait), numbers in locked.wanted.items():
+        wants += rows_wanted(table, strength, numbers, wait)
+    for each in shared:
+        wants += rows_wanted(each.table.oid, each.strength, each.numbers)
+    return [*wants, *keys_wanted(keys)]
 
-    def wanted() -> list[Want]:
-        tables = {each.table.oid for each in shared} | {table for table, _, _ in locked.wanted}
-        wants = [Want(table, WRITING) for table in sorted(tables.union(targets, locked.parents))]
-        for (table, strength, wait), numbers in locked.wanted.items():
-            wants += rows_wanted(table, strength, numbers, wait)
-        for each in shared:
-            wants += rows_wanted(each.table.oid, each.strength, each.numbers)
-        return [*wants, *keys_wanted(keys)]
 
-    rows = sum(map(len, locked.wanted.values())) + sum(len(each.numbers) for each in shared)
-    if KEY_SHARE in keys:
-        rows += sum(map(len, keys[KEY_SHARE].values()))
-    wants = wanted() if rows <= FEW_ROWS else await tools.runner.run(wanted, is_long=True)
+def has_few_rows(transaction: Transaction, found: Sequence[Changed], keys: Keys) -> bool:
+    """Return whether a statement locks so few rows that `wants_of` may run on the event loop."""
+    rows = sum(map(len, transaction.locked.wanted.values())) + sum(len(each.numbers) for each in found)
+    return rows + sum(map(len, keys.get(KEY_SHARE, {}).values())) <= FEW_ROWS
+
+
+async def _ask(transaction: Transaction, found: Sequence[Changed], keys: Keys, *, is_last: bool) -> LockResult:
+    tools, locked, wanted = transaction.tools, transaction.locked, partial(wants_of, transaction, found, keys)
+    wants = wanted() if has_few_rows(transaction, found, keys) else await tools.runner.run(wanted, is_long=True)
     if tools.locks.keeper is None:  # this node has become the leader meanwhile
         return LockResult(is_anew=True)
     obtained = await tools.locks.keeper.obtain(transaction.holder, wants, tools.runner, is_last=is_last)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import TYPE_CHECKING
 
@@ -26,8 +26,8 @@ class Holder:
 
     None for key values, whose locks are not granted in queue order.
     """
-    in_the_way: tuple[object, Mapping[Holder, int]] | None = None
-    """The last denied table lock request, and the holders that blocked it with their release counts."""
+    in_the_way: tuple[object, Sequence[Holder], Callable[[Holder], bool]] | None = None
+    """The last denied table lock request, the holders that blocked it, and a test of whether one still does."""
     merged: int | None = None
     """The lowest lock layer that others were merged into since the last report to the lock manager."""
     keys_got = 0
@@ -162,7 +162,7 @@ class Holder:
             return set()
         if others is None or others[0] is not self.refused:
             return {first}
-        return {first, *(each for each, times in others[1].items() if each.times_let_go == times)}
+        return {first, *filter(others[2], others[1])}
 
 
 Scope = tuple[int, ...]

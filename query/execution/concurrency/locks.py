@@ -84,6 +84,10 @@ class RowLocks:
         """The lock epoch of this process's locks; None if the mesh does not use lock epochs."""
         self.is_part_time = False
         """Whether this is a part-time node, whose commits count only with locks from the leader."""
+        self.may_guess = False
+        """Whether every lock manager accepts guesses; see `query.locking.guesses`."""
+        self.is_replica = False
+        """Whether the leader sends this node the committed entries together with a lock reply."""
         self.permits: list[CachedInsertLock] = []
         """The cached insert locks granted to other nodes, and to local transactions by `let_refer`."""
         self.are_handed_on = False
@@ -259,9 +263,12 @@ class RowLocks:
                 return None
             others += self.tables.against(holder, table, mode)
             who = next(filter(holder.is_waited_for, others), who)  # an idle blocker must not hide a deadlock
-            holder.in_the_way = holder.refused, {each: each.times_let_go for each in others}
+            holder.in_the_way = holder.refused, others, partial(self._blocks_table, table, mode)
             holder.refused_at = who.times_let_go
             return who
+
+    def _blocks_table(self, table: int, mode: str, other: Holder) -> bool:
+        return self.tables.conflicts(other, table, mode) or (mode in AGAINST_WRITING and has_rows_of(other, table))
 
     def _with_rows_of(self, table: int, but: Holder) -> list[Holder]:
         noted = (other for (whose, _), each in self._holders.items() if whose == table for other in each)

@@ -123,6 +123,10 @@ class TableLocks:
             if other is not holder and not EXCLUDED[mode].isdisjoint(tables.get(table, ())):
                 yield other
 
+    def conflicts(self, other: Holder, table: int, mode: str) -> bool:
+        """Return whether a holder's locks on the table conflict with this mode."""
+        return not EXCLUDED[mode].isdisjoint(self._modes.get(other, {}).get(table, ()))
+
     def give(self, holder: Holder, table: int, mode: str) -> None:
         """Record a table lock without checking for conflicts."""
         self._modes.setdefault(holder, {}).setdefault(table, set()).add(mode)

@@ -122,24 +122,36 @@ class FastPathTransaction(Transaction):
         if rows is None or (change.sharded is not None and not self._admit_sharded(change, rows, seen)):
             self._again(tools.overlay.version)
             return None
+        if numbers := {row.number for row in rows if row.number > 0}:
+            if tools.locks.take(self.holder, {change.table.oid: numbers}, change.strength) is not None:
+                self._again(tools.overlay.version)
+                return BlockedRequest(change.table.oid, numbers, change.strength)
+            freed = change.freed_key and not is_last
+            if freed and not self._are_free((), {UPDATE: {change.freed_key: {min(numbers)}}}):
+                self._again(tools.overlay.version)
+                return None
+        return self.write_few(change, rows)
+
+    def find_few(
+        self, change: SmallChange, inputs: Sequence[Value], moment: Callable[[], StatementContext]
+    ) -> list[ChangedRow] | None:
+        """Compute a small write's rows on this node's copy, however old. Return None if the general path is needed."""
+        reads, read = self.tools.short_reads, change.read
+        own = self.tools.overlay.few_of(read.tables)
+        if own is None or read.stored is not reads.known_catalog:
+            return None
+        with suppress(SqlError, NoValueLeft):  # the general path will meet the same error
+            found = reads.local_rows(read, inputs, own, moment if read.written.functions else None)
+            if found is not None and reads.knows_catalog(read):
+                return change.rows(found, self.tools.overlay.new_row)
+        return None
+
+    def write_few(self, change: SmallChange, rows: Sequence[ChangedRow]) -> int:
+        """Record the rows of a small write that holds their locks, and return their number."""
         if rows:
-            table = change.table
-            numbers = {row.number for row in rows if row.number > 0}
-            if numbers:
-                other = tools.locks.take(self.holder, {table.oid: numbers}, change.strength)
-                if other is not None:
-                    self._again(tools.overlay.version)
-                    return BlockedRequest(table.oid, numbers, change.strength)
-                if (
-                    change.freed_key
-                    and not is_last
-                    and not self._are_free((), {UPDATE: {change.freed_key: {min(numbers)}}})
-                ):
-                    self._again(tools.overlay.version)
-                    return None
-            tools.overlay.write(table, table, rows, change.touched)
+            self.tools.overlay.write(change.table, change.table, rows, change.touched)
         for sequence, _, _ in self.taken:
-            tools.sequences.look_ahead(sequence, self.stored)
+            self.tools.sequences.look_ahead(sequence, self.stored)
         return len(rows)
 
     def _admit_sharded(self, change: SmallChange, rows: Sequence[ChangedRow], seen: Batch) -> bool:

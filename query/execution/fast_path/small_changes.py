@@ -31,6 +31,7 @@ class SmallChange:
         "_required",
         "concerns_others",
         "freed_key",
+        "has_simple_locks",
         "is_plain",
         "parents",
         "read",
@@ -55,6 +56,9 @@ class SmallChange:
         self.parents = parents_of(written, table)
         self.freed_key = next(iter(unique_keys(table, read.stored)), 0) if written.kind == "delete" else 0
         """The unique key on which a DELETE takes a dummy lock, or 0; see `ConstraintChecker.note_removal`."""
+        draws = any(name.startswith("pg_nextval") for name in written.functions)
+        self.has_simple_locks = not (self.concerns_others or self.freed_key or (draws and read.tables))
+        """Whether it locks only its table and its rows, and finding those rows has no effects."""
         self.touched = written.changed if written.kind == "update" else None
         """The columns that may change; None for any."""
         self._is_delete = written.kind == "delete"

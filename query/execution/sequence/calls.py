@@ -48,6 +48,8 @@ class SequenceCalls:
         self._usable: tuple[Catalog | None, str, set[int]] = None, "", set()
         self._taken_before: deque[Taken] = deque()
         """The values that the statement drew before a `setval`, to be returned again after its restart."""
+        self.from_trial: deque[Taken] = deque()
+        """The values that the statement drew in its trial run. It gets them again, and so needs the same key locks."""
         self._set: Iterator[SetSequence] | None = None
         """The `setval` calls that earlier attempts of this query have applied; None outside a query."""
 
@@ -60,6 +62,8 @@ class SequenceCalls:
     def next_value(self, sequence: int, transaction: Transaction) -> int:
         if self._taken_before and self._taken_before[0][0] == sequence:
             taken = self._taken_before.popleft()
+        elif (tried := self._next_from_trial(sequence, transaction)) is not None:
+            transaction.taken.append(taken := tried)
         else:
             if (own := transaction.own_sequences(sequence)) is None:
                 if transaction.catalog is not transaction.stored:
@@ -72,6 +76,12 @@ class SequenceCalls:
             transaction.taken.append(taken)
         self.current[sequence], self.current[0] = taken[1], sequence
         return taken[1]
+
+    def _next_from_trial(self, sequence: int, transaction: Transaction) -> Taken | None:
+        while self.from_trial and self.from_trial[0][0] == sequence:
+            if not self._values.is_void(taken := self.from_trial.popleft(), transaction.stored):
+                return taken
+        return None
 
     def more_values(self, transaction: Transaction, count: int) -> list[int]:
         """Draw more values from the sequence that the statement has just called `nextval` for."""

@@ -45,7 +45,7 @@ class Request(Holder):
         super().__init__()
         self.owner, self.transaction, self.number, self.lock = owner, transaction, asked.number, asked.lock
         self._queue = queue
-        self.in_the_way = None, {}  # makes `is_waited_for` follow all of `awaited`
+        self.in_the_way = None, (), bool  # makes `is_waited_for` follow all of `awaited`
 
     def awaited(self) -> set[Holder]:
         """Return the sessions with a conflicting lock, and the conflicting requests ahead of this one."""

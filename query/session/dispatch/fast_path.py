@@ -28,6 +28,7 @@ from query.parse.command_tree import Begin, Commit
 from query.parse.statement import Statement
 from query.prepared import Row
 from query.session.config.read_levels import QUORUM, STRONG
+from query.session.dispatch.follower_writes import FollowerWrite, is_for_follower
 from query.session.state import SessionState, now_us
 from query.session.utility import transactions
 from query.shards.writing.involvement import is_involved, sharded_tables
@@ -153,6 +154,9 @@ def done_now(state: SessionState, prepared: PreparedStatement, parameters: Seque
     if transaction is None or transaction.is_read_only:
         return None
     small = _small_change(state, prepared, plan.change)
+    if small is not None and is_for_follower(state, small) and not transaction.locked:
+        state.has_own = True
+        return FollowerWrite(state, transaction, small, tuple(parameters), plan.tag, tell).begin()
     if small is not None and not small.read.tables and not state.is_leased():
         return None
     moment = partial(state.moment, state.statement_us)
@@ -190,12 +194,21 @@ def _alone_now(
     if state.place(catalog) is not prepared.place:
         return None
     small = _small_change(state, prepared, change)
-    if small is None or (small.read.tables and not state.shared.access.is_newest()):
+    if small is None:
+        return None
+    asks_leader = not small.scope and is_for_follower(state, small)  # an INSERT may get a cached insert lock instead
+    if small.read.tables and not asks_leader and not state.shared.access.is_newest():
         return None
     state.statement_us = now_us()
     state.statement = prepared.text
     state.transaction = transaction = state.new_transaction(catalog)
     transaction.begin_statement(catalog)
+    if asks_leader:
+
+        def commit(count: int) -> str | None:
+            return _committed_soon(state, transaction, prepared.plan.tag(count), tell, is_alone=True)
+
+        return FollowerWrite(state, transaction, small, parameters, commit, tell).begin()
     own = transaction.own_few(small, is_last=True)
     moment = partial(state.moment, state.statement_us)
     count = None if own is None else transaction.change_few(small, parameters, own, moment, is_last=True)

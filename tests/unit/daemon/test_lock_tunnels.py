@@ -10,8 +10,8 @@ import trio
 
 from consensus.ledger.ledger_entries import ChangeMember, RaiseFeatureLevel
 from daemon.sql.lock_tunnels import LockTunnels
-from query.channel.messages import AboutLocks, Closed, KeeperAt, Passed, TenuresKnown
-from query.store.entries import TENURES_LEVEL
+from query.channel.messages import AboutLocks, Closed, GuessesKnown, KeeperAt, Passed, TenuresKnown
+from query.store.entries import GUESSES_LEVEL, TENURES_LEVEL
 from tests.unit.consensus.test_ledger import LedgerNode, mesh_of, propose, soon
 
 
@@ -46,6 +46,40 @@ async def test_a_question_wakes_the_keeper_whose_answer_comes_behind_its_entries
         await leader.ledger.transfer_leadership(deadline=soon())
         assert Closed(1) in [await keeper.receive(), await keeper.receive()]
         assert await asker.receive() in (KeeperAt(0, is_leader=True), KeeperAt(2))
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("level", [GUESSES_LEVEL - 1, GUESSES_LEVEL])
+async def test_replies_of_any_size_stay_in_order_and_tell_of_a_lease_only_after_the_upgrade(
+    tmp_path: Path, level: int
+) -> None:
+    async with mesh_of(tmp_path, 2, voters=1) as mesh, trio.open_nursery() as nursery:
+        leader, follower = mesh.members
+        await leader.ledger.change_membership(
+            frozenset([leader.node.id]), frozenset([follower.node.id]), deadline=soon()
+        )
+        newer = [ChangeMember(each.node.id, *[None] * 7, feature_level=level) for each in mesh.members]
+        for entry in (*newer, RaiseFeatureLevel(level)):
+            await leader.ledger.propose(entry, deadline=soon())
+        await follower.ledger.read_barrier(deadline=soon())
+        keeping, asking = tunnels_of(leader), tunnels_of(follower)
+        keeper, asker = process_at(keeping, nursery), process_at(asking, nursery)
+        told = [await asker.receive()]
+        while told[-1] != KeeperAt(1):
+            told.append(await asker.receive())
+        assert (GuessesKnown(is_replica=True) in told) is (level == GUESSES_LEVEL)
+        asking.take(Passed(1, b"may I"))
+        while await keeper.receive() != Passed(1, b"may I"):
+            pass
+        for sizes in ([1], [2, 3], [200_000, 4], [5], [40_000, 40_000, 6]):
+            await propose(leader.ledger, str(sizes[0]))
+            await leader.ledger.read_barrier(deadline=soon())
+            applied = leader.ledger.state.applied
+            for size in sizes:
+                keeping.take(Passed(1, bytes(size)))
+            for size in sizes:
+                assert await asker.receive() == Passed(1, bytes(size), is_current=level == GUESSES_LEVEL)
+                assert follower.ledger.state.applied >= applied
         nursery.cancel_scope.cancel()
 
 

@@ -70,6 +70,8 @@ class Replica:
         self._store = StandaloneStore(folder)
         self.spill = self._store.spill
         self.age_s = 0.0
+        self.may_lease = True
+        """If not, as on a follower, every statement needs a read barrier."""
         self._results: list[str | FreecloudError] = []
         self._folder = folder
         self._holders: InProcessHolders | None = None
@@ -112,7 +114,7 @@ class Replica:
         return len(self._results)
 
     def is_newest(self) -> bool:
-        return len(self._results) == len(self._log.entries)
+        return self.may_lease and len(self._results) == len(self._log.entries)
 
     async def read_barrier(self, *, deadline: float) -> None:
         newest = len(self._log.entries)

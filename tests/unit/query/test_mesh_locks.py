@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from functools import partial
 from itertools import count
 from math import inf
@@ -13,7 +14,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from query.channel.messages import AdvisoryLocksKnown, Closed, KeeperAt, Passed, TenuresKnown
+from query.channel.messages import AdvisoryLocksKnown, Closed, GuessesKnown, KeeperAt, Passed, TenuresKnown
 from query.errors import SqlError
 from query.execution.concurrency.holders import Holder
 from query.execution.concurrency.locks import UPDATE, RowLocks
@@ -59,6 +60,8 @@ class Nodes:
     def _say(self, node: int, said: Passed | Closed) -> None:
         self.said.append(said)
         to = self._tunnels.get(said.tunnel, node) if node == self.leader else self.leader
+        if isinstance(said, Passed):
+            said = replace(said, is_current=self._replicas[node].is_newest())
         self._send.send_nowait((to, self._replicas[node].applied, said))
 
     async def carry(self) -> None:
@@ -83,12 +86,13 @@ class Nodes:
 
     def link(self, node: int) -> None:
         self._tunnels[tunnel := next(self._numbers)] = node
+        self._replicas[node].may_lease = False
         self.ends[node].take(KeeperAt(tunnel, is_part_time=node in self.part_time))
 
     def elect(self, leader: int) -> None:
         for node in list(self._tunnels.values()):
             self.cut_off(node)
-        self.leader = leader
+        self.leader, self._replicas[leader].may_lease = leader, True
         self._replicas[leader].catch_up(len(self.log.entries))
         self.ends[leader].take(KeeperAt(0, is_leader=True))
         for node in sorted({0, 1, 2} - {leader}):
@@ -100,6 +104,7 @@ async def three(folder: Path, *, is_behind: bool = False) -> Nodes:
     for end in () if is_behind else made.ends:
         end.take(TenuresKnown())
         end.take(AdvisoryLocksKnown())
+        end.take(GuessesKnown(is_replica=True))
     trio.lowlevel.spawn_system_task(made.carry)
     table = "CREATE TABLE t (id int PRIMARY KEY, n int)"
     await do(await made.at(0), table, "INSERT INTO t VALUES (1, 10), (2, 20), (3, 30)")
@@ -360,6 +365,18 @@ async def test_a_cycle_through_a_table_is_seen_though_its_first_writer_is_idle(
     first, last = steps if is_lock_first else steps[::-1]
     async with waiting(*first):
         assert await refusal(*last) == "40P01"
+        await do(idle, "COMMIT")
+
+
+async def test_a_rollback_to_a_savepoint_hides_no_deadlock_through_a_table(tmp_path: Path) -> None:
+    nodes = await three(tmp_path)
+    locker, writer, idle = [await nodes.at(node) for node in (0, 1, 0)]
+    await do(idle, "CREATE TABLE u AS SELECT 1 AS n", "BEGIN", ADD + "1")
+    await do(writer, "BEGIN", ADD + "2", "SAVEPOINT s")
+    await do(locker, "BEGIN", "DELETE FROM u")
+    async with waiting(locker, "LOCK t"):
+        await do(writer, "ROLLBACK TO s", "RELEASE s")
+        assert await refusal(writer, "DELETE FROM u") == "40P01"
         await do(idle, "COMMIT")
 
 

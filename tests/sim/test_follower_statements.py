@@ -1,0 +1,116 @@
+"""A statement on a follower takes one round trip: its locks travel beside its read barrier."""
+
+from dataclasses import replace
+
+import pytest
+import trio
+
+from query.store.entries import GUESSES_LEVEL
+from tests.sim.sql_nodes import run_with_sql
+from tests.sim.test_direct_reads import ROUND_TRIP_S, Mesh
+from tests.unit.query.clients import ask, say
+
+SCHEMA = (
+    "CREATE TABLE accounts (id int PRIMARY KEY, balance int)",
+    "CREATE TABLE history (id int, delta int, at timestamp)",
+    "CREATE TABLE orders (id serial PRIMARY KEY, token uuid UNIQUE DEFAULT gen_random_uuid(),"
+    " payer int REFERENCES accounts)",
+    "INSERT INTO accounts SELECT generate_series(1, 9), 0",
+)
+
+STATEMENTS = (
+    "UPDATE accounts SET balance = balance + 1 WHERE id = 1",
+    "SELECT balance FROM accounts WHERE id = 1",
+    "UPDATE accounts SET balance = balance + 1 WHERE id = 2 RETURNING balance",
+    "INSERT INTO history VALUES (1, 1, CURRENT_TIMESTAMP)",
+    "SELECT balance FROM accounts WHERE id = 3 FOR UPDATE",
+    "INSERT INTO orders (payer) VALUES (4) RETURNING id",
+    "INSERT INTO accounts VALUES (5, 0) ON CONFLICT (id) DO UPDATE SET balance = accounts.balance + 1",
+    "DELETE FROM accounts WHERE id = 6",
+)
+
+
+@pytest.fixture(autouse=True)
+def patient(monkeypatch):
+    """A busy machine must not cut a trial run short."""
+    monkeypatch.setattr("query.execution.runner.ON_THE_LOOP_S", 10.0)
+
+
+def count_trips(folder, *, level=GUESSES_LEVEL, voters=3, trip_s=ROUND_TRIP_S, pause_s=0.0, has_writer=False):
+    """Return the round trips of each of `STATEMENTS` in one transaction, and the follower's read barriers."""
+    mesh, trips, barriers = Mesh(voters), [], []
+    mesh.network.options = replace(mesh.network.options, delay_min_s=trip_s / 2)
+
+    async def keep_writing(session):
+        while True:
+            await say(session, "UPDATE accounts SET balance = balance + 1 WHERE id = 9")
+
+    async def test(nodes):
+        follower = nodes[mesh.followers[-1]]
+        session, writer = [
+            await each.sessions.begin("freecloud", "freecloud", {}) for each in (follower, nodes[mesh.leader])
+        ]
+        for text in (*SCHEMA, "INSERT INTO orders DEFAULT VALUES", "BEGIN"):
+            await say(session, text)
+        async with trio.open_nursery() as nursery:
+            if has_writer:
+                nursery.start_soon(keep_writing, writer)
+            for text in STATEMENTS:
+                await trio.sleep(pause_s)
+                began, before = trio.current_time(), follower.barriers
+                await ask(session, await session.prepare(text, ()))
+                trips.append(round((trio.current_time() - began) / trip_s, 1))
+                barriers.append(follower.barriers - before)
+            await say(session, "COMMIT")
+            nursery.cancel_scope.cancel()
+        reader = await nodes[mesh.observer].sessions.begin("freecloud", "freecloud", {})
+        assert await say(reader, "SELECT sum(balance), count(*) FROM accounts WHERE id < 9") == [(3, 7)]
+        assert await say(reader, "SELECT id, payer FROM orders ORDER BY id") == [(1, None), (2, 4)]
+
+    run_with_sql(mesh, folder, level, test)
+    return trips, barriers
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"pause_s": 0.5}, {"has_writer": True}, {"has_writer": True, "voters": 5}],
+    ids=["alone", "sparse", "beside a writer", "five voters"],
+)
+def test_each_statement_takes_one_round_trip(tmp_path, options):
+    trips, _ = count_trips(tmp_path, **options)
+    assert all(1 <= each < 1.5 for each in trips), trips
+
+
+def test_in_a_quick_series_the_leaders_lease_replaces_the_barrier(tmp_path, monkeypatch):
+    monkeypatch.setattr("tests.sim.stored_parts.LONG_SHARE", 0)  # a leader has no lease while it applies a long entry
+    trips, barriers = count_trips(tmp_path, trip_s=0.02, has_writer=True)
+    assert max(trips) < 1.5, trips
+    assert barriers[-2:] == [0, 0], barriers
+
+
+def test_until_all_nodes_are_upgraded_a_write_takes_two_round_trips(tmp_path):
+    trips, _ = count_trips(tmp_path, level=GUESSES_LEVEL - 1)
+    assert list(map(round, trips)) == [2, 1, 2, 2, 2, 2, 2, 2]
+
+
+def test_a_waiter_goes_on_half_a_round_trip_after_the_leader_has_committed(tmp_path):
+    mesh = Mesh(5)
+
+    async def test(nodes):
+        holder = await nodes[mesh.leader].sessions.begin("freecloud", "freecloud", {})
+        for text in SCHEMA:
+            await say(holder, text)
+        for name in mesh.followers:
+            waiter = await nodes[name].sessions.begin("freecloud", "freecloud", {})
+            for session, text in ((waiter, "BEGIN"), (holder, "BEGIN"), (holder, STATEMENTS[0])):
+                await say(session, text)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(ask, waiter, await waiter.prepare(STATEMENTS[0], ()))
+                await trio.sleep(5 * ROUND_TRIP_S)
+                await say(holder, "COMMIT")
+                committed_at = trio.current_time()
+            assert 0.4 < (trio.current_time() - committed_at) / ROUND_TRIP_S < 1  # with a disk write
+            await say(waiter, "COMMIT")
+        assert await say(holder, STATEMENTS[1]) == [(8,)]
+
+    run_with_sql(mesh, tmp_path, GUESSES_LEVEL, test)

@@ -41,6 +41,8 @@ from tests.old_versions import NoHistory, unpack
 
 PARTS = ("https", "post", "container", "remote")
 DOMAIN = "web.example.com"
+APP_CPU = 0.25
+"""The default weight, which the container has too. Version 0.2.0 reserves it, so both must fit in one core."""
 
 PROXIES = """
   upstream web {{ server 127.0.0.1:{to}; keepalive 64; keepalive_requests 1000000000; }}
@@ -126,7 +128,7 @@ def measure(run: Run, core: int, folder: Path) -> None:
         mesh = stack.enter_context(cluster(folder / "mesh"))
         mesh.environment |= authority.environment | _program(folder / "program")
         node = mesh.add(*authority.flags(1))
-        deploy(node, nginx_app(folder, domains=[DOMAIN]))
+        deploy(node, nginx_app(folder, domains=[DOMAIN], resources={"cpu": APP_CPU}))
         wait_for_certificate(node, DOMAIN)
         stage = Stage(run, folder, core, mesh, *_start_nginx(stack, folder, core))
         for part, take in zip(PARTS, (_https, _post, _container, _remote), strict=True):

@@ -93,6 +93,23 @@ def test_until_all_nodes_are_upgraded_a_write_takes_two_round_trips(tmp_path):
     assert list(map(round, trips)) == [2, 1, 2, 2, 2, 2, 2, 2]
 
 
+def test_preparing_a_statement_takes_one_round_trip_and_sees_the_newest_types(tmp_path):
+    mesh = Mesh(3)
+
+    async def test(nodes):
+        owner = await nodes[mesh.leader].sessions.begin("freecloud", "freecloud", {})
+        session = await nodes[mesh.followers[0]].sessions.begin("freecloud", "freecloud", {})
+        await say(session, SCHEMA[0])
+        prepared = await session.prepare(STATEMENTS[1], ())
+        await say(owner, "ALTER TABLE accounts ALTER balance TYPE bigint")
+        began = trio.current_time()
+        prepared = await session.parsed(prepared, is_kept=True)
+        assert 0.99 < (trio.current_time() - began) / ROUND_TRIP_S < 1.5
+        assert prepared.columns == (await owner.prepare(STATEMENTS[1], ())).columns
+
+    run_with_sql(mesh, tmp_path, GUESSES_LEVEL, test)
+
+
 def test_a_waiter_goes_on_half_a_round_trip_after_the_leader_has_committed(tmp_path):
     mesh = Mesh(5)
 

@@ -10,7 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from query.access import see_newest
+import trio
+
+from mesh.errors import FreecloudError
+from mesh.loop.future import OneShotFuture
+from query.access import NEWEST_S, see_newest
 from query.catalog.definitions import Table
 from query.errors import other_types
 from query.execution.concurrency.acquisition import take_table
@@ -60,6 +64,9 @@ async def wait_for_types(state: SessionState, relations: Iterable[int]) -> None:
     No lock is kept, but the wait can fail like any wait for a table lock.
     """
     locks, own = state.tools.locks, state.transaction
+    keeper, barrier = locks.keeper, OneShotFuture[FreecloudError | None]()
+    if keeper is not None:  # it may come first, because a grant brings the commits of the lock's earlier holders
+        state.shared.access.read_soon(lambda: None, deadline=trio.current_time() + NEWEST_S, tell=barrier.set_result)
     if locks.tables:
         transaction = own or state.new_transaction()
         holder = transaction.holder
@@ -71,5 +78,8 @@ async def wait_for_types(state: SessionState, relations: Iterable[int]) -> None:
         finally:
             locks.release(holder, kept=kept)
             holder.forget(transaction.savepoints[-1].locks if transaction.savepoints else 0)
-    await see_newest(state.shared.access)
+    if keeper is None or locks.keeper is not keeper:
+        await see_newest(state.shared.access)
+    elif (error := await barrier.wait()) is not None:
+        raise error
     state.learn_definitions()

@@ -96,7 +96,7 @@ class Guess:
 
     def _begin_barrier(self) -> None:
         self._has_barrier = True
-        self._access.read_soon(lambda: None, deadline=self._began_at + NEWEST_S, tell=self._end_barrier)
+        self._access.read_soon(lambda: None, deadline=trio.current_time() + NEWEST_S, tell=self._end_barrier)
 
     def _end_barrier(self, error: FreecloudError | None) -> None:
         if error is None:

@@ -21,6 +21,9 @@ class Carrier(Protocol):
     def open(self) -> bool:
         """Return whether new calls may be made."""
 
+    def is_silent(self) -> bool:
+        """Return whether the path to the peer may be cut."""
+
     def wake(self) -> None:
         """Schedule the connection's queued frames to be sent to the peer."""
 

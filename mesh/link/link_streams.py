@@ -151,6 +151,10 @@ class MuxStream:
         """Whether `receive_some` may return or raise without waiting."""
         return bool(self._received) or self._end_received or self._broken is not None
 
+    def is_usable(self) -> bool:
+        """Return whether an idle stream can take a request: nothing has arrived on it, and its link still answers."""
+        return not (self.readable or self._link.is_silent())
+
     def receive_now(self, bytes_max: int) -> bytes | None:
         """Return buffered bytes, or None. Only `receive_some` reports the end of the stream, or its error."""
         return (self._take_fragment(bytes_max)[0] or None) if self._received else None

@@ -291,7 +291,7 @@ class FastPathRequest:
             now = trio.current_time()
             shortcut.hedge_at.pop(self, None)
         shortcut.balancer.end(now, self.target, now - self.began)
-        if not (head.keep_alive and shortcut.pool.keep(now, self.target, upstream)):
+        if not (head.keep_alive and shortcut.pool.keep(now, self.target, upstream, self.request.method == "GET")):
             upstream.close()
         self._conclude(now, End.SERVED, head.status, len(body))
 

@@ -355,7 +355,7 @@ class ProxyRequest(IngressResponder):
         except BaseException:
             await upstream.aclose()
             raise
-        await self._context.pool.put_back(self._at, upstream)
+        await self._context.pool.put_back(self._at, upstream, was_safe=self._safe)
         self._allow_search()
         return self._outcome
 

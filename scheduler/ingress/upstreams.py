@@ -33,6 +33,9 @@ IDLE_TUNNELS_MAX = 64
 IDLE_TUNNELS_MIN = 2
 """To one replica, even if the other replicas of its node have used up `IDLE_TUNNELS_MAX`."""
 
+IDLE_AFTER_UNSAFE_MAX = 2
+"""To one replica, after a request such as POST. These take no idle connection, so theirs would pile up at the app."""
+
 TUNNELS_MAX = 448
 """To one node, of the 512 streams that its link has for them, for logs and for sources. An app gets no more of them
 than it leaves: one that hangs, or whose clients don't read, never takes the last, however many others do the same.
@@ -188,25 +191,27 @@ class UpstreamPool:
             if isinstance(stream, ReactorStream):
                 if not stream.readable:
                     return upstream
-            elif not (isinstance(stream, RemoteTunnel) and stream.incoming.readable):
+            elif not isinstance(stream, RemoteTunnel) or stream.incoming.is_usable():
                 return upstream
-            upstream.close()  # its server has closed it meanwhile, or speaks unasked
+            upstream.close()  # its server has closed it or sent unrequested data, or its link is silent
         return None
 
-    async def put_back(self, target: Target, upstream: Upstream) -> None:
+    async def put_back(self, target: Target, upstream: Upstream, *, was_safe: bool = True) -> None:
         """After a request: keep the connection if it can be used again, else close it.
 
         One to a replica that is leaving would hold up its end (`LocalReplicas.wait_idle`), so it is closed too.
         """
-        if not upstream.reusable or not self.keep(trio.current_time(), target, upstream):
+        if not upstream.reusable or not self.keep(trio.current_time(), target, upstream, was_safe):
             await upstream.aclose()
 
-    def keep(self, now: float, target: Target, upstream: Upstream) -> bool:
-        """Let a connection that can be used again rest; False when there is no place for it."""
+    def keep(self, now: float, target: Target, upstream: Upstream, was_safe: bool = True) -> bool:
+        """Add a reusable connection to the pool. Return False if the pool does not want it."""
         resting = self._idle.get(target)
         if resting is None:
             resting = self._idle[target] = []
         if self._served is not None and target not in self._served:
+            return False
+        if not was_safe and len(resting) >= IDLE_AFTER_UNSAFE_MAX:
             return False
         if self.is_local(target):
             if len(resting) >= IDLE_LOCAL_MAX:

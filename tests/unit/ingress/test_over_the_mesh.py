@@ -30,7 +30,7 @@ from scheduler.ingress.request_log import End
 from scheduler.ingress.routes import Target
 from scheduler.ingress.tunnel_forwarding import register_detour
 from scheduler.ingress.tunnel_handler import register_landing
-from scheduler.ingress.upstreams import MeshUpstreams
+from scheduler.ingress.upstreams import IDLE_AFTER_UNSAFE_MAX, IDLE_S, MeshUpstreams
 from scheduler.runtimes.messages import RUNTIME, TunnelTo
 from tests.unit.http.client import ClientConnection
 from tests.unit.ingress.replicas import Raw, read_request, table_of
@@ -324,3 +324,25 @@ async def test_a_tunnel_that_ended_while_it_was_idle_is_not_used(tmp_path: Path)
         assert await get(client) == b"ok"
         await trio.testing.wait_all_tasks_blocked()
         assert two.ingress.requests()[-1].tries == 1
+
+
+async def test_the_tunnels_of_posts_do_not_pile_up(tmp_path: Path) -> None:
+    async with two_nodes(tmp_path) as two:
+        for _ in range(10):
+            assert (await ask(two, "/", b"abc"))[0] == 200
+        with trio.fail_after(IDLE_S / 2):
+            while two.here.tunnels_open > IDLE_AFTER_UNSAFE_MAX:  # noqa: ASYNC110 - the other node closes them
+                await trio.sleep(0.01)
+
+
+async def test_an_idle_tunnel_of_a_silent_link_is_not_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def answer_again(stream: trio.SocketStream) -> None:
+        reused.extend(filter(None, [await read_request(stream)]))
+        ended.set()
+
+    reused, ended = [], trio.Event()
+    async with two_nodes(tmp_path) as two, warm_tunnel(two, answer_again) as client:
+        monkeypatch.setattr("mesh.link.link.Link.is_silent", lambda link: True)
+        await client.send_all(GET)
+        await ended.wait()
+        assert not reused

@@ -126,7 +126,8 @@ def test_the_listener_speaks_tls_1_2_and_1_3_and_refuses_unknown_names(ca: Pebbl
         ca.client_context().wrap_bio(ssl.MemoryBIO(), hello, server_hostname=SHOP).do_handshake()
     with socket.create_connection(("127.0.0.1", ca.https_port), timeout=30) as client:
         client.sendall(hello.read().replace(b"shop", "shö".encode()))
-        assert client.recv(1) == b""
+        reply = b"".join(iter(lambda: client.recv(100), b""))
+        assert reply[:-1] == b"\x15\x03\x03\x00\x02\x02"  # one fatal alert
     assert "UnicodeDecodeError" not in (mesh.nodes[0].home / "daemon.log").read_text()
 
 

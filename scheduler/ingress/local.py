@@ -28,7 +28,7 @@ _QUICKACK: int | None = getattr(socket, "TCP_QUICKACK", None)  # Linux alone
 QUICK_READS = 16
 """After so many answers in one piece each, a copied connection saves the extra packet of an immediate acknowledgement.
 
-Its first answer in several pieces may then be delayed, and ends the saving for good.
+The first answer that then arrives in several pieces may be delayed, and turns immediate acknowledgements on again.
 """
 
 

@@ -64,7 +64,7 @@ class Observations:
         self.resumed_at: dict[Step, float] = {}
         """When the last HAND_OVER or CUT_OFF for the present primary was given up."""
         self.failovers_given_up = 0
-        """How many, since a primary last worked."""
+        """The number of failovers that were given up since a primary last worked."""
 
     def observe(self, node: NodeId, report: Report, at: float) -> None:
         self._reports[node] = report, at

@@ -440,6 +440,7 @@ PRINTED: dict[str, Any] = {
     "events": system.Event,
     "jobs": system.Jobs,
     "health": system.Health,
+    "health --can-stop": system.StopCheck,
     "auth login": logins.LoggedIn,
     "auth logout": logins.LoggedOut,
     "auth status": logins.LoginChecks,

@@ -51,6 +51,7 @@ def run(options: argparse.Namespace) -> int:
             "nodes": _counts(status["nodes"], sum(each.get("asleep", False) for each in status["sees"])),
             "peers": _sees(status["sees"]),
             **({"can lose": _tolerance(status["tolerance"])} if "tolerance" in status else {}),
+            **_can_stop(status),
             **({"part-time": "; ".join(map(_copy, status["part_time"]))} if "part_time" in status else {}),
             **version_fields(status),
             "apps": f"{apps['total']} ({apps['healthy']} of {apps['replicas']} replicas healthy{output.asleep(apps)})"
@@ -94,6 +95,13 @@ def _tolerance(tolerance: Tolerance) -> str:
     if len(spare) > 1 and tolerance["failures"]:
         names = f"any {'one' if tolerance['failures'] == 1 else tolerance['failures']} of {names}"
     return (names or "no node") + (f"; writes need {needs}" if needs else "")
+
+
+def _can_stop(status: Status) -> dict[str, str]:
+    if "tolerance" not in status or "can_stop" not in status["tolerance"]:
+        return {}
+    is_safe = status["tolerance"]["can_stop"]
+    return {"can stop": "yes" if is_safe else "not now; see `freecloud health --can-stop`"}
 
 
 def _copy(copy: PartTimeCopy) -> str:

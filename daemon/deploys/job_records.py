@@ -16,6 +16,7 @@ from contextlib import asynccontextmanager, suppress
 import trio
 
 from consensus.ledger.ledger_entries import RemoveSecret
+from consensus.ledger.ledger_state import LedgerState
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
@@ -32,6 +33,11 @@ LEVEL = 30
 WRITE_S = 5.0
 PAUSE_S = 1.0
 """The time between two looks at the records, because a busy mesh signals a change with every Raft entry."""
+
+
+def deploying_nodes(state: LedgerState) -> set[NodeId]:
+    """Return the nodes that run a deploy, or did when they stopped."""
+    return {NodeId(name.split(":")[1]) for name in state.secrets if name.startswith(PREFIX)}
 
 
 class JobRecords:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from typing import NotRequired, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from daemon.documents.status import Addresses
+
+StopKind = Literal["node", "quorum", "files", "shards", "postgres", "volume", "replica", "job"]
 
 
 class Ready(TypedDict):
@@ -19,6 +21,22 @@ class Health(TypedDict):
     """A health check that passed."""
 
     status: str  # Always ok; a check that fails is an error
+
+
+class StopFinding(TypedDict):
+    """One effect of stopping a node now."""
+
+    kind: StopKind  # What it affects
+    message: str  # One sentence
+
+
+class StopCheck(TypedDict):
+    """Whether the responding node can stop or reboot now."""
+
+    can_stop: bool  # True if `waiting_for` and `dangers` are empty
+    waiting_for: list[StopFinding]  # Obstacles that pass by waiting
+    dangers: list[StopFinding]  # Obstacles that last until the owner acts, such as another voter that is down
+    costs: list[StopFinding]  # What a stop of this node costs even in a healthy mesh
 
 
 class StopLine(TypedDict):

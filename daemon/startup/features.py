@@ -28,11 +28,25 @@ from daemon.api.apps import (
     volumes,
 )
 from daemon.api.apps import shares as host_shares
+from daemon.api.apps import stop_hooks as app_stops
 from daemon.api.backup import backup, backup_schedule
 from daemon.api.catalog import routes as catalog
-from daemon.api.cluster import allowances, groups, hosted, leaving, nodes, recovery, standalone, status, system, wake
+from daemon.api.cluster import (
+    allowances,
+    groups,
+    hosted,
+    leaving,
+    nodes,
+    recovery,
+    standalone,
+    status,
+    stop_check,
+    system,
+    wake,
+)
 from daemon.api.feature import Feature, NodeHooks
 from daemon.api.files import audit, buckets, cdn, remotes, renames, s3_keys, shares, uploads, versions
+from daemon.api.files import stop_hooks as file_stops
 from daemon.api.git import routes as git
 from daemon.api.monitoring import alerts, events, metrics, telemetry
 from daemon.api.operations import Operation
@@ -90,7 +104,7 @@ from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, DIRECT
 
 # In each function below, `s` is the node's `Services`.
 FEATURES = (
-    Feature("members", (*status.OPERATIONS, *nodes.OPERATIONS)),
+    Feature("members", (*status.OPERATIONS, *nodes.OPERATIONS), node_hooks=lambda _: stop_check.NODE_HOOKS),
     Feature(
         "traffic allowances",
         allowances.OPERATIONS,
@@ -127,6 +141,7 @@ FEATURES = (
             "sources": lambda s: s.scheduler.warnings(),
             "apps' databases": lambda s: s.app_databases.empty.values(),
         },
+        node_hooks=lambda _: app_stops.NODE_HOOKS,
         backup="daemon.backup.rules.apps",
     ),
     Feature(
@@ -232,6 +247,7 @@ FEATURES = (
         (*buckets.OPERATIONS, *audit.OPERATIONS),
         tasks={"extra copies of files": lambda s: partial(s.mirror_files, s.leaders_clock.now_ms)},
         warnings={"files": audit.status_warnings},
+        node_hooks=lambda _: file_stops.NODE_HOOKS,
         secret_kinds={BUCKET_DATA_KEY: Treatment.LEFT_OUT},  # restored files are encrypted under new keys
     ),
     Feature(
@@ -328,7 +344,7 @@ FEATURES = (
         secret_kinds={DESTINATIONS: Treatment.AFTER_APPS},
         backup="daemon.backup.rules.telemetry",
     ),
-    Feature("stopping and recovery", (*system.OPERATIONS, *recovery.OPERATIONS)),
+    Feature("stopping and recovery", (*system.OPERATIONS, *stop_check.OPERATIONS, *recovery.OPERATIONS)),
     Feature(
         "backups",
         backup.OPERATIONS,

@@ -8,11 +8,70 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consensus.ledger.ledger_replication import CHAIN_MAX
-from consensus.ledger.postgres_records import Keep, Origin, Retired
+from consensus.ledger.postgres_records import Keep, Member, Origin, Retired
+from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.postgres.health import RECOVER, SEE_STATUS, Health
-from scheduler.postgres.model import Standing
+from scheduler.postgres.model import Standing, State
 from scheduler.postgres.settings import ALONE_ARCHIVE_S
+
+STOP_LAG_BYTES_MAX = 16 << 20
+"""A replica that is further behind would prolong a switchover, or the commits that then wait for it."""
+
+
+@dataclass(frozen=True, slots=True)
+class StopObstacle:
+    """Why a stop would cost more now than it does when all members work."""
+
+    why: str
+    absent: frozenset[NodeId] = frozenset()  # the other members' nodes that do not answer
+    is_lasting: bool = False  # a member is failing
+
+
+def stop_obstacle(health: Health, node: NodeId) -> StopObstacle | None:
+    """Check that the other members can do without this node's as well as their number allows."""
+    server, own = health.server, health.server.member_on(node)
+    if server.origin is not Origin.EXISTING:
+        return StopObstacle("PostgreSQL is being created or restored")
+    if own is None or (own != server.primary and _is_failing(health, own) and health.commits):
+        return None
+    others = [each for each in server.members if each != own]
+    if health.commits and len(health.streaming) > 1 and own == server.joiner:
+        return None
+    if absent := frozenset(each.node for each in others if each.node not in health.reports):
+        return StopObstacle("a member of PostgreSQL does not answer", absent)
+    if failing := [each for each in others if _is_failing(health, each)]:
+        return StopObstacle(f"PostgreSQL needs this node, because {health.trouble(failing[0])}", is_lasting=True)
+    if not others and _is_failing(health, own):
+        return None
+    if server.joiner is not None:
+        return StopObstacle(f"PostgreSQL is being copied to {health.name(server.joiner)}")
+    if not health.is_serving or server.successor:
+        return StopObstacle(f"PostgreSQL is not ready, because {health.trouble(server.primary)}")
+    for each in server.replicas:
+        if not health.streams(each):
+            return StopObstacle(f"PostgreSQL is not ready, because {health.trouble(each)}")
+        if (health.lag_bytes(each) or 0) > STOP_LAG_BYTES_MAX:
+            return StopObstacle(f"PostgreSQL's {health.role(each)} on {health.name(each)} is catching up")
+    if server.replicas and not server.in_sync:
+        return StopObstacle("PostgreSQL's primary has not confirmed its standby yet")
+    if len(server.chain) < health.possible_copies:
+        if absent := frozenset(health.others(node, Standing.STAYING, Standing.STOPPING)) - health.reports.keys():
+            return StopObstacle("a node that could hold a copy of PostgreSQL does not answer", frozenset(absent))
+        is_full = len(health.takers(node)) < len(server.chain)
+        return StopObstacle("PostgreSQL lacks a copy" if is_full else "PostgreSQL is adding a copy", is_lasting=is_full)
+    return None
+
+
+def _is_failing(health: Health, member: Member) -> bool:
+    report = health.report(member)
+    is_stuck = bool(report.problem) and report.state not in (State.RUNNING, State.STOPPED, State.DIVERGED)
+    return is_stuck or report.state is State.BROKEN or health.reports.get(member.node, report).is_disk_full
+
+
+def stop_cost(health: Health, node: NodeId) -> str:
+    """Say what clients notice of a stop that has no obstacle."""
+    return stop_warning(health, node) if _is_essential(health, node) else ""
 
 
 def stop_pending(health: Health, node: NodeId) -> str:

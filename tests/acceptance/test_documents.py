@@ -678,6 +678,7 @@ def _apps(ask: Asker, first: Daemon, folder: Path) -> None:
     ask("DELETE", "/v1/apps/web")
     ask("GET", "/v1/events")
     ask("GET", "/v1/jobs")
+    ask("GET", "/v1/daemon/can-stop")
     ask("GET", "/v1/volumes")
 
 

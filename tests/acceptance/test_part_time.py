@@ -72,7 +72,7 @@ def test_a_leader_becomes_part_time_and_the_other_node_works_while_it_sleeps(mes
     assert role["part_time"] and not role["pending"] and "one copy" in role["warnings"][0]
     assert "nodes set n1 --always-on" in refusal(laptop, "nodes", "set", "n2", "--part-time")
     assert "n2 is the last always-on node" in refusal(laptop, "nodes", "remove", "n2")
-    assert server.status()["tolerance"] == {"can_lose": ["n1"], "needs": ["n2"], "failures": 0}
+    assert [server.status()["tolerance"][key] for key in ("can_lose", "needs", "failures")] == [["n1"], ["n2"], 0]
     with suspended(laptop):
         ok(server, "db", "query", "INSERT INTO notes VALUES (1)")
         put(server, BUCKET, "asleep", content := os.urandom(200_000))

@@ -10,6 +10,7 @@ from daemon.api.feature import NodeHooks, Progress, Recovery
 from daemon.api.services import Services
 from daemon.apps.volumes.mounts import borrowers_in, borrowers_of, running_users
 from daemon.apps.volumes.warnings import absence, current_view, drain_obstacle, is_up, specs_of, worst_loss
+from daemon.cluster.stop_report import StopReport
 from daemon.deploys.steps.snapshots import take_snapshot
 from daemon.documents.nodes import NodeLeaving
 from mesh.errors import FreecloudError, RefusedError
@@ -144,7 +145,18 @@ def stop_warnings(services: Services) -> list[str]:
     ]
 
 
+def check_stop(services: Services, report: StopReport) -> None:
+    view = current_view(services)
+    for app, record in sorted(view.volumes.items()):
+        if record.operation is not None and report.me in (record.node, record.operation.target):
+            report.wait("volume", f"the {record.operation.kind.value} of the volumes of {app} has not finished")
+        elif record.node == report.me and record.volumes:
+            for user in running_users(view, app):
+                report.cost("volume", f"{user} is down until this node returns, because its volumes are here")
+
+
 NODE_HOOKS = NodeHooks(
+    check_stop=check_stop,
     stop_warnings=stop_warnings,
     pinned_apps=apps_with_volumes,
     before_stop=snapshot_before_stop,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Collection, Mapping, Sequence
 from math import inf
 
@@ -10,15 +11,19 @@ import trio
 from consensus.ledger.records import Member
 from consensus.raft.messages import Configuration
 from consensus.raft.quorum import is_quorum
+from daemon.api.cluster.stop_check import check_stop
 from daemon.api.services import Services
 from daemon.base.clock import wall_ms
 from daemon.cluster.member_status import live_members, observed
 from daemon.cluster.own_record import INDEX_STEP
 from daemon.cluster.roles import BATTERY, count_absences, suggestion
+from daemon.cluster.stop_report import StopReport
 from daemon.documents.status import PartTimeCopy, Status, Tolerance
 from daemon.files.part_time import file_lag
 from mesh.names import NodeId
 from mesh.transports.address import is_url
+
+logger = logging.getLogger(__name__)
 
 POSITION_S = 120.0
 """A connected node that has not pulled the log from this one for so long follows another node."""
@@ -66,9 +71,19 @@ def _tolerance(services: Services, members: Mapping[NodeId, Member], live: set[N
         spare += [1] * bool(postgres.server.replicas)
     return {
         "can_lose": sorted(members[node].name for node in live - needed if members[node].trusted),
+        "can_stop": _can_stop(services),
         "needs": sorted(members[node].name for node in needed),
         "failures": max(0, min(spare)),
     }
+
+
+def _can_stop(services: Services) -> bool:
+    """Check from memory. A feature that fails must not take `status` with it, and reports the failure as a warning."""
+    try:
+        return check_stop(services, StopReport(services))["can_stop"]
+    except Exception:
+        logger.debug("cannot check whether this node can stop", exc_info=True)
+        return False
 
 
 def _copy(services: Services, member: Member, is_live: bool) -> PartTimeCopy:

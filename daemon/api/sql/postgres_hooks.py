@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from consensus.ledger.ledger_moves import Phase
 from consensus.ledger.postgres_records import Keep
 from consensus.ledger.records import Member
 from daemon.api.feature import NodeHooks, Progress, Recovery
 from daemon.api.services import Services
+from daemon.cluster.stop_report import StopReport
 from daemon.documents.nodes import NodeLeaving
 from daemon.postgres.archive_rescue import continue_from_archive
 from daemon.postgres.progress import wait_for
@@ -34,6 +36,31 @@ def stop_warnings(services: Services) -> list[str]:
     health = services.postgres.health()
     warning = "" if health is None else departures.stop_warning(health, services.identity.node_id)
     return [warning] if warning else []
+
+
+async def probe_stop(services: Services, report: StopReport) -> None:
+    await services.postgres.node.watch.read()
+
+
+def check_stop(services: Services, report: StopReport) -> None:
+    state, me = services.ledger.state, report.me
+    holds_copy = state.postgres.server is not None and state.postgres.server.member_on(me) is not None
+    for move in state.moves.by_app.values():
+        if move.phase is not Phase.FAILED and (holds_copy or move.node == me):
+            report.wait("job", f"the database of {move.app} is moving to PostgreSQL")
+    if not holds_copy:
+        return
+    if (health := services.postgres.health()) is None:
+        report.wait("postgres", "the state of PostgreSQL is not known yet")
+    elif (obstacle := departures.stop_obstacle(health, me)) is None:
+        if cost := departures.stop_cost(health, me):
+            report.cost("postgres", cost)
+    elif obstacle.absent:
+        report.needs("postgres", "without this node PostgreSQL would take no writes", obstacle.absent)
+    elif obstacle.is_lasting:
+        report.danger("postgres", f"{obstacle.why}; {SEE_STATUS}")
+    else:
+        report.wait("postgres", obstacle.why)
 
 
 async def _pending_step(services: Services, member: Member) -> tuple[str, list[str]]:
@@ -115,6 +142,8 @@ async def after_recovery(services: Services, recovery: Recovery) -> str:
 
 
 NODE_HOOKS = NodeHooks(
+    check_stop=check_stop,
+    probe_stop=probe_stop,
     stop_warnings=stop_warnings,
     hand_over=hand_over,
     drain_warnings=drain_warnings,

@@ -11,6 +11,7 @@ from consensus.ledger.records import Member
 from daemon.api.feature import NodeHooks
 from daemon.api.operations import LazyHandler, Operation
 from daemon.api.services import Services
+from daemon.cluster.stop_report import StopReport
 from daemon.documents.nodes import NodeLeaving
 from daemon.documents.shards import ShardPinned, Shards, ShardsForgotten
 from daemon.web.validation import schema
@@ -30,7 +31,19 @@ async def _part_time_progress(services: Services, member: Member) -> tuple[list[
     return [f"{shards} SQL shards"] if shards else [], []
 
 
+def _check_stop(services: Services, report: StopReport) -> None:
+    if (cluster := services.shards.cluster()) is not None:
+        cluster.check_stop(report)
+
+
+async def _probe_stop(services: Services, report: StopReport) -> None:
+    if (cluster := await services.shards.between_entries()) is not None:
+        await cluster.probe_stop(report)
+
+
 NODE_HOOKS = NodeHooks(
+    check_stop=_check_stop,
+    probe_stop=_probe_stop,
     drain_progress=_drain_progress,
     check_part_time=lambda services, member: services.shards.check_part_time(member),
     part_time_progress=_part_time_progress,

@@ -9,7 +9,7 @@ import trio
 
 from daemon.cluster.membership import MeshFile
 from daemon.documents.status import Addresses, Status
-from daemon.documents.system import StopLine
+from daemon.documents.system import StopCheck, StopFinding, StopLine
 from daemon.edge.untrusted.local_apps import LocalApps
 from daemon.local.headroom import MIB, Headroom
 from daemon.local.refusals import Refusals
@@ -81,6 +81,8 @@ class UntrustedApi:
         match scope["type"], scope.get("method"), scope["path"]:
             case "http", "GET", "/v1/status":
                 return health.json_response(await self._status())
+            case "http", "GET", "/v1/daemon/can-stop":
+                return health.json_response(self._check_stop())
             case "http", "POST", "/v1/daemon/stop":
                 from daemon.web.answers import Lines  # it loads Starlette
 
@@ -91,6 +93,14 @@ class UntrustedApi:
             hint="use a trusted node",
             code="member.untrusted",
         )
+
+    def _check_stop(self) -> StopCheck:
+        """Allow the stop, because the mesh never depends on this node. It cannot see the other replicas of its apps."""
+        costs: list[StopFinding] = [
+            {"kind": "replica", "message": f"{app} is interrupted, unless it has a replica on another node"}
+            for app in sorted({each.app for each in self._apps.reports()})
+        ]
+        return {"can_stop": True, "waiting_for": [], "dangers": [], "costs": costs}
 
     async def _say_and_stop(self, emit: Emit[StopLine]) -> None:
         await emit({"text": "stopping", "stopped": True})

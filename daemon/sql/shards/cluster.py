@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import TypeVar
 
@@ -16,6 +16,7 @@ from consensus.ledger.records import PART_TIME_LEVEL, Member, MemberStatus
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
 from daemon.cluster.rationing import is_rationed
+from daemon.cluster.stop_report import StopReport
 from daemon.sql.shards.calls import ShardCalls
 from mesh.errors import FreecloudError, RefusedError
 from mesh.names import NodeId
@@ -23,7 +24,7 @@ from query.attached.instances import HOLDER, read_instances
 from query.shards import snapshot
 from query.shards.messages import Poll, Report
 from query.shards.placing.facts import Candidate, Facts
-from query.shards.placing.safety import endangered_by_removal, left_on, shard_warnings
+from query.shards.placing.safety import endangered_by_removal, left_on, needed_after_stop, shard_warnings
 from query.shards.shard_map import INSTANCE_PREFIX
 from query.store.tables import StoreTables
 
@@ -132,6 +133,23 @@ class Cluster:
 
     def warnings(self) -> list[str]:
         return shard_warnings(self._latest())
+
+    def check_stop(self, report: StopReport, reports: Mapping[str, Report] | None = None) -> None:
+        """Check that each shard of this node has a valid copy elsewhere, and that no running holder is behind."""
+        facts = self._latest()
+        only, needed = needed_after_stop(facts, report.me, reports)
+        if only:
+            report.cost("shards", f"SQL shards that only this node holds are unavailable until it returns: {only}")
+        absent = {NodeId(one) for one in needed if facts.candidates[one].is_node} - report.present
+        if behind := sorted(facts.name(one) for one in needed - absent):
+            report.wait("shards", f"the copies of SQL shards on {', '.join(behind)} are not current yet")
+        elif absent:
+            report.needs("shards", "without this node some SQL shards would have no copy", absent)
+
+    async def probe_stop(self, report: StopReport) -> None:
+        facts = await self.facts()
+        if facts.has_tables and facts.map.assigned(report.me):
+            self.check_stop(report, await self.reports(facts))
 
     async def left_on(self, member: Member) -> int:
         return left_on(await self.facts(), member.node_id)

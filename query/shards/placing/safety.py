@@ -118,3 +118,24 @@ def endangered_by_removal(facts: Facts, holder: str, reports: Mapping[str, Repor
                 endangered.add(shard)
             relies_on |= valid - {holder}
     return endangered, relies_on
+
+
+def needed_after_stop(facts: Facts, holder: str, reports: Mapping[str, Report] | None) -> tuple[int, set[str]]:
+    """Count the shards that only a holder stores, and return the other holders that its stop has to wait for.
+
+    Args:
+        reports: The holders' answers to a poll. Without them, the map and gossip decide which copies are valid.
+    """
+    available, only, needed = available_copies(facts), 0, set[str]()
+    for shard, place in facts.map.all_places().items():
+        holders = set(facts.map.ids(place.holders))
+        if place.floor and holder in holders:
+            others = holders.intersection(facts.candidates) - {holder}
+            valid = set(available[shard]) if reports is None else valid_copies(facts, shard, reports)
+            only += not others
+            behind = {one for one in others - valid if facts.candidates[one].absent_s is None}
+            if not others & valid:
+                needed |= others
+            elif len(others & valid) < ENOUGH:
+                needed |= {one for one in behind if facts.candidates[one].takes}
+    return only, needed

@@ -125,6 +125,7 @@ class Tolerance(TypedDict):
     """The running nodes that the mesh can and cannot lose now without losing its quorum or PostgreSQL."""
 
     can_lose: list[str]  # Names of the trusted nodes of which any one may fail
+    can_stop: NotRequired[bool]  # Whether the responding node knows no obstacle to stopping; absent on an older node
     needs: list[str]  # Names of the voters, relays and PostgreSQL members whose failure would stop writes
     failures: int  # Number of voters that may fail at the same time
 

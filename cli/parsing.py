@@ -82,7 +82,10 @@ class Parser(argparse.ArgumentParser):
             if word == "--":
                 return
             if not word.startswith("--"):
-                parser = verbs_of(parser).get(word, parser)
+                verbs = verbs_of(parser)
+                if verbs and word not in verbs and not word.startswith("-"):
+                    return  # the unknown command is the mistake to report
+                parser = verbs.get(word, parser)
                 continue
             flag, separator, _ = word.partition("=")
             action = parser._option_string_actions.get(flag)

@@ -273,7 +273,7 @@ def test_every_misspelt_command_is_told_what_was_meant(capsys: pytest.CaptureFix
             wrong = misspelt(verb)
             if wrong in known:
                 continue
-            status = main([*words, wrong])
+            status = main([*words, wrong, "--flag-of-the-command"])
             told = capsys.readouterr()
             one_line(Done(status, told.out, told.err), 2, f"did you mean `{spelt(('freecloud', *words, verb))}`?")
 

@@ -33,7 +33,7 @@ from scheduler.bundles.retention import COPIES, needed_bundles, source_shortage
 from scheduler.bundles.transfer import BundleExchange
 from scheduler.ingress.guarded_apps import settings_after_rollback
 from scheduler.manifest.app_secrets import with_pending_secrets
-from scheduler.manifest.folder_spec import any_writable
+from scheduler.manifest.folder_spec import FOLDERS_LEVEL, any_writable
 from scheduler.manifest.manifest import (
     APPS_LEVEL,
     SETTINGS_LEVEL,
@@ -49,6 +49,7 @@ from scheduler.planning.cluster_view import look
 from scheduler.planning.dry_run import Forecast, forecast_deploy
 from scheduler.planning.model import AskRoundTrips, ClusterView, Condition, DatabaseHosts, condition_of
 from scheduler.planning.one_offs import is_held, release_status
+from scheduler.planning.port_node import fixed_node, needs_fixed_node
 from scheduler.planning.reconcile import reconcile
 from scheduler.planning.scaling import replicas_after, replicas_at_first, scale_notice
 from scheduler.planning.spread import crowded
@@ -228,8 +229,10 @@ class Scheduler:
         return {name: None if record is None else record.shares for name, record in records.items()}
 
     def _pinned(self, draft: Draft) -> Draft:
-        """Tie a release with `folders` to the node that shares them."""
+        """Tie a release with `folders` to the node that shares them, and one like a DNS server to its address."""
         manifest, state = draft.manifest, self._ledger.state
+        if needs_fixed_node(manifest) and self._level() >= FOLDERS_LEVEL:
+            return self._at_fixed_node(draft)
         if not manifest.folders and not manifest.node:
             return draft
         from scheduler.shares.choice import node_for
@@ -240,6 +243,14 @@ class Scheduler:
         home, me = state.members[record.node].name if record else "", state.members[self._me].name
         node = node_for(manifest, before, self.shares(), volumes_node=home, me=me)
         return replace(draft, manifest=replace(manifest, node=node))
+
+    def _at_fixed_node(self, draft: Draft) -> Draft:
+        before = "" if draft.base is None else decode_manifest(draft.base.manifest).node
+        view = look(trio.current_time(), self._ledger.state, self._sights())
+        node, notices = fixed_node(view, draft.manifest, before, self._me), draft.notices
+        if node not in ("", before):
+            notices += (f"it runs only on {node}, because clients use that node's address; set `node` to move it",)
+        return replace(draft, manifest=replace(draft.manifest, node=node), notices=notices)
 
     async def fetch_source(self, bundle: str, *, deadline: float) -> None:
         """Copy a release's source to this node, unless it is here."""

@@ -38,6 +38,7 @@ def test_a_dns_server_answers_the_lan_and_outsiders_only_if_the_owner_says_so(ou
             stub.bind(("127.0.0.53", 53))
             deployed = run(node, *command)
             assert "0.0.0.0:53/udp" in deployed.out and "only for inside visitors (see --expose-dns)" in deployed.out
+            assert "it runs only on n1, because clients use that node's address" in deployed.err
             status = node.run("status")
             assert "cannot open port 53/udp on n1: systemd-resolved uses the port" in status.out + status.err
         wait_until("the node opens the port", lambda: answers("first", ADDRESS))

@@ -97,10 +97,12 @@ def _recovery_s(run: Run, mesh: ReferenceMesh, mark: str) -> float:
 def _measure_idle(run: Run, cluster: Cluster) -> None:
     run.note(f"resting for {run.count / 2:g} s, then watching for {run.count} s")
     time.sleep(run.count / 2)
-    groups, device_before, began = _groups(cluster), _device_bytes(cluster.folder), time.monotonic()
+    os.sync()
+    groups, device_before, began = _groups(cluster), device_bytes(cluster.folder), time.monotonic()
     before = _totals(groups)
     time.sleep(run.count)
-    later, device_after, elapsed_s = _groups(cluster), _device_bytes(cluster.folder), time.monotonic() - began
+    os.sync()
+    later, device_after, elapsed_s = _groups(cluster), device_bytes(cluster.folder), time.monotonic() - began
     after = _totals(later)
     if ended := groups[SHIMS] - later[SHIMS]:  # an app's whole life would count as its shim's
         run.skip(f"idle figures: {len(ended)} shims or sandboxes ended while the mesh was watched")
@@ -157,11 +159,10 @@ def _written_bytes(pid: int) -> int:
     return int(counts["write_bytes"]) - int(counts["cancelled_write_bytes"])
 
 
-def _device_bytes(folder: Path) -> int | None:
+def device_bytes(folder: Path) -> int | None:
     """Return the bytes written so far to the block device of a folder; None if it has none."""
     device = folder.stat().st_dev
     counters = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
-    os.sync()
     return int(counters.read_text().split()[6]) * SECTOR_BYTES if counters.exists() else None
 
 

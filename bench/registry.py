@@ -55,6 +55,7 @@ from bench import (
     transports,
     typescript_sdk,
     volumes,
+    writes,
 )
 from bench.harness import Claim
 
@@ -110,6 +111,7 @@ _MODULES = (
     slow_nodes,
     reachable,
     reference,
+    writes,
     endurance,
 )
 

@@ -298,15 +298,29 @@ class Builder:
             with trio.move_on_after(PRUNE_EVERY_S):
                 await self._prune_wanted.wait()
 
-    async def prune(self, apps: frozenset[str]) -> None:
-        """Remove old results, environments and caches, but nothing that a replica or a build uses."""
+    def busy_apps(self) -> frozenset[str]:
+        return frozenset(self._busy)
+
+    async def prunable(self, apps: frozenset[str], without_caches: Collection[str]) -> list[Path]:
+        """List what `prune` would remove now."""
         async with self._pruning:
-            busy = frozenset(self._busy)
+            return await trio.to_thread.run_sync(
+                store.list_unused, self._folders, apps, self.busy_apps(), without_caches
+            )
+
+    async def prune(self, apps: frozenset[str], without_caches: Collection[str] = ()) -> None:
+        """Remove old results, environments and caches, but nothing that a replica or a build uses.
+
+        Args:
+            without_caches: Apps that lose their download caches too.
+        """
+        async with self._pruning:
+            busy = self.busy_apps()
             self._early = {app: early for app, early in self._early.items() if app in apps}
             for run in await trio.to_thread.run_sync(lambda: list(self._folders.builds.glob("*/scratch/run"))):
                 if run.parent.parent.name not in busy:  # left by a daemon that was killed during a build
                     await self._runtime.abandon(run)
-            await trio.to_thread.run_sync(store.discard_unused, self._folders, apps, busy)
+            await trio.to_thread.run_sync(store.discard_unused, self._folders, apps, busy, without_caches)
         await trio.to_thread.run_sync(remove_tree, self._folders.builds / store.TRASH, abandon_on_cancel=True)
 
     def _already_provided(self, plan: ReplicaPlan, folder: ReplicaFolder) -> Built | None:

@@ -17,6 +17,7 @@ affect another app.
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import json
 import os
@@ -28,6 +29,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from mesh.dataclass import dataclass
+from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.replica_files import BUILD_RECORD, Built, ReplicaFolder, RunnerFolders, read_built
 from scheduler.builds.toolchain import INDEX_CACHE, PROGRAM, SCRATCH, is_installed, load_toolchain
 
@@ -176,20 +178,39 @@ def older_venv(requirements: Path, bundle: str, folders: RunnerFolders, interpre
     return None
 
 
-def discard_unused(folders: RunnerFolders, apps: Container[str], busy: Collection[str]) -> None:
-    """Move everything that is not needed into the trash directory, which is much faster than deleting it.
+def discard_unused(
+    folders: RunnerFolders, apps: Container[str], busy: Collection[str], without_caches: Collection[str] = ()
+) -> None:
+    """Move the paths of `list_unused` into the trash directory, which is much faster than deleting them."""
+    for path in list_unused(folders, apps, busy, without_caches):
+        trash = folders.builds / TRASH
+        try:
+            trash.mkdir(mode=0o700, parents=True, exist_ok=True)
+            path.chmod(0o700)  # moving a directory needs write access to it
+            path.rename(trash / secrets.token_hex(8))
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise
+            for mark in (MARK, BUILD_RECORD):  # so that it does not look complete if this is interrupted
+                (path / mark).unlink(missing_ok=True)
+            remove_tree(path)
+
+
+def list_unused(
+    folders: RunnerFolders, apps: Container[str], busy: Collection[str], without_caches: Collection[str] = ()
+) -> list[Path]:
+    """List everything that is not needed.
 
     Args:
         apps: The apps that exist. Others keep only what a replica still uses.
         busy: Apps whose directories are being written or copied. They are left alone.
+        without_caches: Apps whose download caches are listed whatever their size and age.
     """
     replicas = [*folders.apps.glob("[!.]*"), *folders.apps.glob(".runs/*")]
     _mark_used(folders, replicas)
-    for path in list(_unused(folders, replicas, apps, busy)):
-        trash = folders.builds / TRASH
-        trash.mkdir(mode=0o700, parents=True, exist_ok=True)
-        path.chmod(0o700)  # moving a directory needs write access to it
-        path.rename(trash / secrets.token_hex(8))
+    chosen = [AppBuilds(folders, app) for app in without_caches if app in apps and app not in busy]
+    caches = filter(Path.exists, (path for builds in chosen for path in (builds.cache, builds.modules)))
+    return list(dict.fromkeys([*_unused(folders, replicas, apps, busy), *caches]))
 
 
 def _unused_packages(folders: RunnerFolders, needed: Container[str], *, is_busy: bool) -> Iterator[Path]:

@@ -59,17 +59,20 @@ async def build_image(
         images.core.change_signal.notify()
 
 
-async def prune_build_caches(images: ImageService, apps: Collection[str] | None) -> float:
+async def prune_build_caches(images: ImageService, apps: Collection[str] | None, *, everything: bool = False) -> float:
     """Delete old and surplus caches, those of removed apps, and those of builds that a killed daemon left.
 
     Return the seconds until the next call is due. It does nothing while a build runs; call it again after that.
+
+    Args:
+        everything: Delete all caches, as on a full disk.
     """
     if not await trio.to_thread.run_sync(_caches_in, images.build_caches):
         return inf
     host = await images.host()
     if not images.building.locked():
         async with images.building:
-            await _prune(images, host, apps)
+            await _prune(images, host, apps, everything)
     return WITHOUT_APP_S
 
 
@@ -77,13 +80,15 @@ def _caches_in(folder: Path) -> list[Path]:
     return list(folder.iterdir()) if folder.exists() else []
 
 
-async def _prune(images: ImageService, host: ContainerHost, apps: Collection[str] | None) -> None:
+async def _prune(
+    images: ImageService, host: ContainerHost, apps: Collection[str] | None, everything: bool = False
+) -> None:
     def load() -> dict[str, BuildCache]:
         return {path.name: BuildCache(host, path).load() for path in _caches_in(images.build_caches)}
 
     caches = await trio.to_thread.run_sync(load)
     states = {app: cache.state for app, cache in caches.items()}
-    chosen = unwanted(states, apps, time.time(), is_full=images.core.headroom.is_disk_full())
+    chosen = unwanted(states, apps, time.time(), is_full=everything or images.core.headroom.is_disk_full())
     for app, cache in caches.items():
         if app in chosen or await cache.is_abandoned():
             await cache.delete()

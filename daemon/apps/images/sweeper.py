@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import Release
-from daemon.apps.images.retention import Marker, Sweep, Use, current_since_ms, kept_images, plan_sweep
+from daemon.apps.images.retention import Marker, Sweep, Use, current_since_ms, images_of, kept_images, plan_sweep
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import CHANGE_S
 from mesh.dataclass import dataclass
@@ -59,6 +60,15 @@ class Sweeper:
             if not all([await blobs.find(each) for each in use.digests - by_digest.keys()])  # it may be new
         }
         return Survey(by_digest, releases, frozenset(missing), sweep)
+
+    async def spare_releases(self, sweep: Sweep) -> Sweep:
+        """Take the blobs of every release in the cluster state out of a plan, so that no rollback loses its image."""
+        doomed, spared = {marker.digest for marker in sweep.delete}, set()
+        named = {image.digest for release in self._ledger.state.releases.values() for image in images_of(release)}
+        for digest in named & doomed:
+            with suppress(MissingError):  # another run has deleted it
+                spared |= {digest, *(blob.digest for blob in (await self._store.manifest(digest)).blobs)}
+        return replace(sweep, delete=tuple(marker for marker in sweep.delete if marker.digest not in spared))
 
     async def apply(self, sweep: Sweep) -> list[Marker]:
         """Make the planned changes, and return the blobs that were deleted."""

@@ -15,6 +15,7 @@ from daemon.apps.packages.errors import DISABLED, UNKNOWN, UNREACHABLE
 from daemon.base.children import spawn
 from daemon.config.network_settings import NO_MIRROR
 from mesh.errors import RefusedError, UnavailableError, UsageError
+from scheduler.agent.closed_folders import remove_tree
 from scheduler.builds.toolchain import INDEX_CACHE
 from scheduler.manifest.manifest import Packages
 
@@ -60,20 +61,33 @@ class Channel:
     def __init__(self, folder: Path, mirror: str) -> None:
         self.folder = folder
         self._mirror = mirror
+        self._resolving = 0
+        self._index_lock = trio.Lock()  # held while the index is deleted
 
     async def resolve(self, key: str, packages: Packages, platform: str, missing: Sequence[str]) -> PackageLock:
         """Choose the newest packages that fit. See `daemon.apps.packages.resolving.resolve`."""
         self.check_enabled()
         cache = self.folder / INDEX_CACHE
-        await trio.to_thread.run_sync(self.make_folder, cache)
         request = {"task": "resolve", "platform": platform, "cache": str(cache), "glibc": _glibc()}
         wanted = {"listed": dict(packages.listed), "versions": dict(packages.versions), "missing": missing}
-        result = await self._run(request | wanted, lambda text: None, RESOLVE_S)
+        async with self._index_lock:
+            self._resolving += 1
+        try:
+            await trio.to_thread.run_sync(self.make_folder, cache)
+            result = await self._run(request | wanted, lambda text: None, RESOLVE_S)
+        finally:
+            self._resolving -= 1
         files = [LockedFile(path, bytes.fromhex(sha256), *rest) for path, sha256, *rest in sorted(result["files"])]
         if len(files) > FILES_MAX:
             what = f"the packages need {len(files)} packages in all"
             raise UsageError(what, why=f"the limit is {FILES_MAX}", code="limit.packages")
         return PackageLock(key, tuple(files), tuple(result["notes"]))
+
+    async def delete_index(self) -> None:
+        """Delete the node's copy of the channel's index, unless it is in use."""
+        async with self._index_lock:
+            if not self._resolving:
+                await trio.to_thread.run_sync(remove_tree, self.folder / INDEX_CACHE)
 
     async def install(self, lock: PackageLock, scratch: Path, prefix: Path, report: Callable[[str], None]) -> None:
         """Fill `scratch`/environment. See `daemon.apps.packages.installing.install`."""

@@ -116,7 +116,7 @@ def _age(mesh: Cluster) -> None:
             primary.execute("SELECT pg_switch_wal()")
     for node in nodes:
         with superuser_on(node, "first") as member:
-            moment("the WAL to be archived", lambda: member.execute(waiting).fetchone() == (0,), 120.0)  # noqa: B023
+            moment("the WAL to be archived", lambda: member.execute(waiting).fetchone() == (0,), 120.0)
             member.execute("CHECKPOINT")
 
 

@@ -2,6 +2,7 @@
 
 git sees none of the machine's configuration, and only the credential for the repository's own server. A token reaches
 it in a variable, and a deploy key in a folder in memory. Each concurrent fetch has a folder and a user of its own.
+The lookups of followed branches come every minute, so their folders are in memory too.
 """
 
 from __future__ import annotations
@@ -10,9 +11,10 @@ import os
 import re
 import secrets
 import shlex
+import shutil
 import stat
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import trio
@@ -26,10 +28,11 @@ from mesh.errors import ExhaustedError, FailedError, MissingError, RefusedError,
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.context import ReplicaContext
 from scheduler.agent.disk_watch import DiskWatch, measure
-from scheduler.agent.replica_files import default_environment, give_tree, write_secrets
+from scheduler.agent.replica_files import default_environment, give_tree, memory_folder, write_secrets
 from scheduler.builds.output import BuildLog
 from scheduler.builds.owner_settings import CERTIFICATES, PROXIES, OwnerSettings, is_this_machine
 from scheduler.builds.programs import SYSTEM_PATH, NodeInstallation, has_system_program
+from scheduler.builds.store import digest
 from scheduler.builds.workspace import START_S_MAX, follow_step
 from scheduler.runtimes.procfs import boottime
 from scheduler.runtimes.runtime import RENEWAL_LIMIT_S, Launch, ResourceLimits
@@ -40,6 +43,7 @@ MEMORY_BYTES = 1 << 30
 FILES_MAX = 200_000
 OUTPUT_BYTES_MAX = 1 << 20
 KNOWN_HOSTS_BYTES_MAX = 8192
+LOOKUP_BYTES_MAX = 8 << 20
 TOO_LARGE = "git.too-large"
 
 LOOKUP = 'exec git ls-remote --symref -- "$@" >"$TMPDIR/refs"'
@@ -69,18 +73,44 @@ class Fetcher:
         self._core, self._context = core, context
         self._free = list(range(SLOTS))
         self._room = trio.Semaphore(SLOTS)
+        self._memory_prefix = f"freecloud-git-{digest(str(core.home.root.absolute()))[:12]}-"
 
     async def clear(self) -> None:
         """Stop and delete what an earlier daemon left in the places that are not in use."""
         for folder in await trio.Path(self._core.home.checkouts).glob("dockerfile-*"):
             await trio.to_thread.run_sync(remove_tree, Path(folder))
+        for folder in await trio.to_thread.run_sync(self._left_in_memory):
+            if (number := folder.name.rpartition("-")[2]) in map(str, self._free):
+                await self._context.runtime.abandon(folder / number / "run")
+                await trio.to_thread.run_sync(remove_tree, folder)
         for _ in range(SLOTS):
             async with self._slot():
                 continue
 
+    def _left_in_memory(self) -> list[Path]:
+        """List this node's folders in memory. Any user can create a name there. Blocks."""
+        found = []
+        with suppress(FailedError):  # the machine has no such folder
+            for path in memory_folder().glob(f"{self._memory_prefix}*"):
+                with suppress(FileNotFoundError):
+                    if stat.S_ISDIR((status := path.lstat()).st_mode) and status.st_uid == os.geteuid():
+                        found.append(path)
+        return found
+
+    def _make_in_memory(self, number: int) -> Path | None:
+        """Create a folder in memory, if the machine has room for a lookup there. Blocks."""
+        with suppress(FailedError, OSError):  # the lookup then uses the disk
+            if shutil.disk_usage(root := memory_folder()).free >= 4 * LOOKUP_BYTES_MAX:
+                (folder := root / f"{self._memory_prefix}{secrets.token_hex(8)}-{number}").mkdir(mode=0o700)
+                return folder
+        return None
+
     @asynccontextmanager
-    async def open(self, remote: Remote) -> AsyncIterator[Checkout]:
+    async def open(self, remote: Remote, *, for_lookup: bool = False) -> AsyncIterator[Checkout]:
         """Provide an empty checkout of a repository, and delete it at the end of the block.
+
+        Args:
+            for_lookup: It will not fetch, so it is small and writes nothing to the disk.
 
         Raises:
             FreecloudError: A program or a deploy key is missing, or the server is on this machine and not allowed.
@@ -96,8 +126,8 @@ class Fetcher:
             hint = f"create one with `freecloud git key {remote.url}`, or use the repository's https:// URL"
             raise MissingError(what, why="the mesh has no deploy key for it", hint=hint, code="git.denied")
         ports = await self._local_ports(remote, what)
-        async with self._slot() as folder:
-            checkout = Checkout(core, self._context, folder, remote, credential, ports)
+        async with self._slot(in_memory=for_lookup) as folder:
+            checkout = Checkout(core, self._context, folder, remote, credential, ports, for_lookup)
             try:
                 await trio.to_thread.run_sync(checkout.create)
             except OSError as error:
@@ -116,21 +146,22 @@ class Fetcher:
         return ()
 
     @asynccontextmanager
-    async def _slot(self) -> AsyncIterator[Path]:
+    async def _slot(self, *, in_memory: bool = False) -> AsyncIterator[Path]:
         with trio.move_on_after(QUEUE_S) as waiting:
             await self._room.acquire()
         if waiting.cancelled_caught:
             why = f"other fetches have kept this node busy for {QUEUE_S:g} s"
             raise UnavailableError("cannot fetch the repository", why=why, hint="try again later", code="git.busy")
         number = self._free.pop(0)
-        folder = self._core.home.checkouts / str(number)
+        folder, memory = self._core.home.checkouts / str(number), None
         try:
             await self._context.runtime.abandon(folder / "run")
             await trio.to_thread.run_sync(remove_tree, folder)
-            yield folder
+            memory = await trio.to_thread.run_sync(self._make_in_memory, number) if in_memory else None
+            yield folder if memory is None else memory / str(number)
         finally:
             with trio.CancelScope(shield=True):
-                await trio.to_thread.run_sync(remove_tree, folder)
+                await trio.to_thread.run_sync(remove_tree, memory or folder)
             self._free.append(number)
             self._room.release()
 
@@ -146,6 +177,7 @@ class Checkout:
         remote: Remote,
         credential: Credential | None,
         local_ports: tuple[int, ...],
+        for_lookup: bool,
     ) -> None:
         self._core, self._context, self._folder = core, context, folder
         self._credential, self._local_ports = credential, local_ports
@@ -153,6 +185,8 @@ class Checkout:
         self._owner = context.sandbox.owner_of(self._name)
         self._settings = OwnerSettings(folder / "settings", context.sandbox.rung, core.home.root)
         self._bytes_max = 2 * core.config.limits.archive_mib << 20  # the files, and git's copy of them
+        if for_lookup:
+            self._bytes_max = min(self._bytes_max, LOOKUP_BYTES_MAX)
         self._what = f"cannot fetch {remote.url}"
         self.remote = remote
         self.work = folder / "work" / remote.name

@@ -141,10 +141,12 @@ class _Branch:
         """Look the branch up, and deploy its commit if that is new."""
         commit = ""
         try:
-            async with self._fetcher.open(parse_remote(self._source.url)) as checkout:
+            remote = parse_remote(self._source.url)
+            async with self._fetcher.open(remote, for_lookup=True) as checkout:
                 target = await checkout.look_up(f"refs/heads/{self._source.ref}")
-                if await self._is_handled(commit := target.commit):
-                    return
+            if await self._is_handled(commit := target.commit):
+                return
+            async with self._fetcher.open(remote) as checkout:
                 if await self._is_handled(commit := await checkout.fetch(target)):
                     return
                 prepared = await self._claim_and_prepare(checkout, commit)

@@ -319,8 +319,7 @@ tell(pings=[ping("{FAR}"), ping("{ADDRESS}")], got=[far, ask("{ADDRESS}", 2)])
     finally:
         binds_any.write_text("0")
     assert told == {"pings": ["echo", "echo"], "got": ["HTTP", "ECONNREFUSED"]}
-    first, last = map(int, Path(GROUP_RANGE).read_text().split())
-    assert first == last > 65_535
+    assert Path(GROUP_RANGE).read_text().split() == ["1", "0"]
 
 
 @pytest.mark.nightly

@@ -45,6 +45,8 @@ def add(options: argparse.Namespace) -> int:
 
 def add_share(client: Client, path: str, *, writable: bool) -> HostShare:
     share: HostShare = client.post("/v1/folders", {"path": path, "writable": writable}, timeout=CHANGE_S)
+    for warning in share.get("warnings", ()):
+        output.warn(warning)
     return share
 
 

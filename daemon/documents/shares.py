@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 
 class HostShare(TypedDict):
@@ -13,6 +13,7 @@ class HostShare(TypedDict):
     writable: bool  # Whether apps may write to it
     present: bool  # False while it is missing, or a disk of it is not mounted
     apps: list[str]  # The apps whose current release mounts it, or something in it
+    warnings: NotRequired[list[str]]  # Only when it is added
 
 
 class HostShares(TypedDict):

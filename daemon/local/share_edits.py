@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shlex
 import stat
 import sys
 from collections.abc import Sequence
@@ -13,6 +14,7 @@ from daemon.config.home import write_atomically
 from mesh.errors import DiskError, ExhaustedError, MissingError, RefusedError, UsageError
 from scheduler.manifest.folder_spec import SYSTEM_PATH, is_within
 from scheduler.shares.choice import share_of
+from scheduler.shares.privileged_files import find_privileged
 from scheduler.shares.table import FILE_NAME, Share, disks_of, encode_shares, read_shares
 
 SHARES_MAX, PATH_BYTES_MAX, PATHS_BYTES_MAX = 32, 255, 1024
@@ -22,6 +24,8 @@ NEVER_WRITABLE = ("/etc", "/usr", "/var/spool")
 """Root runs what is written there."""
 
 REFUSED = "folder.refused"
+
+SEARCH_S = 10.0
 
 
 def new_share(home: Path, path: str, *, writable: bool) -> Share:
@@ -47,6 +51,18 @@ def new_share(home: Path, path: str, *, writable: bool) -> Share:
     if not stat.S_ISDIR(mode) and not stat.S_ISREG(mode):
         raise RefusedError(what, why="it is neither a folder nor a regular file", code=REFUSED)
     return Share(real, writable, disks_of(real))
+
+
+def check_programs(share: Share) -> list[str]:
+    """Refuse a writable share with a setuid program. Return a warning if it is too large to be searched."""
+    found = find_privileged(share.path, SEARCH_S) if share.writable else ""
+    search = f"`find {shlex.quote(share.path)} -type f -perm /6000`"
+    if found:
+        why = f"{found!r} runs with more rights than its caller, and an app could put its own code into it"
+        hint = f"move such programs out, or mount the disk with nosuid; {search} lists the setuid and setgid ones"
+        raise RefusedError(f"cannot share {share.path} writable", why=why, hint=hint, code=REFUSED)
+    unsure = f"{share.path} was too large to search for setuid programs, which apps could change; check with {search}"
+    return [unsure] if found is None else []
 
 
 def _check_text(path: str) -> None:

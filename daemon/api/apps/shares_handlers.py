@@ -41,12 +41,13 @@ async def add(call: Call) -> HostShare:
     require_level(services.ledger.state, FOLDERS_LEVEL, "this mesh cannot share folders yet")
     home, watch = services.home.root, services.own_record.shares
     share = await _on_disk(partial(share_edits.new_share, home, wanted["path"], writable=bool(wanted.get("writable"))))
+    warnings = await _on_disk(partial(share_edits.check_programs, share))
     async with watch.editing:
         await trio.to_thread.run_sync(share_edits.add_share, home, share)
         await _publish(services)
     services.events.add("share.added", f"{share.path} is shared {'writable' if share.writable else 'read-only'}")
     offered = SharedFolder(share.path, share.writable, share.path not in watch.problems)
-    return _document(services, _own_name(services), offered)
+    return {**_document(services, _own_name(services), offered), "warnings": warnings}
 
 
 async def remove(call: Call) -> HostShare:

@@ -15,6 +15,7 @@ import struct
 
 from scheduler.containers import launcher_calls as calls
 from scheduler.containers.launcher_calls import LaunchError
+from scheduler.runtimes.procfs import read_file
 
 TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
 if TYPE_CHECKING:
@@ -107,9 +108,22 @@ def _user_namespace(ids: dict[str, list[list[int]]]) -> int:
         if code := (os.read(ready, 1) or bytes([errno.ESRCH]))[0]:
             raise OSError(code, os.strerror(code))
         for kind, rows in ids.items():
-            calls.write_file(f"/proc/{child}/{kind}_map", "\n".join(" ".join(map(str, row)) for row in rows))
+            lines = (" ".join(map(str, row)) for row in _within(rows, read_file(f"/proc/self/{kind}_map")))
+            calls.write_file(f"/proc/{child}/{kind}_map", "\n".join(lines))
         return os.open(f"/proc/{child}/ns/user", os.O_RDONLY | os.O_CLOEXEC)
     finally:
         for fd in (ready, done, say_done):
             os.close(fd)
         os.waitpid(child, 0)
+
+
+def _within(rows: list[list[int]], own_map: bytes) -> list[tuple[int, int, int]]:
+    """Cut rows to the ids that this machine has, which are few if it is a container, such as a guest of Proxmox."""
+    parts = []
+    for line in own_map.splitlines():
+        first, _, size = map(int, line.split())
+        for disk, here, count in rows:
+            start, end = max(here, first), min(here + count, first + size)
+            if start < end:
+                parts.append((disk + start - here, start, end - start))
+    return parts

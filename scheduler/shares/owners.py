@@ -11,10 +11,12 @@ from scheduler.containers.requirements import ID_COUNT
 
 Rows = list[tuple[int, int, int]]
 
+IDS_END = (1 << 32) - 1
+
 
 def for_process(owner: tuple[int, int], user: int) -> dict[str, Rows]:
     """Make the app's user the owner of the folder."""
-    return {"uid": [(owner[0], user, 1)], "gid": [(owner[1], user, 1)]}
+    return {"uid": _completed([(owner[0], user, 1)]), "gid": _completed([(owner[1], user, 1)])}
 
 
 def for_container(owner: tuple[int, int], root_id: int, used: Collection[int], *, writable: bool) -> dict[str, Rows]:
@@ -42,4 +44,18 @@ def for_container(owner: tuple[int, int], root_id: int, used: Collection[int], *
         around = [(1, root_id + 1, own - 1), (own + 1, root_id + own + 1, ID_COUNT - own - 1)]
         return [(own, root_id, 1), (root_id + own, root_id + own, 1), *(row for row in around if row[2])]
 
-    return {"uid": rows(uid), "gid": rows(gid)}
+    return {"uid": _completed(rows(uid)), "gid": _completed(rows(gid))}
+
+
+def _completed(rows: Rows) -> Rows:
+    """Let all other ids stay as they are. No app can take those.
+
+    Linux lets nobody change, rename or delete a file whose owner or group has no row, whatever its mode.
+    """
+    taken = sorted((first, first + count) for disk, here, count in rows for first in (disk, here))
+    free, start = Rows(), 0
+    for first, end in (*taken, (IDS_END, IDS_END)):
+        if first > start:
+            free.append((start, start, first - start))
+        start = max(start, end)
+    return [*rows, *free]

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from daemon.local.share_edits import add_share, new_share
+from daemon.local import share_edits
+from daemon.local.share_edits import add_share, check_programs, new_share
 from gossip.record import SharedFolder
 from mesh.errors import DamagedError, FreecloudError, ManifestError, RefusedError, UnavailableError, UpgradeNeeded
 from scheduler.containers.launcher_calls import LaunchError
@@ -110,6 +111,30 @@ def test_the_state_directory_and_the_system_cannot_be_shared(home: Path, tmp_pat
             new_share(home, str(path), writable=True)
 
 
+def test_a_folder_with_a_setuid_program_cannot_be_shared_writable(
+    home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if os.statvfs(tmp_path).f_flag & os.ST_NOSUID:
+        pytest.skip("needs a temporary folder that honors the setuid bit")
+    files, program = Share(str(tmp_path / "files"), writable=True), tmp_path / "files/inner/program"
+    program.touch(0o755)
+    program.parent.chmod(0o2775)
+    assert check_programs(files) == []
+    program.chmod(0o4755)
+    for share in (files, Share(str(program), writable=True)):
+        with pytest.raises(RefusedError, match="inner/program' runs with more rights"):
+            check_programs(share)
+    assert check_programs(replace(files, writable=False)) == []
+    monkeypatch.setattr(share_edits, "SEARCH_S", 0)
+    assert "too large to search" in check_programs(files)[0]
+
+
+def test_a_map_is_cut_to_the_ids_of_a_machine_that_is_a_container() -> None:
+    rows = [list(row) for row in owners.for_process((1000, 1000), 60_000)["uid"]]
+    cut = mounting._within(rows, b"         0     100000      65536\n")
+    assert cut == [(1000, 60_000, 1), (0, 0, 1000), (1001, 1001, 58_999), (60_001, 60_001, 5535)]
+
+
 def test_a_read_only_share_cannot_lie_inside_a_writable_one(home: Path) -> None:
     add_share(home, Share("/srv/a", writable=False))
     add_share(home, Share("/srv/a/b", writable=True))
@@ -201,6 +226,11 @@ def test_every_call_that_could_make_a_setuid_file_is_refused(tmp_path: Path) -> 
 )
 def test_the_ids_of_a_containers_files(owner: int, used: tuple, writable: bool, on_disk: dict[int, int]) -> None:
     rows = owners.for_container((owner, owner), BASE, used, writable=writable)["uid"]
+    others = [row for row in rows if not BASE <= row[1] < BASE + 65536]
+    assert all(disk == here and not disk < BASE + 65536 <= disk + count - 1 for disk, here, count in others)
+    for kept in (0, 100, 70_000):
+        assert sum(disk <= kept < disk + count for disk, _, count in rows) == 1
+    rows = [row for row in rows if row not in others]
     mapped = {host - BASE + step: disk + step for disk, host, count in rows for step in range(count)}
     assert sum(count for _, _, count in rows) == len(set(mapped.values())) == len(mapped) == 65536
     assert {inner: mapped[inner] for inner in on_disk} == on_disk

@@ -1,4 +1,4 @@
-# ruff: noqa: PTH101, PTH102, PTH105, PTH108, PTH112, PTH114, PTH116, PTH118, PTH120, PTH123, PTH211
+# ruff: noqa: PTH101, PTH102, PTH105, PTH108, PTH112, PTH113, PTH114, PTH116, PTH118, PTH120, PTH123, PTH211
 # `pathlib` would drop a trailing slash or dot, which decides where a copy goes.
 """Packs and unpacks the tar streams of `apps cp`, in a replica and on the user's machine.
 
@@ -169,10 +169,11 @@ def serve(action: str, path: str, *, is_container: bool = False) -> int:
             pack(path, sys.stdout.buffer)
             sys.stdout.buffer.flush()
             return 0
+        old = os.stat(path) if os.path.isfile(path) else None
         files, size_bytes = unpack(sys.stdin.buffer, path, adopts_owner=is_container)
         while sys.stdin.buffer.read(PIECE_BYTES):  # the padding
             pass
-        if is_container and os.stat(path if os.path.isdir(path) else os.path.dirname(path) or ".").st_dev == _root():
+        if is_container and _is_in_image(path, old):
             os.write(2, b"the path is not in a volume, so the copy is lost when the container restarts\n")
         os.write(1, b"%d %d" % (files, size_bytes))
     except FAILURES as error:
@@ -181,8 +182,11 @@ def serve(action: str, path: str, *, is_container: bool = False) -> int:
     return 0
 
 
-def _root() -> int:
-    return os.stat("/").st_dev
+def _is_in_image(path: str, old: os.stat_result | None) -> bool:
+    """Check whether a copy went to the container's own layer. Only a mounted file is the same one afterwards."""
+    if old is not None and os.path.samestat(old, os.lstat(path)):
+        return False
+    return os.stat(path if os.path.isdir(path) else os.path.dirname(path) or ".").st_dev == os.stat("/").st_dev
 
 
 if __name__ == "__main__":

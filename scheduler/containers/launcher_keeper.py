@@ -26,6 +26,7 @@ TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
 if TYPE_CHECKING:
     from scheduler.containers.launcher_clients import ClientSockets
     from scheduler.containers.launcher_network import Slirp
+    from scheduler.shares.setgid_folders import HeldCalls
 
 SIGNALS = (_signal.SIGCHLD, _signal.SIGTERM)
 NAMESPACES = ("user", "mnt", "net", "pid")
@@ -56,8 +57,8 @@ class Keeper:
         self._commands: dict[int, int] = {}  # by client, the cgroup namespace of the command that it started
         self._ended: list[int] = []  # the namespaces of commands that may still have processes
 
-    def wait(self) -> int:
-        """Return the wait status of the process."""
+    def wait(self, held_calls: HeldCalls | None) -> int:
+        """Return the wait status of the process. A container with a writable shared folder has `held_calls`."""
         signals, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         _signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
         for number in SIGNALS:
@@ -66,10 +67,14 @@ class Keeper:
         self._poll.register(signals, select.POLLIN)
         if self._listener is not None:
             self._poll.register(self._listener, select.POLLIN)
+        if held_calls is not None:
+            self._poll.register(held_calls.fileno(), select.POLLIN)
         while (status := self._reap()) is None:
             for fd, _ in self._poll.poll(SWEEP_AGAIN_MS if self._ended else None):
                 if fd in self._clients:
                     self._serve(fd)
+                elif held_calls is not None and fd == held_calls.fileno():
+                    held_calls.serve()
                 elif fd != signals:
                     self._accept()
                 elif _signal.SIGTERM in os.read(signals, 512):

@@ -4,6 +4,7 @@ STATE = "/container"
 """A tmpfs that only the launcher and runc see. It holds config.json, and so the container's environment."""
 
 ROOTFS = f"{STATE}/root"
+HELD_CALLS = f"{STATE}/seccomp.sock"
 CONTAINER_ETC = "/container-etc"
 MOUNTS = "/mounts"
 LAYERS = "/l"

@@ -16,7 +16,7 @@ from scheduler.containers.launcher_calls import LaunchError
 from scheduler.containers.launcher_clients import ClientSockets
 from scheduler.containers.launcher_keeper import SIGNALS, Keeper
 from scheduler.containers.launcher_network import TAP, Slirp, bring_up
-from scheduler.containers.launcher_paths import CONTAINER_ETC, GET_NAMESPACES, SOCKET_NAME, WATCH_COMMAND
+from scheduler.containers.launcher_paths import CONTAINER_ETC, GET_NAMESPACES, HELD_CALLS, SOCKET_NAME, WATCH_COMMAND
 from scheduler.runtimes.procfs import read_file
 from scheduler.runtimes.shim_wire import ENV_FD, INFO_FD, SOCKETS_FD, decode, encode
 
@@ -24,6 +24,8 @@ TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
+
+    from scheduler.shares.setgid_folders import HeldCalls
 
 TIOCSCTTY = 0x540E
 BACKLOG = 256
@@ -58,6 +60,7 @@ class Launcher:
         self._command = command
         self._listener: _socket.socket | None = None
         self._slirp: Slirp | None = None
+        self._held_calls: HeldCalls | None = None
         self._has_view = False
         self._sockets = ClientSockets(plan.get("network", {}).get("address", ""))
         with open(ENV_FD, "rb", closefd=False) as file:
@@ -82,6 +85,10 @@ class Launcher:
             from mesh.file_copy import serve  # now, while the daemon's files are in view
 
             self._copy = serve
+        if any(folder["writable"] for folder in plan.get("folders", ())):
+            from scheduler.shares.setgid_folders import HeldCalls
+
+            self._held_calls = HeldCalls()
         if plan["kind"] == "exec":
             self._join_container()
         else:
@@ -150,7 +157,8 @@ class Launcher:
             for fd in (INFO_FD, ENV_FD, SOCKETS_FD):
                 os.close(fd)
             stop_signal = getattr(_signal, self._plan["stop_signal"])
-            os.write(writer, b"%d" % Keeper(first, stop_signal, self._slirp, self._listener, self._sockets).wait())
+            loop = Keeper(first, stop_signal, self._slirp, self._listener, self._sockets)
+            os.write(writer, b"%d" % loop.wait(self._held_calls))
 
         keeper = calls.fork(keep)
         os.write(INFO_FD, encode({"child-pid": keeper}).encode())
@@ -190,6 +198,8 @@ class Launcher:
         except OSError as error:
             why = f"the kernel has no policy routing: {error.strerror}"
             os.write(2, f"freecloud: published ports will hide their clients' addresses, because {why}\n".encode())
+        if self._held_calls is not None:
+            self._held_calls.listen(HELD_CALLS)
         return launcher_runc.start_container(plan)
 
     def _exec(self) -> int:

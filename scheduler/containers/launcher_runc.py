@@ -10,11 +10,11 @@ import sys
 
 from scheduler.containers import launcher_calls as calls
 from scheduler.containers.launcher_calls import LaunchError
-from scheduler.containers.launcher_paths import MOUNTS, ROOTFS, STATE
+from scheduler.containers.launcher_paths import HELD_CALLS, MOUNTS, ROOTFS, STATE
 from scheduler.containers.launcher_users import resolve
 from scheduler.runtimes.procfs import read_file
 from scheduler.runtimes.shim_wire import decode, encode
-from scheduler.shares.setuid_filter import narrowed_profile
+from scheduler.shares.setuid_filter import narrowed_profile, without_chown_to
 
 TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
 if TYPE_CHECKING:
@@ -37,10 +37,15 @@ def write_config(plan: dict[str, Any], command: list[str], environment: dict[str
         raise LaunchError(str(error)) from error
     calls.write_file(PROCESS, encode(config["process"]))
     environment = {"HOME": plan["home"], **environment} if "home" in plan else environment
+    environment = environment | dict.fromkeys(plan.get("root_variables", ()), "0")
     config["process"] |= _process(plan, [*plan["init"], *command], environment)
     config["linux"]["seccomp"] = decode(read_file("/etc/containers/seccomp.json").decode())
     if any(folder["writable"] for folder in plan["folders"]):
-        config["linux"]["seccomp"] = narrowed_profile(config["linux"]["seccomp"])
+        config["linux"]["seccomp"] = narrowed_profile(config["linux"]["seccomp"], HELD_CALLS)
+    if "guarded_id" in plan:
+        config["linux"]["seccomp"] = without_chown_to(config["linux"]["seccomp"], plan["guarded_id"])
+    for note in plan.get("notes", ()):
+        os.write(2, f"freecloud: {note}\n".encode(errors="replace"))
     calls.write_file(f"{STATE}/config.json", encode(config))
 
 
@@ -51,7 +56,7 @@ def start_container(plan: dict[str, Any]) -> int:
 def start_command(plan: dict[str, Any], command: list[str], environment: dict[str, str]) -> int:
     process = decode(read_file(PROCESS).decode()) | _process(plan, command, environment)
     if plan["user"]:
-        root = _container_root()
+        root = f"{_container_process()}/root"
         try:
             process["user"] = resolve(plan["user"], _read_in(root, "/etc/passwd"), _read_in(root, "/etc/group"))
         except ValueError as error:
@@ -63,20 +68,23 @@ def start_command(plan: dict[str, Any], command: list[str], environment: dict[st
 
 
 def enter_files() -> None:
-    """Give this process the container's root and working directory, and keep it from importing what is there."""
+    """Give this process the container's mounts and working directory, and keep it from importing what is there.
+
+    A `chroot` would not do: from another mount namespace, replacing a mounted file succeeds, and drops its mount.
+    """
     workdir = decode(read_file(PROCESS).decode())["cwd"]
     sys.meta_path.clear()
     calls.close_from(3)
-    os.chroot(_container_root())
-    os.chdir("/")
+    calls.join(namespace := os.open(f"{_container_process()}/ns/mnt", os.O_RDONLY))
+    os.close(namespace)
     os.chdir(workdir)
 
 
-def _container_root() -> str:
-    """Return the container's root directory with its mounts, which only its own mount namespace has."""
+def _container_process() -> str:
+    """Return the folder in /proc of the container's first process."""
     if not (state := read_file(f"{STATE}/runc/{NAME}/state.json")):
         raise LaunchError("the container is not running")
-    return f"/proc/{decode(state.decode())['init_process_pid']}/root"
+    return f"/proc/{decode(state.decode())['init_process_pid']}"
 
 
 def _process(plan: dict[str, Any], command: list[str], environment: dict[str, str]) -> dict[str, Any]:

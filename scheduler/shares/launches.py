@@ -34,6 +34,9 @@ ACCOUNTS_BYTES_MAX = 4 << 20
 _USER_VARIABLE = re.compile(r"(.*_)?(P?UID|USER_?ID)")
 """PUID, USERMAP_UID and the like, with which an image's entrypoint chooses the user to switch to."""
 
+ROOT_VARIABLES = {"PUID": "PGID", "USERMAP_UID": "USERMAP_GID"}
+"""Those of the images that accept 0 there, each with the variable for the group."""
+
 
 def mounter_command(launch: Launch, sandbox: Sandbox) -> list[str]:
     """Write the plan of `mounter.py`, and return the words that precede the command of the sandbox."""
@@ -72,11 +75,34 @@ def container_plan(launch: Launch, run: ContainerRun) -> tuple[ContainerRun, dic
         if uid == os.geteuid():  # it is meant to run as the node's user, and only the container's root is that user
             keys["home"] = next((row[5] for row in rows if row[2] == str(uid)), "/")
             run = replace(run, user="0", cap_drop=("ALL",), cap_add=("DAC_OVERRIDE", "FOWNER"))
+        elif not uid:
+            keys |= _owner_guard(launch, run, {row[2] for row in rows})
     if any(each.writable for each in launch.folders):  # file capabilities are as dangerous as the setuid bit
         kept = tuple(name for cap in capabilities(run) if (name := cap.removeprefix("CAP_")) != "SETFCAP")
         run = replace(run, cap_drop=("ALL",), cap_add=kept)
     (launch.run_folder / PLAN_NAME).write_text(json.dumps({"folders": keys["folders"]}))
     return run, keys
+
+
+def _owner_guard(launch: Launch, run: ContainerRun, accounts: set[str]) -> dict[str, Any]:
+    """Return the launcher's keys that keep an image from taking the folders of an ordinary user's node.
+
+    Many images give their folders to the user 1000. Under Docker that is the owner, but here it is a subordinate id.
+    """
+    own, environment = str(os.geteuid()), launch.environment
+    taken = [each.source for each in launch.folders if each.writable and each.owner[0] == os.geteuid()]
+    if not taken or ("CHOWN" in run.cap_add and "ALL" not in run.cap_drop):
+        return {}
+    keys: dict[str, Any] = {"guarded_id": os.geteuid()}
+    named = {name: value for name, value in environment.items() if _USER_VARIABLE.fullmatch(name)}
+    if users := [name for name in ROOT_VARIABLES if named.get(name) == own]:
+        keys["root_variables"] = [*users, *(ROOT_VARIABLES[name] for name in users)]
+        keys["notes"] = [f"{users[0]} is 0 instead of {own}, because only the container's root is the node's user"]
+    elif own in (named.values() or accounts):
+        why = f"on this node that is not the owner of {taken[0]}"
+        cure = f"set `user: {own}`, PUID=0 or USERMAP_UID=0 to act as the owner, or `cap_add: [CHOWN]` to allow it"
+        keys["notes"] = [f"the container cannot give files to its user {own}, because {why}; {cure}"]
+    return keys
 
 
 def _planned(folder: FoundFolder, ids: dict[str, owners.Rows] | None) -> dict[str, Any]:

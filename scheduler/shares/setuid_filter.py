@@ -1,7 +1,8 @@
 """Keeps an app with a shared folder from making setuid and setgid files, which would give away their owner's rights.
 
 `nosuid` on the app's mount does not help, because the machine's own mount honors the bits. So seccomp refuses every
-call that could set them. It cannot see paths, so the rule covers all of the app's files, and folders too. No I/O.
+call that could set them. It cannot see paths, so the rule covers all of the app's files. `chmod` goes to
+`setgid_folders.py`, which allows it for folders. No I/O.
 """
 
 from __future__ import annotations
@@ -30,15 +31,29 @@ CALLS: dict[str, tuple[int | None, int, int | None, int | None]] = {
 OPAQUE = {"openat2": 437, "io_uring_setup": 425}
 """Their modes are in memory, where seccomp cannot read them. They seem to be missing, so programs fall back."""
 
+OWNER_CHANGES = {"chown": 1, "lchown": 1, "fchown": 1, "fchownat": 2}
+"""The argument with the new owner."""
 
-def narrowed_profile(profile: dict[str, Any]) -> dict[str, Any]:
-    """Return a container's seccomp profile with the rule. Its default action must be ENOSYS."""
+
+def mode_changes(machine: str) -> list[tuple[str, int, int]]:
+    """Return each call of the `chmod` family with its number, and the argument with the mode."""
+    numbered = ((name, row[2 if machine == "x86_64" else 3], row[1]) for name, row in CALLS.items())
+    return [(name, number, mode) for name, number, mode in numbered if number is not None and "chmod" in name]
+
+
+def narrowed_profile(profile: dict[str, Any], listener: str) -> dict[str, Any]:
+    """Return a container's seccomp profile with the rule. Its default action must be ENOSYS.
+
+    Args:
+        listener: The unix socket to which runc sends the descriptor for the held calls.
+    """
     rules = [rule | {"names": sorted({*rule["names"]} - {*CALLS, *OPAQUE})} for rule in profile["syscalls"]]
 
     def add(name: str, error: int, *conditions: tuple[int, int, int]) -> None:
         args = [{"index": at, "op": "SCMP_CMP_MASKED_EQ", "value": mask, "valueTwo": to} for at, mask, to in conditions]
         action = {"action": "SCMP_ACT_ERRNO", "errnoRet": error} if error else {"action": "SCMP_ACT_ALLOW"}
-        rules.append({"names": [name], "args": args} | action)
+        is_held = error and "chmod" in name
+        rules.append({"names": [name], "args": args} | ({"action": "SCMP_ACT_NOTIFY"} if is_held else action))
 
     for name, (flags, mode, *_) in CALLS.items():
         add(name, 0, (mode, SET_UID | SET_GID, 0))
@@ -50,6 +65,16 @@ def narrowed_profile(profile: dict[str, Any]) -> dict[str, Any]:
             else:
                 for flag in (O_CREAT, O_TMPFILE):
                     add(name, EPERM, (flags, flag, flag), (mode, bit, bit))
+    return profile | {"syscalls": [rule for rule in rules if rule["names"]], "listenerPath": listener}
+
+
+def without_chown_to(profile: dict[str, Any], uid: int) -> dict[str, Any]:
+    """Return a container's seccomp profile in which no file can be given to one user."""
+    rules = [rule | {"names": sorted({*rule["names"]} - {*OWNER_CHANGES})} for rule in profile["syscalls"]]
+    refusal: dict[str, Any] = {"action": "SCMP_ACT_ERRNO", "errnoRet": EPERM}
+    for name, at in OWNER_CHANGES.items():
+        for test, action in (("NE", {"action": "SCMP_ACT_ALLOW"}), ("EQ", refusal)):
+            rules.append({"names": [name], "args": [{"index": at, "op": f"SCMP_CMP_{test}", "value": uid}], **action})
     return profile | {"syscalls": [rule for rule in rules if rule["names"]]}
 
 

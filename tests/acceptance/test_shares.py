@@ -401,6 +401,20 @@ def test_the_node_of_an_ordinary_user_shares_folders_with_processes_and_containe
             run(node, "deploy", str(write(own / app, {"app.yaml": manifest})), "--image-archive", str(archive))
             check_confined(node, app, "/", media, files, OWNER)
 
+        family = write(files / "family", {"album/photo": "e"})
+        for each in (family, family / "album"):
+            each.chmod(0o2775)
+        for app, path in (("root", "/files/family"),):
+            check_family_folder(node, app, path, family)
+        assert "not permitted" in shell(node, "root", f"chown -R {OWNER} /files").err
+        script = "chown -R $PUID:$PGID /files && touch /files/done; exec httpd -f -p 8000 -h /www"
+        manifest = f"name: linux\nimage: test/image\ncommand: [sh, -c, '{script}']\nfolders: {{/files: {files}}}\n"
+        manifest += f"env: {{PUID: {OWNER}, PGID: {OWNER}}}\n"
+        run(node, "deploy", str(write(own / "linux", {"app.yaml": manifest})), "--image-archive", str(archive))
+        assert (files / "done").exists()
+        assert {(path.lstat().st_uid, path.lstat().st_gid) for path in (files, *files.rglob("*"))} == {(OWNER, OWNER)}
+        assert f"PUID is 0 instead of {OWNER}" in run(node, "apps", "logs", "linux").out
+
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("level", ["uid", "landlock"])
@@ -448,3 +462,62 @@ def test_the_file_server_of_the_catalog_shows_a_file_that_was_just_put_into_its_
         mesh.power_on()
         mesh.wait_until_answers("copyparty")
         mesh.read("copyparty", "letter")
+
+
+@pytest.mark.nightly
+def test_a_copy_to_a_shared_file_changes_the_real_one(node: Daemon, tmp_path: Path) -> None:
+    files = write(tmp_path / "files", {"app.ini": "old", "fixed.ini": "old"})
+    run(node, "shares", "add", str(files), "--writable")
+    folders = f"{{/app.ini: {files}/app.ini, /fixed.ini: {files}/fixed.ini:ro}}"
+    deploy(node, tmp_path / "web", f"name: web\nimage: box:1\nfolders: {folders}\n")
+    (new := tmp_path / "new").write_text("new")
+    assert run(node, "apps", "cp", str(new), "web:/app.ini").err == ""
+    assert "Read-only file system" in refused(node, "apps", "cp", str(new), "web:/fixed.ini")
+    assert shell(node, "web", "echo + >> /app.ini; cat /fixed.ini").out == "old"
+    assert [(files / name).read_text() for name in ("app.ini", "fixed.ini")] == ["new+\n", "old"]
+
+
+def family_folder(path: Path) -> Path:
+    """Create a folder as Samba's users have it: setgid, with files of other users and groups."""
+    write(path, {"other-group": "a", "roots-group": "b", "sisters": "c", "roots": "d", "album/photo": "e"})
+    owners = {"other-group": (OWNER, 100), "roots-group": (OWNER, 0), "sisters": (OWNER + 1, OWNER), "roots": (0, 0)}
+    for name, ids in owners.items():
+        os.chown(path / name, *ids)
+    (path / "sisters").chmod(0o664)
+    for folder in (path, path / "album"):
+        folder.chmod(0o2775)
+    return path
+
+
+def check_family_folder(node: Daemon, app: str, inside: str, folder: Path) -> None:
+    """Check that setgid folders work, also by a relative path and through a link, and that files get no such bit."""
+    script = f"cd {inside}; mkdir new plain; chmod o-rx new; chmod g-s plain; cd album; chmod g+s ../plain"
+    script += (
+        "; ln -s ../new link; chmod g+w link; ln -s photo file-link; chmod g+s photo file-link; chmod 2755 none; true"
+    )
+    done = shell(node, app, script)
+    errors = [line.rpartition(": ")[2] for line in done.err.splitlines()]
+    assert errors == ["Operation not permitted"] * 2 + ["No such file or directory"], done.err
+    modes = [stat.S_IMODE((folder / name).stat().st_mode) for name in ("new", "plain", "album/photo")]
+    assert modes == [0o2770, 0o2755, 0o644]
+    assert shell(node, app, f"cd {inside}; rm album/link album/file-link; rmdir new plain").status == 0
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("kind", ["process", "container"])
+def test_an_app_works_in_a_setgid_folder_with_files_of_several_users(node: Daemon, tmp_path: Path, kind: str) -> None:
+    files, inside = family_folder(tmp_path / "files"), "data" if kind == "process" else "/data"
+    run(node, "shares", "add", str(files), "--writable")
+    program = SERVER if kind == "process" else "image: box:1\n"
+    deploy(node, tmp_path / "web", f"name: web\n{program}folders: {{{inside}: {files}}}\n")
+    script = f"cd {inside}; for name in other-group roots-group sisters roots; do echo + >> $name; done"
+    script += "; mv roots old"
+    assert [line.rpartition(": ")[2] for line in shell(node, "web", script).err.splitlines()] == ["Permission denied"]
+    assert [(files / name).read_text()[1:] for name in ("other-group", "roots-group", "sisters")] == ["+\n"] * 3
+    assert ((files / "old").read_text(), (files / "old").stat().st_uid) == ("d", 0)
+    if kind == "container":
+        check_family_folder(node, "web", inside, files)
+        stranger = ("apps", "exec", "web", "--user", "app", "--")
+        assert "not permitted" in node.run(*stranger, "chmod", "2777", "/data/album").err
+        assert "Permission denied" in node.run(*stranger, "chmod", "2777", "/root/any").err
+        assert run(node, *stranger, "sh", "-c", "chmod 2700 /home/app; stat -c %a /home/app").out == "2700\n"

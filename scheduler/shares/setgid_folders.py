@@ -25,6 +25,10 @@ from scheduler.containers import launcher_calls as calls
 from scheduler.runtimes.procfs import read_file
 from scheduler.shares.setuid_filter import mode_changes
 
+TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
 RECEIVE, SEND, IS_VALID = 0xC0502100, 0xC0182101, 0x40082102
 NOTICE, ANSWER = struct.Struct("=QIIiIQ6Q"), struct.Struct("=QqiI")
 AT_FDCWD, AT_SYMLINK_NOFOLLOW, AT_EMPTY_PATH = -100, 0x100, 0x1000
@@ -88,17 +92,20 @@ class HeldCalls:
         answer(listener, notice, has_capabilities=True)
 
 
-def answer(listener: int, notice: bytearray, *, has_capabilities: bool) -> None:
+def answer(listener: int, notice: bytearray, *, has_capabilities: bool, private: Sequence[str] = ()) -> None:
     """Perform one call in a child process, and return its result to the caller.
 
     Args:
         has_capabilities: Whether those of the caller count, because it is in this process's user namespace.
+        private: The folders in which files may get the bits too.
     """
+    request, pid, _, number, _, _, *words = NOTICE.unpack(notice)
     try:
+        call = _arguments(pid, CALL_NAMES[number], words)  # Yama lets only an ancestor read the caller's memory
         if not (child := os.fork()):
             code = errno.EPERM
             try:
-                _change_mode(listener, notice, has_capabilities)
+                _change_mode(listener, request, pid, call, has_capabilities, private)
                 code = 0
             except OSError as error:
                 code = error.errno or code
@@ -106,16 +113,17 @@ def answer(listener: int, notice: bytearray, *, has_capabilities: bool) -> None:
                 os._exit(code)
         code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
     except OSError as error:
-        code = error.errno or errno.EAGAIN
+        code = error.errno or errno.EPERM
+    except OverflowError:
+        code = errno.EFAULT
     try:
-        fcntl.ioctl(listener, SEND, ANSWER.pack(NOTICE.unpack(notice)[0], 0, -code if code >= 0 else -errno.EIO, 0))
+        fcntl.ioctl(listener, SEND, ANSWER.pack(request, 0, -code if code >= 0 else -errno.EIO, 0))
     except OSError:
         return  # the caller has died, or was interrupted
 
 
-def _change_mode(listener: int, notice: bytearray, has_capabilities: bool) -> None:
-    request, pid, _, number, _, _, *words = NOTICE.unpack(notice)
-    name = CALL_NAMES[number]
+def _arguments(pid: int, name: str, words: list[int]) -> tuple[int, str, int, int]:
+    """Return those of the `fchmodat2` that does the same."""
     if name == "fchmod":
         fd, path, mode, flags = words[0], "", words[1], AT_EMPTY_PATH
     elif name == "chmod":
@@ -126,22 +134,29 @@ def _change_mode(listener: int, notice: bytearray, has_capabilities: bool) -> No
         raise OSError(errno.ENOENT, "the path is empty")
     if path.startswith(OWN_DESCRIPTOR) and (rest := path.removeprefix(OWN_DESCRIPTOR)).isdecimal():
         fd, path = int(rest), ""
-    fd = ctypes.c_int(fd).value
+    return ctypes.c_int(fd).value, path, mode & 0o7777, flags
+
+
+def _change_mode(
+    listener: int, request: int, pid: int, call: tuple[int, str, int, int], has_caps: bool, private: Sequence[str]
+) -> None:
+    fd, path, mode, flags = call
     start = "root" if path.startswith("/") else "cwd" if fd == AT_FDCWD else f"fd/{fd}"
     root, target = (os.open(f"/proc/{pid}/{each}", os.O_PATH) for each in ("root", start))
     above, status = os.readlink(f"/proc/{pid}/{start}"), read_file(f"/proc/{pid}/status")
     descriptors = os.open("/proc/self/fd", os.O_PATH)
     fcntl.ioctl(listener, IS_VALID, struct.pack("Q", request))  # the pid may have been reused
-    _take_rights(status, has_capabilities)
+    _take_rights(status, has_caps)
     if path and start != "root":
         if not os.path.samestat(os.fstat(calls.open_in_root(root, above, os.O_PATH)), os.fstat(target)):
             raise OSError(errno.EPERM, "the path starts outside the caller's root directory")
         path = f"{above}/{path}"
     if path:
         target = calls.open_in_root(root, path, os.O_PATH | (os.O_NOFOLLOW if flags & AT_SYMLINK_NOFOLLOW else 0))
-    if not stat.S_ISDIR(os.fstat(target).st_mode):
+    is_private = os.readlink(str(target), dir_fd=descriptors).startswith(tuple(f"{each}/" for each in private))
+    if not (is_private or stat.S_ISDIR(os.fstat(target).st_mode)):
         raise OSError(errno.EPERM, "it is not a folder")
-    os.chmod(str(target), mode & 0o7777, dir_fd=descriptors)
+    os.chmod(str(target), mode, dir_fd=descriptors)
 
 
 def _read_path(pid: int, place: int) -> str:

@@ -37,6 +37,9 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         command = verb(place, word, summary, run, f"freecloud backup {word} mesh.fcbackup")
         location_flags.add_flags(command, writing=run is create)
         passphrase.add_flag(command)
+        if run is create:
+            summary = "add to a restic repository in the folder or under the prefix, which stores only what has changed"
+            command.add_argument("--incremental", action="store_true", help=summary)
         if run is restore:
             summary = "leave out the buckets' expiry rules, so that objects that are due by now stay"
             command.add_argument("--no-expiry", action="store_true", help=summary)
@@ -78,6 +81,8 @@ def create(options: argparse.Namespace) -> int:
     from daemon.backup.archiving import operations
     from daemon.backup.archiving.encryption import ArchiveKey
 
+    if options.incremental:
+        return _create_incremental(options)
     if options.location == "-" and options.json:
         raise UsageError("--json needs a file", why="the backup itself goes to stdout")
     with _context(options) as context:
@@ -88,6 +93,18 @@ def create(options: argparse.Namespace) -> int:
             report = operations.create(location, ArchiveKey.new(passphrase.new(options)), context)
         except BrokenPipeError as error:  # `main` would take it for a pager that has quit, and exit with 0
             raise UsageError("the backup is incomplete", why="the program reading it has stopped") from error
+    return _print(options, report, "backed up to")
+
+
+def _create_incremental(options: argparse.Namespace) -> int:
+    from cli.backup import incremental
+
+    if options.location == "-":
+        raise UsageError("an incremental backup cannot go to stdout", hint="name a folder, or s3://BUCKET/PREFIX/")
+    with _context(options) as context:
+        place = location_flags.directory(options, writing=True)
+        signal.signal(signal.SIGTERM, signal.default_int_handler)  # unwinding releases the repository
+        report = incremental.create(options, place, context)
     return _print(options, report, "backed up to")
 
 
@@ -172,5 +189,7 @@ def _print(options: argparse.Namespace, report: MeshBackup, done: str) -> int:
         output.line(f"{done} {report['location']}")
         counts = {name.replace("_", " "): str(count) for name, count in report["counts"].items() if count}
         facts = {"created": report["created_at"], "mesh": report["mesh"], "size": format_size(report["size_bytes"])}
+        if report["added_bytes"] is not None:
+            facts["added"] = format_size(report["added_bytes"])
         output.fields(facts | counts)
     return 0

@@ -23,14 +23,21 @@ def configure(place: Any) -> None:
 
 
 def list_archives(options: argparse.Namespace) -> int:
+    from daemon.backup.archiving.repository import with_sizes
+
     place = location_flags.directory(options)
-    found = catalog.archives(place.files())
+    found = with_sizes(place, catalog.archives(place.files()))
     if options.json:
         document: BackupArchives = {"archives": [_document(place, each) for each in found]}
         output.result(document)
     else:
         rows = [[each.name, each.created_at or "?", each.mesh or "?", format_size(each.size_bytes)] for each in found]
-        output.table(["name", "created", "mesh", "size"], rows, empty=f"no backups in {place.name}")
+        columns = ["name", "created", "mesh", "size"]
+        if any(each.is_incremental for each in found):
+            columns.append("added")
+            for row, each in zip(rows, found, strict=True):
+                row.append("-" if each.added_bytes is None else format_size(each.added_bytes))
+        output.table(columns, rows, empty=f"no backups in {place.name}")
         for each in found:
             if each.is_incomplete:
                 output.warn(f"{each.name} is incomplete; `freecloud backup verify` shows what it lacks")

@@ -54,18 +54,18 @@ def source(options: argparse.Namespace) -> Location:
         from cli.backup import s3_flags
 
         prefix, name = s3_flags.resolve(options, writing=False)
-        return prefix.at(name) if name else _newest(prefix)
+        return _at(options, prefix, name) if name else _newest(options, prefix)
     if options.location == "-":
         return Stream()
     path = Path(options.location)
-    return _newest(Folder(path)) if path.is_dir() else File(path)
+    return _newest(options, Folder(path)) if path.is_dir() else _at(options, Folder(path.parent), path.name)
 
 
-def directory(options: argparse.Namespace) -> Directory:
+def directory(options: argparse.Namespace, *, writing: bool = False) -> Directory:
     if is_s3(options):
         from cli.backup import s3_flags
 
-        return s3_flags.resolve(options, writing=False, is_prefix=True)[0]
+        return s3_flags.resolve(options, writing=writing, is_prefix=True)[0]
     return Folder(Path(options.location))
 
 
@@ -84,16 +84,25 @@ def is_s3(options: argparse.Namespace) -> bool:
     return False
 
 
-def _newest(place: Directory) -> Location:
+def _at(options: argparse.Namespace, place: Directory, name: str) -> Location:
+    if not name.endswith(catalog.POINTER):
+        return place.at(name)
+    from cli.backup import incremental
+
+    return incremental.snapshot(options, place, name)
+
+
+def _newest(options: argparse.Namespace, place: Directory) -> Location:
     found = catalog.archives(place.files())
     chosen = catalog.newest(found, place.name)
-    output.note(f"using {chosen.name}, the {'only' if len(found) == 1 else 'newest'} archive in {place.name}")
+    kind = "backup" if chosen.is_incremental else "archive"
+    output.note(f"using {chosen.name}, the {'only' if len(found) == 1 else 'newest'} {kind} in {place.name}")
     if chosen.is_incomplete:
         complete = [each.name for each in found if each.created_at and not each.is_incomplete]
         output.warn("this archive is incomplete" + (f"; the newest complete one is {complete[-1]}" if complete else ""))
     if undated := [each.name for each in found if not each.created_at and each is not chosen]:
         output.warn(f"ignored {output.count(len(undated), 'archive')} without a time in the name, such as {undated[0]}")
-    return place.at(chosen.name)
+    return _at(options, place, chosen.name)
 
 
 class Stream:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import os
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from cli import output
 from cli.backup import location_flags, passphrase
@@ -17,12 +17,17 @@ if TYPE_CHECKING:
     from daemon.client import Client
     from daemon.documents.backup_schedule import BackupSchedule, BackupScheduleState, StoredArchives
 
+Period = Literal["keep_daily", "keep_weekly", "keep_monthly"]
+
 PATH = "/v1/backup/schedule"
 KEEP = 7
+PERIODS: tuple[tuple[Period, str], ...] = (("keep_daily", "day"), ("keep_weekly", "week"), ("keep_monthly", "month"))
 SET_S, LIST_S, POLL_S = 90.0, 45.0, 0.5
 CA_CHARS_MAX = 16 * 1024
+INCREMENTAL_LEVEL = 30
 
-SET_EXAMPLE = r"""freecloud backup schedule set /mnt/backups --every 24h
+SET_EXAMPLE = r"""freecloud backup schedule set /mnt/backups --every 24h \
+    --incremental --keep-weekly 4 --keep-monthly 12
   freecloud backup schedule set s3://backups/home/ \
     --endpoint https://s3.example.com \
     --cron "0 3 * * *" --keep 30"""
@@ -39,8 +44,13 @@ def configure(place: Any) -> None:
     timing = setter.add_mutually_exclusive_group(required=True)
     timing.add_argument("--every", metavar="DURATION", help="interval, such as 24h; the first backup starts now")
     timing.add_argument("--cron", metavar="EXPR", help='cron expression in UTC, such as "0 3 * * *"')
-    keep = f"number of scheduled archives to keep (default: {KEEP})"
+    summary = "write to a restic repository, which stores only what has changed, and verify it weekly"
+    setter.add_argument("--incremental", action="store_true", help=summary)
+    keep = f"number of the newest scheduled backups to keep (default: {KEEP})"
     setter.add_argument("--keep", type=int, default=KEEP, metavar="N", help=keep)
+    for name, unit in PERIODS:
+        summary = f"also keep the last backup of each of N {unit}s"
+        setter.add_argument(f"--{name.replace('_', '-')}", type=int, default=0, metavar="N", help=summary)
     node = "trusted node that makes the backups (default: this node for a folder, any for a bucket)"
     about(setter, "--on", "node", metavar="NODE", help=node)
     location_flags.add_s3_flags(setter)
@@ -53,8 +63,9 @@ def configure(place: Any) -> None:
 
 
 def set_schedule(options: argparse.Namespace) -> int:
+    from cli.backup import incremental
     from daemon.backup.archiving import operations
-    from daemon.backup.archiving.encryption import ArchiveKey
+    from daemon.backup.archiving.records import mesh_level
 
     if node_of(options):
         hint = "run it on a trusted node's machine, for example over SSH"
@@ -65,9 +76,14 @@ def set_schedule(options: argparse.Namespace) -> int:
     if options.location == "-":
         raise UsageError("scheduled backups cannot go to stdout", hint="name a folder, or s3://BUCKET/PREFIX/")
     operations.mesh_id(client)
+    if newer := {name: value for name in ("incremental", *dict(PERIODS)) if (value := getattr(options, name))}:
+        if mesh_level(client) < INCREMENTAL_LEVEL:  # the node may not know these fields
+            flag = next(iter(newer)).replace("_", "-")
+            raise UpgradeNeeded(f"this mesh does not support --{flag}", hint="upgrade every node")
+        request |= newer
     request |= _bucket(options) if is_bucket else {"location": os.path.abspath(options.location)}  # noqa: PTH100
-    client.call("PUT", PATH, body=request | {"dry_run": True}, timeout=SET_S)  # fail before asking for a passphrase
-    key = ArchiveKey.new(passphrase.new(options))
+    tested = client.call("PUT", PATH, body=request | {"dry_run": True}, timeout=SET_S)  # before any prompt
+    key = incremental.key_for(options, tested["schedule"].get("repository_salt") or "", request["location"])
     request["key"] = f"{key.memory_kib}:{key.passes}:{key.salt.hex()}:{key.key.hex()}"
     _print(options, client.call("PUT", PATH, body=request, timeout=SET_S))
     output.note("keep the passphrase somewhere outside this mesh: a restore needs it, and the mesh cannot show it")
@@ -96,6 +112,10 @@ def run(options: argparse.Namespace) -> int:
     if not options.no_wait:
         state = _follow(client, state)
     _print(options, state)
+    schedule = None if options.no_wait else state["schedule"]
+    if schedule and (checked := schedule.get("last_verification")) and checked["error"]:
+        hint = "see `freecloud backup schedule show`"
+        raise FailedError("the backup was written, but failed its verification", why=checked["error"], hint=hint)
     return 0
 
 
@@ -106,7 +126,7 @@ def _confirm_deletions(stored: StoredArchives) -> None:
         return
     names = [each["name"] for each in stored["archives"] if each["expires_next"]]
     which = names[0] if len(names) == stored["expiring"] == 1 else output.count(stored["expiring"], "old archive")
-    effect = f"the schedule keeps {output.count(stored['keep'], 'archive')}, so this backup deletes {which}"
+    effect = f"the schedule keeps {_retention(stored)}, so this backup deletes {which}"
     if not prompts.can_ask():
         hint = "pass --yes to go ahead, or use `freecloud backup create`, which deletes nothing"
         raise RefusedError("no backup was started", why=effect, hint=hint)
@@ -182,9 +202,11 @@ def _fields(schedule: BackupSchedule) -> dict[str, str]:
     fields = {
         "location": schedule["location"] + (f" at {schedule['endpoint']}" if schedule["endpoint"] else ""),
         "when": f"every {_interval(schedule['every_s'])}" if schedule["every_s"] else f"{schedule['cron']} (UTC)",
-        "keep": output.count(schedule["keep"], "archive"),
+        "keep": _retention(schedule),
         "node": schedule["node"] or "any trusted node",
     }
+    if is_incremental := schedule.get("incremental"):  # an older node lacks the field
+        fields["form"] = "incremental"
     if running := schedule["running"]:
         fields["running"] = f"on {running['node']} since {running['started_at']}"
     elif schedule.get("node_removed"):  # an older node lacks the field
@@ -196,10 +218,22 @@ def _fields(schedule: BackupSchedule) -> dict[str, str]:
     fields["last success"] = "none yet"
     if success := schedule["last_success"]:
         fields["last success"] = f"{success['started_at']} on {success['node']}, {format_size(success['size_bytes'])}"
-        fields["last archive"] = success["location"]
+        if (added_bytes := success.get("added_bytes")) is not None:
+            fields["last success"] += f", added {format_size(added_bytes)}"
+        fields["last backup" if is_incremental else "last archive"] = success["location"]
+    if verification := schedule.get("last_verification"):
+        result = f"failed: {verification['error']}" if verification["error"] else "passed"
+        fields["last verification"] = f"{verification['at']} on {verification['node']}, {result}"
     if error := schedule["last_error"]:
         fields["last error"] = f"{error['at']} on {error['node']}: {error['message']}"
     return fields
+
+
+def _retention(policy: BackupSchedule | StoredArchives) -> str:
+    """Describe what is kept. An older node knows no periods."""
+    newest = output.count(policy["keep"], "backup" if policy.get("incremental") else "archive")
+    periods = [output.count(policy[name], unit) for name, unit in PERIODS if policy.get(name)]
+    return f"{newest}, and one each for {', '.join(periods)}" if periods else newest
 
 
 def _interval(seconds: int) -> str:

@@ -34,6 +34,7 @@ class MeshBackup(TypedDict):
     mesh: str  # Id of the mesh that was backed up
     created_at: str  # Start of the backup (ISO 8601, UTC)
     version: str  # Version of freecloud that wrote it
-    size_bytes: int  # Size of the archive
+    size_bytes: int  # Size of the archive; of an incremental backup, before compression
+    added_bytes: int | None  # Space that an incremental backup added to its repository; null for an archive
     counts: dict[str, int]  # Totals by kind, such as apps, tables and objects
     warnings: list[str]  # Anything that was left out or needs attention, one sentence each

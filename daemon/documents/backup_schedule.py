@@ -17,7 +17,8 @@ class BackupSuccess(BackupRun):
 
     ended_at: str  # Its end
     location: str  # Path or URL of the archive
-    size_bytes: int  # Size of the archive
+    size_bytes: int  # Size of the archive; of an incremental backup, before compression
+    added_bytes: int | None  # Space that an incremental backup added to its repository; null for an archive
     warnings: list[str]  # Its first warnings
     complete: bool  # False if the archive lacks something, which the warnings name
 
@@ -28,6 +29,15 @@ class BackupFailure(TypedDict):
     node: str  # Name of its node
     at: str  # Time of the failure
     message: str  # The error
+
+
+class BackupVerification(TypedDict):
+    """The weekly check of a repository and of its newest backup."""
+
+    node: str  # Name of its node
+    at: str  # Its end
+    location: str  # Path or URL of the backup that was read
+    error: str | None  # Null if it passed
 
 
 class BackupProgress(TypedDict):
@@ -45,6 +55,11 @@ class BackupSchedule(TypedDict):
     every_s: int | None  # Interval; null with `cron`
     cron: str | None  # Cron expression, in UTC
     keep: int  # Number of archives to keep
+    keep_daily: int  # Number of days whose last backup is kept too
+    keep_weekly: int  # Likewise for weeks
+    keep_monthly: int  # Likewise for months
+    incremental: bool  # Whether the schedule writes to a restic repository
+    repository_salt: str | None  # Only in a dry run: MEMORY_KIB:PASSES:SALT:CHECK of the destination's repository
     node: str | None  # Node that makes the backups; null for any trusted node
     node_removed: bool  # Whether that node was removed, so that no backup runs until the schedule is set again
     next_at: str  # When the next attempt is due, or the running one was
@@ -56,6 +71,7 @@ class BackupSchedule(TypedDict):
     progress: BackupProgress | None  # Of that run; null if its node does not respond
     last_success: BackupSuccess | None  # The latest successful run
     last_error: BackupFailure | None  # The latest failed run, even if a later one succeeded
+    last_verification: BackupVerification | None  # Null unless the schedule is incremental and has run
 
 
 class BackupScheduleState(TypedDict):
@@ -70,6 +86,7 @@ class StoredArchive(TypedDict):
     name: str  # Its file name
     created_at: str | None  # Start of the backup; null if the user chose the name
     size_bytes: int  # Its size
+    added_bytes: int | None  # Space that an incremental backup added to its repository; null for an archive
     source: Literal["schedule", "manual", "other-mesh"]  # What made it; the schedule deletes only its own
     incomplete: bool  # Whether the schedule has flagged it as lacking something
     expires_next: bool  # Whether the next complete backup deletes it
@@ -82,6 +99,10 @@ class StoredArchives(TypedDict):
     total: int  # Number of archives, including those that are not listed
     expiring: int  # Number of archives that the next complete backup deletes
     keep: int  # Number of archives that the schedule keeps
+    keep_daily: int  # Number of days whose last backup is kept too
+    keep_weekly: int  # Likewise for weeks
+    keep_monthly: int  # Likewise for months
+    incremental: bool  # Whether the schedule writes to a restic repository
 
 
 class BackupCoverage(TypedDict):

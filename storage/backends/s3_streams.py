@@ -119,6 +119,10 @@ class S3Streams:
     def delete(self, key: str) -> None:
         self._repeated(lambda: self._client.erase(f"cannot delete {self.url(key)}", check_object_key(key)))
 
+    def hidden(self, prefix: str) -> Iterator[str]:
+        """Yield the keys behind a delete marker, if an earlier `delete` has shown that the bucket has versioning."""
+        return self._client.hidden(prefix)
+
     @property
     def deletion_warning(self) -> str:
         return self._client.deletion_warning

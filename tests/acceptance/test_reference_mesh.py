@@ -5,6 +5,7 @@ import pytest
 from bench.meshes import scratch
 from tests.e2e.leftovers import processes_of
 from tests.e2e.reference import PATIENT, missing, reference_mesh
+from tests.e2e.reference.commands import run
 
 ONLY = ("radicale", "django", "compose")
 
@@ -33,6 +34,25 @@ def test_the_programs_survive_a_power_cut_and_a_restore():
 
         mesh.restore(mesh.back_up(), count=1)
         assert first.pid is None
+        mesh.wait_until_all_answer()
+        mesh.read_all("before")
+        mesh.read_all("after")
+
+
+@pytest.mark.soak
+def test_the_programs_are_restored_from_an_incremental_backup():
+    only = ("gitea", "django", "compose")
+    if why := missing(only):
+        pytest.skip(why)
+    with scratch() as folder, reference_mesh(folder, only=only, environment=PATIENT) as mesh:
+        run(mesh.node, "backup", "schedule", "set", mesh.backups, "--cron", "0 3 29 2 *", "--incremental")
+        mesh.write_all("before")
+        mesh.back_up()
+        mesh.write_all("after")
+        assert mesh.back_up().suffix == ".fcsnapshot"
+        print(run(mesh.node, "backup", "list", mesh.backups).out)
+
+        mesh.restore(mesh.backups)
         mesh.wait_until_all_answer()
         mesh.read_all("before")
         mesh.read_all("after")

@@ -8,23 +8,22 @@ A record is a type byte, a big-endian length of four bytes, and a payload:
     S   the summary, in JSON; always last
 
 A body's size need not be known in advance, as it must be in tar, so no plaintext is ever spooled to disk.
+The outer layer is `encryption`, or `marked` in an incremental backup.
 """
 
 from __future__ import annotations
 
 import io
 import json
-import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, BinaryIO
 
 from daemon.backup.archiving.encryption import FRAME_BYTES, ArchiveKey, Decryptor, Encryptor, damaged
+from daemon.backup.archiving.marked import DATA, RECORD, RECORD_BYTES_MAX, Decoder, Encoder, MarkedSource
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError
 
-RECORD = struct.Struct(">cI")
-MANIFEST, ENTRY, DATA, SUMMARY = b"M", b"E", b"D", b"S"
-RECORD_BYTES_MAX = 16 << 20
+MANIFEST, ENTRY, SUMMARY = b"M", b"E", b"S"
 
 Json = dict[str, Any]
 
@@ -37,36 +36,40 @@ class Entry:
     body: BinaryIO  # readable until the next entry is requested; an unread rest is skipped
 
 
+class _EncryptedRecords(Encryptor):
+    def put(self, kind: bytes, payload: bytes | memoryview) -> None:
+        self.write(RECORD.pack(kind, len(payload)))
+        self.write(payload)
+
+
 class Writer:
-    def __init__(self, write: Callable[[bytes], object], key: ArchiveKey, manifest: Mapping[str, Any]) -> None:
-        self._encryptor = Encryptor(write, key)
+    """Writes an encrypted archive, or without a key the input for restic."""
+
+    def __init__(self, write: Callable[[bytes], object], key: ArchiveKey | None, manifest: Mapping[str, Any]) -> None:
+        self._outer = Encoder(write) if key is None else _EncryptedRecords(write, key)
         self._put_json(MANIFEST, manifest)
 
     @property
     def size_bytes(self) -> int:
-        return self._encryptor.size_bytes
+        return self._outer.size_bytes
 
     def add(self, section: str, kind: str, header: Mapping[str, Any], body: Iterable[bytes] = ()) -> None:
         """Append an entry. If `body` raises, the entry ends there and the archive stays well-formed."""
         self._put_json(ENTRY, {"section": section, "kind": kind, "header": header})
         for piece in body:
             for start in range(0, len(piece), FRAME_BYTES):
-                self._put(DATA, memoryview(piece)[start : start + FRAME_BYTES])
+                self._outer.put(DATA, memoryview(piece)[start : start + FRAME_BYTES])
 
     def finish(self, summary: Mapping[str, Any]) -> None:
         self._put_json(SUMMARY, summary)
-        self._encryptor.finish()
+        self._outer.finish()
 
     def _put_json(self, kind: bytes, document: Mapping[str, Any]) -> None:
         payload = json.dumps(document, separators=(",", ":")).encode()
         if len(payload) > RECORD_BYTES_MAX:
             why = f"a record has {len(payload)} bytes, and the limit is {RECORD_BYTES_MAX}"
             raise ExhaustedError("cannot write the backup", why=why)
-        self._put(kind, payload)
-
-    def _put(self, kind: bytes, payload: bytes | memoryview) -> None:
-        self._encryptor.write(RECORD.pack(kind, len(payload)))
-        self._encryptor.write(payload)
+        self._outer.put(kind, payload)
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,8 +90,8 @@ class Reader:
     """
 
     def __init__(self, source: BinaryIO, passphrase: Callable[[], str]) -> None:
-        self._decryptor = Decryptor(source, passphrase)
-        self._content = io.BufferedReader(IteratorReader(self._decryptor.frames()))
+        self._outer = Decoder(source) if isinstance(source, MarkedSource) else Decryptor(source, passphrase)
+        self._content = io.BufferedReader(IteratorReader(self._outer.frames()))
         self._advance()
         self.manifest = self._take_json(MANIFEST)
         self.summary: Json = {}
@@ -97,7 +100,7 @@ class Reader:
     @property
     def size_bytes(self) -> int:
         """Return the number of bytes read from the source so far."""
-        return self._decryptor.size_bytes
+        return self._outer.size_bytes
 
     def entries(self) -> Iterator[Entry]:
         while self._kind == ENTRY:

@@ -5,15 +5,32 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from datetime import date
 
 from mesh.dataclass import dataclass
 from mesh.errors import MissingError, UsageError
 
 SUFFIX = ".fcbackup"
+POINTER = ".fcsnapshot"
+"""Ends the name of the small file that stands for an incremental backup; see `repository`."""
 SCHEDULED = "-scheduled"
 INCOMPLETE = ".incomplete"
 
-_NAME = re.compile(rf"freecloud-(\w{{8}})-(\d{{4}})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z({SCHEDULED})?\{SUFFIX}", re.ASCII)
+_NAME = re.compile(
+    rf"freecloud-(\w{{8}})-(\d{{4}})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z({SCHEDULED})?(?:\{SUFFIX}|\{POINTER})", re.ASCII
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Periods:
+    """The numbers of days, weeks and months of which the last complete backup is kept. They are in UTC."""
+
+    daily: int = 0
+    weekly: int = 0
+    monthly: int = 0
+
+
+NO_PERIODS = Periods()
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +41,11 @@ class Archive:
     created_at: str = ""
     is_scheduled: bool = False
     is_incomplete: bool = False
+    added_bytes: int | None = None  # of an incremental backup, once its pointer was read
+
+    @property
+    def is_incremental(self) -> bool:
+        return self.name.endswith(POINTER)
 
     def is_scheduled_by(self, mesh_id: str) -> bool:
         return self.is_scheduled and mesh_id.startswith(self.mesh)
@@ -49,15 +71,15 @@ def unused_flags(files: Mapping[str, int], mesh_id: str) -> list[str]:
 
 def archives(files: Mapping[str, int]) -> list[Archive]:
     """Select the archives, oldest first."""
-    found = [describe(name, size) for name, size in files.items() if name.endswith(SUFFIX) and name[0] != "."]
-    found = [replace(each, is_incomplete=flag_of(each.name) in files) for each in found]
+    found = [describe(name, size) for name, size in files.items() if name.endswith((SUFFIX, POINTER))]
+    found = [replace(each, is_incomplete=flag_of(each.name) in files) for each in found if each.name[0] != "."]
     return sorted(found, key=lambda each: (each.created_at, each.name))
 
 
 def newest(found: Sequence[Archive], place: str) -> Archive:
     """Choose among the result of `archives`, or refuse if that would be a guess."""
     if not found:
-        raise MissingError(f"no backup in {place}", why=f"no name there ends with {SUFFIX}")
+        raise MissingError(f"no backup in {place}", why=f"no name there ends with {SUFFIX} or {POINTER}")
     meshes = sorted({each.mesh for each in found if each.mesh})
     if len(meshes) == 1 or len(found) == 1:
         return found[-1]
@@ -66,18 +88,38 @@ def newest(found: Sequence[Archive], place: str) -> Archive:
     raise UsageError(f"cannot choose a backup in {place}", why=why, hint=hint, code="backup.ambiguous")
 
 
-def expiring(found: Sequence[Archive], mesh_id: str, keep: int) -> list[str]:
-    """Name the archives that the next complete backup would make expire."""
-    coming = Archive("", 0)
-    return expired([*found, coming], mesh_id, coming.name, keep)
+def expiring(found: Sequence[Archive], mesh_id: str, keep: int, periods: Periods, now: str) -> list[str]:
+    """Name the archives that a complete backup at this time would make expire."""
+    coming = Archive("", 0, created_at=now)
+    return expired([*found, coming], mesh_id, coming.name, keep, periods)
 
 
-def expired(found: Sequence[Archive], mesh_id: str, latest: str, keep: int) -> list[str]:
+def expired(found: Sequence[Archive], mesh_id: str, latest: str, keep: int, periods: Periods = NO_PERIODS) -> list[str]:
     """Name this mesh's scheduled archives that are neither among the newest `keep` nor the newest `keep` complete ones.
 
+    Those that `periods` keeps stay too. Periods without a backup do not count, so an outage deletes nothing.
     `latest` counts as the newest even if the clock has gone back.
     """
     own = [each for each in found if each.is_scheduled_by(mesh_id) and each.name != latest]
     own.append(next((each for each in found if each.name == latest), Archive(latest, 0, is_incomplete=True)))
-    kept = {*own[-keep:], *[each for each in own if not each.is_incomplete][-keep:]}
+    complete = [each for each in own if not each.is_incomplete]
+    kept = {*own[-keep:], *complete[-keep:]}
+    for count, period_of in ((periods.daily, _day), (periods.weekly, _week), (periods.monthly, _month)):
+        last = {period_of(each): each for each in complete} if count else {}
+        kept.update(last[period] for period in sorted(last)[-count:])
     return [each.name for each in own if each not in kept]
+
+
+def _day(archive: Archive) -> str:
+    return archive.created_at[:10]
+
+
+def _week(archive: Archive) -> str:
+    try:
+        return date.fromisoformat(_day(archive)).strftime("%G-%V")
+    except ValueError:  # a file was given a name with an impossible date
+        return ""
+
+
+def _month(archive: Archive) -> str:
+    return archive.created_at[:7]

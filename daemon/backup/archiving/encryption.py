@@ -117,8 +117,7 @@ class Decryptor:
         self.size_bytes = 0
         self._header = self._read_header()
         _, memory_kib, passes, salt, check, nonce = FIELDS.unpack_from(self._header, len(MAGIC))
-        if not (MEMORY_KIB <= memory_kib <= MEMORY_KIB_MAX and PASSES <= passes <= PASSES_MAX):
-            raise damaged("its Argon2id parameters are out of bounds")
+        check_parameters(memory_kib, passes)
         key = ArchiveKey.derive(passphrase(), salt, memory_kib, passes)
         if not hmac.compare_digest(check, key.subkey(b"check", 16)):
             raise RefusedError("wrong passphrase for this backup", code="backup.wrong-passphrase")
@@ -173,6 +172,11 @@ class Decryptor:
             why, hint = f"it ends after {self.size_bytes} bytes", "copy it again, or use another backup"
             raise DamagedError("the backup is incomplete", why=why, hint=hint, code="backup.truncated")
         return data
+
+
+def check_parameters(memory_kib: int, passes: int) -> None:
+    if not (MEMORY_KIB <= memory_kib <= MEMORY_KIB_MAX and PASSES <= passes <= PASSES_MAX):
+        raise damaged("its Argon2id parameters are out of bounds")
 
 
 def damaged(why: str) -> DamagedError:

@@ -41,7 +41,17 @@ class Directory(Protocol):
     def files(self) -> dict[str, int]:
         """Return the size of each file by its name, without those in subfolders."""
 
+    def has(self, file_name: str) -> bool: ...
+
+    def subdirectory(self, name: str) -> Directory: ...
+
+    def for_restic(self) -> AbstractContextManager[tuple[list[str], dict[str, str]]]:
+        """Yield the options and the environment variables with which restic uses this place as its repository."""
+
     def delete(self, file_name: str) -> None: ...
+
+    def discard_hidden(self) -> None:
+        """Free the space of the files that another program has deleted, which a bucket with versioning keeps."""
 
     def deletion_warning(self) -> str:
         """Return a warning if a file that was deleted still takes up space, or else ""."""
@@ -69,8 +79,21 @@ class Folder:
                     sizes[path.name] = path.stat().st_size
         return sizes
 
+    def has(self, file_name: str) -> bool:
+        return (self.path / file_name).exists()
+
+    def subdirectory(self, name: str) -> Directory:
+        return Folder(self.path / name)
+
+    @contextmanager
+    def for_restic(self) -> Iterator[tuple[list[str], dict[str, str]]]:
+        yield [], {"RESTIC_REPOSITORY": f"local:{self.path.absolute()}"}
+
     def delete(self, file_name: str) -> None:
         (self.path / file_name).unlink(missing_ok=True)
+
+    def discard_hidden(self) -> None:
+        """Do nothing: a folder hides no files."""
 
     def deletion_warning(self) -> str:
         return ""

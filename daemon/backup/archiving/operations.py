@@ -14,6 +14,7 @@ from daemon.backup.archiving.archive import Reader, SectionWriter, Writer
 from daemon.backup.archiving.encryption import ArchiveKey
 from daemon.backup.archiving.locations import Location
 from daemon.backup.archiving.records import mesh_level
+from daemon.backup.archiving.repository import Snapshot
 from daemon.backup.archiving.sections import Context, Counts
 from daemon.client import Client
 from daemon.version import FEATURE_LEVEL, VERSION
@@ -43,12 +44,13 @@ def mesh_id(client: Client) -> str:
     return str(status["mesh"]["id"])
 
 
-def file_name(mesh: str, now: float) -> str:
+def file_name(mesh: str, now: float, suffix: str = SUFFIX) -> str:
     """Name an archive so that those of one mesh sort by time."""
-    return f"freecloud-{mesh[:8]}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(now))}{SUFFIX}"
+    return f"freecloud-{mesh[:8]}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(now))}{suffix}"
 
 
-def create(location: Location, key: ArchiveKey, context: Context) -> MeshBackup:
+def create(location: Location, key: ArchiveKey | None, context: Context) -> MeshBackup:
+    """Write a backup. A `Snapshot` takes no key, because restic encrypts it."""
     manifest = {
         "id": secrets.token_hex(16),
         "mesh": mesh_id(context.client),
@@ -143,6 +145,7 @@ def _report(location: Location, manifest: dict[str, Any], summary: dict[str, Any
         "created_at": manifest["created_at"],
         "version": manifest["version"],
         "size_bytes": size_bytes,
+        "added_bytes": location.pointer.added_bytes if isinstance(location, Snapshot) else None,
         "counts": summary["counts"],
         "warnings": summary["warnings"],
     }

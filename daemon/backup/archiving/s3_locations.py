@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import io
+import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from copy import copy
 from dataclasses import field
+from pathlib import Path
 from typing import BinaryIO
+from urllib.parse import quote, urlsplit
 
 from daemon.backup.archiving import catalog
 from daemon.backup.archiving.archive import IteratorReader
-from daemon.backup.archiving.locations import S3, Location, Write
+from daemon.backup.archiving.locations import S3, Directory, Location, Write
 from daemon.base.reporting import Warn
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
@@ -43,8 +47,37 @@ class Prefix:
         found = ((each.key.removeprefix(prefix), each.size) for each in self._bucket.list(prefix))
         return {name: size for name, size in found if name and "/" not in name}
 
+    def has(self, file_name: str) -> bool:
+        key = self._prefix + file_name  # without the right to list everything, AWS refuses to read a missing key
+        return any(each.key == key for each in self._bucket.list(key))
+
+    def subdirectory(self, name: str) -> Directory:
+        inner = copy(self)  # it shares the connections
+        inner._prefix, inner.name = f"{self._prefix}{name}/", f"{self.name}{name}/"
+        return inner
+
+    @contextmanager
+    def for_restic(self) -> Iterator[tuple[list[str], dict[str, str]]]:
+        settings = self.access.settings
+        if urlsplit(settings["endpoint"]).path:
+            why, hint = "restic needs an endpoint without a path", "leave out --incremental"
+            raise UsageError(f"cannot keep incremental backups at {settings['endpoint']}", why=why, hint=hint)
+        variables = {f"AWS_{name.upper()}": value for name, value in self.access.credential.items()}
+        variables["RESTIC_REPOSITORY"] = f"s3:{settings['endpoint']}/{settings['bucket']}/{quote(self._prefix)}"
+        options = ["-o", "s3.bucket-lookup=path", "-o", f"s3.region={settings.get('region', 'us-east-1')}"]
+        if not self.access.ca_pem:
+            yield options, variables
+            return
+        with tempfile.TemporaryDirectory() as folder:
+            (certificates := Path(folder, "ca.pem")).write_text(self.access.ca_pem, "utf-8")
+            yield [*options, "--cacert", str(certificates)], variables
+
     def delete(self, file_name: str) -> None:
         self._bucket.delete(self._prefix + file_name)
+
+    def discard_hidden(self) -> None:
+        for key in list(self._bucket.hidden(self._prefix)):
+            self._bucket.delete(key)
 
     def deletion_warning(self) -> str:
         return self._bucket.deletion_warning

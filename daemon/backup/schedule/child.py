@@ -4,7 +4,9 @@ daemon   {"job": "check" | "backup", "schedule": {...}, "previous": {"name", "la
 child    {"progress": TEXT, "written": BYTES}                                                      at most once a second
          {"result": {"location", "size_bytes", "warnings", "last_complete", "marker"}} | {"error": {...}}           last
 
-The job "list" has the mesh's id in "mesh", and its result is a `StoredArchives` document.
+A job also has the node's package mirror in "mirror", and "verify" if an incremental backup is to be read back. The
+result then has "added_bytes" and "verification_error". The job "list" has the mesh's id in "mesh", and its
+result is a `StoredArchives` document.
 """
 
 from __future__ import annotations
@@ -16,26 +18,32 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from datetime import UTC, datetime
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from daemon.backup.archiving import catalog, disk_marker, operations
+from daemon.backup.archiving import catalog, disk_marker, operations, repository
 from daemon.backup.archiving.encryption import ArchiveKey
 from daemon.backup.archiving.locations import S3, Directory, Folder, Location, Write
+from daemon.backup.archiving.repository import Repository, Snapshot
+from daemon.backup.archiving.restic import find_restic
 from daemon.backup.archiving.sections import Context
 from daemon.base import child_job
 from daemon.base.reporting import LineReporter
 from daemon.client import Client
 from daemon.documents.backup_schedule import StoredArchive, StoredArchives
 from mesh.dataclass import dataclass
-from mesh.errors import FailedError, FreecloudError
+from mesh.errors import DeadlineError, FailedError, FreecloudError
 
 NAME = "the backup process"
 NICENESS = 10
 OOM_SCORE = 500
 WARNINGS_MAX, WARNING_CHARS_MAX = 5, 300
+ERROR_CHARS_MAX = 600
+INSTALL_S = 30.0
 LISTED_MAX, LISTING_BYTES_MAX = 200, 64 * 1024
 
 
@@ -57,24 +65,56 @@ def previous_of(job: dict[str, Any]) -> Previous:
     return Previous(**job["previous"] or {})
 
 
+@dataclass(frozen=True, slots=True)
+class Incremental:
+    """What a run needs to write to a restic repository."""
+
+    find_restic: Callable[[Callable[[str], None]], Path]  # takes a function that reports a download
+    should_verify: bool = False
+
+
 def run(job: dict[str, Any]) -> dict[str, Any]:
+    """Do a job. One from a daemon that began before an upgrade lacks the newer fields."""
     schedule = job["schedule"]
+    periods = catalog.Periods(*(schedule.get(f"keep_{name}", 0) for name in ("daily", "weekly", "monthly")))
+    keep, marker, is_incremental = schedule["keep"], schedule.get("marker", ""), schedule.get("incremental", False)
     try:
         place = _directory(schedule)
         if job["job"] == "check":
             check(place)
+            salt = _check_repository(place, job) if is_incremental else ""
             marker = disk_marker.mark(place) if isinstance(place, Folder) and schedule.get("should_mark") else ""
-            return {"result": {"marker": marker}}
+            return {"result": {"marker": marker, "salt": salt}}
         if job["job"] == "list":
-            return {"result": listing(place, job["mesh"], keep=schedule["keep"], marker=schedule["marker"])}
-        memory_kib, passes, salt, secret = schedule["key"].split(":")
-        key = ArchiveKey(bytes.fromhex(salt), int(memory_kib), int(passes), bytes.fromhex(secret))
-        client, home = Client(Path(job["socket"])), Path(job["home"])
-        previous, marker = previous_of(job), schedule.get("marker", "")
-        return {"result": back_up(place, key, client, home, keep=schedule["keep"], previous=previous, marker=marker)}
+            found = listing(place, job["mesh"], keep=keep, marker=marker, periods=periods, incremental=is_incremental)
+            return {"result": found}
+        key, client, home = _key_of(schedule), Client(Path(job["socket"])), Path(job["home"])
+        form = Incremental(partial(_restic, job), job["verify"]) if is_incremental else None
+        options = {"keep": keep, "periods": periods, "previous": previous_of(job), "marker": marker}
+        return {"result": back_up(place, key, client, home, incremental=form, **options)}
     except OSError as error:
         action = "list" if job["job"] == "list" else "write to"
         raise FailedError(f"cannot {action} {schedule['location']}", why=_cause(error)) from error
+
+
+def _key_of(schedule: dict[str, Any]) -> ArchiveKey:
+    memory_kib, passes, salt, secret = schedule["key"].split(":")
+    return ArchiveKey(bytes.fromhex(salt), int(memory_kib), int(passes), bytes.fromhex(secret))
+
+
+def _restic(job: dict[str, Any], progress: Callable[[str], None], limit_s: float = inf) -> Path:
+    return find_restic(Path(job["home"], "packages"), job["mirror"], progress, limit_s)
+
+
+def _check_repository(place: Directory, job: dict[str, Any]) -> str:
+    """Raise unless restic can be had, and can use the place with the schedule's key. Return a repository's salt."""
+    with place.for_restic():
+        if job["schedule"]["key"]:
+            repository.check_key(place, _key_of(job["schedule"]))
+        else:
+            with suppress(DeadlineError):  # the download is slow, and the first run has time for it
+                _restic(job, lambda text: None, INSTALL_S)
+    return repository.stored_key(place)
 
 
 def check(place: Directory) -> None:
@@ -89,19 +129,29 @@ def check(place: Directory) -> None:
         place.delete(name)
 
 
-def listing(place: Directory, mesh: str, *, keep: int, marker: str) -> StoredArchives:
+def listing(
+    place: Directory,
+    mesh: str,
+    *,
+    keep: int,
+    marker: str,
+    periods: catalog.Periods = catalog.NO_PERIODS,
+    incremental: bool = False,
+) -> StoredArchives:
     """Describe the newest archives, as many as fit into one message."""
     if isinstance(place, Folder) and marker:
         disk_marker.check(place, marker)
     found = catalog.archives(place.files())
-    expiring = set(catalog.expiring(found, mesh, keep))
+    subject, now = _subject_to_retention(found, incremental=incremental), datetime.now(UTC).isoformat()
+    expiring = set(catalog.expiring(subject, mesh, keep, periods, now))
     listed: list[StoredArchive] = []
     room = LISTING_BYTES_MAX
-    for each in reversed(found[-LISTED_MAX:]):
+    for each in reversed(repository.with_sizes(place, found[-LISTED_MAX:])):
         entry: StoredArchive = {
             "name": each.name.encode(errors="replace").decode(),  # a file name need not be UTF-8
             "created_at": each.created_at or None,
             "size_bytes": each.size_bytes,
+            "added_bytes": each.added_bytes,
             "source": "other-mesh" if not mesh.startswith(each.mesh) else "schedule" if each.is_scheduled else "manual",
             "incomplete": each.is_incomplete,
             "expires_next": each.name in expiring,
@@ -109,20 +159,36 @@ def listing(place: Directory, mesh: str, *, keep: int, marker: str) -> StoredArc
         if (room := room - len(json.dumps(entry))) < 0:
             break
         listed.append(entry)
-    return {"archives": listed, "total": len(found), "expiring": len(expiring), "keep": keep}
+    return {
+        "archives": listed,
+        "total": len(found),
+        "expiring": len(expiring),
+        "keep": keep,
+        "keep_daily": periods.daily,
+        "keep_weekly": periods.weekly,
+        "keep_monthly": periods.monthly,
+        "incremental": incremental,
+    }
 
 
 def back_up(
-    place: Directory, key: ArchiveKey, client: Client, home: Path, *, keep: int, previous: Previous, marker: str
+    place: Directory,
+    key: ArchiveKey,
+    client: Client,
+    home: Path,
+    *,
+    keep: int,
+    previous: Previous,
+    marker: str,
+    periods: catalog.Periods = catalog.NO_PERIODS,
+    incremental: Incremental | None = None,
 ) -> dict[str, Any]:
-    """Make an archive, and only then delete the expired ones."""
-    mesh, taken, now = operations.mesh_id(client), place.files(), time.time()
+    """Make a backup, verify it if that is due, and only then delete the expired ones."""
+    mesh, reporter = operations.mesh_id(client), _Reporter()
     if isinstance(place, Folder):
         marker = marker or disk_marker.adopt(place, mesh, home, has_run=bool(previous.name))
         disk_marker.require(place, marker)
-    while (name := scheduled_name(mesh, now)) in taken:
-        now += 1
-    warnings: list[str] = []
+    context, warnings = Context(client, home, reporter.progress, lambda text: None), list[str]()
     with _as_warning("cannot remove unfinished archives", warnings):
         place.discard_unfinished(lambda each: catalog.describe(each).is_scheduled_by(mesh))
 
@@ -132,36 +198,72 @@ def back_up(
         if context.omissions:
             _flag(place, name)
 
-    watched = _Watched(place.at(name), before_finishing)
-    context = Context(client, home, watched.progress, lambda text: None)
-    report = operations.create(watched, key, context)
-    with _as_warning("cannot delete old archives", warnings):
-        prune(place, mesh, name, keep, previous)
-    warnings = [*context.omissions, *warnings, place.deletion_warning(), *report["warnings"]]
+    writer = incremental and Repository(place, key, incremental.find_restic(reporter.progress), reporter.progress)
+    with writer.writing() if writer else nullcontext():
+        taken, now = place.files(), time.time()
+        while (name := scheduled_name(mesh, now, catalog.POINTER if writer else catalog.SUFFIX)) in taken:
+            now += 1
+        location = writer.at(name) if writer else place.at(name)
+        report = operations.create(_Watched(location, reporter, before_finishing), None if writer else key, context)
+        fault = _verify(writer, name, reporter) if writer and incremental and incremental.should_verify else None
+        if not fault:  # an older backup may be the last one that can be read
+            with _as_warning("cannot delete old archives", warnings):
+                prune(place, mesh, name, keep, previous, periods)
+                if writer:
+                    writer.forget(lambda each: catalog.describe(each).is_scheduled_by(mesh))
+    return {
+        "location": report["location"],
+        "size_bytes": report["size_bytes"],
+        "added_bytes": location.pointer.added_bytes if isinstance(location, Snapshot) else None,
+        "warnings": _shortened([*context.omissions, *warnings, place.deletion_warning(), *report["warnings"]]),
+        "last_complete": previous.last_complete if context.omissions else name,
+        "marker": marker,
+        "verification_error": fault,
+    }
+
+
+def _verify(writer: Repository, name: str, reporter: _Reporter) -> str:
+    """Read a backup back, and check the structure of all others. Return the error, or ""."""
+    try:
+        operations.verify(writer.at(name), str, reporter.progress)
+        writer.check()
+    except FreecloudError as error:
+        return ": ".join(filter(None, (error.what, error.why)))[:ERROR_CHARS_MAX]
+    return ""
+
+
+def _shortened(warnings: list[str]) -> list[str]:
     warnings = list(dict.fromkeys(filter(None, warnings)))
     shown = [each[:WARNING_CHARS_MAX] for each in warnings[:WARNINGS_MAX]]
     if len(warnings) > WARNINGS_MAX:
         shown.append(f"{len(warnings) - WARNINGS_MAX} more warnings, which `freecloud backup verify` shows")
-    return {
-        "location": report["location"],
-        "size_bytes": report["size_bytes"],
-        "warnings": shown,
-        "last_complete": previous.last_complete if context.omissions else name,
-        "marker": marker,
-    }
+    return shown
 
 
-def prune(place: Directory, mesh: str, latest: str, keep: int, previous: Previous) -> None:
+def prune(
+    place: Directory,
+    mesh: str,
+    latest: str,
+    keep: int,
+    previous: Previous,
+    periods: catalog.Periods = catalog.NO_PERIODS,
+) -> None:
     """Delete the expired archives. First flag the incomplete ones that a version without flags has made."""
     if previous.last_complete:
         for each in catalog.archives(place.files()):
             is_between = previous.last_complete < each.name <= previous.name and each.name != latest
             if is_between and each.is_scheduled_by(mesh) and not each.is_incomplete:
                 _flag(place, each.name)
-    for name in catalog.expired(catalog.archives(place.files()), mesh, latest, keep):
+    found = _subject_to_retention(catalog.archives(place.files()), incremental=latest.endswith(catalog.POINTER))
+    for name in catalog.expired(found, mesh, latest, keep, periods):
         place.delete(name)
     for name in catalog.unused_flags(place.files(), mesh):
         place.delete(name)
+
+
+def _subject_to_retention(found: list[catalog.Archive], *, incremental: bool) -> list[catalog.Archive]:
+    """Leave snapshots alone in a schedule of archives, whose key cannot free their space."""
+    return [each for each in found if incremental or not each.is_incremental]
 
 
 def _flag(place: Directory, name: str) -> None:
@@ -169,8 +271,8 @@ def _flag(place: Directory, name: str) -> None:
         write(b"`freecloud backup verify` shows what this archive lacks.\n")
 
 
-def scheduled_name(mesh: str, now: float) -> str:
-    return operations.file_name(mesh, now).removesuffix(catalog.SUFFIX) + catalog.SCHEDULED + catalog.SUFFIX
+def scheduled_name(mesh: str, now: float, suffix: str = catalog.SUFFIX) -> str:
+    return operations.file_name(mesh, now, catalog.SCHEDULED + suffix)
 
 
 def _directory(schedule: dict[str, Any]) -> Directory:
@@ -195,12 +297,10 @@ def _cause(error: Exception) -> str:
     return (error.strerror if isinstance(error, OSError) else None) or str(error)
 
 
-class _Watched:
-    """Wraps a scheduled backup's destination to report progress to the daemon, which stops a backup that stalls."""
+class _Reporter:
+    """Reports progress to the daemon, which stops a backup that stalls."""
 
-    def __init__(self, location: Location, before_finishing: Callable[[], None]) -> None:
-        self.name = location.name
-        self._location, self._before_finishing = location, before_finishing
+    def __init__(self) -> None:
         self._text, self._written, self._sent_at = "", 0, 0.0
 
     def progress(self, text: str) -> None:
@@ -208,6 +308,18 @@ class _Watched:
         if (now := time.monotonic()) - self._sent_at >= 1.0:
             self._sent_at = now
             child_job.send(progress=text[:WARNING_CHARS_MAX], written=self._written)
+
+    def wrote(self, size_bytes: int) -> None:
+        self._written += size_bytes
+        self.progress(self._text)
+
+
+class _Watched:
+    """Wraps a scheduled backup's destination, to count the bytes and to act before the backup gets its name."""
+
+    def __init__(self, location: Location, reporter: _Reporter, before_finishing: Callable[[], None]) -> None:
+        self.name = location.name
+        self._location, self._reporter, self._before_finishing = location, reporter, before_finishing
 
     @contextmanager
     def create(self) -> Iterator[Write]:
@@ -221,8 +333,7 @@ class _Watched:
     def _counting(self, write: Write) -> Callable[[bytes], None]:
         def counted(data: bytes) -> None:
             write(data)
-            self._written += len(data)
-            self.progress(self._text)
+            self._reporter.wrote(len(data))
 
         return counted
 

@@ -32,6 +32,9 @@ from storage.backends.settings import check_credential, check_settings
 SCHEDULE_LEVEL = 21
 REQUEST_LEVEL = 29
 """Older nodes ignore a requested run, and report neither their archives nor their progress."""
+INCREMENTAL_LEVEL = 30
+"""Older nodes would write single archives, and delete those that the periods keep."""
+PERIODS = ("keep_daily", "keep_weekly", "keep_monthly")
 PROGRESS_S = 2.0
 EVERY_S_MIN, EVERY_S_MAX = 60, 366 * 86_400
 KEEP_MAX = 10_000
@@ -92,15 +95,20 @@ async def set_schedule(core: NodeCore, request: dict[str, Any]) -> BackupSchedul
     if (mesh := core.ledger.state.mesh) is None or mesh.feature_level < SCHEDULE_LEVEL:
         raise UpgradeNeeded("this mesh does not support scheduled backups", hint="upgrade every node")
     schedule, is_dry = _schedule_of(core, request), bool(request.get("dry_run"))
+    if mesh.feature_level < INCREMENTAL_LEVEL and any(map(request.get, ("incremental", *PERIODS))):
+        what = "this mesh does not support incremental backups, or keeping days, weeks and months"
+        raise UpgradeNeeded(what, hint="upgrade every node")
     if not is_dry and not KEY.fullmatch(schedule.key):
         raise UsageError("field 'key' is not an archive key", hint="use `freecloud backup schedule set`")
-    marker = await _check(core, schedule, is_dry=is_dry)
+    marker, _, salt = (await _check(core, schedule, is_dry=is_dry)).partition(" ")
     schedule = replace(schedule, marker=marker, set_ms=await core.leaders_clock.now_ms())
     record = begun(schedule, None)
     if not is_dry:
         record = await change_record(core, lambda old: begun(schedule, old)) or record
         core.events.add("backup.scheduled", f"backups to {schedule.location} are scheduled")
-    return {"schedule": _document(core, record, None)}
+    document = _document(core, record, None)
+    document["repository_salt"] = salt if salt and is_dry else None
+    return {"schedule": document}
 
 
 async def remove_schedule(core: NodeCore) -> BackupScheduleState:
@@ -162,6 +170,11 @@ def _schedule_of(core: NodeCore, request: dict[str, Any]) -> Schedule:
         raise UsageError("invalid location for backups", why=why)
     if not 1 <= keep <= KEEP_MAX:
         raise UsageError(f"cannot keep {keep} archives", why=f"the number must be between 1 and {KEEP_MAX}")
+    periods: dict[str, Any] = {name: request.get(name) or 0 for name in PERIODS}
+    for name, count in periods.items():
+        if not 0 <= count <= KEEP_MAX:
+            what = f"cannot keep {count} {name.removeprefix('keep_')} backups"
+            raise UsageError(what, why=f"the number must be between 0 and {KEEP_MAX}")
     node = "" if is_bucket else core.identity.node_id
     if request.get("node") is not None:
         member = find_member(core, request["node"])
@@ -169,6 +182,7 @@ def _schedule_of(core: NodeCore, request: dict[str, Any]) -> Schedule:
             raise UsageError(f"{member.name} cannot make backups", why="it is not a trusted node of this mesh")
         node = member.node_id
     schedule = Schedule(location, *_timing_of(request), keep, node, 0, request.get("key") or "")
+    schedule = replace(schedule, incremental=bool(request.get("incremental")), **periods)
     if not is_bucket:
         return schedule
     settings = check_settings("s3", strings_of(request, "settings") | {"bucket": location.split("/")[2]})
@@ -193,8 +207,9 @@ def _timing_of(request: dict[str, Any]) -> tuple[int, str]:
 
 
 async def _check(core: NodeCore, schedule: Schedule, *, is_dry: bool) -> str:
-    """Test the destination. Unless this is a dry run, mark a folder and return its marker."""
-    text = json.dumps(asdict(replace(schedule, key="")) | {"should_mark": not is_dry})
+    """Test the destination. Unless this is a dry run, mark a folder. Return what `check_destination` does."""
+    key = schedule.key if schedule.incremental and not is_dry else ""  # it must open an existing repository
+    text = json.dumps(asdict(replace(schedule, key=key)) | {"should_mark": not is_dry})
     node = NodeId(schedule.node or core.identity.node_id)
     if len(text) > SCHEDULE_BYTES_MAX:
         raise UsageError("the backup schedule is too large", why=f"the limit is {SCHEDULE_BYTES_MAX} bytes")
@@ -216,6 +231,11 @@ def _document(core: NodeCore, record: Record, problem: Finding | None) -> Backup
         "every_s": schedule.every_s or None,
         "cron": schedule.cron or None,
         "keep": schedule.keep,
+        "keep_daily": schedule.keep_daily,
+        "keep_weekly": schedule.keep_weekly,
+        "keep_monthly": schedule.keep_monthly,
+        "incremental": schedule.incremental,
+        "repository_salt": None,
         "node": node_name(core, schedule.node) if schedule.node else None,
         "node_removed": writer_of(core, schedule) is Writer.REMOVED,
         "next_at": when(record.due_ms),
@@ -227,6 +247,7 @@ def _document(core: NodeCore, record: Record, problem: Finding | None) -> Backup
         "progress": None,
         "last_success": None,
         "last_error": None,
+        "last_verification": None,
     }
     if run := record.run:
         document["running"] = {"node": node_name(core, run.node), "started_at": when(run.started_ms)}
@@ -237,10 +258,18 @@ def _document(core: NodeCore, record: Record, problem: Finding | None) -> Backup
             "ended_at": when(success.ended_ms),
             "location": success.location,
             "size_bytes": success.size_bytes,
+            "added_bytes": success.added_bytes,
             "warnings": success.warnings,
             "complete": success.is_complete,
         }
     if failure := record.failure:
         name = node_name(core, failure.node)
         document["last_error"] = {"node": name, "at": when(failure.at_ms), "message": failure.message}
+    if checked := record.verification:
+        document["last_verification"] = {
+            "node": node_name(core, checked.node),
+            "at": when(checked.at_ms),
+            "location": checked.location,
+            "error": checked.error or None,
+        }
     return document

@@ -21,7 +21,7 @@ class Check:
     """An RPC that asks a node to check that it can write to the destination of scheduled backups.
 
     The reply has the same type. Its `schedule` field then names the marker file, if any, that identifies the
-    destination folder.
+    destination folder; see `process.check_destination`.
     """
 
     schedule: str  # in JSON

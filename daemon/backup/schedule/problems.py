@@ -12,6 +12,10 @@ from daemon.monitoring.alerts.findings import BACKUP_FAILED, INCOMPLETE, PATIENT
 
 SEE = "see `freecloud backup schedule show`"
 SET_AGAIN = "run `freecloud backup schedule set` on the machine that is to make the backups"
+START_ANEW = (
+    "`freecloud backup schedule run` verifies again; if that fails too, the repository is damaged, so check the disk "
+    "and run `freecloud backup schedule set` with a new folder"
+)
 
 RETRY_PATIENCE = 180
 """The first retry, as after a reboot during a backup, gets hours to succeed."""
@@ -51,6 +55,8 @@ def find_problem(
         summary = f"the scheduled backup failed on {name_of(failure.node)}: {failure.message}"
         patience = 1 if record.failures > 1 else PATIENT if record.run is None else RETRY_PATIENCE
         return problem(summary, hint, patience)
+    if (checked := record.verification) is not None and checked.error:
+        return problem(f"the scheduled backup failed its verification: {checked.error}", START_ANEW)
     if writer is Writer.DOWN:
         return problem(f"the scheduled backup cannot run: its node {node} is not running", hint, PATIENT)
     if record.run is not None and is_too_slow(record, now_ms):

@@ -12,7 +12,7 @@ import trio
 from daemon.backup.schedule.messages import Progress
 from daemon.backup.schedule.records import Record
 from daemon.backup.schedule.store import require_record
-from daemon.backup.schedule.timing import HOUR_MS, RUN_MS_MAX
+from daemon.backup.schedule.timing import HOUR_MS, RUN_MS_MAX, should_verify
 from daemon.base.children import Message, spawn
 from daemon.cluster.core import NodeCore
 from mesh.errors import DeadlineError, FailedError, FreecloudError
@@ -25,10 +25,13 @@ STALL_S = 3 * 3600.0
 
 
 async def check_destination(core: NodeCore, schedule_json: str) -> str:
-    """Raise unless this node can write, list and delete at the destination. Return a folder's marker."""
+    """Raise unless this node can write, list and delete at the destination. Return a folder's marker.
+
+    For an incremental schedule, a space and the salt of the destination's repository follow, if it has one.
+    """
     with trio.move_on_after(CHECK_S):
         result = await _run(core, {"job": "check", "schedule": json.loads(schedule_json)}, lambda message: None)
-        return str(result["marker"])
+        return f"{result['marker']} {result['salt']}".rstrip()
     raise DeadlineError("cannot write to the backup's destination", why=f"it did not respond in {CHECK_S:.0f} s")
 
 
@@ -47,7 +50,8 @@ async def back_up(core: NodeCore, jobs: Jobs, record: Record, report: Callable[[
     """Make one archive, show it as a job, and return the child's result."""
     schedule, last = record.schedule, record.success
     previous = last and {"name": last.name, "last_complete": last.name if last.is_complete else last.last_complete}
-    request = {"job": "backup", "schedule": asdict(schedule), "previous": previous}
+    request: Message = {"job": "backup", "schedule": asdict(schedule), "previous": previous}
+    request["verify"] = record.run is not None and should_verify(record, record.run.started_ms)
     text, end = f"backing up to {schedule.location}", trio.current_time() + RUN_MS_MAX / 1000
     with (
         jobs.running("backup.scheduled", text, last.size_bytes >> 20 if last else 0) as job,
@@ -68,6 +72,7 @@ async def back_up(core: NodeCore, jobs: Jobs, record: Record, report: Callable[[
 
 async def _run(core: NodeCore, request: Message, progress: Callable[[Message], None]) -> Message:
     paths = {"home": str(core.home.root.absolute()), "socket": str(core.home.socket.absolute())}
+    paths["mirror"] = core.config.network.package_mirror
     try:
         async with spawn(PROGRAM, "the backup process") as child:
             try:

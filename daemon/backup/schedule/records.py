@@ -24,6 +24,10 @@ class Schedule:
     credential: dict[str, str] = field(default_factory=dict, repr=False)
     ca_pem: str = ""
     marker: str = ""  # the file that identifies a folder; "" until the next success if an older node wrote the record
+    incremental: bool = False  # this and the periods need feature level 30
+    keep_daily: int = 0
+    keep_weekly: int = 0
+    keep_monthly: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +45,7 @@ class Success:
     size_bytes: int
     warnings: list[str]
     last_complete: str = ""  # the name of the newest archive without omissions
+    added_bytes: int | None = None  # of an incremental backup
 
     @property
     def name(self) -> str:
@@ -59,6 +64,14 @@ class Failure:
 
 
 @dataclass(frozen=True, slots=True)
+class Verification:
+    node: str
+    at_ms: int
+    location: str
+    error: str  # "" if it passed
+
+
+@dataclass(frozen=True, slots=True)
 class Record:
     schedule: Schedule
     due_ms: int  # of the next attempt
@@ -67,6 +80,7 @@ class Record:
     success: Success | None = None
     failure: Failure | None = None
     requested_ms: int = 0  # when a user asked for a run that no node has claimed yet
+    verification: Verification | None = None
 
 
 def encode(record: Record) -> bytes:
@@ -75,8 +89,9 @@ def encode(record: Record) -> bytes:
 
 def decode(content: bytes) -> Record:
     found = json.loads(content)
-    for name, kind in (("schedule", Schedule), ("run", Run), ("success", Success), ("failure", Failure)):
-        found[name] = found[name] and _built(kind, found[name])
+    parts = {"schedule": Schedule, "run": Run, "success": Success, "failure": Failure, "verification": Verification}
+    for name, kind in parts.items():
+        found[name] = found.get(name) and _built(kind, found[name])
     return _built(Record, found)
 
 

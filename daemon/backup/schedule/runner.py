@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from math import inf
 
@@ -12,7 +13,7 @@ from consensus.ledger.records import MemberStatus, SecretRecord
 from daemon.backup.schedule import process
 from daemon.backup.schedule.messages import RECORD, Progress
 from daemon.backup.schedule.problems import Writer, find_problem, problem
-from daemon.backup.schedule.records import Failure, Record, Run, Schedule, Success
+from daemon.backup.schedule.records import Failure, Record, Run, Schedule, Success, Verification
 from daemon.backup.schedule.store import change_record, read_record
 from daemon.backup.schedule.timing import Timer, finished
 from daemon.base.clock import wall_ms
@@ -85,13 +86,15 @@ class Runner:
         """Make the backup and record its result, unless the schedule changes or another node takes over."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._cancel_when_replaced, run, nursery.cancel_scope)
-            result, marker = await self._attempt(record, run)
+            result, marker, checked = await self._attempt(record, run)
             self._announce(result)
+            if checked is not None:
+                self._announce_verification(checked)
             while True:
                 try:
                     await change_record(
                         self._core,
-                        lambda found: finished(found, result, marker) if found and found.run == run else None,
+                        lambda found: finished(found, result, marker, checked) if found and found.run == run else None,
                     )
                     break
                 except FreecloudError as error:
@@ -99,18 +102,20 @@ class Runner:
                     await trio.sleep(RETRY_S)
             nursery.cancel_scope.cancel()
 
-    async def _attempt(self, record: Record, run: Run) -> tuple[Success | Failure, str]:
-        """Return the result, and the marker of the folder that was written to."""
+    async def _attempt(self, record: Record, run: Run) -> tuple[Success | Failure, str, Verification | None]:
+        """Return the result, the marker of the folder that was written to, and the verification if one was due."""
         try:
             made = await process.back_up(self._core, self._jobs, record, self._set_progress)
         except FreecloudError as error:
-            return Failure(self._me, await self._now_ms(), str(error)), ""
+            return Failure(self._me, await self._now_ms(), str(error)), "", None
         finally:
             self.progress = Progress()
         ended_ms, location, size_bytes = await self._now_ms(), made["location"], made["size_bytes"]
         last_complete = made["last_complete"]
         success = Success(self._me, run.started_ms, ended_ms, location, size_bytes, made["warnings"], last_complete)
-        return success, made["marker"]
+        error_text = made["verification_error"]
+        checked = None if error_text is None else Verification(self._me, ended_ms, location, error_text)
+        return replace(success, added_bytes=made["added_bytes"]), made["marker"], checked
 
     def _set_progress(self, progress: Progress) -> None:
         self.progress = progress
@@ -134,6 +139,12 @@ class Runner:
         else:
             warned = ", with warnings; see `freecloud backup schedule show`" if result.warnings else ""
             self._core.events.add("backup.created", f"backed up to {result.location}{warned}")
+
+    def _announce_verification(self, checked: Verification) -> None:
+        if checked.error:
+            self._core.events.add("backup.failed", f"the scheduled backup failed its verification: {checked.error}")
+        else:
+            self._core.events.add("backup.verified", f"verified {checked.location}")
 
     def _record(self) -> Record | None:
         if (stored := self._core.ledger.state.secrets.get(RECORD)) is not self._decoded[0]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from daemon.backup.schedule.records import Failure, Record, Run, Schedule, Success
+from daemon.backup.schedule.records import Failure, Record, Run, Schedule, Success, Verification
 from mesh.dataclass import dataclass
 from scheduler.manifest.schedule import next_slot
 
@@ -27,6 +27,7 @@ OVERDUE_MS = 15 * MINUTE_MS
 """A run that no node has claimed for this long is overdue, and counts as failed if a user asked for it."""
 LOOK_MS, WATCH_MS = MINUTE_MS, 3_000
 """The longest sleep, because the clock may jump, and the one while another node runs a backup."""
+VERIFY_MS = 7 * 24 * HOUR_MS
 NEVER_MS = 253_370_764_800_000
 MESSAGE_CHARS_MAX = 600
 
@@ -92,7 +93,19 @@ def begun(schedule: Schedule, old: Record | None) -> Record:
         schedule.location,
         schedule.settings,
     )
-    return Record(schedule, due_ms, success=old.success if old and is_same else None)
+    if old is None or not is_same:
+        return Record(schedule, due_ms)
+    is_same_repository = schedule.incremental and schedule.key == old.schedule.key
+    return Record(schedule, due_ms, success=old.success, verification=old.verification if is_same_repository else None)
+
+
+def should_verify(record: Record, now_ms: int) -> bool:
+    """Return whether a run must verify, because the last verification failed or the next run would be too late."""
+    if not record.schedule.incremental:
+        return False
+    if (last := record.verification) is None or last.error or last.at_ms > now_ms:
+        return True
+    return slot_after(record.schedule, now_ms) > last.at_ms + VERIFY_MS
 
 
 def requested(record: Record, now_ms: int) -> Record | None:
@@ -100,12 +113,15 @@ def requested(record: Record, now_ms: int) -> Record | None:
     return None if record.run or record.requested_ms else replace(record, requested_ms=now_ms)
 
 
-def finished(record: Record, result: Success | Failure, marker: str = "") -> Record:
+def finished(
+    record: Record, result: Success | Failure, marker: str = "", verification: Verification | None = None
+) -> Record:
     """End the run. One success makes up for all missed slots, and a retry never comes after the next slot."""
     if isinstance(result, Success):
         due_ms = slot_after(record.schedule, max(result.ended_ms, result.started_ms))
         if result.started_ms < record.due_ms and not record.failures:  # a requested run takes no slot's place
             due_ms = min(due_ms, record.due_ms)
+        record = replace(record, verification=verification or record.verification)
         schedule = replace(record.schedule, marker=record.schedule.marker or marker)
         return replace(record, schedule=schedule, due_ms=due_ms, failures=0, run=None, success=result)
     pause_ms = min(RETRY_FIRST_MS << min(record.failures, 20), RETRY_MAX_MS)

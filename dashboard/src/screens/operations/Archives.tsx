@@ -15,7 +15,7 @@ import { Card, CardHeader } from "@/components/ui/card";
 import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@/components/ui/table";
 import { command } from "@/lib/command";
 import { formatBytes, plural } from "@/lib/format";
-import { listCommand } from "@/screens/operations/backups";
+import { describeRetention, hasPeriods, listCommand } from "@/screens/operations/backups";
 import { ExactTime } from "@/screens/operations/ExactTime";
 import type { BackupSchedule, StoredArchive, StoredArchives } from "@sdk/schema";
 
@@ -23,8 +23,9 @@ const SOURCES = { schedule: "This schedule", manual: "A command", "other-mesh": 
 const DELETIONS_SHOWN = 3;
 
 /** A listing reaches the destination, so it is repeated only after a run or a change of the schedule. */
-function useArchives({ location, keep, node, last_success, last_error }: BackupSchedule): Loaded<StoredArchives> {
-  const key = JSON.stringify([location, keep, node, last_success?.location, last_error?.at]);
+function useArchives(schedule: BackupSchedule): Loaded<StoredArchives> {
+  const { location, node, last_success, last_error } = schedule;
+  const key = JSON.stringify([location, describeRetention(schedule), node, last_success?.location, last_error?.at]);
   return useQuery(key, (signal) => call(api.GET("/v1/backup/schedule/archives", { signal })));
 }
 
@@ -72,7 +73,7 @@ export function ArchivesCard({ schedule }: { schedule: BackupSchedule }) {
 }
 
 function ArchiveRow({ archive }: { archive: StoredArchive }) {
-  const { name, created_at, size_bytes, source, incomplete, expires_next } = archive;
+  const { name, created_at, size_bytes, added_bytes, source, incomplete, expires_next } = archive;
   return (
     <TableRow>
       <TableCell className="py-2">
@@ -85,7 +86,10 @@ function ArchiveRow({ archive }: { archive: StoredArchive }) {
       </TableCell>
       <TableCell className="max-sm:hidden">{created_at ? <Time at={created_at} /> : "–"}</TableCell>
       <TableCell className="whitespace-nowrap max-sm:hidden">{SOURCES[source]}</TableCell>
-      <TableCell className="text-right whitespace-nowrap">{formatBytes(size_bytes)}</TableCell>
+      <TableCell className="text-right whitespace-nowrap">
+        {formatBytes(size_bytes)}
+        {added_bytes !== null && <p className="text-xs text-muted-foreground">added {formatBytes(added_bytes)}</p>}
+      </TableCell>
     </TableRow>
   );
 }
@@ -105,7 +109,7 @@ export function BackUpDialog({ schedule, onStarted, onClose }: BackUpDialogProps
   return (
     <ActionDialog
       title="Back up now"
-      description={`This writes a new archive to ${schedule.location}. The mesh keeps serving, and the schedule keeps its times.`}
+      description={`This writes a new ${schedule.incremental ? "incremental backup" : "archive"} to ${schedule.location}. The mesh keeps serving, and the schedule keeps its times.`}
       command={command("backup", "schedule", "run")}
       submitLabel="Start backup"
       canSubmit={Boolean(data ?? error)}
@@ -127,12 +131,14 @@ export function BackUpDialog({ schedule, onStarted, onClose }: BackUpDialogProps
   );
 }
 
-function Deletions({ stored: { archives, expiring, keep } }: { stored: StoredArchives }) {
-  const kept = `The schedule keeps ${plural(keep, "archive")}, and this one counts.`;
+function Deletions({ stored }: { stored: StoredArchives }) {
+  const { archives, expiring } = stored;
+  const kept = `The schedule keeps ${describeRetention(stored)}, and this one counts.`;
+  const oldest = `the oldest ${expiring === 1 ? "archive" : plural(expiring, "archive")}`;
   if (expiring === 0) return <p>{kept} There is still room, so nothing is deleted.</p>;
   const shown = archives.filter((archive) => archive.expires_next).slice(0, DELETIONS_SHOWN);
   return (
-    <Alert tone="warning" title={`This deletes the oldest ${expiring === 1 ? "archive" : plural(expiring, "archive")}`}>
+    <Alert tone="warning" title={`This deletes ${hasPeriods(stored) ? plural(expiring, "older backup") : oldest}`}>
       <p>{kept} Once it has succeeded, you can no longer go back to:</p>
       <ul className="font-medium">
         {shown.map(({ name, created_at }) => (

@@ -16,7 +16,7 @@ import { Progress } from "@/components/ui/progress";
 import { command } from "@/lib/command";
 import { formatBytes, formatDuration, plural } from "@/lib/format";
 import { ArchivesCard, BackUpDialog } from "@/screens/operations/Archives";
-import { describeTiming, isActive, outcomeOf, stateOf } from "@/screens/operations/backups";
+import { describeRetention, describeTiming, isActive, outcomeOf, stateOf } from "@/screens/operations/backups";
 import { ExactTime } from "@/screens/operations/ExactTime";
 import type { BackupSchedule } from "@sdk/schema";
 
@@ -51,8 +51,8 @@ function NoSchedule() {
         title="No backups are scheduled"
         description="A backup holds all data and secrets, so its destination and passphrase are set only on a node's machine. Run one of these there, for a folder or for an S3 bucket."
       >
-        <Command className="w-full" text={command(...SET, "/mnt/backups", "--every", "24h")} />
-        <Command className="w-full" text={command(...SET, "s3://BUCKET/PREFIX/", "--every", "24h")} />
+        <Command className="w-full" text={command(...SET, "/mnt/backups", "--every", "24h", "--incremental")} />
+        <Command className="w-full" text={command(...SET, "s3://BUCKET/PREFIX/", "--every", "24h", "--incremental")} />
       </Empty>
     </Card>
   );
@@ -68,7 +68,14 @@ function ScheduleCard({ schedule, reload }: { schedule: BackupSchedule; reload: 
   };
   return (
     <Card>
-      <CardHeader title="Scheduled backups" description="One encrypted archive with the apps, secrets and all data.">
+      <CardHeader
+        title="Scheduled backups"
+        description={
+          schedule.incremental
+            ? "Encrypted backups of the apps, secrets and all data, which store only what has changed."
+            : "One encrypted archive with the apps, secrets and all data."
+        }
+      >
         <Badge tone={tone} dot>
           {label}
         </Badge>
@@ -93,6 +100,7 @@ function ScheduleCard({ schedule, reload }: { schedule: BackupSchedule; reload: 
           items={[
             ["Destination", schedule.location + (schedule.endpoint ? ` at ${schedule.endpoint}` : "")],
             ["Written by", schedule.node ?? "Any always-on node"],
+            ["Last verification", <LastVerification key="verification" schedule={schedule} />],
             ["Last failure", <LastFailure key="failure" schedule={schedule} />],
           ]}
         />
@@ -171,6 +179,7 @@ function LastSuccess({ schedule: { last_success: success } }: { schedule: Backup
   return (
     <Figure name="Last success" value={<Time at={success.started_at} />}>
       {formatBytes(success.size_bytes)} in {formatDuration(Math.max(1, seconds))}, on {success.node}
+      {success.added_bytes !== null && `; added ${formatBytes(success.added_bytes)}`}
     </Figure>
   );
 }
@@ -195,8 +204,17 @@ function Timing({ schedule }: { schedule: BackupSchedule }) {
   const words = describeTiming(schedule);
   return (
     <Figure name="Schedule" value={words ?? <code className="font-mono">{schedule.cron}</code>}>
-      {words ? "Keeps" : "Cron in UTC, keeps"} {plural(schedule.keep, "archive")}
+      {words ? "Keeps" : "Cron in UTC, keeps"} {describeRetention(schedule)}
     </Figure>
+  );
+}
+
+function LastVerification({ schedule: { incremental, last_verification: checked } }: { schedule: BackupSchedule }) {
+  if (!checked) return incremental ? "None yet" : "Only incremental schedules verify their backups";
+  return (
+    <>
+      {checked.error ? "Failed" : "Passed"} <Time at={checked.at} /> on {checked.node}
+    </>
   );
 }
 

@@ -21,20 +21,36 @@ export function describeTiming({ every_s, cron }: Pick<BackupSchedule, "every_s"
   return `Every ${every_s === seconds ? unit : plural(every_s / seconds, unit)}`;
 }
 
+type Retention = Pick<BackupSchedule, "keep" | "keep_daily" | "keep_weekly" | "keep_monthly" | "incremental">;
+
+export function hasPeriods({ keep_daily, keep_weekly, keep_monthly }: Retention): boolean {
+  return keep_daily + keep_weekly + keep_monthly > 0;
+}
+
+export function describeRetention({ keep, keep_daily, keep_weekly, keep_monthly, incremental }: Retention): string {
+  const newest = plural(keep, incremental ? "backup" : "archive");
+  const periods = Object.entries({ day: keep_daily, week: keep_weekly, month: keep_monthly })
+    .filter(([, count]) => count > 0)
+    .map(([unit, count]) => plural(count, unit));
+  return periods.length > 0 ? `${newest}, and one each for ${periods.join(", ")}` : newest;
+}
+
 export function isActive(schedule: BackupSchedule): boolean {
   return Boolean(schedule.running ?? schedule.requested_at);
 }
 
 export function stateOf(schedule: BackupSchedule): [label: string, tone: Tone] {
   if (isActive(schedule)) return ["Backing up", "accent"];
-  if (schedule.failures > 0) return ["Failing", "danger"];
+  if (schedule.failures > 0 || schedule.last_verification?.error) return ["Failing", "danger"];
   if (schedule.problem) return ["Needs attention", "warning"];
   return schedule.last_success ? ["Backed up", "success"] : ["No backup yet", "neutral"];
 }
 
 /** Return how the run that began after `before` has ended, or undefined until it has. */
 export function outcomeOf(before: BackupSchedule, now: BackupSchedule): "succeeded" | "failed" | undefined {
-  if (now.last_success && now.last_success.location !== before.last_success?.location) return "succeeded";
+  if (now.last_success && now.last_success.location !== before.last_success?.location) {
+    return now.last_verification?.error ? "failed" : "succeeded";
+  }
   return now.failures > before.failures ? "failed" : undefined;
 }
 

@@ -1,8 +1,8 @@
 """Claim: a node that has little to do writes little to its disk.
 
 Each part runs a new mesh on an ext4 file system of its own, on a loop device, and counts the sectors that the device
-receives during `--count` seconds. The count includes the journal, and no other program's writes. The full size is one
-`archive_timeout` of PostgreSQL, and two of its checkpoints. It needs root.
+receives during `--count` seconds. The count includes the journal, and no other program's writes. The full size covers
+one round of PostgreSQL's archiving, and two of its checkpoints. It needs root.
 
 docs/reference/measurements.md has the method.
 """
@@ -24,7 +24,7 @@ from daemon.config.home import sync_file_system
 from scheduler.postgres.archive import SEGMENT_BYTES
 from scheduler.postgres.settings import WAL_KEEP_KB
 from tests.e2e import isolation
-from tests.e2e.cluster import Cluster, cluster
+from tests.e2e.cluster import Cluster, Daemon, cluster
 from tests.e2e.git_server import git_server
 from tests.e2e.managed_postgres import connect, postgres_cluster, wait_for_copies
 from tests.e2e.postgres_clients import superuser_on
@@ -40,6 +40,7 @@ PARTS = {
     "git": "a static site that follows a Git branch",
     "postgres": "PostgreSQL without a client",
     "commits": f"PostgreSQL with a commit every {STEP_S} s",
+    "laptop": f"PostgreSQL with a commit every {STEP_S} s, beside a part-time node",
 }
 
 Step = Callable[[], object]
@@ -53,10 +54,11 @@ def measure(run: Run) -> None:
         run.note(PARTS[part])
         start = _site if part in ("site", "git") else _postgres
         with unmeasured(), _own_device() as folder, start(folder, part) as (mesh, step):
-            _written(folder, step, min(REST_S, run.count))
+            # The set-up's last WAL is archived up to ten minutes later.
+            _written(folder, step, min(REST_S, run.count) + run.count * (part == "postgres"))
             per_day = _written(folder, step, run.count) / run.count * DAY_S / 1e6
-            basis = f"mean of {len(mesh.nodes)} nodes, {run.count} s, extrapolated"
-            run.figure(Figure(f"disk writes of a node, {PARTS[part]}", per_day / len(mesh.nodes), "MB a day", basis))
+            basis = f"sum of {len(mesh.nodes)} nodes, {run.count} s, extrapolated"
+            run.figure(Figure(f"disk writes, {PARTS[part]}", per_day, "MB a day", basis))
 
 
 @contextmanager
@@ -100,15 +102,17 @@ def _site(folder: Path, part: str) -> Iterator[tuple[Cluster, Step]]:
 
 @contextmanager
 def _postgres(folder: Path, part: str) -> Iterator[tuple[Cluster, Step]]:
-    with postgres_cluster(folder, 3) as mesh, connect(mesh.nodes[0]) as client:
+    copies = 1 if part == "laptop" else 3
+    with postgres_cluster(folder, copies) as mesh, connect(mesh.nodes[0]) as client:
+        if part == "laptop":
+            mesh.add("--part-time")
         client.execute("CREATE TABLE beats (id serial PRIMARY KEY, at timestamptz DEFAULT now())")
-        _age(mesh)
-        yield mesh, lambda: part == "commits" and client.execute("INSERT INTO beats DEFAULT VALUES")
+        _age(wait_for_copies(mesh, copies))
+        yield mesh, lambda: part != "postgres" and client.execute("INSERT INTO beats DEFAULT VALUES")
 
 
-def _age(mesh: Cluster) -> None:
+def _age(nodes: list[Daemon]) -> None:
     """Pass the first hours, in which a server creates WAL segments instead of reusing old ones."""
-    nodes = wait_for_copies(mesh, 3)
     waiting = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'"
     with superuser_on(nodes[0], "first") as primary:
         for _ in range((WAL_KEEP_KB << 10) // SEGMENT_BYTES + 6):

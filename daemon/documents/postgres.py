@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 MemberRole = Literal["primary", "standby", "spare", "joining"]
 MemberState = Literal[
@@ -52,6 +52,7 @@ class PostgresArchive(TypedDict):
 
     restorable: list[PostgresPeriod] | None  # Oldest first; empty before the first base backup; null if unreadable
     base_backup_at: str | None  # When the latest base backup ended (ISO 8601), if the primary knows
+    archived_until: NotRequired[str | None]  # The archive alone has the commits up to this time (ISO 8601)
     backlog: int  # Complete WAL segments on the primary that are not archived yet
     problem: str | None  # Why archiving fails, or why the archive cannot be read
 

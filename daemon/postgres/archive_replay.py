@@ -58,6 +58,7 @@ cat <&3 > "$2" || exit 255
 SETTINGS = {
     **FIXED,
     "shared_preload_libraries": "",
+    "min_dynamic_shared_memory": "0",
     "hot_standby": "off",  # so no setting has to match the primary's
     "archive_mode": "off",
     "max_wal_senders": "0",
@@ -207,15 +208,15 @@ class Scratch:
         replay, new = self._replay, trio.Path(self._feed / "new")
         if self._context.core.headroom.disk_use().free_bytes < SPARE_BYTES:
             raise _no_space(f"less than {SPARE_BYTES >> 20} MiB are left")
-        if SEGMENT.fullmatch(name):
+        content = self._store.read_file(replay.base.generation, name)
+        if replay.tail and name == replay.tail[0].segment:
+            exists, content = True, self._store.read_tail(replay.base.generation, replay.tail)
+        elif SEGMENT.fullmatch(name):
             number = archive.segment_number(name)
             exists = replay.base.first <= number <= replay.last and name == replay.history.name_of(number)
         else:
             exists = await self._store.has_file(replay.base.generation, name)
-        async with (
-            await new.open("wb") as file,
-            aclosing(self._store.read_file(replay.base.generation, name)) as pieces,
-        ):
+        async with await new.open("wb") as file, aclosing(content) as pieces:
             while exists and (piece := await anext(pieces, b"")):
                 await file.write(piece)
         await new.chmod(0o644)

@@ -47,7 +47,8 @@ async def surviving_replay(context: PostgresContext, target: NodeId) -> Replay |
 async def _first_lost(store: ArchiveStore, replay: Replay, read: set[tuple[int, str]]) -> str | None:
     """Name the first file of a replay that cannot be read. `read` collects those that could, across calls."""
     base = replay.base
-    names = (replay.history.name_of(number) for number in range(base.first, replay.last + 1))
+    names = [replay.history.name_of(number) for number in range(base.first, replay.last + 1)]
+    names += [part.name for part in replay.tail]
     checks = [(base.path, partial(store.can_read_base, base))]
     checks += [(name, partial(store.can_read_file, base.generation, name)) for name in names]
     for name, can_read in checks:

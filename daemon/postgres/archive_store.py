@@ -3,6 +3,7 @@
 SERVER/history/GENERATION/NAME   a timeline history file
 SERVER/base/GENERATION/ID        a tar archive from pg_basebackup
 SERVER/wal/GENERATION/NAME       a WAL segment
+SERVER/part/GENERATION/NAME.AT   the bytes of a segment from an offset, as far as they were written at the time
 
 Each object is written once and whole, and its fields describe it, so the archive has no index that could be outdated.
 """
@@ -13,7 +14,7 @@ import hashlib
 import os
 import secrets
 from collections import defaultdict
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import replace
 from typing import BinaryIO
@@ -21,12 +22,10 @@ from typing import BinaryIO
 import trio
 import zstandard
 
-from daemon.base.clock import wall_ms
 from daemon.cluster.system_objects import CONTENT_TYPE, SystemObjects
-from daemon.postgres.context import PostgresContext
 from mesh.errors import DamagedError, MissingError, NoQuorumError, UnavailableError
 from scheduler.postgres import archive
-from scheduler.postgres.archive import SEGMENT, SEGMENT_BYTES, Base, Generation, Replay, Span
+from scheduler.postgres.archive import SEGMENT, SEGMENT_BYTES, Base, Generation, Part, Replay
 from storage.index.index_entries import Fields
 from storage.objects.incoming import Upload
 from storage.objects.service import Files
@@ -34,15 +33,6 @@ from storage.objects.service import Files
 BUCKET = "_postgres"
 PIECE_BYTES = 256 * 1024
 BASE_FIELDS = ("finished_ms", "timeline", "first", "last", "data_bytes")
-
-
-async def restorable_window(context: PostgresContext) -> list[Span]:
-    """Return the periods that `restore --at` can reach, oldest first: normally one, and none before the first backup.
-
-    This works on any node and lists the whole archive. Raises UnavailableError if the file store has no quorum.
-    """
-    server = context.require_server()
-    return archive.window_of(await ArchiveStore(context.files, server.id).replays(server.generation), wall_ms())
 
 
 class ArchiveStore:
@@ -61,6 +51,8 @@ class ArchiveStore:
         if with_segments:
             async for number, name, fields in self._list("wal"):
                 found[number].segments[name] = int(fields["written_ms"])
+            async for number, name, fields in self._list("part"):
+                found[number].parts.append(_part(name, fields))
         newest = {number: name async for number, name, _ in self._list("history")}
         for number, name in newest.items():
             content = b"".join([piece async for piece in self.read_file(number, name)])
@@ -70,8 +62,8 @@ class ArchiveStore:
     async def replays(self, generation: int) -> list[Replay]:
         return archive.replays_of(await self.generations(), generation)
 
-    async def _list(self, kind: str) -> AsyncIterator[tuple[int, str, dict[str, str]]]:
-        async for page in self._objects.objects(f"{kind}/"):
+    async def _list(self, kind: str, prefix: str = "") -> AsyncIterator[tuple[int, str, dict[str, str]]]:
+        async for page in self._objects.objects(f"{kind}/{prefix}"):
             for path, stored in page:
                 _, number, name = path.split("/")
                 yield int(number), name, dict(stored.fields)
@@ -97,6 +89,49 @@ class ArchiveStore:
                 _path(generation, name), content, Upload(CONTENT_TYPE, fields, if_none_match=("*",))
             )
         return True
+
+    async def parts_of(self, generation: int, segment: str) -> tuple[Part, ...]:
+        return archive.unbroken(
+            [_part(name, fields) async for _, name, fields in self._list("part", f"{generation}/{segment}.")]
+        )
+
+    async def put_part(self, generation: int, segment: str, end: int, at_ms: int, file: BinaryIO) -> int | None:
+        """Store what the archive lacks of a segment's first `end` bytes, and return the number of its parts.
+
+        Return None if the archive has other content for the segment, or more.
+        """
+        parts = await self.parts_of(generation, segment)
+        start = parts[-1].end if parts else 0
+        if start > end or await self.has_file(generation, segment):
+            return None
+        known, digest, packed = await trio.to_thread.run_sync(_read_part, file, start, end)
+        if parts and known != parts[-1].sha256:
+            return None
+        if start == end:
+            return len(parts)
+
+        async def pieces() -> AsyncGenerator[bytes, None]:
+            for first in range(0, len(packed), PIECE_BYTES):
+                yield packed[first : first + PIECE_BYTES]
+
+        fields = ("end", str(end)), ("written_ms", str(at_ms)), ("sha256", digest)
+        path = _path(generation, Part(segment, start, end).name)
+        async with aclosing(pieces()) as content:
+            await self._objects.put(path, content, Upload(CONTENT_TYPE, fields, if_none_match=("*",)))
+        return len(parts) + 1
+
+    async def read_tail(self, generation: int, tail: Sequence[Part]) -> AsyncGenerator[bytes, None]:
+        """Yield a whole segment that has these parts and then zeros, which PostgreSQL takes for the end of the WAL."""
+        digest = hashlib.sha256()
+        for part in tail:
+            async with aclosing(self._unpacked(_path(generation, part.name))) as pieces:
+                async for piece in pieces:
+                    digest.update(piece)
+                    yield piece
+            if digest.hexdigest() != part.sha256:
+                raise DamagedError(f"the archived WAL {part.name} does not match its checksum")
+        for first in range(tail[-1].end, SEGMENT_BYTES, PIECE_BYTES):
+            yield bytes(min(PIECE_BYTES, SEGMENT_BYTES - first))
 
     async def read_file(self, generation: int, name: str) -> AsyncGenerator[bytes, None]:
         """Yield the content of a segment or a history file."""
@@ -164,6 +199,19 @@ class ArchiveStore:
                 await self._objects.delete(path)
 
 
+def _part(name: str, fields: dict[str, str]) -> Part:
+    segment, _, start = name.partition(".")
+    return Part(segment, int(start, 16), int(fields["end"]), int(fields["written_ms"]), fields["sha256"])
+
+
+def _read_part(file: BinaryIO, start: int, end: int) -> tuple[str, str, bytes]:
+    """Return the digests of a segment up to `start` and up to `end`, and the compressed bytes in between. Blocks."""
+    digest = hashlib.sha256(file.read(start))
+    known, content = digest.hexdigest(), file.read(end - start)
+    digest.update(content)
+    return known, digest.hexdigest(), zstandard.ZstdCompressor(level=1, write_checksum=True).compress(content)
+
+
 async def unpacked(objects: SystemObjects, path: str, size_bytes: int, subject: str) -> AsyncGenerator[bytes, None]:
     """Yield the content of an object that is compressed with zstd. `subject` names it in errors."""
     async with aclosing(objects.chunks(path, size_bytes)) as chunks:
@@ -192,4 +240,5 @@ class BlockingReader:
 
 
 def _path(generation: int, name: str) -> str:
-    return f"{'wal' if SEGMENT.fullmatch(name) else 'history'}/{generation}/{name}"
+    kind = "wal" if SEGMENT.fullmatch(name) else "part" if SEGMENT.match(name) else "history"
+    return f"{kind}/{generation}/{name}"

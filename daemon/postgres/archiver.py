@@ -14,6 +14,7 @@ from math import inf
 import trio
 
 from consensus.ledger.leadership import Term, while_leading
+from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.postgres_records import BeginGeneration, Deleted, Origin, Server
 from daemon.base.changes import ChangeSignal
 from daemon.base.clock import wall_ms
@@ -25,9 +26,9 @@ from daemon.postgres.sessions import local_session
 from mesh.backoff import Backoff
 from mesh.errors import DamagedError, FreecloudError, UnavailableError
 from scheduler.postgres import archive
-from scheduler.postgres.archive import SEGMENT, Base, Generation, History
+from scheduler.postgres.archive import PARTS_LEVEL, PARTS_MAX, SEGMENT, SEGMENT_BYTES, Base, Generation, History
 from scheduler.postgres.model import TEXT_CHARACTERS_MAX, Report
-from scheduler.postgres.settings import SUPERUSER
+from scheduler.postgres.settings import SUPERUSER, archive_interval_s
 from storage.objects.uploads import UPLOAD_S_MAX
 
 SCAN_EVERY_S, BUSY_SCAN_EVERY_S = 1.0, 0.1
@@ -42,6 +43,7 @@ QUIET_MS = 10_000
 CANNOT_ARCHIVE = "cannot archive WAL"
 
 POSITION = "SELECT pg_walfile_name(pg_current_wal_flush_lsn())"
+FLUSHED = "SELECT pg_current_wal_flush_lsn() - '0/0'"
 DATA_BYTES = "SELECT sum(pg_database_size(oid)) FROM pg_database"
 
 BASE_BACKUP = (
@@ -54,6 +56,15 @@ BASE_BACKUP = (
     "--no-manifest",
     "--no-password",
 )
+
+
+def has_part_time(state: LedgerState) -> bool:
+    return any(member.is_part_time for member in state.active_members().values())
+
+
+def archives_parts(state: LedgerState) -> bool:
+    """Check whether the daemon archives the current segment in parts. Until then, `archive_timeout` ends it."""
+    return state.mesh is not None and state.mesh.feature_level >= PARTS_LEVEL
 
 
 class Archiver:
@@ -74,6 +85,7 @@ class Archiver:
         self._drained = ChangeSignal()  # beats when a scan finds nothing to archive
         self._base_ms = 0
         self._is_backing_up = False
+        self._part_at, self._part_position = -inf, 0  # of the last look at the current segment
 
     def describe(self, report: Report) -> Report:
         now_ms = wall_ms()
@@ -92,7 +104,7 @@ class Archiver:
         wait = self._context.core.change_signal.reader()
         while True:
             task = self._task()
-            self._problems, self._base_ms = {}, 0
+            self._problems, self._base_ms, self._part_at, self._part_position = {}, 0, -inf, 0
             async with trio.open_nursery() as nursery:
                 if task is not None:
                     nursery.start_soon(self._lead if task[0] else self._follow, task[1])
@@ -160,6 +172,7 @@ class Archiver:
             await self._scan()
             history = history or await self._begin(generation)
             await self._archive_waiting(generation, history)
+            await self._archive_part(generation, history.timeline)
 
         while not self._is_promoted():  # noqa: ASYNC110 - the probes have no signal
             await trio.sleep(BUSY_SCAN_EVERY_S)
@@ -184,6 +197,7 @@ class Archiver:
             raise DamagedError(f"pg_wal/{name} is missing")
         with file:
             history = archive.parse_history(timeline, await trio.to_thread.run_sync(file.read))
+        await self._archive_part(generation, timeline)  # the history ends the use of the last timeline's parts
         await self._upload(generation, name)
         return history
 
@@ -201,11 +215,34 @@ class Archiver:
         with file, trio.fail_after(STEP_S):
             server = await self._confirm_primary(generation)
             if not await self._store.put_file(generation, name, file):
-                # The only copy has gone back in time, as after the restore of a machine's snapshot.
-                await self._context.propose(BeginGeneration(server.id, server.revision))
-                text = f"began a new PostgreSQL archive, because the old one has a different {name}"
-                self._context.core.events.add("postgres.archive-restarted", text)
-                await trio.sleep_forever()
+                await self._begin_generation(server, name)
+
+    async def _archive_part(self, generation: int, timeline: int) -> None:
+        """Archive what has been added to the current segment, if that is due."""
+        state, began, at_ms = self._context.core.ledger.state, trio.current_time(), wall_ms()
+        interval_s = archive_interval_s(self._context.require_server(), has_part_time(state))
+        if not archives_parts(state) or began < self._part_at + interval_s - 2 * SCAN_EVERY_S:
+            return
+        position = int(await self._ask(FLUSHED))
+        number, end = divmod(position, SEGMENT_BYTES)
+        if end and position != self._part_position:
+            name = archive.segment_name(timeline, number)
+            if (file := await trio.to_thread.run_sync(self._spool.open, name)) is None:
+                raise DamagedError(f"pg_wal/{name} is missing")
+            with file, trio.fail_after(STEP_S):
+                server = await self._confirm_primary(generation)
+                if (count := await self._store.put_part(generation, name, end, at_ms, file)) is None:
+                    await self._begin_generation(server, name)
+                elif count >= PARTS_MAX:
+                    await self._ask("SELECT pg_switch_wal()")
+        self._part_at, self._part_position = began, position
+
+    async def _begin_generation(self, server: Server, name: str) -> None:
+        """Start a new archive, because the only copy has gone back in time, as with a machine's snapshot."""
+        await self._context.propose(BeginGeneration(server.id, server.revision))
+        text = f"began a new PostgreSQL archive, because the old one has a different {name}"
+        self._context.core.events.add("postgres.archive-restarted", text)
+        await trio.sleep_forever()
 
     async def _confirm_primary(self, generation: int) -> Server:
         await self._context.read_barrier()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 
 from consensus.ledger.postgres_records import Keep, Member, Retired
-from daemon.base.clock import when
+from daemon.base.clock import wall_ms, when
 from daemon.documents.postgres import (
     MemberRole,
     MemberState,
@@ -15,11 +15,12 @@ from daemon.documents.postgres import (
     PostgresMember,
     PostgresStatus,
 )
-from daemon.postgres.archive_store import restorable_window
+from daemon.postgres.archive_store import ArchiveStore
 from daemon.postgres.inspection import inspect, inspect_all
 from daemon.postgres.node import PostgresNode
 from mesh.errors import FreecloudError, UnavailableError, UsageError
 from mesh.names import NodeId
+from scheduler.postgres.archive import window_of
 from scheduler.postgres.health import Health
 from scheduler.postgres.model import State
 from scheduler.postgres.settings import SETTINGS, connection_limit
@@ -62,16 +63,19 @@ async def read_status(node: PostgresNode) -> PostgresStatus:
 
 
 async def _describe_archive(node: PostgresNode, health: Health) -> PostgresArchive:
-    report, spans = health.report(health.server.primary), None
+    server, spans, until_ms = health.server, None, 0
+    report = health.report(server.primary)
     why = f"timed out after {ARCHIVE_S:g} s" if health.has_quorum else "the mesh has no quorum"
     try:
         with trio.move_on_after(ARCHIVE_S if health.has_quorum else 0):
-            spans = await restorable_window(node.context)
+            replays = await ArchiveStore(node.context.files, server.id).replays(server.generation)
+            spans, until_ms = window_of(replays, wall_ms()), replays[-1].until_ms if replays else 0
     except FreecloudError as error:
         why = str(error)
     return {
         "restorable": None if spans is None else [{"start": when(e.from_ms), "end": when(e.to_ms)} for e in spans],
         "base_backup_at": when(report.base_backup_ms) or None,
+        "archived_until": when(until_ms) or None,
         "backlog": report.archive_backlog,
         "problem": report.archive_problem or (f"cannot read the archive: {why}" if spans is None else None),
     }

@@ -4,6 +4,9 @@ Each generation of the server has an archive of its own, because timeline number
 newest timeline's history says which timeline each WAL segment must come from. What a deposed primary archived after
 its successor branched off is therefore never used.
 
+The segment that is still being written is archived in parts. Ending it early, as `archive_timeout` does, would make
+every member write the whole of it.
+
 Source: https://www.postgresql.org/docs/18/continuous-archiving.html#BACKUP-TIMELINES
 """
 
@@ -11,7 +14,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import field, replace
 
 from mesh.dataclass import dataclass
@@ -26,6 +29,10 @@ WINDOW_MS = 7 * 24 * HOUR_MS
 
 REPLAY_MS_MAX = 12 * HOUR_MS
 """The time for which a restore may read the archive. Files are kept this much longer than the window needs them."""
+
+PARTS_LEVEL = 30
+PARTS_MAX = 120
+"""A segment with this many parts is ended, so that a replay has few objects to read."""
 
 SEGMENT = re.compile(r"[0-9A-F]{24}")
 
@@ -85,6 +92,30 @@ class Base:
     path: str = ""
 
 
+@dataclass(frozen=True, slots=True, order=True)
+class Part:
+    """A range of the bytes of a segment that was not complete yet."""
+
+    segment: str
+    start: int
+    end: int
+    written_ms: int = 0  # it has the commits up to this time
+    sha256: str = ""  # of the segment up to `end`
+
+    @property
+    def name(self) -> str:
+        return f"{self.segment}.{self.start:08X}"
+
+
+def unbroken(parts: Iterable[Part]) -> tuple[Part, ...]:
+    """Return those parts of one segment that follow each other from its beginning."""
+    found: list[Part] = []
+    for part in sorted(parts):
+        if part.start == (found[-1].end if found else 0):
+            found.append(part)
+    return tuple(found)
+
+
 @dataclass(frozen=True, slots=True)
 class Generation:
     """The archived files of one generation."""
@@ -92,6 +123,7 @@ class Generation:
     history: History = field(default_factory=History)
     bases: list[Base] = field(default_factory=list)
     segments: dict[str, int] = field(default_factory=dict)  # each with the time of its last write
+    parts: list[Part] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,8 +133,9 @@ class Replay:
     base: Base
     history: History
     last: int  # segment
-    until_ms: int  # when that was last written
+    until_ms: int  # when that, or the tail, was last written
     is_open: bool  # the server's unarchived WAL continues it
+    tail: tuple[Part, ...] = ()  # the beginning of the segment after `last`
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,16 +158,19 @@ def replays_of(generations: Mapping[int, Generation], current: int) -> list[Repl
                 last = ends[bisect_left(ends, base.first)]
                 if last >= base.last:
                     is_open = number == current and last == ends[-1]
-                    until_ms = max(base.finished_ms, segments[history.name_of(last)])
-                    found.append(Replay(base, history, last, until_ms, is_open))
+                    following = history.name_of(last + 1)
+                    tail = unbroken(part for part in generation.parts if part.segment == following)
+                    times = base.finished_ms, segments[history.name_of(last)], *(part.written_ms for part in tail)
+                    found.append(Replay(base, history, last, max(times), is_open, tail))
     return sorted(found, key=lambda replay: replay.base)
 
 
 def without(generations: Mapping[int, Generation], number: int, lost: str) -> dict[int, Generation]:
-    """Return the archive without one file of a generation: a segment by its name, or a base backup by its path."""
+    """Return the archive without one file of a generation: a segment or part by name, or a base backup by path."""
     bases = [base for base in generations[number].bases if base.path != lost]
     segments = {name: at_ms for name, at_ms in generations[number].segments.items() if name != lost}
-    return {**generations, number: replace(generations[number], bases=bases, segments=segments)}
+    parts = [part for part in generations[number].parts if part.name != lost]
+    return {**generations, number: replace(generations[number], bases=bases, segments=segments, parts=parts)}
 
 
 def window_of(replays: list[Replay], now_ms: int) -> list[Span]:
@@ -173,10 +209,10 @@ def expired_bases(generations: Mapping[int, Generation], kept: Base) -> list[Bas
 
 
 def expired_segments(generations: Mapping[int, Generation], kept: Base) -> Iterator[tuple[int, str]]:
-    """Yield the generation and name of each segment that neither this base backup nor a later one needs."""
+    """Yield the generation and name of each segment and part that neither this base backup nor a later one needs."""
     first = min(base.first for base in generations[kept.generation].bases if base >= kept)
     for number, generation in sorted(generations.items()):
-        for name in sorted(generation.segments):
+        for name in sorted([*generation.segments, *(part.name for part in generation.parts)]):
             if (number, segment_number(name)) < (kept.generation, first):
                 yield number, name
 

@@ -60,6 +60,8 @@ FIXED = {
     "listen_addresses": "127.0.0.1",
     "unix_socket_directories": "",
     "dynamic_shared_memory_type": "mmap",
+    # Otherwise the statistics live in such files, which the kernel writes back every 30 s. Unused pages are free.
+    "min_dynamic_shared_memory": "16MB",
     "io_method": "sync",
     "jit": "off",
     "allow_alter_system": "off",
@@ -70,9 +72,8 @@ FIXED = {
     # A restarted primary shows commits that its standby lacks, so its node must first hold the clients back.
     "restart_after_crash": "off",
     "wal_compression": "lz4",
-    # The daemon archives; see `daemon.postgres.archive_spool`. A segment that ends early is still replicated in full.
+    # The daemon archives; see `daemon.postgres.archive_spool`.
     "archive_mode": "always",
-    "archive_timeout": "10min",
     "wal_receiver_status_interval": "1s",
     "wal_retrieve_retry_interval": "250ms",
     # `query.attached.commit_watch` depends on these.
@@ -88,8 +89,9 @@ WAL_KEEP_KB = 256 * MB
 
 WAL_TIMEOUT_S = 10
 
-ALONE_ARCHIVE_S = 60
-"""The `archive_timeout` of a server whose only second copy is the archive on a part-time node."""
+ARCHIVE_S, ALONE_ARCHIVE_S = 600, 60
+"""The longest wait of a commit for the archive. The shorter is for a server whose only second copy is that archive,
+on a part-time node."""
 
 HBA = "host all all 127.0.0.1/32 scram-sha-256\nhost replication all 127.0.0.1/32 scram-sha-256\n"
 
@@ -103,6 +105,7 @@ class Machine:
     is_disk_full: bool = False
     patience: float = 1.0
     has_part_time: bool = False  # a part-time node copies the archive
+    archives_parts: bool = False  # every node can replay the parts of a segment, so none has to end early
 
 
 def parse_setting(name: str, text: str) -> int:
@@ -167,6 +170,10 @@ def restarts_in_place(server: Server, started_with: dict[str, int]) -> bool:
     return any(value not in (started_with[name], of_replicas[name]) for name, value in wanted.items())
 
 
+def archive_interval_s(server: Server, has_part_time: bool) -> int:
+    return ALONE_ARCHIVE_S if server.is_alone and has_part_time else ARCHIVE_S
+
+
 def configuration(server: Server, member: Member, duty: Duty, startup: dict[str, int], machine: Machine) -> str:
     """Return a member's postgresql.conf. `startup` has the values that its process was started with."""
     values = {name: setting.default for name, setting in SETTINGS.items()} | dict(server.settings) | startup
@@ -185,6 +192,6 @@ def configuration(server: Server, member: Member, duty: Duty, startup: dict[str,
         "wal_receiver_timeout": timeout,
         "default_transaction_read_only": "on" if machine.is_disk_full else "off",
     }
-    if server.is_alone and machine.has_part_time:
-        lines["archive_timeout"] = f"{ALONE_ARCHIVE_S}s"
+    if not machine.archives_parts:
+        lines["archive_timeout"] = f"{archive_interval_s(server, machine.has_part_time)}s"
     return "".join(f"{name} = '{value}'\n" for name, value in lines.items())

@@ -2,7 +2,9 @@
 
 import shutil
 import signal
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from datetime import datetime
 from pathlib import Path
 
 import pytest
@@ -133,6 +135,31 @@ def test_the_server_returns_from_the_archive_alone(folder):
         assert notes_at(node, early, "before") == ["early"]
         assert notes_at(node, window(node)[0]["end"], "at_the_end")[0] == "early"
         assert " and from " in restore(node, "first", lost, "in_the_gap").err
+
+
+def test_the_archive_has_the_current_segment_of_a_new_timeline(folder):
+    with postgres_cluster(folder, 3) as mesh:
+        old, *_ = wait_for_copies(mesh, 3)
+        wait_until("a base backup exists", lambda: window(old), COPIES_S, 0.5)
+        add_note(old, "in an unfinished segment")
+        with connect(old) as session:
+            (at,) = session.execute("SELECT clock_timestamp()").fetchone()
+            session.execute("SELECT pg_sleep(1)")
+        old.destroy()
+        others = [node for node in mesh.nodes if node is not old]
+
+        def is_archived():
+            return datetime.fromisoformat(others[0].client.get(PATH)["archive"]["archived_until"]) > at
+
+        wait_until("the new primary has archived its first part", is_archived, COPIES_S, 0.5)
+        for node in others:
+            node.destroy()
+        for node in mesh.nodes:
+            shutil.rmtree(data_of(node))
+        with ThreadPoolExecutor() as pool:
+            assert [done.status for done in pool.map(lambda node: node.up(), mesh.nodes)] == [0, 0, 0]
+        wait_until("it recovers", lambda: not old.run("db", "postgres", "recover", "--accept-loss").status, COPIES_S, 1)
+        assert notes(old) == ["in an unfinished segment"]
 
 
 def test_a_copy_that_goes_back_in_time_begins_a_new_archive(folder):

@@ -2,6 +2,7 @@
 
 import time
 from contextlib import suppress
+from datetime import datetime
 
 import psycopg
 import pytest
@@ -44,6 +45,11 @@ def is_archived(server, segment):
     return any(Home(server.home).postgres.glob(f"*/work/data/pg_wal/archive_status/{segment}.done"))
 
 
+def archived_until(server, session):
+    session.execute("SELECT pg_logical_emit_message(true, '', '')")  # an idle server archives nothing more
+    return datetime.fromisoformat(server.client.get(PATH)["archive"]["archived_until"])
+
+
 def chunks_on(node):
     return {path for path in (node.home / "chunks").glob("*/**/*") if path.is_file()}
 
@@ -61,10 +67,12 @@ def test_after_a_recovery_on_the_laptop_the_server_continues_from_its_archive():
         ok(laptop, "db", "postgres", "create", "first")
         assert wait_for_copies(mesh, 1) == [server] and not postmaster_of(laptop)
         assert "`freecloud recover` on n2" in laptop.client.get(PATH)["guarantee"]
+        wait_until("a base backup exists", lambda: server.client.get(PATH)["archive"]["base_backup_at"])
         with connect(laptop) as session:
             session.execute("CREATE TABLE notes AS SELECT 1 AS id")
-            (segment,) = session.execute("SELECT pg_walfile_name(pg_current_wal_lsn())").fetchone()
-        wait_until("the commit is archived", lambda: is_archived(server, segment), limit_s=120, poll_s=1)
+            segment, at = session.execute("SELECT pg_walfile_name(pg_current_wal_lsn()), now()").fetchone()
+            wait_until("the commit is archived", lambda: archived_until(server, session) > at, limit_s=120, poll_s=1)
+        assert not is_archived(server, segment), "the segment did not have to end"
         wait_mirrored(server)
         mesh.wait_applied()
         copied = chunks_on(laptop)

@@ -150,3 +150,21 @@ def test_the_end_of_the_wal_is_found_among_the_remains_of_reused_files(tmp_path,
     (wal / segment_name(2, 3)).write_bytes(new + old[len(new) :])
     (wal / segment_name(2, 4)).write_bytes(old)
     assert Spool(tmp_path, None).end() == (2, 3 * SEGMENT_BYTES + len(new))
+
+
+async def test_parts_add_up_to_the_beginning_of_their_segment(files, put):
+    store, content = ArchiveStore(files, "a"), os.urandom(600_000)
+
+    async def put_part(end, written=content):
+        return await store.put_part(1, ONE, end, end, io.BytesIO(written))
+
+    assert [await put_part(end) for end in (100, 100, 500_000, 500_040)] == [1, 1, 2, 3]
+    assert await put_part(400_000) is None, "the server has gone back in time"
+    assert await put_part(600_000, os.urandom(600_000)) is None, "and has written other WAL since"
+    parts = (await store.generations())[1].parts
+    assert await read(store.read_tail(1, parts)) == content[:500_040].ljust(SEGMENT_BYTES, b"\0")
+    assert await store.can_read_file(1, parts[1].name)
+    with pytest.raises(DamagedError):
+        await read(store.read_tail(1, parts[1:]))
+    await put(store, 1, ONE, content)
+    assert await put_part(600_000) is None, "the segment was complete before"

@@ -10,7 +10,7 @@ from cli.db.postgres.restore import with_zone
 from daemon.base.moments import format_moment, parse_moment, resolve
 from mesh.errors import DamagedError, UsageError
 from scheduler.postgres import archive
-from scheduler.postgres.archive import HOUR_MS, Base, Generation, History, Span, segment_name
+from scheduler.postgres.archive import HOUR_MS, Base, Generation, History, Part, Span, segment_name
 
 DAY_MS = 24 * HOUR_MS
 
@@ -164,3 +164,19 @@ def test_without_a_lost_file_the_replay_ends_earlier_or_begins_at_an_older_base_
     assert reach("new") == (1, 9)
     assert reach(segment_name(1, 9)) == (6, 8)
     assert reach(segment_name(1, 7)) == (1, 6)
+
+
+def test_a_replay_ends_with_the_unbroken_parts_of_the_next_segment():
+    name, deposed = segment_name(2, 6), segment_name(1, 6)
+    parts = [Part(name, 0, 100, 6100), Part(name, 100, 250, 6200), Part(name, 300, 400, 6400)]
+    others = [Part(deposed, 0, 900, 9000), Part(segment_name(2, 5), 0, 50, 4500), Part(segment_name(2, 7), 0, 9, 7000)]
+    listed = {1: Generation(History(2, ((1, 5),)), [base(1)], segments(1, 1, 4) | segments(2, 5, 5), others + parts)}
+    (replay,) = archive.replays_of(listed, 1)
+    assert (replay.last, replay.tail, replay.until_ms, replay.is_open) == (5, tuple(parts[:2]), 6200, True)
+    (replay,) = archive.replays_of(archive.without(listed, 1, parts[1].name), 1)
+    assert (replay.tail, replay.until_ms) == ((parts[0],), 6100)
+    (replay,) = archive.replays_of(archive.without(listed, 1, segment_name(2, 5)), 1)
+    assert (replay.last, replay.tail) == (4, (others[1],)), "a lost segment falls back to its own parts, and ends there"
+    listed[1].bases.append(base(6, 2))
+    expired = {name for _, name in archive.expired_segments(listed, base(6, 2))}
+    assert expired == {*listed[1].segments, others[1].name}

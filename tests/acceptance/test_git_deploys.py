@@ -180,6 +180,20 @@ def test_a_private_repository_is_deployed_followed_and_rolled_back(mesh, node, s
         wait_until("the checkouts are deleted", lambda home=each.home: not list(home.glob("checkouts/*")))
 
 
+def test_checking_an_unchanged_branch_creates_nothing_on_the_disk(mesh, node, server):
+    def checkouts():
+        return [(path, path.stat().st_mtime_ns) for each in mesh.nodes for path in each.home.glob("checkouts")]
+
+    repository = server.repository("quiet")
+    commit = repository.commit(site("quiet"))
+    ok(node, "deploy", repository.url, "--follow", "--every", "5s")
+    handled(node, "quiet", commit, "deployed")
+    before = checkouts()
+    repository.git("branch", "-m", "renamed")
+    wait_until("a check misses the branch", lambda: "no branch" in json.dumps(branch(node, "quiet")))
+    assert checkouts() == before
+
+
 def test_a_webhook_arrives_at_a_public_name(mesh, node, server):
     repository, host = server.repository("hooked"), "hooks.example.com"
     repository.commit(site("hooked"))

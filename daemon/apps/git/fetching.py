@@ -79,10 +79,10 @@ class Fetcher:
         """Stop and delete what an earlier daemon left in the places that are not in use."""
         for folder in await trio.Path(self._core.home.checkouts).glob("dockerfile-*"):
             await trio.to_thread.run_sync(remove_tree, Path(folder))
-        for folder in await trio.to_thread.run_sync(self._left_in_memory):
-            if (number := folder.name.rpartition("-")[2]) in map(str, self._free):
-                await self._context.runtime.abandon(folder / number / "run")
-                await trio.to_thread.run_sync(remove_tree, folder)
+        for left in await trio.to_thread.run_sync(self._left_in_memory):
+            if (number := left.name.rpartition("-")[2]) in map(str, self._free):
+                await self._context.runtime.abandon(left / number / "run")
+                await trio.to_thread.run_sync(remove_tree, left)
         for _ in range(SLOTS):
             async with self._slot():
                 continue

@@ -248,8 +248,11 @@ async def recover(call: Call) -> Recovered:
     best = await services.ledger.recover(wanted["epoch"], deadline=deadline)
     await services.group_recovery.finish(lost, deadline=deadline)
     nodes = {survivor.node_id for survivor in survivors}
-    if shards := await services.shards.finish_recovery(nodes, deadline=deadline_in(SHARDS_S)):
+    shards, unfinished = await services.shards.finish_recovery(nodes, deadline=deadline_in(SHARDS_S))
+    if shards:
         loss = f". COMMITTED DATA WAS LOST: {_joined(missing_data, shards)}"
+    if unfinished:
+        loss += f". Note that {unfinished}"
     opened = services.ledger.state.mesh
     epoch = epoch_number(opened.epoch) if opened is not None else wanted["epoch"]
     role = await _wait_for_promotion(services, best, deadline) if needs_promotion else ""

@@ -20,6 +20,9 @@ from query.shards.transitions import Adopt
 from query.store.refusals import CODE
 
 RETRY_S = 0.2
+PLAN_S = 12.0
+"""The time for which the survivors are polled again, while their reports do not fit the shard map."""
+
 RANGES_SHOWN = 20
 
 FORGET = "`freecloud db shards forget --lost`"
@@ -51,33 +54,58 @@ async def adopt(core: NodeCore, cluster: Cluster, entry: Adopt, deadline: float)
 
 async def preview_recovery(cluster: Cluster, survivors: Collection[str]) -> str:
     """Describe the rows of sharded tables that these nodes lack, or return ""."""
-    facts = await cluster.facts()
-    lost, planned = await _plan(cluster, facts, survivors)
-    return _losses(facts, lost, planned)
+    return _losses(*await _plan(cluster, survivors, trio.current_time() + PLAN_S))
 
 
-async def finish_recovery(core: NodeCore, cluster: Cluster, survivors: Collection[str], deadline: float) -> str:
-    """Adopt the survivors' extra copies of the shards that no survivor holds. Describe what is lost, or return ""."""
+async def finish_recovery(
+    core: NodeCore, cluster: Cluster, survivors: Collection[str], deadline: float
+) -> tuple[str, str]:
+    """Adopt the survivors' extra copies of the shards that no survivor holds.
+
+    Returns:
+        What is lost, and what is unfinished. Each may be "".
+    """
     done: list[Adopt] = []
     while True:
-        facts = await cluster.facts()
-        lost, planned = await _plan(cluster, facts, survivors)
+        facts, lost, planned = await _plan(cluster, survivors, deadline)
         if not planned:
             holders = [one.id for one in facts.map.holders if one.id in survivors]
             await _reports(cluster, facts, holders)  # they act at once on what the leader may have adopted
-            return _losses(facts, lost, done)
+            return _losses(facts, lost, done), ""
         try:
             await adopt(core, cluster, planned[0], deadline)
         except FreecloudError as error:
             if error.stable_code == f"{CODE}40001" and trio.current_time() < deadline:  # the map has changed
                 continue
             unfinished = f"sharded tables may not work yet ({error}); if that lasts, run {FORGET}"
-            return "; ".join(filter(None, [_losses(facts, lost, done + planned), unfinished]))
+            return _losses(facts, lost, done + planned), unfinished
         done.append(planned[0])
 
 
-async def _plan(cluster: Cluster, facts: Facts, survivors: Collection[str]) -> tuple[set[int], list[Adopt]]:
-    """Return the shards of which no survivor or attached server is a holder, and the adoptions for them."""
+async def _plan(cluster: Cluster, survivors: Collection[str], deadline: float) -> tuple[Facts, set[int], list[Adopt]]:
+    """Return the shards of which no survivor or attached server is a holder, and the adoptions for them.
+
+    The leader adopts current extra copies by itself. A node that has acted on that reports them as ordinary copies,
+    which an older map does not give it, so its report counts only with a map that is as new.
+    """
+    while True:
+        facts = await cluster.facts()
+        if not (lost := _without_holder(facts, survivors)):
+            return facts, lost, []
+        reports = await _reports(cluster, facts, survivors)
+        for node, report in reports.items():  # the map records a new copy only with the leader's next round
+            held = lost.intersection(report.complete)
+            lost -= {shard for shard in held if node in facts.map.ids(facts.map.place(shard).holders)}
+        planned = adoptions(facts.map, reports, lost)
+        is_ahead = any(report.version > facts.map.version for report in reports.values())
+        awake = {node for node, one in facts.candidates.items() if node in survivors and one.absent_s is None}
+        is_unsure = not awake <= reports.keys() and bool(_losses(facts, lost, planned))
+        if not (is_ahead or is_unsure) or trio.current_time() >= deadline:
+            return facts, lost, planned
+        await trio.sleep(RETRY_S)
+
+
+def _without_holder(facts: Facts, survivors: Collection[str]) -> set[int]:
     lacking = {
         position: frozenset(holder.lacking)
         for position, holder in enumerate(facts.map.holders)
@@ -88,12 +116,7 @@ async def _plan(cluster: Cluster, facts: Facts, survivors: Collection[str]) -> t
         for shard, place in facts.map.all_places().items()
         if place.floor and all(one not in lacking or shard in lacking[one] for one in place.holders)
     }
-    if not lost or not facts.has_tables:
-        return set(), []
-    reports = await _reports(cluster, facts, survivors)
-    for node, report in reports.items():  # the map records a new copy only with the leader's next round
-        lost -= {shard for shard in report.complete if node in facts.map.ids(facts.map.place(shard).holders)}
-    return lost, adoptions(facts.map, reports, lost)
+    return lost if facts.has_tables else set()
 
 
 async def _reports(cluster: Cluster, facts: Facts, nodes: Collection[str]) -> dict[str, Report]:

@@ -89,10 +89,10 @@ class Shards:
 
         return await preview_recovery(cluster, survivors)
 
-    async def finish_recovery(self, survivors: Collection[NodeId], *, deadline: float) -> str:
-        """Continue from the survivors' extra copies once the new epoch is open. Describe what is lost, or return ""."""
+    async def finish_recovery(self, survivors: Collection[NodeId], *, deadline: float) -> tuple[str, str]:
+        """Continue from the survivors' extra copies, with a quorum. Describe what is lost, and what is unfinished."""
         if (cluster := await self.between_entries()) is None:
-            return ""
+            return "", ""
         from daemon.sql.shards.adopting import finish_recovery
 
         return await finish_recovery(self._core, cluster, survivors, deadline)

@@ -21,7 +21,7 @@ from mesh.errors import MissingError, RefusedError, UnreachableError
 from query.shards.keys import named_shard
 from query.shards.messages import ExtraPoll, Poll, Sizes
 from query.shards.placing.facts import Facts
-from query.shards.transitions import MapEntry
+from query.shards.transitions import Adopt, MapEntry
 from tests.sim.shard_world import World
 
 EU = named_shard("eu")
@@ -151,6 +151,49 @@ async def test_forget_continues_from_an_older_extra_copy_and_recovery_names_what
     world.rows.clear()
     assert await forget(mesh.services, mesh.services.shards, ["1", "eu"], deadline=inf) == Forgotten((EU,), (1,))
     assert world.valid(1) == ["laptop"] and not world.map.place(EU).floor
+
+
+def with_only_a_laptop(mesh: Mesh) -> Any:
+    world = mesh.world
+    laptop = world.add("laptop")
+    world.set_role("laptop", is_part_time=True)
+    world.change("pg:far", is_detaching=True)
+    world.settle()
+    for name in ("n1", "n2", "n3"):
+        world.holders[name].is_mute = True
+    return laptop
+
+
+@pytest.mark.autojump
+@pytest.mark.parametrize("stale_reads", [0, 3])
+async def test_recovery_reports_no_loss_if_the_leader_adopts_the_copies_during_its_poll(
+    mesh: Mesh, stale_reads: int
+) -> None:
+    world, laptop = mesh.world, with_only_a_laptop(mesh)
+    before = [world.facts()] * (1 + stale_reads)  # this node may apply the leader's entry later than the laptop
+
+    async def facts() -> Facts:
+        return before.pop() if before else world.facts()
+
+    assert world.apply(Adopt(world.map.version, "laptop", tuple(sorted(laptop.extra)), laptop.report().as_of, False))
+    world._work("laptop", laptop)
+    assert not laptop.extra and set(laptop.report().complete) >= set(range(1024))
+    mesh.facts = facts
+    assert await adopting.finish_recovery(mesh.services, mesh, ["laptop"], trio.current_time() + 15) == ("", "")
+
+
+@pytest.mark.autojump
+async def test_recovery_reports_no_loss_if_a_busy_survivor_misses_a_poll(mesh: Mesh) -> None:
+    laptop = with_only_a_laptop(mesh)
+    laptop.is_mute = True
+
+    async def answer_later() -> None:
+        await trio.sleep(1)
+        laptop.is_mute = False
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(answer_later)
+        assert await adopting.preview_recovery(mesh, ["laptop"]) == ""
 
 
 def test_shard_numbers_are_listed_as_a_bounded_number_of_ranges() -> None:

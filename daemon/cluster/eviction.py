@@ -4,7 +4,7 @@ The cluster state is the only authority on membership, but a removed node can no
 accepts its removal once the voters that report it would form a quorum together with the node itself, because at least
 that many others must have committed it. That takes one report with three voters, and two with five. Trusted members are
 assumed to crash but not to lie. Reports from an earlier epoch are ignored, because a recovery may have undone the
-removal.
+removal. One report from a later epoch is enough, because a recovery has replaced the voters that this node knows.
 
 One peer that has seen both copies is enough to prove that this node has a clone. A boot that is already registered
 stops only if the peer has a newer cluster state, in which the clone is registered.
@@ -45,7 +45,8 @@ class EvictionReports:
                 self._reported_removed.add(node_id)
                 # A node that lost its Raft state knows no voters, so it counts the members from its mesh file.
                 voters = self._ledger.quorum().voters or self._trust.members()
-                if len(self._reported_removed.intersection(voters)) >= max(1, len(voters) // 2):
+                is_recovered = mesh is not None and word.epoch > mesh.epoch
+                if is_recovered or len(self._reported_removed.intersection(voters)) >= max(1, len(voters) // 2):
                     self._stop_with(removed_error())
             case Reason.CLONED | Reason.REPLACED if (
                 self._fencing.is_registered and not self._fencing.boot_applied.is_set()

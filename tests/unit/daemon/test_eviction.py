@@ -82,6 +82,12 @@ def test_the_word_of_a_stranger_an_untrusted_member_or_an_epoch_that_is_over_cou
     assert heard.say("d") == ["fenced.removed"]
 
 
+def test_a_former_sole_voter_believes_the_node_that_recovered_the_mesh_without_it() -> None:
+    heard = Heard("abm", voters="m", untrusted="b")
+    assert not heard.say("b", epoch=EPOCH + 1)
+    assert heard.say("a", epoch=EPOCH + 1) == ["fenced.removed"]
+
+
 def test_an_observer_s_word_on_a_removal_counts_nothing_beside_voters() -> None:
     heard = Heard("abcdm", voters="abc")
     assert not heard.say("d")

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.commands.hosted import add_remove_flags, add_verbs, remove_node
+from cli.commands.node_replacement import add_replace_verb
 from cli.commands.node_roles import add_set_verb
 from cli.commands.node_traffic import traffic_fields
 from cli.options import Run, about, client_of, verb, verbose, verbs
@@ -67,6 +68,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         "--force", metavar="NODE-ID", help="remove it even if that loses quorum or data; give its ID to confirm"
     )
     add_remove_flags(remove)
+    add_replace_verb(place)
     drain = _named(place, "drain", "move apps and data off a node", drain_node, "pi")
     drain.add_argument("--off", action="store_true", help="stop draining and return the node to service")
     drain.add_argument("--wait", action="store_true", help="wait until the node is empty and safe to remove")

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from cli.options import client_of, common, verbose
-from mesh.errors import RefusedError, UnreachableError
+from mesh.errors import FreecloudError, RefusedError, UnreachableError
 
 if TYPE_CHECKING:
     from daemon.client import Client
@@ -29,6 +29,9 @@ HERE = ("alive", "draining")
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     parser.add_argument("--yes", metavar="MESH-ID", help="confirm with the mesh ID instead of at the prompt")
+    parser.add_argument(
+        "--replace", action="store_true", help="then replace the lost always-on nodes without asking again"
+    )
     verbose(parser)
     common(parser, run, "freecloud recover")
 
@@ -63,11 +66,36 @@ def run(options: argparse.Namespace) -> int:
         result = _outcome(client, plan["next_epoch"], error)
     if missing := _wait_for_survivors(client, {survivor["name"] for survivor in plan["survivors"]}):
         output.warn(f"not back in the mesh yet: {', '.join(sorted(missing))}; see `freecloud status`")
-    if options.json:
-        output.result(result)
-    else:
+    if not options.json:
         output.line(result["text"])
+    try:
+        if options.replace or not options.json:
+            _offer_replacement(options, client, plan, result)
+    finally:  # the mesh has been recovered, even if a replacement fails
+        if options.json:
+            output.result(result)
     return 0
+
+
+def _offer_replacement(options: argparse.Namespace, client: Client, plan: RecoveryPlan, result: Recovered) -> None:
+    """Show the plan for the always-on nodes that did not take part, and carry it out if the user wants that."""
+    from cli.commands.node_replacement import replace_lost
+    from cli.providers import prompts
+
+    def agrees(question: str) -> bool:
+        return options.replace or (not options.yes and prompts.confirm(question, default=False))
+
+    survivors = {survivor["id"] for survivor in plan["survivors"]}
+    try:
+        nodes: list[Node] = client.get("/v1/nodes")["nodes"]
+        absent = [node for node in nodes if node["id"] not in survivors and node["state"] not in HERE]
+        lost = [node for node in absent if node["role"] != "guest" and not node.get("part_time")]
+        for replaced in replace_lost(client, lost, agrees, is_json=options.json):
+            result.setdefault("replaced", []).append(replaced)
+    except FreecloudError as error:
+        if options.replace:
+            raise
+        output.warn(f"the mesh is recovered, but its lost nodes are not replaced: {error}")
 
 
 def _statuses(client: Client) -> Iterator[Status]:

@@ -78,11 +78,20 @@ def add_invite(facts: Facts, entry: AddInvite, context: Context) -> Result:
         return usage("an invite expires in the future and within 30 days")
     if invite.token_id in facts.invites or invite.used_by or invite.voided:
         return conflict("this invite exists already", invite.token_id)
+    if invite.replaces and (refusal := _replacement_refusal(facts, invite)):
+        return refusal
     spent_ms = context.time_ms - facts.limits.invite_kept_ms
     for old in [old for old in facts.invites.values() if old.expires_ms < spent_ms]:
         del facts.invites[old.token_id]
     facts.invites[invite.token_id] = replace(invite, expires_ms=expires_ms)
     return done(str(expires_ms))
+
+
+def _replacement_refusal(facts: Facts, invite: Invite) -> Result | None:
+    old = facts.members.get(NodeId(invite.replaces))
+    if old is None or old.status is not MemberStatus.REMOVED or invite.uses_max != 1 or invite.trusted != old.trusted:
+        return usage("an invite can replace only a removed member, with one node that is trusted alike")
+    return conflict(f"{old.name} has been replaced already", old.replaced_by) if old.replaced_by else None
 
 
 def void_invite(facts: Facts, entry: VoidInvite, context: Context) -> Result:
@@ -116,8 +125,10 @@ def admit(facts: Facts, entry: Admit, context: Context) -> Result:
         return refused("upgrade-needed", "the new node's program is too old", levels, "upgrade it, then join again")
     if len(facts.members) >= facts.limits.members:
         return refused("limit.members", f"the mesh has {facts.limits.members} members")
-    name = free_name(facts, member.name, member.node_id)
     facts.invites[invite.token_id] = replace(invite, used_by=(*invite.used_by, member.node_id))
+    if invite.replaces:
+        member = _as_successor(facts, member, facts.members[NodeId(invite.replaces)])
+    name = free_name(facts, member.name, member.node_id)
     facts.members[member.node_id] = replace(
         member,
         name=name,
@@ -133,6 +144,20 @@ def admit(facts: Facts, entry: Admit, context: Context) -> Result:
     if invite.trusted:
         _add_shares(facts, tuple(share for share in entry.shares if share.node_id == member.node_id))
     return done(name)
+
+
+def _as_successor(facts: Facts, member: Member, old: Member) -> Member:
+    """Give a joining node the name, zone and role of a removed one, and void the other invites for that place."""
+    facts.members[old.node_id] = replace(old, name=tombstone_name(old), replaced_by=member.node_id)
+    for other in list(facts.invites.values()):
+        if other.replaces == old.node_id and not other.used_by:
+            facts.invites[other.token_id] = replace(other, voided=True)
+    return replace(member, name=old.name, zone=member.zone or old.zone, may_vote=member.may_vote and old.may_vote)
+
+
+def tombstone_name(member: Member) -> str:
+    """Return the name that a removed member gets when a new one takes its own."""
+    return f"{member.name[: NAME_CHARS_MAX - 9].rstrip('-')}-{member.node_id[:8]}"
 
 
 def invite_refusal(invite: Invite, time_ms: int) -> Result | None:

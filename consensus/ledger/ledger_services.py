@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from types import MappingProxyType
 
+from consensus.ledger.apply_members import tombstone_name
 from consensus.ledger.ledger_entries import Done, ForPart, Refused, Result
 from consensus.ledger.ledger_facts import Context, Facts, done, missing, refused
 from consensus.ledger.ledger_hosted import HostedState
@@ -18,7 +19,6 @@ from consensus.ledger.records import HostedNode, Labels, Member
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, Kind, ProtocolError
 from mesh.names import NodeId
-from mesh.security.validation import NAME_CHARS_MAX
 from mesh.versioned import Codec, Limits
 
 PART = "services"
@@ -216,8 +216,7 @@ class ServicesState:
             return refusal
         for other in [each for each in facts.members.values() if each.name == record.name]:
             if facts.active(other.node_id) is None:  # so that a second attempt keeps the name of the first
-                new_name = f"{other.name[: NAME_CHARS_MAX - 9].rstrip('-')}-{other.node_id[:8]}"
-                facts.members[other.node_id] = replace(other, name=new_name)
+                facts.members[other.node_id] = replace(other, name=tombstone_name(other))
         result = self._hosted.admit(replace(change.member, name=record.name), change.hosted, context)
         assert isinstance(result, Done)
         service_id, url = change.hosted.service_id, change.hosted.url

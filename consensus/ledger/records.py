@@ -22,6 +22,9 @@ UNTIL_RESTARTED = 2**53 - 1
 PART_TIME_LEVEL = 26
 """The feature level from which a trusted member may be part-time."""
 
+REPLACEMENT_LEVEL = 30
+"""The feature level from which a new member can take the name of a removed one."""
+
 
 class MemberStatus(Enum):
     ACTIVE = "active"
@@ -58,6 +61,7 @@ class Member:
     feature_level: int
     away_until_ms: int  # 0, or `UNTIL_RESTARTED` if `freecloud down` drained it
     relearn: bool  # it lost its log: its votes do not count, and it must rejoin as a learner
+    replaced_by: str = added(30, "")  # of a removed member: the id of the node that has taken its name
 
     @property
     def is_part_time(self) -> bool:
@@ -93,6 +97,7 @@ class Invite:
     labels: Labels
     used_by: tuple[NodeId, ...]
     voided: bool
+    replaces: str = added(30, "")  # the id of a removed member, whose name, zone and role the joiner takes
 
 
 @dataclass(frozen=True, slots=True)

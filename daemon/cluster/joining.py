@@ -25,6 +25,7 @@ from mesh.names import NodeId
 from mesh.peers.join import JoinProfile, join
 from mesh.security.identity import RESTORE, Identity, create_identity, load_identity
 from mesh.security.invite import InviteToken, decode_token
+from mesh.security.validation import NAME_CHARS_MAX
 from mesh.transports.address import public_url_of
 from mesh.transports.dial import URL_DIAL_S
 
@@ -144,8 +145,13 @@ def _join_addresses(token: InviteToken) -> list[str]:
 
 
 def renamed_notice(requested: str, name: str) -> str:
-    """Return a notice that the node was renamed because its requested name was taken, or "" if it got that name."""
-    return "" if name == requested else f"the name {requested} is taken in this mesh, so this node is named {name}"
+    """Explain why a node that has joined did not get the name that it requested, or return "" if it did."""
+    if name == requested:
+        return ""
+    stem, _, number = name.rpartition("-")
+    if number.isdigit() and (stem == requested or (len(name) >= NAME_CHARS_MAX - 1 and requested.startswith(stem))):
+        return f"the name {requested} is taken in this mesh, so this node is named {name}"
+    return f"this node takes the place of {name}, and has its name"
 
 
 def join_notices(config: Config, known: MeshFile, me: NodeId, *, is_new: bool) -> list[str]:

@@ -1,8 +1,10 @@
-"""Recovery after the permanent loss of a quorum."""
+"""Recovery after the permanent loss of a quorum or of a node."""
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
+
+from daemon.documents.nodes import Invite
 
 
 class Survivor(TypedDict):
@@ -28,9 +30,36 @@ class RecoveryPlan(TypedDict):
     text: str  # Description of the plan
 
 
+class ReplacementPlan(TypedDict):
+    """What replacing a node that is gone for good would lose and do."""
+
+    name: str  # Node name
+    id: str  # Node id
+    summary: str  # The node's state, as a sentence
+    may_return: bool  # It is part-time or was stopped cleanly, so the replacement needs `gone`
+    losses: list[str]  # The data that would be lost, one sentence each; empty if none
+    accept: list[str]  # Keys for what would be given up; the replacement must repeat them
+    steps: list[str]  # What would be done, in order
+    afterwards: list[str]  # What the user would have to do or know, such as about backups and shared folders
+
+
+class Replacement(TypedDict):
+    """One line of progress of a node's replacement. A line is repeated every 10 seconds until the next one."""
+
+    name: str  # Node name
+    id: str  # Id of the old node
+    text: str  # The current step; in the last line, the result
+    done: bool  # True in the last line
+    completed: list[str]  # The steps that are complete
+    afterwards: list[str]  # In the last line, what the user has to do or know
+    invite: Invite | None  # In the last line, the invite for the new machine
+    command: str | None  # In the last line, the command to run on the new machine; it contains the token
+
+
 class Recovered(TypedDict):
     """The result of a recovery."""
 
     epoch: int  # Epoch after the recovery
     leader: str  # Name of the node whose Raft log the mesh continues from
     text: str  # Description of the result
+    replaced: NotRequired[list[Replacement]]  # Only from `recover --replace`: the result for each lost node

@@ -31,7 +31,7 @@ async def prepare_recovery(node: PostgresNode, on: NodeId | None, *, accept_loss
     server = health.server
     if why := why_not_needed(health, has_choice=on is not None):
         raise RefusedError("a recovery is not needed", why=why, hint=STATUS_HINT, code="postgres.not-needed")
-    source = await _choose(node, health, on)
+    source = await choose_source(node, health, on)
     if not accept_loss:
         raise RefusedError(
             f"{health.problems()[0].summary}. A recovery would continue from {source.what}",
@@ -58,7 +58,8 @@ async def prepare_recovery(node: PostgresNode, on: NodeId | None, *, accept_loss
     return work
 
 
-async def _choose(node: PostgresNode, health: Health, on: NodeId | None) -> Source:
+async def choose_source(node: PostgresNode, health: Health, on: NodeId | None) -> Source:
+    """Choose the data for a recovery. Raises RefusedError if there is none, or no node can run it."""
     context, server = node.context, health.server
     retired = context.core.ledger.state.postgres.retired
     nodes = {each.node for each in server.copies} | {each.node for each in retired}

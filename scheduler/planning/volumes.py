@@ -150,6 +150,8 @@ class VolumePlanner:
             if record.operation is not None:
                 if error := self._abort_reason(record, record.operation):
                     self._entries.append(for_volumes(AbortOperation(record.app, record.operation.id, error)))
+            elif member.replaced_by:  # `nodes replace` has left these volumes for the new machine
+                self._begin(record, OperationKind.RECOVER)
             elif view.is_gone(record.node):
                 self._fail_over(record)
             elif member.status is MemberStatus.DRAINING and not is_stopping(member):

@@ -230,6 +230,7 @@ RUN_ELSEWHERE = (
     "catalog",  # see OF_CATALOG
     "nodes keepalived",  # it needs a LAN; test_keepalived.py
     "nodes add --ssh",  # test_nodes_add_ssh.py
+    "nodes replace",  # test_replace.py
 )
 """The first words of the commands whose output another test checks."""
 
@@ -260,6 +261,8 @@ NEVER_MET = {
     "Obstacle",
     "PackageLock",
     "PartTimeCopies",
+    "Replacement",
+    "ReplacementPlan",
     "PartTimeCopy",
     "PlannedPort",
     "PublishedPort",
@@ -294,7 +297,7 @@ OF_CATALOG = {name for name, kind in vars(catalog).items() if is_typeddict(kind)
 """test_catalog.py checks these documents and commands."""
 
 ASKED_ELSEWHERE = ("/v1/catalog", "/v1/installations", "/v1/dns", "/v1/folders")
-ASKED_ELSEWHERE += ("/v1/ingress/keepalived",)
+ASKED_ELSEWHERE += ("/v1/ingress/keepalived", "/v1/nodes/{name}/replacement")
 ASKED_ELSEWHERE += ("/v1/images/archive", "/v1/projects", "/v1/volumes/", "/v1/db/postgres")
 ASKED_ELSEWHERE += ("/v1/apps/{name}/files", "/v1/imports/check")  # test_project_habits.py
 ASKED_ELSEWHERE += ("/v1/git", "/v1/hooks/git", "/v1/apps/{name}/follow", "/v1/jobs/{id}")

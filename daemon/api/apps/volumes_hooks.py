@@ -91,6 +91,9 @@ async def check_removal(services: Services, member: Member) -> None:
         if is_up(view, member.node_id):
             cure = f"move them first with `freecloud nodes drain {member.name} --wait`"
         what = f"{member.name} has the volumes of {', '.join(apps)}"
+        if kept := _set_aside_on(services, member):
+            what += f", and set-aside folders of {kept}"
+            cure += "; export those folders, or give them up with `freecloud volumes rm APP --set-aside`"
         raise RefusedError(what, hint=f"{cure}; {anyway}", code="member.volumes")
     if kept := _set_aside_on(services, member):
         raise RefusedError(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from math import inf
 
@@ -15,6 +15,7 @@ from consensus.ledger.ledger_entries import RemoveMember
 from consensus.ledger.records import Member, MemberStatus
 from consensus.ledger.voters import is_stopping
 from daemon.api.body import json_of
+from daemon.api.cluster import replacement
 from daemon.api.cluster.link_views import keeps_quorum_without
 from daemon.api.cluster.links import collect_links
 from daemon.api.cluster.nodes import change_of
@@ -36,6 +37,9 @@ from storage.replication.placement import WRITE_QUORUM, handoff_candidates_in
 
 DRAIN = schema(("on",), on="boolean")
 REMOVE = schema((), force="string")
+
+Check = Callable[[Services, Member], Awaitable[Iterable[NodeId] | None]]
+"""Raises RefusedError if a member must stay. It may return the nodes that must not be removed before it."""
 
 LIVE_STATES = ("alive", "suspect")
 
@@ -171,32 +175,83 @@ async def remove_node(call: Call) -> NodeRemoved:
         check_not_last(services, member)
     relies_on: frozenset[NodeId] = frozenset()
     if call.query("force") != member.node_id:
-        await _check_relay(services, member)
-        await _check_features(services, member)  # before the next step, which may take the member's vote
-        relies_on = frozenset(await _ensure_quorum(services, member))
-        # An idle replica of an index group may have outdated voters, and know none of the files.
-        silent_groups = await services.groups.read_barriers(deadline=deadline_in(GROUPS_S))
-        relies_on |= _check_partitions(services, member, is_index_current=not silent_groups)
-        relies_on |= await _check_chunks(services, member)
-        for hooks in node_hooks(services):
-            if hooks.check_copies is not None:
-                relies_on |= await hooks.check_copies(services, member)
-        relies_on |= await _ensure_group_quorums(services, member)
-        await _check_features(services, member)  # again, because the state is now known to be current
-    entry = RemoveMember(member.node_id, f"by {call.principal.name}", tuple(sorted(relies_on)))
+        checks = [*_feature_checks(services), _check_files]
+        checks += [hooks.check_copies for hooks in node_hooks(services) if hooks.check_copies is not None]
+        relies_on = await _pass_all(services, member, [_check_relay, check_quorum, *checks])
+        relies_on |= await release_votes(services, member)
+        await _pass_all(services, member, _feature_checks(services))  # again, because the checks may have taken long
     notices = []
     for hooks in node_hooks(services):
         if hooks.removal_notices is not None:
             notices += hooks.removal_notices(services, member)
-    await services.ledger.propose(entry, deadline=change_deadline(services))
-    await services.groups.retire_keys_of_all(deadline=deadline_in(GROUPS_S))
+    await commit_removal(services, member, call.principal.name, relies_on)
     return {"name": member.name, "id": member.node_id, "notices": notices}
 
 
-async def _check_features(services: Services, member: Member) -> None:
-    for hooks in node_hooks(services):
-        if hooks.check_removal is not None:
-            await hooks.check_removal(services, member)
+async def commit_removal(services: Services, member: Member, by: str, relies_on: Iterable[NodeId]) -> None:
+    entry, deadline = RemoveMember(member.node_id, f"by {by}", tuple(sorted(relies_on))), change_deadline(services)
+    await services.ledger.propose(entry, deadline=deadline)
+    await services.groups.retire_keys_of_all(deadline=deadline_in(GROUPS_S))
+
+
+def _feature_checks(services: Services) -> list[Check]:
+    return [hooks.check_removal for hooks in node_hooks(services) if hooks.check_removal is not None]
+
+
+async def _pass_all(services: Services, member: Member, checks: Iterable[Check]) -> frozenset[NodeId]:
+    """Run every check, and return the nodes that they rely on.
+
+    Raises:
+        RefusedError: It names all obstacles, and has the code of the first.
+    """
+    relies_on: set[NodeId] = set()
+    obstacles: list[RefusedError] = []
+    for check in checks:
+        try:
+            relies_on.update(await check(services, member) or ())
+        except RefusedError as error:
+            obstacles.append(error)
+    if obstacles:
+        is_gone = member.node_id not in live_members(services) and member.node_id not in services.ledger.state.hosted
+        raise joint_refusal(member, obstacles, is_gone=is_gone)
+    return frozenset(relies_on)
+
+
+def joint_refusal(member: Member, obstacles: Sequence[RefusedError], *, is_gone: bool) -> RefusedError:
+    """Combine the refusals of a removal. A node that is gone can hand nothing over, so it gets other advice."""
+    first = obstacles[0]
+    hints = [part for each in obstacles for part in each.hint.split("; ") if part]
+    if is_gone and first.stable_code != "member.quorum":
+        flag = " --gone" * (member.is_part_time or is_stopping(member))
+        replace = f"run `freecloud nodes replace {member.name}{flag}`, which shows what would be lost"
+        hints = [f"start {member.name}, or if it is gone for good, {replace}", *filter(_is_override, hints)]
+    overrides = [each for each in hints if _is_override(each)]
+    hint = "; ".join([*dict.fromkeys(each for each in hints if each not in overrides), *overrides[-1:]])
+    if len(obstacles) == 1:
+        return RefusedError(first.what, why=first.why, hint=hint, code=first.stable_code)
+    listed = (f"({n}) {each.what}" + f": {each.why}" * bool(each.why) for n, each in enumerate(obstacles, 1))
+    what = f"cannot remove {member.name}, for {len(obstacles)} reasons"
+    return RefusedError(what, why="; ".join(listed), hint=hint, code=first.stable_code)
+
+
+def _is_override(hint: str) -> bool:
+    return "--force" in hint
+
+
+async def _check_files(services: Services, member: Member) -> frozenset[NodeId]:
+    # An idle replica of an index group may have outdated voters, and know none of the files.
+    silent_groups = await services.groups.read_barriers(deadline=deadline_in(GROUPS_S))
+    relies_on = _check_partitions(services, member, is_index_current=not silent_groups)
+    return relies_on | await _check_chunks(services, member)
+
+
+async def release_votes(services: Services, member: Member) -> frozenset[NodeId]:
+    """Hand over the member's votes where a quorum needs them, and return the voters that the removal relies on."""
+    alive, voters = await check_quorum(services, member), services.ledger.quorum().voters
+    if alive and (len(voters) == 1 or len(alive) < len(voters) // 2 + 1):
+        await services.voter_handover.demote(member, deadline=change_deadline(services))
+    await services.groups.read_barriers(deadline=deadline_in(GROUPS_S))
+    return await _ensure_group_quorums(services, member) | set(alive)
 
 
 async def _check_relay(services: Services, member: Member) -> None:
@@ -219,8 +274,8 @@ async def _check_relay(services: Services, member: Member) -> None:
         )
 
 
-async def _ensure_quorum(services: Services, member: Member) -> tuple[NodeId, ...]:
-    """Ensure that the other voters form a quorum without this member, and return those that it relies on."""
+async def check_quorum(services: Services, member: Member) -> tuple[NodeId, ...]:
+    """Check that the other voters form a quorum without this member, and return those that it relies on."""
     deadline = change_deadline(services)
     await services.ledger.read_barrier(deadline=deadline)  # a node that has just started may have outdated voters
     with trio.move_on_after(GROUPS_S):  # a member that was just removed is still a voter, and would count as dead
@@ -247,8 +302,6 @@ async def _ensure_quorum(services: Services, member: Member) -> tuple[NodeId, ..
             hint=f"{first}to remove it anyway, add --force {member.node_id}",
             code="member.quorum",
         )
-    if len(voters) == 1 or len(alive) < len(voters) // 2 + 1:
-        await services.voter_handover.demote(member, deadline=deadline)
     return tuple(alive)
 
 
@@ -381,4 +434,5 @@ OPERATIONS = (
     Operation(
         "DELETE", "/v1/nodes/{name}", "admin", "Remove a node permanently", remove_node, NodeRemoved, query=REMOVE
     ),
+    *replacement.OPERATIONS,
 )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from consensus.ledger.ledger_entries import AddInvite, ChangeMember
 from consensus.ledger.records import Labels, Member, MemberStatus
 from daemon.api.body import json_of
@@ -113,18 +115,20 @@ async def why_node(call: Call) -> NodeStory:
 
 async def create_invite(call: Call) -> Invite:
     wanted = await json_of(call, INVITE)
-    services = call.services
+    labels = tuple(sorted(labels_of(wanted.get("labels") or []).items()))
+    return await issue_invite(
+        call.services, wanted["uses"], wanted["life_ms"], labels, trusted=not wanted.get("untrusted")
+    )
+
+
+async def issue_invite(
+    services: Services, uses: int, life_ms: int, labels: Labels, *, trusted: bool, replaces: str = ""
+) -> Invite:
     # A full disk does not refuse an invite: the entry is small, and such a mesh needs another machine.
     services.headroom.check_ledger()
-    check_invite(uses=wanted["uses"], life_ms=wanted["life_ms"])
-    token, invite = make_invite(
-        services,
-        services.gossip,
-        uses=wanted["uses"],
-        labels=tuple(sorted(labels_of(wanted.get("labels") or []).items())),
-        trusted=not wanted.get("untrusted"),
-    )
-    entry = AddInvite(invite, life_ms=wanted["life_ms"])
+    check_invite(uses=uses, life_ms=life_ms)
+    token, invite = make_invite(services, services.gossip, uses=uses, labels=labels, trusted=trusted)
+    entry = AddInvite(replace(invite, replaces=replaces), life_ms=life_ms)
     committed = await services.ledger.propose(entry, deadline=change_deadline(services))
     decoded = decode_token(token)
     addresses = [*(address for pin in decoded.pins for address in pin.addresses), *decoded.gateways]

@@ -95,10 +95,7 @@ class Progress:
     async def _follow(self, begun: BeginOperation) -> str:
         app, line, operation = self._app, self.line, begun.operation
         was_running = Condition.HEALTHY in _conditions(current_view(self._services), app)
-        outcome, stopped_at = await self._until_ended(begun)
-        if outcome.error:
-            what, hint = f"the {NOUNS[line['action']]} of {app} failed", "the volumes are unchanged"
-            raise by_name(self._services, FailedError(what, why=outcome.error, hint=hint, code="volume.failed"))
+        outcome, stopped_at = await self.until_done(begun)
         if operation.kind in (OperationKind.RESTORE, OperationKind.IMPORT):
             line["snapshot"], line["replaced"] = operation.snapshot or None, outcome.operation.replaced or None
             if why := outcome.operation.unsaved:
@@ -117,6 +114,14 @@ class Progress:
             OperationKind.RESTORE: f"restored {names} from snapshot {operation.snapshot}",
             OperationKind.IMPORT: f"imported {names} on {line['node']}",
         }[operation.kind]
+
+    async def until_done(self, begun: BeginOperation) -> tuple[Outcome, float]:
+        """Like `_until_ended`, but raise FailedError if the operation has failed."""
+        outcome, stopped_at = await self._until_ended(begun)
+        if outcome.error:
+            what, hint = f"the {NOUNS[self.line['action']]} of {self._app} failed", "the volumes are unchanged"
+            raise by_name(self._services, FailedError(what, why=outcome.error, hint=hint, code="volume.failed"))
+        return outcome, stopped_at
 
     async def _until_ended(self, begun: BeginOperation) -> tuple[Outcome, float]:
         """Return the operation's outcome, and the time at which it began to stop the app."""

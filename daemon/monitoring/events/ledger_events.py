@@ -93,6 +93,9 @@ class _EventEmittingState(LevelCheckedState):
     def _event(self, entry: Entry, context: Context) -> tuple[str, str] | None:
         match entry:
             case Admit(token_id=token_id, member=member):
+                if (invite := self.invites.get(token_id)) and invite.replaces and member.node_id not in self.members:
+                    name = self._name(NodeId(invite.replaces))
+                    return "node.joined", f"a new machine joined as {name} with invite {token_id}"
                 return "node.joined", f"{member.name} joined with invite {token_id}"
             case ChangeMember(node_id=node_id, may_vote=bool(may_vote)):
                 return "node.role", f"{self._name(node_id)} is {'always-on' if may_vote else 'part-time'} now"

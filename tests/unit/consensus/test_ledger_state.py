@@ -126,6 +126,30 @@ def test_a_one_use_invite_admits_exactly_one_and_answers_its_retry_alike() -> No
     assert second.node_id not in script.state.members
 
 
+def test_only_one_node_takes_the_name_zone_and_role_of_a_removed_member() -> None:
+    script, old = Script(), replace(member(2), zone="attic", may_vote=False)
+    script.invite()
+    script.say(Admit("t", old, ()))
+
+    def invite(token_id: str) -> Result:
+        return script.say(AddInvite(replace(script.new_invite(token_id=token_id), replaces=old.node_id), HOUR))
+
+    assert code(invite("early")) == "usage"
+    script.say(RemoveMember(old.node_id, ""))
+    assert invite("a") == invite("b") == Done(str(NOW + HOUR))
+    assert (
+        script.say(Admit("b", replace(member(3), zone=""), ()))
+        == script.say(Admit("b", member(3), ()))
+        == Done("node2")
+    )
+    new, tombstone = (script.state.members[each.node_id] for each in (member(3), old))
+    assert (new.zone, new.is_part_time) == ("attic", True)
+    assert (tombstone.name, tombstone.replaced_by) == (f"node2-{old.node_id[:8]}", new.node_id)
+    assert code(script.say(Admit("a", member(4), ()))) == "invite.voided"
+    assert code(script.say(Admit("b", old, ()))) == "invite.removed"
+    assert code(invite("late")) == "conflict"
+
+
 def test_a_program_older_than_what_the_mesh_agreed_on_is_not_admitted() -> None:
     script = Script()
     script.invite()

@@ -1,0 +1,122 @@
+"""The part of a replacement that continues a lost node's volumes from their last snapshots."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+
+from consensus.ledger.volume_records import (
+    AbortOperation,
+    AppVolumes,
+    BeginOperation,
+    OperationKind,
+    Phase,
+    VolumeChange,
+    for_volumes,
+)
+from daemon.api.replacement.plan import Plan, Step, listed
+from daemon.api.services import Services
+from daemon.apps.volumes.requests import plan_recovery
+from daemon.apps.volumes.warnings import current_view, is_up, show_age
+from daemon.base.clock import when
+from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.steps.volume_progress import Progress
+from mesh.errors import FailedError, RefusedError
+from scheduler.planning.model import ClusterView
+
+
+def add_volumes(services: Services, plan: Plan) -> None:
+    view, node = current_view(services), plan.member.node_id
+    for app, record in sorted(view.volumes.items()):
+        if record.node == node:
+            _add_app(services, plan, view, record)
+        elif record.operation is not None and record.operation.target == node:
+            what = f"cancel the {record.operation.kind.value} of the volumes of {app} to {plan.member.name}"
+            plan.before_removal.append(Step(what, partial(_cancel, services, plan, app)))
+    kept = [each for each in services.ledger.state.volumes.leftovers if each.is_kept and each.node == node]
+    # A recovery sets aside the folders that it leaves. Those are covered by the loss that was accepted with it.
+    for app in sorted({each.app for each in kept}):
+        names = listed(sorted({f"{app}/{each.name}" for each in kept if each.app == app}))
+        plan.lose(f"volumes:{app}", f"the set-aside folders of {names}, which may have writes that no snapshot has")
+
+
+def _add_app(services: Services, plan: Plan, view: ClusterView, record: AppVolumes) -> None:
+    app = record.app
+    for volume in record.volumes:
+        loss = f"all of the volume {app}/{volume.name}: it has no snapshot, and starts empty"
+        if saved_ms := record.saved_ms(volume):
+            age = show_age(view.wall_ms - saved_ms)
+            loss = f"writes to the volume {app}/{volume.name} after its last snapshot, of {when(saved_ms)} ({age} ago)"
+        plan.lose(f"volumes:{app}", loss)
+    try:
+        begin = _under_way(view, record) or _planned(view, record)
+    except RefusedError as error:
+        plan.afterwards.append(_left_for_successor(plan, app, error))
+        return
+    what = f"recover the volumes of {app} on {view.name_of(begin.operation.target)}"
+    plan.before_removal.append(Step(what, partial(_recover, services, plan, app)))
+
+
+def _under_way(view: ClusterView, record: AppVolumes) -> BeginOperation | None:
+    """Return the operation in progress, if it can finish without the volumes' node."""
+    operation = record.operation
+    if operation is None or not is_up(view, operation.target):
+        return None
+    is_independent = operation.kind is OperationKind.RECOVER or operation.phase is Phase.FINISHING
+    return BeginOperation(record.app, record.epoch, operation) if is_independent else None
+
+
+def _planned(view: ClusterView, record: AppVolumes) -> BeginOperation:
+    idle = replace(view, volumes={**view.volumes, record.app: replace(record, operation=None)})
+    return plan_recovery(idle, record.app, None, force=True)
+
+
+def _left_for_successor(plan: Plan, app: str, error: RefusedError) -> str:
+    then = "they are recovered as soon as the new machine can" if plan.keeps_name else _recover_later(app)
+    return f"{app} stays down for now, because no other node can take its volumes ({error.why}); {then}"
+
+
+def _recover_later(app: str) -> str:
+    return f"when the new machine has joined, run `freecloud volumes recover {app}`"
+
+
+async def _propose(services: Services, change: VolumeChange) -> None:
+    deadline = change_deadline(services)
+    committed = await services.ledger.propose(for_volumes(change), deadline=deadline)
+    await services.ledger.wait_index(committed.index, deadline=deadline)
+
+
+async def _cancel(services: Services, plan: Plan, app: str) -> str:
+    record = services.ledger.state.volumes.apps.get(app)
+    if record is None or record.operation is None:
+        return ""
+    await _propose(services, AbortOperation(app, record.operation.id, f"{plan.member.name} is being replaced"))
+    return f"cancelled the {record.operation.kind.value} of the volumes of {app}"
+
+
+async def _recover(services: Services, plan: Plan, app: str) -> str:
+    """Recover an app's volumes, or follow the recovery that a failover or an interrupted replacement has begun."""
+    view, member = current_view(services), plan.member
+    if (record := view.volumes.get(app)) is None or record.node != member.node_id:
+        return ""
+    if (begin := _under_way(view, record)) is None:
+        try:
+            begin = _planned(view, record)
+        except RefusedError as error:  # the volumes before these have taken the room
+            plan.afterwards.append(_left_for_successor(plan, app, error))
+            return ""
+        await _cancel(services, plan, app)
+        await _propose(services, begin)
+    operation = begin.operation
+    try:  # the app is not waited for, because it may need PostgreSQL, which may need the removal
+        await Progress(services, app, operation.kind.value, operation.names, operation.target).until_done(begin)
+    except FailedError as error:
+        if plan.is_removed:
+            plan.afterwards.append(f"{error.what}: {error.why}; see `freecloud volumes list {app}`")
+            return ""
+        error.hint = (
+            f"{member.name} was not removed; solve that and repeat the command, or to go on without these volumes, "
+            f"first run `freecloud nodes remove {member.name} --force {member.node_id}`"
+        )
+        raise
+    return f"recovered the volumes of {app} on {view.name_of(operation.target)}"

@@ -71,6 +71,35 @@ class MachineAdded(TypedDict):
     notices: list[str]  # what the user should know or do, one sentence each
 
 
+class UpgradedNode(TypedDict):
+    """A node that `upgrade` has reached."""
+
+    name: str  # node name
+    version: str  # version that it runs now
+    changed: bool  # false if there was nothing to do
+
+
+class SkippedNode(TypedDict):
+    """A node that `upgrade` has not reached."""
+
+    name: str  # node name
+    version: str | None  # version that it last reported
+    hosted: bool  # whether it is a container that was added with `nodes add`
+    blocks: bool  # whether the upgrade stays unfinished because of it
+    advice: str  # how to upgrade it
+
+
+class MeshUpgraded(TypedDict):
+    """The outcome of `upgrade`, unless the new version has failed."""
+
+    state: Literal["finished", "held", "undone"]  # held: the upgraded nodes keep their old level, and can return
+    feature_level: int | None  # of the mesh; null if no trusted node was reached
+    nodes: list[UpgradedNode]  # sorted by name
+    skipped: list[SkippedNode]  # sorted by name
+    failed_logins: list[str]  # the error for each machine that could not be used
+    notices: list[str]  # what the user should know or do, one sentence each
+
+
 class Proxy(TypedDict):
     """A local port that leads to an app, for as long as the command runs."""
 
@@ -271,6 +300,7 @@ PRINTED: dict[str, Any] = {
     "nodes wake": nodes.Node,
     "nodes add --provider manual": hosted.HostedVariables,
     "nodes add --ssh": MachineAdded,
+    "upgrade": MeshUpgraded,
     "nodes add": hosted.NodeAdded,
     "nodes refresh": hosted.HostedVariables,
     "nodes standalone": hosted.Standalone,

@@ -80,7 +80,7 @@ def mismatch_warning(status: Status) -> str:
     if level is None:
         older = "an older daemon, which does not report the progress of an upgrade"
         return f"this command is {own}, but {node['name']} runs {older}; {RESTART}"
-    if (node["version"], level) == (VERSION, FEATURE_LEVEL):
+    if (node["version"], level) == (VERSION, FEATURE_LEVEL) or (node["version"] == VERSION and "hold" in status):
         return ""
     advice = "upgrade the older one, and restart the daemon if it was upgraded"
     if level != FEATURE_LEVEL:

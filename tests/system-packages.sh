@@ -22,7 +22,7 @@ else
     wanted="$wanted curl nginx tinyproxy-bin coturn varnish knot dnsmasq-base"
     # Containers, and a registry and a small image for their tests.
     wanted="$wanted buildah skopeo runc slirp4netns uidmap catatonit netavark docker-registry busybox-static"
-    wanted="$wanted keepalived"
+    wanted="$wanted keepalived openssh-server"
     # A sandboxed app sees only the programs under /usr.
     [ -x /usr/bin/npm ] || wanted="$wanted npm"
     [ -x /usr/bin/javac ] || wanted="$wanted default-jdk-headless"
@@ -30,7 +30,7 @@ else
     ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || wanted="$wanted postgresql"
 fi
 if [ "$target" = nightly ]; then
-    wanted="$wanted podman aardvark-dns debootstrap ruby-activerecord ruby-railties ruby-pg openssh-server redis-server"
+    wanted="$wanted podman aardvark-dns debootstrap ruby-activerecord ruby-railties ruby-pg redis-server"
     # A virtual machine with systemd, for tests/acceptance/test_systemd.py.
     wanted="$wanted user-mode-linux systemd libpam-systemd e2fsprogs procps"
 fi

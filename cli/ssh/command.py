@@ -122,7 +122,7 @@ def _install(remote: Connection, platform: Platform, installed: str) -> None:
         output.note(f"this build of freecloud {VERSION} is already installed on {remote.destination}")
         return
     output.note(f"installing freecloud {VERSION} on {remote.destination} ({platform})")
-    here = _own_platform()
+    here = own_platform()
     fitting = [package for package in dependencies if platform.accepts(package.tags, built_on=here)]
     lacking = [package.pin for package in dependencies if package not in fitting]
     remote.call("begin", size=sum(package.size for package in (project, *dependencies)) + SPARE_BYTES)
@@ -137,7 +137,7 @@ def _install(remote: Connection, platform: Platform, installed: str) -> None:
     remote.call("verify", fingerprint=fingerprint, packages=wheels.PACKAGES)
 
 
-def _own_platform() -> Platform | None:
+def own_platform() -> Platform | None:
     if not is_linux():
         return None
     from cli.ssh.remote.agent import describe_platform

@@ -111,7 +111,7 @@ class Connection:
         self._relay = threading.Thread(target=self._relay_messages, args=(process.stderr,), daemon=True)
         self._relay.start()
 
-    def start(self, python: str | None) -> None:
+    def start(self, python: str | None, modules: Sequence[str] = remote.MODULES) -> None:
         """Start the agent. The same Python version as here comes first, because it needs no package index."""
         minors = dict.fromkeys((f".{sys.version_info.minor}", "", *(f".{minor}" for minor in range(11, 15))))
         pythons = [python] if python else [f"python3{minor}" for minor in minors]
@@ -120,8 +120,12 @@ class Connection:
         if not answer.get("started"):
             raise _unsuitable(self.destination, str(answer.get("system")), str(answer.get("python")), python)
         self._has_started = True
+        self.load(modules)
+
+    def load(self, modules: Sequence[str]) -> None:
+        """Send the agent's source to a Python that has just started."""
         folder = Path(remote.__file__).parent
-        sources = [(f"{remote.__name__}.{name}", (folder / f"{name}.py").read_text("utf-8")) for name in remote.MODULES]
+        sources = [(f"{remote.__name__}.{name}", (folder / f"{name}.py").read_text("utf-8")) for name in modules]
         self._exchange(json.dumps(sources).encode() + b"\n", None, LOGIN_S)
 
     def call(self, step: str, *, file: Path | None = None, **arguments: object) -> dict[str, Any]:
@@ -133,13 +137,19 @@ class Connection:
             raise kind(f"{self.destination}: {what}", why=why, hint=hint, code=code)
         return answer
 
-    def close(self) -> None:
-        """End the session. The agent cleans up and exits at the end of its input."""
+    def close(self, *, may_kill: bool = True) -> None:
+        """End the session. The agent cleans up and exits at the end of its input.
+
+        Args:
+            may_kill: False if the process is the agent itself, which must finish its step.
+        """
         with suppress(OSError):  # ssh has exited, and the reason was reported
             self._input.close()
         try:
             self._process.wait(EXIT_S)
         except subprocess.TimeoutExpired:
+            if not may_kill:
+                return
             self._process.kill()
             self._process.wait()
         self._output.close()

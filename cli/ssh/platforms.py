@@ -52,13 +52,17 @@ class Platform:
         return False
 
 
-def download(pins: Sequence[str], platform: Platform, folder: Path) -> list[Path]:
+def download(pins: Sequence[str], platform: Platform, folder: Path, *, resolve: bool = False) -> list[Path]:
     """Download wheels for another platform with this machine's pip and its configuration.
+
+    Args:
+        resolve: Whether to download their dependencies too.
 
     Raises:
         FailedError: There is no pip here, or it failed.
     """
-    words = ["download", "--quiet", "--no-input", "--disable-pip-version-check", "--no-deps", "--only-binary=:all:"]
+    words = ["download", "--quiet", "--no-input", "--disable-pip-version-check", "--only-binary=:all:"]
+    words += [] if resolve else ["--no-deps"]
     words += [
         f"--dest={folder}",
         "--implementation=cp",

@@ -55,19 +55,25 @@ def requirements() -> list[str]:
 
 def project_package() -> Package:
     """Collect the code that is running, which for an editable install is the checkout."""
-    root, info = Path(__file__).parents[2], f"{PROJECT}-{VERSION}.dist-info"
-    fields = ["Metadata-Version: 2.1", f"Name: {PROJECT}", f"Version: {VERSION}", "Requires-Python: >=3.11,<3.15"]
+    licence = _project().read_text("licenses/LICENSE") or ""
+    return source_package(Path(__file__).parents[2], VERSION, requirements(), PACKAGES, licence)
+
+
+def source_package(root: Path, version: str, required: Sequence[str], packages: Sequence[str], licence: str) -> Package:
+    """Collect the code of a version of freecloud from the folder that holds its top-level packages."""
+    info = f"{PROJECT}-{version}.dist-info"
+    fields = ["Metadata-Version: 2.1", f"Name: {PROJECT}", f"Version: {version}", "Requires-Python: >=3.11,<3.15"]
     texts = {
-        "METADATA": [*fields, *(f"Requires-Dist: {line}" for line in requirements())],
+        "METADATA": [*fields, *(f"Requires-Dist: {line}" for line in required)],
         "WHEEL": ["Wheel-Version: 1.0", f"Generator: {PROJECT}", "Root-Is-Purelib: true", "Tag: py3-none-any"],
         "entry_points.txt": ["[console_scripts]", f"{PROJECT} = cli.main:main"],
-        "licenses/LICENSE": (_project().read_text("licenses/LICENSE") or "").splitlines(),
+        "licenses/LICENSE": licence.splitlines(),
     }
     files: list[tuple[str, Path | bytes]] = [
-        (path.relative_to(root).as_posix(), path) for package in PACKAGES for path in _source_files(root / package)
+        (path.relative_to(root).as_posix(), path) for package in packages for path in _source_files(root / package)
     ]
     files += [(f"{info}/{name}", "\n".join([*lines, ""]).encode()) for name, lines in texts.items() if lines]
-    return Package(PROJECT, VERSION, ("py3-none-any",), tuple(files), info)
+    return Package(PROJECT, version, ("py3-none-any",), tuple(files), info)
 
 
 def _project() -> metadata.Distribution:

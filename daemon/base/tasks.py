@@ -42,6 +42,7 @@ class BackgroundTasks:
     def __init__(self, note: Callable[[str, str], object]) -> None:
         self._note = note
         self._failures: dict[str, tuple[float, str]] = {}  # by subject: the time and text of the last one
+        self._failed_tasks: dict[str, float] = {}
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Host the tasks until cancelled. It must have started before the first call of `start`."""
@@ -71,6 +72,11 @@ class BackgroundTasks:
             if now - failed_at < STABLE_S
         ]
 
+    def failed(self) -> list[str]:
+        """Name the tasks that have failed recently."""
+        now = trio.current_time()
+        return sorted(name for name, failed_at in self._failed_tasks.items() if now - failed_at < STABLE_S)
+
     async def _supervise(self, name: str, work: Work, scope: trio.CancelScope, restarts: bool) -> None:
         backoff = Backoff(RESTART_FIRST_S, RESTART_MAX_S, stable_s=STABLE_S)
         with scope:
@@ -84,6 +90,7 @@ class BackgroundTasks:
                 except* Exception as group:
                     outcome = ", and restarts automatically" if restarts else ""
                     self._report(f"the background task {name!r}", leaves_of(group), outcome)
+                    self._failed_tasks[name] = trio.current_time()
                 if not restarts:
                     return
                 await trio.sleep(backoff.failed(trio.current_time() - started_at))

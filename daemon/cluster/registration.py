@@ -20,11 +20,13 @@ from consensus.log.disk import NoSpace, RealDisk
 from consensus.log.log_store import LogStore
 from daemon.base.changes import ChangeSignal
 from daemon.cluster.fencing import FencingCheck, announce, register
+from daemon.cluster.level_hold import forget_foreign_hold, wait_released
 from daemon.cluster.origin import original_fingerprint, record_origin
 from daemon.cluster.quarantine import quarantined_states
 from daemon.cluster.rejoin import MemberSettings, as_admitted, forget_drained
 from daemon.config.addresses import addresses_at_level
 from daemon.config.home import Home
+from daemon.version import FEATURE_LEVEL
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from mesh.transports.address import URLS_LEVEL
@@ -56,6 +58,7 @@ class Registration:
         self._home = home
         self._settings = settings
         self._me = node_id
+        forget_foreign_hold(home.root)
         disk = RealDisk(home.root)
         self._fingerprint = original_fingerprint(home, boot_counter(disk))
         self.start = begin_boot(disk, log.store_id, os.urandom, fingerprint=self._fingerprint)
@@ -138,6 +141,9 @@ class Registration:
         await announce(ledger, self._me, replace(self._settings, addresses=supported), change_signal)
         self._decided.set()
         await trio.to_thread.run_sync(forget_drained, self._home)
+        if self._settings.feature_level < FEATURE_LEVEL:
+            await wait_released(self._home.root)
+            await announce(ledger, self._me, MemberSettings(), change_signal)
         if supported != addresses:
             while _level_of(ledger) < URLS_LEVEL:
                 await change_signal.wait_after(change_signal.count)

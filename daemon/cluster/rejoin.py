@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from consensus.ledger.ledger_entries import ChangeMember
 from consensus.ledger.records import Member, MemberStatus
+from daemon.cluster.level_hold import advertised_level
 from daemon.config.addresses import own_addresses
 from daemon.config.config import Config
 from daemon.config.home import Home, write_atomically
@@ -25,10 +26,12 @@ class MemberSettings:
     zone: str = ""
     labels: tuple[tuple[str, str], ...] = ()
     is_back: bool = False  # the node was drained by `freecloud down`, so this boot ends the drain
+    feature_level: int = FEATURE_LEVEL  # lower while `freecloud upgrade` holds it
 
 
 def member_settings_of(config: Config, home: Home, mesh_address: str) -> MemberSettings:
-    return MemberSettings(own_addresses(config, mesh_address), config.zone, config.labels, home.drained.exists())
+    addresses = own_addresses(config, mesh_address)
+    return MemberSettings(addresses, config.zone, config.labels, home.drained.exists(), advertised_level(home.root))
 
 
 def as_admitted(settings: MemberSettings) -> MemberSettings:
@@ -49,7 +52,7 @@ def member_update(member: Member, settings: MemberSettings) -> ChangeMember | No
         may_vote=None,
         away_until_ms=0 if is_back else None,
         addresses=settings.addresses if settings.addresses not in ((), member.addresses) else None,
-        feature_level=FEATURE_LEVEL if member.feature_level != FEATURE_LEVEL else None,
+        feature_level=settings.feature_level if member.feature_level != settings.feature_level else None,
         set_labels=tuple((key, value) for key, value in settings.labels if known.get(key) != value),
     )
     nothing = ChangeMember(member.node_id, None, None, None, None, None, None, None, None)

@@ -114,6 +114,16 @@ class Upgrade(TypedDict):
     outdated: list[str]  # Names of untrusted and hosted nodes below the target that do not hold it back
 
 
+class LevelHold(TypedDict):
+    """The hold of an unfinished `freecloud upgrade` on a node, which can still return to its previous version."""
+
+    feature_level: int  # The level that the node reports meanwhile
+    previous_version: str  # The version to which it would return
+    machine: str  # Host name of the machine on which the command ran
+    repeat: str  # The command that finishes the upgrade there
+    undo: str  # The command that undoes it
+
+
 class Nodes(TypedDict):
     """A list of all nodes."""
 

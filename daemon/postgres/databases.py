@@ -31,7 +31,7 @@ from daemon.postgres.context import STATUS_HINT, PostgresContext
 from daemon.postgres.extension_scripts import create_missing
 from daemon.postgres.node import PostgresNode
 from daemon.postgres.readers import UNPREPARED, prepare_reader, reader_role_of
-from daemon.postgres.roles import dump_role_of, password_of, reader_verifier, verifier_of
+from daemon.postgres.roles import dump_role_of, has_readers, password_of, reader_verifier, verifier_of
 from daemon.postgres.scratch_databases import LOCK, ScratchDatabase, drop_scratch, list_scratch, scratch_role_of
 from daemon.postgres.sessions import Session, quote_name
 from daemon.sql.app_databases import AppDatabases
@@ -119,7 +119,7 @@ async def create_database(
         if name not in state.databases:
             await context.propose(BeginDatabase(server.id, name, is_drop=False))
         await _create_on_server(session, name, password_of(context, name), locale)
-        if (name,) in await session.rows(UNPREPARED):
+        if has_readers(context) and (name,) in await session.rows(UNPREPARED):
             await prepare_reader(node.router.session, name, reader_verifier(context, name))
         await _store_login(context, instances, name)
         if name not in state.databases:

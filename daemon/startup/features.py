@@ -42,6 +42,7 @@ from daemon.api.cluster import (
     status,
     stop_check,
     system,
+    upgrade,
     wake,
 )
 from daemon.api.feature import Feature, NodeHooks
@@ -111,6 +112,7 @@ FEATURES = (
         tasks={"traffic counts": lambda s: TrafficCounter(s.ledger, s.peers, s.change_signal).run},
         warnings={"traffic allowances": lambda s: quota_warnings(s.ledger.state)},
     ),
+    Feature("upgrades", extend_status=upgrade.add_status),
     Feature("drains and removals", leaving.OPERATIONS),
     Feature(
         "untrusted and hosted nodes",

@@ -230,6 +230,7 @@ RUN_ELSEWHERE = (
     "catalog",  # see OF_CATALOG
     "nodes keepalived",  # it needs a LAN; test_keepalived.py
     "nodes add --ssh",  # test_nodes_add_ssh.py
+    "upgrade",  # test_upgrade_command.py
     "nodes replace",  # test_replace.py
 )
 """The first words of the commands whose output another test checks."""

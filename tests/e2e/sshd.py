@@ -63,13 +63,18 @@ class Machine:
         files = "--ssh-config", str(self.config), "--ssh-identity", str(self.key)
         return "--ssh", f"{user}@{self.host.address}", "--ssh-port", str(PORT), *files
 
-    def run(self, user: str, script: str) -> Done:
+    def run(self, user: str, script: str, timeout: float = 120) -> Done:
         """Run a shell command in a session of this user."""
         login = ["ssh", "-TF", str(self.config), "-i", str(self.key), "-p", str(PORT), f"{user}@{self.host.address}"]
         done = subprocess.run(
-            [*self.host.prefix, *login, script], input="", capture_output=True, text=True, timeout=120
+            [*self.host.prefix, *login, script], input="", capture_output=True, text=True, timeout=timeout
         )
         return Done(done.returncode, done.stdout, done.stderr)
+
+    @property
+    def inside(self) -> tuple[str, ...]:
+        """Put before a command, runs it as root on this machine, with its mounts."""
+        return "nsenter", f"--target={self.server.pid}", "--mount", "--net", "--wd=/"
 
     def logins(self) -> int:
         return self.log.read_text().count("Accepted ")

@@ -20,7 +20,7 @@ def install_wheel(folder: Path) -> tuple[str]:
 
 def build_wheel(folder: Path) -> Path:
     """Build this checkout's wheel in `folder`."""
-    return _build(_copy_source(folder), folder)
+    return build_source(_copy_source(folder), folder)
 
 
 def _copy_source(folder: Path) -> Path:
@@ -32,8 +32,9 @@ def _copy_source(folder: Path) -> Path:
     return source
 
 
-def _build(source: Path, folder: Path) -> Path:
-    _pip("wheel", "--no-build-isolation", "--no-deps", "--no-index", "--wheel-dir", str(folder), str(source))
+def build_source(source: Path, folder: Path) -> Path:
+    """Build the wheel of a source tree in `folder`, and delete the tree."""
+    pip("wheel", "--no-build-isolation", "--no-deps", "--no-index", "--wheel-dir", str(folder), str(source))
     shutil.rmtree(source)
     (wheel,) = folder.glob("*.whl")
     return wheel
@@ -42,15 +43,15 @@ def _build(source: Path, folder: Path) -> Path:
 def install_source(source: Path, folder: Path) -> tuple[str]:
     """Install the wheel of a source tree in the same way, and delete the tree."""
     environment = folder / "venv"
-    wheel = _build(source, folder)
+    wheel = build_source(source, folder)
     venv.create(environment, symlinks=True)
-    _pip("--python", str(environment / "bin" / "python"), "install", "--no-deps", "--no-index", str(wheel))
+    pip("--python", str(environment / "bin" / "python"), "install", "--no-deps", "--no-index", str(wheel))
     (packages,) = environment.glob("lib/python*/site-packages")
     (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib") + "\n")
     return (str(environment / "bin" / "freecloud"),)
 
 
-def _pip(*words: str) -> None:
+def pip(*words: str) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "pip", "--disable-pip-version-check", *words],
         capture_output=True,

@@ -70,7 +70,7 @@ class Agent:
         except (Failure, OSError) as error:
             if rollback is None:
                 raise
-            failure = error if isinstance(error, Failure) else _failure_of(error, str(self.installation.folder))
+            failure = error if isinstance(error, Failure) else failure_of(error, str(self.installation.folder))
             raise rollback.after(failure) from error
         self.installation.clean()
         return {
@@ -142,12 +142,12 @@ def serve(marker: str) -> None:
         except Failure as error:
             send({"error": error.fields})
         except OSError as error:
-            send({"error": _failure_of(error, str(agent.installation.folder)).fields})
+            send({"error": failure_of(error, str(agent.installation.folder)).fields})
         finally:
             agent.installation.clean()
 
 
-def _failure_of(error: OSError, folder: str) -> Failure:
+def failure_of(error: OSError, folder: str) -> Failure:
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         why = f"cannot write {error.filename or folder}: {error.strerror}"
         return Failure("the disk is full", why=why, hint="free some space there", code="ssh.disk-full")

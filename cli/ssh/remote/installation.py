@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import csv
 import fcntl
 import os
+import re
 import shlex
 import shutil
 import sys
@@ -11,6 +13,7 @@ import time
 import venv
 import zipfile
 from collections.abc import Sequence
+from importlib import metadata
 from pathlib import Path, PurePosixPath
 from typing import IO
 
@@ -21,7 +24,7 @@ LOCK_S = 120.0
 PIP_S = 3600.0
 """pip may have to compile a dependency on a small machine."""
 
-SELF_TEST = "import cli.main, daemon.node, aiortc, apsw, blake3, lmdb, nacl.bindings, re2, yaml, zstandard"
+SELF_TEST = "import cli.main, daemon.startup.node, aiortc, apsw, blake3, lmdb, nacl.bindings, re2, yaml, zstandard"
 
 LAUNCHER = """#!/bin/sh
 # Written by `freecloud nodes add --ssh`.
@@ -40,6 +43,7 @@ class Installation:
         self.current = self.folder / "venv"
         self.python = self.current / "bin" / "python"
         self.command = self.current / "bin" / "freecloud"
+        self.releases = self.folder / "releases"  # the environments of `freecloud upgrade`
         self._staged = self.folder / "installing"
         self._replaced = self.folder / "installing.old"
         self._wheels = self.folder / "installing.tmp"
@@ -56,16 +60,22 @@ class Installation:
                 self._lock = lock
             except BlockingIOError as error:
                 if time.monotonic() > until:
-                    raise Failure("another `nodes add --ssh` is still running", hint="try again later") from error
+                    raise Failure("another installation is still running", hint="try again later") from error
                 time.sleep(0.2)
 
-    def fingerprint(self) -> str:
+    def unlock(self) -> None:
+        if self._lock is not None:
+            self._lock.close()
+            self._lock = None
+
+    def fingerprint(self, environment: Path | None = None) -> str:
         """Return the fingerprint of the installed build, or "" if none is installed for this Python."""
+        environment = environment or self.current
         try:
-            build, _, python = (self.current / "build").read_text().partition(" ")
+            build, _, python = (environment / "build").read_text().partition(" ")
         except FileNotFoundError:
             return ""
-        return build if python == _python_identity() and self.python.exists() else ""
+        return build if python == _python_identity() and (environment / "bin" / "python").exists() else ""
 
     def begin(self, size: int) -> None:
         """Create an empty environment. Debian's Python can do so without python3-venv, as long as pip is left out."""
@@ -87,6 +97,23 @@ class Installation:
         unpack(path, self._staged / "lib" / _library_folder() / "site-packages")
         path.unlink()
 
+    def reuse(self, search_path: Sequence[str], pins: Sequence[str]) -> list[str]:
+        """Take these versions from another environment of this Python, and return the pins of those that it has."""
+        target, found = self._staged / "lib" / _library_folder() / "site-packages", []
+        for distribution in metadata.distributions(path=list(search_path)):
+            pin = f"{re.sub(r'[-_.]+', '-', distribution.name or '').lower()}=={distribution.version}"
+            if pin not in pins or pin in found or "editable" in (distribution.read_text("direct_url.json") or ""):
+                continue
+            names = [row[0] for row in csv.reader((distribution.read_text("RECORD") or "").splitlines()) if row]
+            inside = (name for name in names if not name.startswith(("../", "/")))
+            files = {name: Path(str(distribution.locate_file(name))) for name in inside}
+            if files and all(path.is_file() for name, path in files.items() if not name.endswith(".pyc")):
+                for name, path in files.items():
+                    if path.is_file() and not (target / name).exists():
+                        _link_or_copy(path, target / name)
+                found.append(pin)
+        return found
+
     def complete_with_pip(self, requirements: Sequence[str], pins: Sequence[str]) -> str:
         """Let this machine's pip install what is still missing. Return why it could not, or ""."""
         constraints = self._wheels / "constraints.txt"
@@ -100,15 +127,22 @@ class Installation:
             return "pip is not installed"
         return cause(done) if done.returncode else ""
 
-    def verify(self, fingerprint: str, packages: Sequence[str]) -> None:
+    def verify(self, fingerprint: str, packages: Sequence[str], self_test: str = SELF_TEST) -> None:
         """Check that the new environment loads, and compile it so that the daemon need not."""
         python, folder = self._staged / "bin" / "python", self._staged / "lib" / _library_folder() / "site-packages"
         compiling = ["-P", "-m", "compileall", "-q", "-j0", *(str(folder / name) for name in packages)]
-        for words in (compiling, ["-P", "-c", SELF_TEST]):
+        for words in (compiling, ["-P", "-c", self_test]):
             if (done := run([python, *words])).returncode:
                 raise Failure("the installed packages do not work", why=cause(done))
         (self._staged / "build").write_text(f"{fingerprint} {_python_identity()}")
         os.sync()
+
+    def keep_as(self, name: str) -> Path:
+        """Move the new environment to `releases`, in place of one that is incomplete or for another Python."""
+        self.releases.mkdir(exist_ok=True)
+        if (target := self.releases / name).exists():
+            shutil.rmtree(target)
+        return self._staged.rename(target)
 
     def activate(self, home: Path, default_home: Path) -> list[str]:
         """Replace the environment in use, if a new one was built, and return notices. No daemon may run from it."""
@@ -175,6 +209,14 @@ def unpack(wheel: Path, site_packages: Path) -> None:
             path = Path(archive.extract(entry, site_packages))
             if entry.external_attr >> 16 & 0o100:
                 path.chmod(0o755)
+
+
+def _link_or_copy(source: Path, target: Path) -> None:
+    target.parent.mkdir(parents=True, exist_ok=True)
+    try:
+        target.hardlink_to(source.resolve())
+    except OSError:  # another file system, or another user's file
+        shutil.copy2(source, target)
 
 
 def _library_folder() -> str:

@@ -93,7 +93,7 @@ class Node:
     def wait_stopped(self) -> bool:
         """Wait until no daemon runs, and return False if one still does after STOP_S."""
         until = time.monotonic() + STOP_S
-        while self._pid() is not None:
+        while pid_in(self.home) is not None:
             if time.monotonic() > until:
                 return False
             time.sleep(0.05)
@@ -101,9 +101,9 @@ class Node:
 
     def stop(self) -> Program | None:
         """Stop the daemon, if one runs, and remember its settings. Its apps keep running for the next one."""
-        if (pid := self._pid()) is None:
+        if (pid := pid_in(self.home)) is None:
             return None
-        command, variables = _words(pid, "cmdline"), _words(pid, "environ")
+        command, variables = words_of(pid, "cmdline"), words_of(pid, "environ")
         if "daemon" not in command:
             raise Failure(f"cannot restart the daemon in {self.home}", why="it seems to run in a container")
         environment = dict(word.partition("=")[::2] for word in variables)
@@ -116,7 +116,7 @@ class Node:
             "environment": {name: value for name, value in environment.items() if KEPT_VARIABLES.fullmatch(name)},
             "directory": str(Path(f"/proc/{pid}/cwd").readlink()),
         } | {key: value for key, value in self._start.items() if key == "unit"}
-        if unit := _unit_of(pid, environment):
+        if unit := unit_of(pid, environment):
             if not _is_our_unit(unit):
                 why = f"it belongs to {unit['name']}, which `freecloud service install` did not write"
                 hint = "stop and disable that service first, or upgrade this node by hand"
@@ -153,7 +153,7 @@ class Node:
         flags |= given
         with suppress(OSError):  # relative paths in the settings then fail with their own message
             os.chdir(self._start.get("directory", Path.home()))
-        done = self._freecloud(*(["join", "-"] if token else ["up"]), "--detach", *_arguments(flags), stdin=token)
+        done = self._freecloud(*(["join", "-"] if token else ["up"]), "--detach", *arguments_of(flags), stdin=token)
         if done.returncode:
             raise Failure("cannot join the mesh" if token else "the node is stopped and did not start", why=cause(done))
         self._start["flags"] = {name: value for name, value in flags.items() if name not in NOT_REPEATED}
@@ -183,37 +183,45 @@ class Node:
     def _install_service(self, given: Mapping[str, str]) -> CompletedProcess[str]:
         unit = self._start.get("unit")
         scope = [f"--unit={unit['name']}", *(["--user"] if unit["user"] else [])] if unit else []
-        return self._freecloud("service", "install", *scope, *_arguments(given))
+        return self._freecloud("service", "install", *scope, *arguments_of(given))
 
     def _freecloud(self, *words: str, stdin: str = "") -> CompletedProcess[str]:
         command = [self._python, "-P", "-m", "cli.main", *words, "--json", f"--home={self.home}"]
         environment = {**self._start.get("environment", {}), **self._search_path, "FREECLOUD_NODE": ""}
         return run(command, stdin=stdin, extra=environment)
 
-    def _pid(self) -> int | None:
-        with suppress(FileNotFoundError), (self.home / "lock").open() as lock:
-            try:
-                fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            except BlockingIOError:
-                text = lock.read(32).strip()
-                return int(text) if text.isdigit() else None
-        return None
-
     def _save(self) -> None:
         write_private(self._file, json.dumps(self._start).encode())
 
 
-def write_private(path: Path, content: bytes) -> None:
-    """Replace a file atomically, with mode 0600."""
+def pid_in(home: Path) -> int | None:
+    """Return the process id of the daemon that runs in a state directory."""
+    with suppress(FileNotFoundError), (home / "lock").open() as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            text = lock.read(32).strip()
+            return int(text) if text.isdigit() else None
+    return None
+
+
+def write_private(path: Path, content: bytes, mode: int = 0o600) -> None:
+    """Replace a file atomically and durably. By default, only its owner can read it."""
     temporary = path.with_suffix(".new")
     with open(temporary, "wb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         file.write(content)
         file.flush()
+        os.fchmod(file.fileno(), mode)
         os.fsync(file.fileno())
     temporary.replace(path)
+    folder = os.open(path.parent, os.O_RDONLY)
+    try:
+        os.fsync(folder)
+    finally:
+        os.close(folder)
 
 
-def _arguments(flags: Mapping[str, str]) -> list[str]:
+def arguments_of(flags: Mapping[str, str]) -> list[str]:
     """Spell the daemon's settings as flags of `freecloud up`."""
     words = []
     for name, value in flags.items():
@@ -224,11 +232,11 @@ def _arguments(flags: Mapping[str, str]) -> list[str]:
     return words
 
 
-def _words(pid: int, name: str) -> list[str]:
+def words_of(pid: int, name: str) -> list[str]:
     return os.fsdecode(Path(f"/proc/{pid}/{name}").read_bytes()).split("\0")[:-1]
 
 
-def _unit_of(pid: int, environment: Mapping[str, str]) -> dict[str, Any] | None:
+def unit_of(pid: int, environment: Mapping[str, str]) -> dict[str, Any] | None:
     """Return the systemd service whose main process this is."""
     if environment.get("SYSTEMD_EXEC_PID") != str(pid):
         return None

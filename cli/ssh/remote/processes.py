@@ -24,9 +24,13 @@ def run(
     stdin: str = "",
     limit_s: float = COMMAND_S,
     extra: Mapping[str, str] | None = None,
+    inherit: bool = True,
 ) -> subprocess.CompletedProcess[str]:
-    """Run a command apart from the session's streams, and without the login's Python settings."""
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
+    """Run a command apart from the session's streams, and without the login's Python settings.
+
+    Without `inherit`, its only variables are those in `extra`.
+    """
+    environment = {name: value for name, value in os.environ.items() if inherit and not name.startswith("PYTHON")}
     try:
         return subprocess.run(
             command,

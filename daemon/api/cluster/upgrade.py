@@ -2,10 +2,22 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from consensus.ledger.apply_members import must_upgrade
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Member
+from daemon.cluster.level_hold import add_hold
 from daemon.documents.nodes import Upgrade
+from daemon.documents.status import Status
+
+if TYPE_CHECKING:
+    from daemon.api.services import Services
+
+
+def add_status(services: Services, status: Status) -> None:
+    """Add what `freecloud upgrade` checks on this node, and the hold that it may have left."""
+    add_hold(status, services.config.home)
 
 
 def reported_level(state: LedgerState, member: Member) -> int | None:

@@ -13,7 +13,7 @@ from daemon.backup.archiving import drill, images, postgres, sections, target, v
 from daemon.backup.archiving.archive import Reader, SectionWriter, Writer
 from daemon.backup.archiving.encryption import ArchiveKey
 from daemon.backup.archiving.locations import Location
-from daemon.backup.archiving.records import mesh_level
+from daemon.backup.archiving.records import archive_level, mesh_level
 from daemon.backup.archiving.repository import Snapshot
 from daemon.backup.archiving.sections import Context, Counts
 from daemon.client import Client
@@ -56,7 +56,7 @@ def create(location: Location, key: ArchiveKey | None, context: Context) -> Mesh
         "mesh": mesh_id(context.client),
         "created_at": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
         "version": VERSION,
-        "feature_level": FEATURE_LEVEL,
+        "feature_level": archive_level(context.client),
     }
     warnings: list[str] = []
     context = replace(context, archive_id=str(manifest["id"]), warn=recording(context.warn, warnings))

@@ -22,12 +22,18 @@ def mesh_level(client: Client) -> int:
     return int(client.get("/v1/status")["mesh"]["feature_level"])
 
 
+def archive_level(client: Client) -> int:
+    """Return the level at which to write an archive. A node that an upgrade holds may yet return to its old version."""
+    hold = client.get("/v1/status").get("hold")
+    return FEATURE_LEVEL if hold is None else min(FEATURE_LEVEL, int(hold["feature_level"]))
+
+
 def read_records(context: Context, section: str) -> list[tuple[str, dict[str, Any]]]:
     """Return the kind and the fields of each record, and show the daemon's warnings. The ledger's limits bound them."""
     records = []
     query: dict[str, object] = {"section": section}
     if context.mesh_level >= TELLS_LEVEL:
-        query["level"] = FEATURE_LEVEL
+        query["level"] = archive_level(context.client)
     for line in context.client.lines("GET", PATH, query=query, timeout=TIMEOUT_S):
         kind, fields = line["kind"], json.loads(line["fields"])
         if kind == "warning":

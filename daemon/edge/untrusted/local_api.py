@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import trio
 
+from daemon.cluster.level_hold import add_hold
 from daemon.cluster.membership import MeshFile
 from daemon.documents.status import Addresses, Status
 from daemon.documents.system import StopCheck, StopFinding, StopLine
@@ -51,6 +53,7 @@ class UntrustedApi:
         stop: Callable[[], None],
         is_hosted: bool = False,
         task_warnings: Callable[[], list[str]] = list,
+        home: Path | None = None,
     ) -> None:
         self._node_id = node_id
         self._known = known
@@ -62,6 +65,7 @@ class UntrustedApi:
         self._stop = stop
         self._is_hosted = is_hosted
         self._task_warnings = task_warnings
+        self._home = home
         self._started_at = trio.current_time()
         self.addresses: Addresses = {"mesh": address, "http": "", "ingress": "", "sql": ""}
 
@@ -80,7 +84,10 @@ class UntrustedApi:
             return health.respond(scope, "" if self._is_hosted or self._linked() else health.UNLINKED)
         match scope["type"], scope.get("method"), scope["path"]:
             case "http", "GET", "/v1/status":
-                return health.json_response(await self._status())
+                status = await self._status()
+                if self._home is not None:
+                    add_hold(status, self._home)
+                return health.json_response(status)
             case "http", "GET", "/v1/daemon/can-stop":
                 return health.json_response(self._check_stop())
             case "http", "POST", "/v1/daemon/stop":

@@ -20,6 +20,7 @@ from daemon.base.clock import wall_ms
 from daemon.base.tasks import BackgroundTasks
 from daemon.cluster.fencing import clone_running_error, removed_error
 from daemon.cluster.joining import identity_of
+from daemon.cluster.level_hold import advertised_level, read_hold, wait_released
 from daemon.cluster.membership import MeshFile, save_mesh_file, trusted_peers
 from daemon.cluster.shutdown import DRAIN_S, ShutdownReason, stop_signals
 from daemon.config.addresses import own_addresses
@@ -41,7 +42,7 @@ from daemon.local.headroom import TRIM_EVERY_S, Headroom, disk_in_use
 from daemon.local.log import Journal
 from daemon.local.ready import Ready, say
 from daemon.local.refusals import Refusals
-from daemon.version import FEATURE_LEVEL, VERSION
+from daemon.version import VERSION
 from gossip.messages import StreamAnswer, StreamProbe
 from gossip.stream_probe import STREAM_PROBE
 from mesh.errors import FreecloudError
@@ -148,6 +149,7 @@ class UntrustedNode:
             nursery.start_soon(self._keep_links)
             tasks.start("refusal events", self._refusals.watch)
             tasks.start("heap trimming", _trim_heap)
+            tasks.start("upgrade", self._report_level_after_hold)
             api = UntrustedApi(
                 self.identity.node_id,
                 self._known,
@@ -160,6 +162,7 @@ class UntrustedNode:
                 stop=self._stop.set,
                 is_hosted=self._config.hosted,
                 task_warnings=tasks.warnings,
+                home=self._home.root,
             )
             gateway = self._gateway = await self._start_gateway(nursery, api.addresses)
             await nursery.start(serve_asgi, api, [trio_listener(self._listeners.unix)])
@@ -226,9 +229,16 @@ class UntrustedNode:
             boot_counter=self._boot.counter,
             boot_nonce=self._boot.nonce,
             program_version=VERSION,
-            feature_level=FEATURE_LEVEL,
+            feature_level=advertised_level(self._home.root),
             addresses=self._addresses,
         )
+
+    async def _report_level_after_hold(self) -> None:
+        """Reconnect when an upgrade has ended, because the mesh learns this node's level only from a new link."""
+        if read_hold(self._home.root) is not None:
+            await wait_released(self._home.root)
+            for node_id in self._peers.linked():
+                self._peers.disconnect(node_id, "this node's feature level has risen")
 
     def _let_in(self, known: MeshFile) -> None:
         """Links are for these trusted members, and for nobody else."""

@@ -240,7 +240,7 @@ def test_an_upgrade_is_rolled_back_only_if_the_previous_version_can_read_the_dat
     installation.activate(home, home)
     (home / written).write_text("by the new version")
     pids = iter([1234])  # the failed daemon is still exiting
-    monkeypatch.setattr(Node, "_pid", lambda self: next(pids, None))
+    monkeypatch.setattr("cli.ssh.remote.node.pid_in", lambda home: next(pids, None))
     error = rollback.after(Failure("it did not start", why="the cause")).fields
     assert outcome in error["what"] + error["hint"] and error["why"] == "the cause"
     if outcome == "was rolled back":

@@ -1,0 +1,92 @@
+"""Judges a node for `freecloud upgrade`: whether it works, and whether it can stop."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+from urllib.parse import quote
+
+from cli.ssh.remote.daemons import ASK_S, Daemon, Start
+from cli.ssh.remote.processes import Failure
+
+WORKING_MEMBER = ("serving", "streaming", "copying", "installing")
+
+OLD_OBSTACLES = re.compile(r"PostgreSQL (is unavailable|has a single|cannot fail|are waiting)|is fetching|no quorum")
+"""The warnings of 0.2.0 that mean that another node must recover first. That version has no codes for them."""
+
+
+def problems(daemon: Daemon, status: Mapping[str, Any]) -> dict[str, str]:
+    """Return what does not work on a node, by a subject that stays the same across versions."""
+    node, found = status["node"], {}
+    for name in node.get("failed_tasks", ()):
+        found[f"task {name}"] = f"its task '{name}' has failed"
+    if status["database"]["failures"]:
+        found["sql"] = "its SQL process has crashed"
+    if node["addresses"]["ingress"] and (why := _why_no_ingress(node["addresses"]["ingress"])):
+        found["ingress"] = f"its ingress does not answer: {why}"
+    if not node["trusted"]:
+        return found | ({} if status["links"] else {"links": "it is connected to no other node"})
+    if not status["quorum"]["has_quorum"]:
+        return found | {"quorum": "it has no quorum"}
+    for replica in daemon.get(f"/v1/nodes/{quote(node['id'])}/replicas")["replicas"]:
+        if replica["health"] != "healthy":
+            found[f"app {replica['app']}"] = f"its replica of {replica['app']} is {replica['health']}"
+    for member in daemon.get("/v1/db/postgres")["members"] if status.get("postgres") else ():
+        if member["node"] == node["name"] and member["state"] not in WORKING_MEMBER:
+            found["postgres"] = f"its PostgreSQL is {member['state']}: {member['problem'] or ''}".removesuffix(": ")
+    return found
+
+
+def working_parts(daemon: Daemon) -> list[str]:
+    """Return the subjects of the apps and the PostgreSQL member that work on a node now."""
+    status = daemon.get("/v1/status")
+    if not status["node"]["trusted"]:
+        return []
+    replicas = daemon.get(f"/v1/nodes/{quote(status['node']['id'])}/replicas")["replicas"]
+    return sorted({"postgres", *(f"app {each['app']}" for each in replicas)} - problems(daemon, status).keys())
+
+
+def _why_no_ingress(address: str) -> str:
+    host, _, port = address.rpartition(":")
+    host = "127.0.0.1" if host in ("0.0.0.0", "[::]") else host.strip("[]")  # noqa: S104
+    connection = http.client.HTTPConnection(host, int(port), timeout=ASK_S)
+    try:
+        connection.request("GET", "/.freecloud/health")
+        connection.getresponse()
+    except (OSError, http.client.HTTPException) as error:
+        return str(error)
+    finally:
+        connection.close()
+    return ""
+
+
+def stop_check(daemon: Daemon, start: Start) -> dict[str, list[str]]:
+    """Return the obstacles to stopping a node now, and what its stop always costs."""
+    status = daemon.get("/v1/status")
+    if "can_stop" not in status:
+        return {"obstacles": old_obstacles(status), "costs": []}
+    done = daemon.command(start["python"], start["environment"], "health", "--can-stop")
+    with suppress(ValueError, KeyError):
+        check = json.loads(done.stdout)
+        obstacles = [each["message"] for each in (*check.get("dangers", ()), *check["waiting_for"])]
+        return {"obstacles": obstacles, "costs": [each["message"] for each in check["costs"]]}
+    raise Failure("`freecloud health --can-stop` failed", why=done.stderr.strip().rpartition("\n")[2])
+
+
+def old_obstacles(status: Mapping[str, Any]) -> list[str]:
+    """Judge a node that has no `health --can-stop` by its status."""
+    if not status["node"]["trusted"]:
+        return []
+    quorum, found = status["quorum"], []
+    if not quorum["has_quorum"]:
+        return ["the mesh has no quorum"]
+    states = {each["name"]: each["state"] for each in status["sees"] if not each["asleep"]}
+    absent = [name for name in quorum["voters"] if states.get(name, "alive") not in ("alive", "draining")]
+    if absent and status["node"]["name"] in status.get("tolerance", {"needs": quorum["voters"]})["needs"]:
+        found.append(f"the mesh would lose its quorum, because {absent[0]} is {states[absent[0]]}")
+    found += [f"{name} is {state}" for name, state in states.items() if state in ("suspect", "away")]
+    return found + [warning for warning in status["warnings"] if OLD_OBSTACLES.search(warning)]

@@ -1,0 +1,212 @@
+"""Switches one node between installations, with a journal from which any later run can finish or undo the switch.
+
+While the journal's state is "held", the node keeps its previous version's feature level, so a return is always safe.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import shutil
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from cli.ssh.remote.checks import problems, working_parts
+from cli.ssh.remote.daemons import Daemon, Start, systemctl
+from cli.ssh.remote.installation import Installation
+from cli.ssh.remote.launchers import apply, command_edits, revert, unit_edits, without_checkouts
+from cli.ssh.remote.node import SECRET_LOST, write_private
+from cli.ssh.remote.processes import Failure, cause, run
+
+HOLD_FILE = "upgrade-hold.json"
+"""See `daemon.cluster.level_hold`."""
+
+PRINT_VERSION = "from daemon.version import VERSION, FEATURE_LEVEL; print(VERSION, FEATURE_LEVEL)"
+DETACHED = "the daemon ran in the foreground, and now runs in the background"
+MANAGED_PARTS = ("app ", "postgres")
+"""These count against a new version only if they worked before it."""
+
+CRASHES = ("task ", "sql")
+
+
+def journals(installation: Installation) -> list[dict[str, Any]]:
+    return [json.loads(path.read_bytes()) for path in sorted(installation.folder.glob("upgrades/*.json"))]
+
+
+class Switch:
+    """One node's upgrade. The journal is in `upgrades/` of the installation folder."""
+
+    def __init__(self, installation: Installation, home: Path) -> None:
+        self.daemon = Daemon(home)
+        self._installation, self._hold = installation, home / HOLD_FILE
+        name = hashlib.sha256(os.fsencode(home.resolve())).hexdigest()[:16]
+        self.path = installation.folder / "upgrades" / f"{name}.json"
+        self.journal: dict[str, Any] = {}
+
+    @property
+    def is_held(self) -> bool:
+        return self.journal.get("state") in ("held", "returning")
+
+    def load(self) -> None:
+        """Read the journal, and close it if the node has left the hold in another way."""
+        self.journal = json.loads(self.path.read_bytes()) if self.path.exists() else {}
+        if not self.is_held:
+            return
+        python = self.daemon.python()
+        if python and python != self.journal["new"]["python"]:  # a step was cut short, or the owner has installed
+            if python in self.journal["held_pythons"]:  # the build of an earlier run, which still has its hold
+                self._save(new={**self.journal["new"], "python": python})
+            else:
+                self._restore_files()
+                self._save(state="undone")
+        elif self.journal["state"] == "held" and self.journal["pid"] and not self._hold.exists():
+            self._save(state="done")
+
+    def can_return(self) -> bool:
+        """Check that the files of the running version are still there. `git pull` or pipx may have replaced them."""
+        if self.is_held:
+            return bool(self.journal["can_return"])
+        start, node = self.daemon.describe(), self.daemon.get("/v1/status")["node"]
+        with suppress(FileNotFoundError):
+            found = run([start["python"], "-P", "-c", PRINT_VERSION], extra=start["environment"], inherit=False)
+            return found.stdout.split() == [node["version"], str(node["feature_level"])]
+        return False
+
+    def forward(self, python: str, advice: Mapping[str, str]) -> list[str]:
+        """Restart the node with this Python, or else as it ran before. Return notices."""
+        notices = self._begin(python, advice)
+        try:
+            self._write_hold(python)
+            self._point(self.journal["edits"])
+            self.daemon.stop(self.journal["previous"])
+            self.daemon.start(self.journal["new"])
+            self._save(pid=self.daemon.pid())
+        except (Failure, OSError) as error:
+            why = ": ".join(filter(None, (str(error), error.fields["why"] if isinstance(error, Failure) else "")))
+            try:
+                self.back()
+            except (Failure, OSError) as second:
+                raise Failure(
+                    why, why=f"the previous version did not start either: {second}", code="upgrade.down"
+                ) from error
+            raise Failure(why, code="upgrade.returned") from error
+        return notices
+
+    def _begin(self, python: str, advice: Mapping[str, str]) -> list[str]:
+        """Write the journal. A node that is held already keeps the version to which it would return."""
+        status, start, old = self.daemon.get("/v1/status"), self.daemon.describe(), self.journal
+        node = status["node"]
+        known = [str(Path(start["python"]).with_name("freecloud")), *old.get("commands", ())]
+        installation = self._installation
+        edits, notices = command_edits(known, installation.link, python, installation.releases)
+        commands = list(edits)
+        edits |= unit_edits(start["unit"], python) if start["unit"] else {}
+        if self.is_held:
+            edits = {path: (old["edits"].get(path, texts)[0], texts[1]) for path, texts in edits.items()}
+        else:
+            self.journal = {
+                "home": str(self.daemon.home),
+                "previous": start,
+                "version": node["version"],
+                "level": node["feature_level"],
+                "can_return": self.can_return(),
+                "worked": working_parts(self.daemon),
+                "warned": " ".join(status["warnings"]),
+                "held_pythons": [],
+            }
+        self.journal["held_pythons"].append(python)
+        new: Start = {**start, "python": python, "environment": without_checkouts(start["environment"])}
+        self._save(state="held", new=new, edits=edits, commands=commands, advice=dict(advice), pid=None)
+        return notices + [DETACHED] * start["is_foreground"] + [SECRET_LOST] * start["loses_secret"]
+
+    def resume(self, advice: Mapping[str, str]) -> None:
+        """Take over a node that an earlier run has switched. It may have been restarted since."""
+        self._save(advice=dict(advice), pid=self.daemon.pid())
+        self._write_hold(self.journal["new"]["python"])
+
+    def back(self) -> None:
+        """Restart a held node with its previous version."""
+        self.daemon.stop(self.journal["previous"])
+        self._save(state="returning")
+        self._restore_files()
+        if not self.journal["can_return"]:  # that installation now has newer code, which must not raise the level
+            self._write_hold(self.journal["previous"]["python"])
+        self.daemon.start(self.journal["previous"])
+        self._save(state="undone")
+
+    def verdict(self) -> dict[str, Any]:
+        """Return the switched node's problem, if any, and whether waiting cannot cure it."""
+        if (pid := self.daemon.pid()) is None or pid != self.journal["pid"]:
+            last = self.daemon.last_words(self.journal["new"]) if pid is None else ""
+            problem = f"the daemon has exited; its log ends with: {last}" if last else "the daemon has exited"
+            return {"problem": problem, "fatal": True, "is_down": pid is None}
+        try:
+            found = problems(self.daemon, self.daemon.get("/v1/status"))
+        except Failure as error:
+            return {"problem": str(error), "fatal": False, "silent": True}
+        except (LookupError, TypeError) as error:
+            return {"problem": f"its API gives a malformed answer ({error!r})", "fatal": True}
+        new = {key: text for key, text in found.items() if not self._failed_before(key)}
+        return {"problem": "; ".join(new.values()), "fatal": any(key.startswith(CRASHES) for key in new)}
+
+    def _failed_before(self, subject: str) -> bool:
+        if subject.startswith("task "):
+            return f"task {subject.removeprefix('task ')!r}" in self.journal["warned"]
+        return subject.startswith(MANAGED_PARTS) and subject not in self.journal["worked"]
+
+    def query(self) -> str:
+        """Run a statement, because the SQL process starts only on demand. Return why it failed, or ""."""
+        new = self.journal["new"]
+        try:
+            done = self.daemon.command(new["python"], new["environment"], "db", "query", "SELECT 1")
+        except Failure:
+            return "a SQL query does not finish"
+        return f"a SQL query fails: {cause(done)}" if done.returncode else ""
+
+    def release(self) -> None:
+        """End the hold. The daemon notices that, and reports its own level."""
+        if self.is_held:
+            self._save(state="done", edits={})
+        self._hold.unlink(missing_ok=True)
+
+    def _write_hold(self, python: str) -> None:
+        journal = self.journal
+        prefixes = [str(Path(each).parents[1]) for each in (*journal["held_pythons"], python)]
+        hold = {"prefixes": prefixes, "feature_level": journal["level"], **journal["advice"]}
+        write_private(self._hold, json.dumps({**hold, "previous_version": journal["version"]}).encode())
+
+    def _point(self, edits: Any) -> None:
+        apply(edits)
+        if unit := self.journal["previous"]["unit"]:
+            systemctl(unit, "daemon-reload")
+
+    def _restore_files(self) -> None:
+        revert(self.journal["edits"])
+        self._point({})
+        self._hold.unlink(missing_ok=True)
+
+    def _save(self, **changes: object) -> None:
+        self.journal |= changes
+        self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        write_private(self.path, json.dumps(self.journal).encode())
+
+
+def prune(installation: Installation) -> None:
+    """Delete the installations that freecloud made, unless a node, its last upgrade or a process needs them."""
+    needed = [journal[side]["python"] for journal in journals(installation) for side in ("previous", "new")]
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # it has ended
+            needed.append(os.fsdecode((process / "cmdline").read_bytes()))  # an app's supervisor outlives its daemon
+    for folder in sorted(installation.releases.glob("*")):
+        if not any(f"{folder}/" in text for text in needed):
+            (folder / "build").unlink(missing_ok=True)  # an interrupted deletion must not look like an installation
+            shutil.rmtree(folder)
+    first = installation.current  # from `nodes add --ssh`; its command stays, and leads to the new version
+    is_replaced = installation.command.is_file() and str(installation.releases) in installation.command.read_text()
+    is_ours = (first / "build").is_file() and (first / "lib").is_dir()
+    if is_ours and is_replaced and not any(f"{first}/" in text for text in needed):
+        (first / "build").write_text("pruned")
+        shutil.rmtree(first / "lib")

@@ -145,6 +145,14 @@ class NodeRecord:
     is_ingress_open: bool = added(30, False)  # to other machines, perhaps by HTTPS or a proxy; False: see its address
     shares: tuple[SharedFolder, ...] = added(30, ())
     is_dns_open: bool = added(30, False)  # a published port 53 also answers outside clients
+    https_address: str = added(30, "")  # host:port; "" when it has none
+    hosts: tuple[bytes, ...] = added(30, ())  # its machine's packed IP addresses, if visitors can connect to any
+
+    @property
+    def visitor_ports(self) -> list[int]:
+        """The ports of its ingress, for HTTP and HTTPS."""
+        ports = (each.rpartition(":")[2] for each in (self.ingress_address, self.https_address))
+        return [int(port) for port in ports if port.isdecimal()]
 
 
 @dataclass(frozen=True, slots=True)

@@ -169,7 +169,7 @@ def _configure_registries(parser: argparse.ArgumentParser) -> None:
     group.add_argument(
         "--local-git-hosts", metavar="HOST:PORT[,...]", help="Git servers on this machine that deploys may fetch from"
     )
-    group.add_argument("--local-ports", metavar="PORT[,...]", help="TCP ports of this machine that apps may connect to")
+    group.add_argument("--local-ports", metavar="PORT[,...]", help="ports of this machine that apps may use")
 
 
 def run(options: argparse.Namespace) -> int:

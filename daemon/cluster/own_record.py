@@ -13,7 +13,7 @@ import trio
 
 from daemon.cluster.roles import BATTERY, has_battery
 from daemon.config.api_urls import api_origin
-from daemon.config.config import Config
+from daemon.config.config import Config, is_loopback
 from daemon.config.exposure import dns_clients, exposure_of, is_ingress_open
 from daemon.documents.status import Addresses
 from daemon.local.node_usage import CpuUse
@@ -42,6 +42,7 @@ from scheduler.bundles.retention import needed_bundles
 from scheduler.manifest.container_spec import ARCHITECTURES, CONTAINERS_LEVEL
 from scheduler.manifest.manifest import APPS_LEVEL, DEFAULTS_LEVEL, SERVICES_LEVEL
 from scheduler.runtimes.capacity import node_capacity, node_quota
+from scheduler.runtimes.machine_hosts import ipv4_hosts, ipv6_hosts
 from scheduler.runtimes.sandbox import SandboxLevel
 
 if TYPE_CHECKING:
@@ -66,6 +67,7 @@ DISK_STEP_BYTES = 256 << 20
 INDEX_STEP = 64
 BUNDLES_MAX = 64
 BUNDLE_PREFIX = 16
+IPV4_HOSTS_MAX, IPV6_HOSTS_MAX = 24, 6
 
 
 class OwnRecord:
@@ -220,10 +222,20 @@ class OwnRecord:
             is_open = is_ingress_open(self._config, self._addresses)
             record = replace(record, expose=exposure_of(self._config), is_ingress_open=is_open)
             record = replace(record, is_dns_open=dns_clients(self._config) is None)
+            record = replace(record, https_address=self._addresses.get("https", ""), hosts=self._hosts())
         # Use the five-minute average, because the replicas that are placed by it run for hours.
         load_percent = self._cpu.load_percent(quota)
         load_percent = load_to_publish(load_percent, self._last.load_percent if self._last else None)
         return at_level(replace(record, load_percent=load_percent), level)
+
+    def _hosts(self) -> tuple[bytes, ...]:
+        """Return the addresses at which the apps of other nodes could reach this node's ingress."""
+        if all(map(is_loopback, filter(None, (self._addresses["ingress"], self._addresses.get("https"))))):
+            return ()
+        try:
+            return (*ipv4_hosts()[:IPV4_HOSTS_MAX], *ipv6_hosts()[:IPV6_HOSTS_MAX])
+        except OSError:  # the node is out of descriptors, and tries again with the next record
+            return self._last.hosts if self._last else ()
 
     def _bundles_to_publish(self) -> tuple[str, ...]:
         """Return the id prefixes of the local app bundles, as many as fit in the gossip record.

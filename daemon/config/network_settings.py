@@ -51,7 +51,7 @@ class NetworkSettings:
     timing: str = "default"
     package_mirror: str = field(default="", repr=False)  # a channel's URL, `NO_MIRROR`, or "" for conda-forge itself
     local_git_hosts: tuple[str, ...] = ()  # HOST:PORT of Git servers on this machine that deploys may fetch from
-    local_ports: tuple[int, ...] = ()  # TCP ports of this machine that apps may connect to
+    local_ports: tuple[int, ...] = ()  # TCP and UDP ports of this machine that apps may use
     registries: RegistrySettings = field(default_factory=RegistrySettings)
     remembered: tuple[tuple[str, str], ...] = field(default=(), repr=False)
 
@@ -148,7 +148,7 @@ def _local_ports(value: object) -> tuple[int, ...]:
     ports = [str(item).strip() for item in (value if isinstance(value, list) else str(value).split(","))]
     for port in ports:
         if not re.fullmatch(r"[1-9][0-9]{0,4}", port) or int(port) > 65535:
-            hint = "list TCP ports from 1 to 65535, as in --local-ports 11434,5432"
+            hint = "list ports from 1 to 65535, as in --local-ports 11434,5432"
             raise UsageError(f"invalid port {port[:80]!r} in local_ports", hint=hint)
     return tuple(sorted(set(map(int, ports))))
 

@@ -24,6 +24,7 @@ from daemon.apps.packages.channel import Channel
 from daemon.apps.packages.locks import FETCH_LOCK, Locks
 from daemon.apps.packages.source import package_source
 from daemon.apps.ports.app_access import AppAccess
+from daemon.apps.ports.other_nodes import OtherNodes
 from daemon.apps.ports.service import PublishedPorts
 from daemon.apps.volumes.service import VolumeService
 from daemon.backup.schedule.service import BackupScheduler
@@ -188,6 +189,7 @@ class AppServices:
         self._runs_apps = True
         await self._start_ingress(nursery)
         tasks.start("services", self._shim_server.run)
+        tasks.start("ports of other nodes", partial(self._others.run, self._mesh.change_signal))
         tasks.start("gossip record", self._own.run)
         tasks.start("container trials", partial(self._images.watch_trials, self._own.recheck_containers))
         nursery.start_soon(self._remote_apps.run)
@@ -380,7 +382,10 @@ class AppServices:
         tunnels.register(mesh.server)
         self._connector = ServiceConnector(self._ingress, tunnels, mesh.rng)
         addresses, listed = mesh.listeners.addresses, mesh.config.network.local_ports
-        access = AppAccess(addresses, listed, lambda: mesh.ledger.state, self._connector, self._runner.ports_in_use)
+        state, folder = (lambda: mesh.ledger.state), mesh.home.services_socket.parent
+        self._others = OtherNodes(self._me, listed, folder, state, mesh.views.view)
+        access = AppAccess(addresses, listed, state, self._connector, self._runner.ports_in_use, self._others, tunnels)
+        access.register(mesh.server)
         self._shim_server = ShimServer(mesh.home.services_socket, self._connector, access, mesh.events.add)
         register_link_report(mesh.server, mesh.peers)
         self._ingress.set_wake(self._sleep.wake_for_request)

@@ -28,6 +28,7 @@ MS_REMOUNT, MS_BIND, MS_REC, MS_PRIVATE = 0x20, 0x1000, 0x4000, 0x40000
 MNT_DETACH = 2
 PR_SET_PDEATHSIG, PR_CAPBSET_DROP, PR_SET_CHILD_SUBREAPER, PR_SET_NO_NEW_PRIVS = 1, 24, 36, 38
 CLOSE_RANGE, OPENAT2, LANDLOCK_CREATE_RULESET, LANDLOCK_ADD_RULE, LANDLOCK_RESTRICT_SELF = 436, 437, 444, 445, 446
+PIDFD_OPEN, PIDFD_GETFD = 434, 438
 PIVOT_ROOT = {"x86_64": 155, "aarch64": 41}
 RESOLVE_NO_MAGICLINKS, RESOLVE_IN_ROOT = 0x02, 0x10
 SECCOMP_SET_MODE_FILTER, SECCOMP_NEW_LISTENER, SECCOMP_KILLABLE_WAIT = 1, 1 << 3, 1 << 5
@@ -115,8 +116,8 @@ def keep_capabilities(kept: Sequence[int]) -> None:
             check(-1, "cannot drop capabilities")
 
 
-def apply_guard(guard: dict[str, Any]) -> None:
-    """Install a seccomp filter that the daemon compiled, and give the shim's socket broker its listener."""
+def apply_guard(guard: dict[str, Any], word: bytes = b"l") -> None:
+    """Install a seccomp filter that the daemon compiled, and give the shim's socket broker its listener with `word`."""
     prctl(PR_SET_NO_NEW_PRIVS, 1)
     if guard["landlock"]:
         _forbid_listening()
@@ -132,7 +133,7 @@ def apply_guard(guard: dict[str, Any]) -> None:
     if listener < 0:  # before Linux 5.19
         listener = _libc.syscall(guard["call"], SECCOMP_SET_MODE_FILTER, SECCOMP_NEW_LISTENER, program)
     channel = _socket.socket(fileno=SOCKETS_FD)
-    send_descriptors(channel, b"l", [check(listener, "cannot enable seccomp notifications")])
+    send_descriptors(channel, word, [check(listener, "cannot enable seccomp notifications")])
     channel.close()
     os.close(listener)
 
@@ -155,6 +156,18 @@ def receive_descriptors(channel: _socket.socket) -> tuple[bytes, list[int]]:
     room = _socket.CMSG_LEN(4 * DESCRIPTORS_MAX)
     message, ancillary, _, _ = channel.recvmsg(MESSAGE_BYTES_MAX, room, _socket.MSG_CMSG_CLOEXEC)
     return message, [fd for _, _, content in ancillary for fd in memoryview(content).cast("i")]
+
+
+def copy_descriptor(pid: int, fd: int) -> int:
+    """Return a copy of another process's descriptor, or raise OSError."""
+    process = _libc.syscall(PIDFD_OPEN, pid, 0)
+    copy = process if process < 0 else _libc.syscall(PIDFD_GETFD, process, fd, 0)
+    number = ctypes.get_errno()
+    if process >= 0:
+        os.close(process)
+    if copy < 0:
+        raise OSError(number, os.strerror(number))
+    return int(copy)
 
 
 def fork(child: Callable[[], object]) -> int:

@@ -22,7 +22,7 @@ TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
 if TYPE_CHECKING:
     from typing import Any
 
-TAP, MTU = "tap0", 65520
+TAP, MTU, TAP_DEVICE = "tap0", 65520, os.makedev(10, 200)
 SIOCADDRT, SIOCSIFFLAGS, SIOCSIFADDR, SIOCSIFNETMASK, SIOCSIFMTU = 0x890B, 0x8914, 0x8916, 0x891C, 0x8922
 IFF_UP, RTF_UP, RTF_GATEWAY = 1, 1, 2
 READY_FD = 3
@@ -49,7 +49,7 @@ class Slirp:
         if "name_server" in self._network:
             _give_names_to_shim(self._network["name_server"])
         calls.mount("tmpfs", "/run", "tmpfs")  # its sandbox keeps /etc and /run
-        calls.apply_guard(self._network["guard"])
+        calls.apply_guard(self._network["guard"], b"s")  # the shim then waits for `_give_tap_to_shim`
         calls.close_from(READY_FD + 1)
         options = [f"--mtu={MTU}", f"--ready-fd={READY_FD}", "--enable-sandbox", "--enable-seccomp"]
         calls.execute([self._network["program"], *options, "--netns-type=path", "/proc/self/ns/net", TAP], {})
@@ -59,10 +59,11 @@ class Slirp:
         if not os.read(self._ready, 1):
             raise LaunchError(f"slirp4netns did not start: {self.last_words()}")
         os.close(self._ready)
+        bring_up(TAP)
+        _give_tap_to_shim(self.pid)
         _control(SIOCSIFMTU, _request(TAP, struct.pack("i", MTU)))
         _control(SIOCSIFADDR, _request(TAP, _address(self._network["address"])))
         _control(SIOCSIFNETMASK, _request(TAP, _address("255.255.255.0")))
-        bring_up(TAP)
         anywhere, gateway = _address("0.0.0.0"), _address(self._network["gateway"])  # noqa: S104
         _control(SIOCADDRT, struct.pack("L16s16s16sH62x", 0, anywhere, gateway, anywhere, RTF_UP | RTF_GATEWAY))
 
@@ -87,6 +88,33 @@ def _give_names_to_shim(name_server: str) -> None:
     channel = _socket.socket(fileno=SOCKETS_FD)
     calls.send_descriptors(channel, b"n", given)
     channel.detach()
+
+
+def _give_tap_to_shim(slirp: int) -> None:
+    """Send the shim the descriptors that `shim_tap.py` needs, and wait until it has set its filter."""
+    given, folder = [], f"/proc/{slirp}/fd"
+    try:
+        fd = next(int(name) for name in os.listdir(folder) if _is_tap(f"{folder}/{name}"))  # noqa: PTH208
+        given.append(calls.copy_descriptor(slirp, fd))
+        packets = _socket.socket(_socket.AF_PACKET, _socket.SOCK_RAW, 0)
+        packets.bind((TAP, 0))
+        given.append(packets.detach())
+    except OSError as error:
+        loss = "logged" if given else "dropped"
+        os.write(2, f"freecloud: datagrams to closed ports of the node will not be {loss}: {error.strerror}\n".encode())
+    channel = _socket.socket(fileno=SOCKETS_FD)
+    calls.send_descriptors(channel, b"t", given)
+    channel.recv(1)
+    channel.detach()
+    for fd in given:
+        os.close(fd)
+
+
+def _is_tap(path: str) -> bool:
+    try:
+        return os.stat(path).st_rdev == TAP_DEVICE  # noqa: PTH116
+    except FileNotFoundError:
+        return False  # it was closed meanwhile
 
 
 def bring_up(interface: str) -> None:

@@ -287,6 +287,15 @@ class ContainerTunnel:
     client: str = added(30, "")  # the address of a published port's client
 
 
+@RUNTIME.message("runner.visit-tunnel")
+@dataclass(frozen=True, slots=True)
+class VisitTunnel:
+    """The header of a tunnel from an app of another node to this node's ingress or HTTPS port."""
+
+    app: str
+    port: int
+
+
 @RUNTIME.message("runner.exec")
 @dataclass(frozen=True, slots=True)
 class ExecRequest:

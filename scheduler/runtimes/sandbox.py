@@ -266,7 +266,7 @@ class Sandbox:
         if launch.stdio is not None:
             options["attached"] = "terminal" if launch.stdio.terminal else "pipes"
         if self.brokered:
-            options["sockets_fd"] = SOCKETS_FD
+            options |= {"sockets_fd": SOCKETS_FD, "datagrams": True}
         if launch.has_own_ports and self.allows_own_ports:
             options["own_ports"] = True
         if self.supervised:

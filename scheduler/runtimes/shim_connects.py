@@ -32,6 +32,7 @@ from scheduler.runtimes.socket_rules import (
     AF_UNIX,
     AF_UNSPEC,
     SOCK_DGRAM,
+    SOCK_STREAM,
     is_near,
     loopback_address,
     port_of,
@@ -41,6 +42,8 @@ from scheduler.runtimes.socket_rules import (
 TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from scheduler.runtimes.shim_ports import PortLists
 
 OPENAT2, PIDFD_GETFD = 437, 438
 RESOLVE_NO_MAGICLINKS, RESOLVE_IN_ROOT = 0x02, 0x10
@@ -62,7 +65,7 @@ class ConnectBroker:
         answer: Returns a result to the kernel; takes the request id, and an errno or 0.
         watch, unwatch: Add a descriptor and its poll events to the event loop, and remove it.
         unix_sockets: Whether the app has its own root directory, and may connect to the unix sockets in it.
-        udp_ports: Returns the local UDP ports that the app may connect to now.
+        lists: The open UDP ports, and the ports of other nodes.
     """
 
     def __init__(
@@ -74,9 +77,9 @@ class ConnectBroker:
         watch: Callable[[int, Callable[[], object], int], None],
         unwatch: Callable[[int], None],
         unix_sockets: bool = False,
-        udp_ports: Callable[[], tuple[int, ...]] = tuple,
+        lists: PortLists,
     ) -> None:
-        self._udp_ports = udp_ports
+        self._lists = lists
         self._unix_sockets = unix_sockets
         self._port = port
         self._local_ports = local_ports
@@ -148,11 +151,12 @@ class ConnectBroker:
             return EAFNOSUPPORT
         if int.from_bytes(address[:2], "little") == AF_UNSPEC:
             return 0  # takes a connection apart
-        if service_number(address) is not None:
+        kind = SOCK_DGRAM if made.type == SOCK_DGRAM else SOCK_STREAM
+        if service_number(address) is not None or self._lists.is_other_node(kind, address):
             return ECONNREFUSED
         port, ours = port_of(address), is_ours(address)
         allowed = port in (self._port, 53) or (ours and port in self._local_ports)
-        allowed = allowed or (ours and made.type == SOCK_DGRAM and port in self._udp_ports())
+        allowed = allowed or (ours and kind == SOCK_DGRAM and port in self._lists.open_udp())
         return 0 if allowed or not (ours or is_near(address)) else ECONNREFUSED
 
     def _finish(self, number: int) -> None:

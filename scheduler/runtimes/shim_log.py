@@ -120,7 +120,7 @@ class LogRateLimiter:
         self._level = float(burst_bytes)
         self._at = time.monotonic()
 
-    def take(self, count: int) -> None:
+    def take(self, count: float) -> None:
         self._fill()
         self._level -= count
 

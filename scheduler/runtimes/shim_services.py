@@ -8,6 +8,8 @@ asks the daemon over a unix socket, which no app can reach. Each request has a c
     1 knock APP PORT    APP is the caller, and PORT one of the node's; the answer is `open`, `relay`, or `refused TEXT`
     1 visit APP PORT    like `carry`, for such a port
 
+For a port of another node, `knock` and `visit` end with the host that the app asked for, and `open` is no answer.
+
 For `direct`, the app's socket is connected to that loopback port, and for `open` to the address that it asked for. No
 other process handles its traffic then. For `relay`, it is connected to a listener of the shim, and the accepted end
 goes to the daemon. The socket itself is never replaced, so its options and epoll registrations stay.
@@ -52,11 +54,12 @@ class Goal:
     Args:
         name: For the log.
         app: The service; or for a port of the node, the calling app.
-        node_address: The sockaddr that the app asked for, if that is one of the node's.
+        node_address: The sockaddr that the app asked for, if that is one of a node's.
+        host: Its host, if that is another node's.
     """
 
-    def __init__(self, name: str, app: str, port: int, node_address: bytes = b"") -> None:
-        self.name, self.wanted, self.node_address = name, f"{app} {port}", node_address
+    def __init__(self, name: str, app: str, port: int, node_address: bytes = b"", host: str = "") -> None:
+        self.name, self.wanted, self.node_address = name, f"{app} {port} {host}".rstrip(), node_address
 
 
 class _Dial:

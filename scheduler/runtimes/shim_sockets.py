@@ -10,7 +10,11 @@ any user, in any container and at every sandbox level. The app cannot race the c
 `connect()` is intercepted too, and fails immediately for a blocked local or metadata address. Otherwise the app would
 wait minutes for a reply that the filter drops. Security does not depend on this check, because the app could change the
 address in its memory. `bind()` is intercepted for an app with ports of its own (`shim_binds.py`), and to log a wrong
-port where Landlock limits the app's ports. A `connect()` to a service or the node goes to `shim_services.py`.
+port where Landlock limits the app's ports. A `connect()` to a service or a node goes to `shim_services.py`.
+
+A process app's `sendto()` with an address is checked in the same way, and a datagram to a closed port is dropped.
+`sendmsg()` is not, because seccomp cannot tell it from the calls with which some servers send all their TCP traffic.
+`shim_tap.py` filters the datagrams of containers.
 
 An internal container's sockets are made for its slirp4netns, which gets no UDP or ICMP ones, and no other `connect()`.
 
@@ -27,8 +31,8 @@ import os
 import select
 from array import array
 
-from scheduler.runtimes.procfs import read_file
 from scheduler.runtimes.shim_log import LogRateLimiter
+from scheduler.runtimes.shim_ports import PortLists
 from scheduler.runtimes.shim_refusals import CLOSED, INTERNAL, NOT_FOR_APPS, Refusals, is_ours
 from scheduler.runtimes.socket_rules import (
     AF_INET,
@@ -36,17 +40,20 @@ from scheduler.runtimes.socket_rules import (
     AF_NETLINK,
     PING,
     RESOLVER,
+    SO_ATTACH_FILTER,
     SOCK_CLOEXEC,
+    SOCK_DGRAM,
     SOCK_KIND,
     SOCK_NONBLOCK,
     SOCK_STREAM,
-    UDP_PORTS_FILE,
     WRONG_PORT,
     datagram_filter,
+    filter_argument,
     host_of,
     is_loopback,
     is_near,
     may_exist,
+    node_filter,
     packet_filter,
     ping_filter,
     port_of,
@@ -62,21 +69,27 @@ if TYPE_CHECKING:
     from scheduler.runtimes.shim_connects import ConnectBroker
     from scheduler.runtimes.shim_networks import Networks
     from scheduler.runtimes.shim_services import ServiceDialer
+    from scheduler.runtimes.shim_tap import TapGuard
+    from scheduler.runtimes.socket_rules import PortsByHost
 
 RECEIVE, SEND, ADD_FD = 0xC0502100, 0xC0182101, 0x40182103
 GO_ON, AND_ANSWER = 1, 2
 NOTICE_BYTES, ADDRESS_BYTES_MAX = 80, 28
-SO_ATTACH_FILTER, SO_LOCK_FILTER = 26, 44
+SO_LOCK_FILTER = 44
 
 EINVAL, EPROTONOSUPPORT, ENETUNREACH, ECONNREFUSED = 22, 93, 101, 111
 NAME_DESCRIPTORS = 3
 
 BIND_NUMBERS = {"x86_64": 49, "aarch64": 200}
+SENDTO_NUMBERS = {"x86_64": 44, "aarch64": 206}
 WRONG_PORTS_NOTED_MAX = 4
 
 REQUESTS_PER_S, REQUESTS_BURST = 2000, 2000
 """Beyond, the app waits: a loop over `socket()` would have the shim, which is in none of the app's control groups, use
 a processor on its behalf."""
+
+DATAGRAM_COST = 0.2
+"""The part of a request that one `sendto()` counts as."""
 
 
 class SocketBroker:
@@ -130,6 +143,10 @@ class SocketBroker:
         self._local_ports = tuple({database, *local_ports, *reserved} - {0})
         self._note = note
         self._bind_number = BIND_NUMBERS[os.uname().machine]
+        self._sendto_number = SENDTO_NUMBERS[os.uname().machine]
+        self._lists = PortLists(services_socket.rpartition("/")[0] if app else "")
+        self._node_steps: dict[int, tuple[PortsByHost, bytes]] = {}  # the latest, by socket type
+        self._tap: TapGuard | None = None
         self._wrong_ports: set[int] = set()
         self._connect_number = connect_number
         self._watch = watch
@@ -138,8 +155,7 @@ class SocketBroker:
         self._paused = False
         self._flow = LogRateLimiter(REQUESTS_PER_S, REQUESTS_BURST, refill_bytes=REQUESTS_PER_S // 20)
         self._answers_at_once = True  # whether ADD_FD can answer in the same step: Linux 5.14
-        # Kept for ever: a socket option names them by their place in memory.
-        self._filters = {kind: array("B", packet_filter(kind, port, 0, self._local_ports, reserved)) for kind in (1, 2)}
+        self._stream_filter = packet_filter(SOCK_STREAM, port, 0, self._local_ports, reserved)
         self._connects = self._make_connector(unix_sockets) if supervised else None
         self._redirects: ConnectBroker | None = None  # for connections to the app's own ports
         self._uses, self._services_socket, self._app = uses, services_socket, app
@@ -159,16 +175,12 @@ class SocketBroker:
             watch=self._watch,
             unwatch=self._unwatch,
             unix_sockets=unix_sockets,
-            udp_ports=self._udp_ports,
+            lists=self._lists,
         )
 
-    def _udp_ports(self) -> tuple[int, ...]:
-        if not (self._app and self._services_socket):
-            return ()
-        words = read_file(f"{self._services_socket.rpartition('/')[0]}/{UDP_PORTS_FILE}").split()
-        return tuple(int(word) for word in words if word.isdigit())
-
-    def _dial(self, request: int, pid: int, fd: int, name: str, app: str, port: int, node_address: bytes = b"") -> None:
+    def _dial(
+        self, request: int, pid: int, fd: int, name: str, app: str, port: int, node_address: bytes = b"", host: str = ""
+    ) -> None:
         from scheduler.runtimes.shim_services import Goal, ServiceDialer  # it needs `ctypes`, too
 
         self._services = self._services or ServiceDialer(
@@ -179,16 +191,17 @@ class SocketBroker:
             unwatch=self._unwatch,
             explain=self._refusals.explain,
         )
-        self._services.connect(self._listener, request, pid, fd, Goal(name, app, port, node_address))
+        self._services.connect(self._listener, request, pid, fd, Goal(name, app, port, node_address, host))
 
     def wait_s(self) -> float | None:
         """Return the seconds until `check_time` has work, or None."""
-        waits = [part.wait_s() for part in (self._services, self._networks, self._paused and self._flow) if part]
+        parts = (self._services, self._networks, self._tap, self._paused and self._flow)
+        waits = [part.wait_s() for part in parts if part]
         return min((wait_s for wait_s in waits if wait_s is not None), default=None)
 
     def check_time(self) -> None:
         """End a pause that is over, and the connections to services that take too long."""
-        for part in (self._services, self._networks):
+        for part in (self._services, self._networks, self._tap):
             if part:
                 part.check_time()
         if self._paused and not self._flow.wait_s():
@@ -198,10 +211,10 @@ class SocketBroker:
     def close(self) -> None:
         """No more sockets."""
         self._close_channel()
-        for part in (self._connects, self._redirects, self._services, self._networks):
+        for part in (self._connects, self._redirects, self._services, self._networks, self._tap):
             if part:
                 part.close()
-        self._networks = None
+        self._networks = self._tap = None
         if self._listener >= 0:
             if not self._paused:
                 self._unwatch(self._listener)
@@ -209,14 +222,17 @@ class SocketBroker:
             self._listener = -1
 
     def _take_listener(self) -> None:
-        """Take the seccomp listener, and read nothing after it. The descriptors for `Networks` come before it."""
+        """Take the seccomp listener. The descriptors for `Networks` come before it.
+
+        An app could write to the channel later, so only a launcher's announced TAP device is read after it.
+        """
         descriptors = array("i")
         wants_names = self._network_settings is not None and self._networks is None
         try:
-            room = _socket.CMSG_LEN(descriptors.itemsize * (NAME_DESCRIPTORS if wants_names else 1))
-            _, ancillary, _, _ = self._channel.recvmsg(1, room, _socket.MSG_CMSG_CLOEXEC)
+            room = _socket.CMSG_LEN(descriptors.itemsize * NAME_DESCRIPTORS)
+            word, ancillary, _, _ = self._channel.recvmsg(1, room, _socket.MSG_CMSG_CLOEXEC)
         except OSError:
-            ancillary = []
+            word, ancillary = b"", []
         for level, kind, content in ancillary:
             if level == _socket.SOL_SOCKET and kind == _socket.SCM_RIGHTS:
                 descriptors.frombytes(content)
@@ -227,10 +243,17 @@ class SocketBroker:
                 settings, [*descriptors], self._refusals, watch=self._watch, unwatch=self._unwatch
             )
             return
-        self._close_channel()
-        if descriptors:
+        awaits_tap = word == b"s" and self._listener < 0
+        if descriptors and self._listener < 0:
             self._listener = descriptors[0]
             self._watch(self._listener, self._serve)
+        elif descriptors:
+            from scheduler.runtimes.shim_tap import TapGuard
+
+            note = (lambda text: None) if self._is_internal else self._refusals.note
+            self._tap = TapGuard([*descriptors], self._lists, note, watch=self._watch, unwatch=self._unwatch)
+        if not awaits_tap:
+            self._close_channel()  # the launcher waits for this
 
     def _close_channel(self) -> None:
         fd = self._channel.fileno()
@@ -258,6 +281,8 @@ class SocketBroker:
                 self._connect(request, pid, arguments[0] & 0xFFFFFFFF, arguments[1], arguments[2] & 0xFFFFFFFF)
             elif number == self._bind_number:
                 self._bind(request, pid, arguments[0] & 0xFFFFFFFF, _internet_address(pid, *arguments[1:]))
+            elif number == self._sendto_number:
+                self._send(request, pid, arguments[0] & 0xFFFFFFFF, arguments[2], _internet_address(pid, *words[8:10]))
             else:
                 self._make(request, *(argument & 0xFFFFFFFF for argument in arguments))
         except ImportError as error:  # an upgrade has replaced the package under this process
@@ -266,7 +291,7 @@ class SocketBroker:
         except (OSError, ValueError):
             self._answer_connect(request, EINVAL)
             self._close_if_nobody_is_left()
-        self._flow.take(1)
+        self._flow.take(DATAGRAM_COST if number == self._sendto_number else 1)
         if self._flow.wait_s() and self._listener >= 0:
             self._paused = True
             self._unwatch(self._listener)
@@ -283,8 +308,17 @@ class SocketBroker:
             self._connects.connect(self._listener, request, pid, fd, place, length)
         else:
             is_closed = is_near(address) and port_of(address) not in (self._port, *self._local_ports)
-            is_closed = is_closed and port_of(address) not in self._udp_ports()
+            if address and _protocol(pid, fd).startswith(b"UDP"):  # no note: getaddrinfo() does this to sort addresses
+                is_closed = bool(self._lists.datagram_refusal(address))
             self._answer(request, error=ECONNREFUSED if is_closed else 0)
+
+    def _send(self, request: int, pid: int, fd: int, size: int, address: bytes) -> None:
+        """Drop a datagram to a closed port. The call succeeds, as it does if nothing listens there."""
+        if address and (text := self._lists.datagram_refusal(address)) and _protocol(pid, fd).startswith(b"UDP"):
+            self._refusals.note(text)
+            self._answer(request, value=size)
+        else:
+            self._answer(request)
 
     def _to_service(self, request: int, pid: int, fd: int, address: bytes) -> bool:
         """Take a call for a name in `uses` or a member of the app's networks. Return False for any other."""
@@ -308,6 +342,8 @@ class SocketBroker:
         name = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         if self._is_internal and not (is_loopback(address) and port in self._local_ports):
             self._refuse(request, name, INTERNAL)
+        elif self._lists.is_other_node(SOCK_STREAM, address) and _is_tcp(pid, fd):
+            self._dial(request, pid, fd, name, self._app, port, address, host)
         elif port in (self._port, RESOLVER) or not _is_tcp(pid, fd):
             return False
         elif not (is_loopback(address) or is_ours(address)):
@@ -388,19 +424,23 @@ class SocketBroker:
             raise
 
     def _lock(self, made: _socket.socket, kind: int, *, is_ping: bool) -> None:
-        if is_ping:
-            _attach(made, array("B", ping_filter()))
-        elif kind != SOCK_STREAM and (open_ports := self._udp_ports()):
-            _attach(made, array("B", datagram_filter(open_ports)))
-        else:
-            _attach(made, self._filters[kind])
+        _attach(made, ping_filter() if is_ping else self._usual_filter(kind))
+        if self._tap and kind == SOCK_DGRAM:  # every local socket would get a datagram to 224.0.0.1
+            made.setsockopt(_socket.IPPROTO_IP, _socket.IP_MULTICAST_LOOP, 0)
         if not (self._services_socket and kind == SOCK_STREAM):  # `_admit` changes these; seccomp keeps the app from it
             made.setsockopt(_socket.SOL_SOCKET, SO_LOCK_FILTER, 1)
+
+    def _usual_filter(self, kind: int) -> bytes:
+        nodes = self._lists.of_other_nodes(kind)
+        if kind not in self._node_steps or self._node_steps[kind][0] is not nodes:
+            self._node_steps[kind] = nodes, node_filter(kind, nodes)
+        rest = self._stream_filter if kind == SOCK_STREAM else datagram_filter(self._lists.open_udp())
+        return self._node_steps[kind][1] + rest
 
     def _admit(self, sock: _socket.socket, steps: bytes) -> None:
         """Give a TCP socket this filter, or without one its usual filter again."""
         if not self._connects:
-            _attach(sock, array("B", steps) if steps else self._filters[SOCK_STREAM])
+            _attach(sock, steps or self._usual_filter(SOCK_STREAM))
 
     def _hand_over(self, request: int, fd: int, flags: int) -> None:
         if self._answers_at_once:
@@ -439,9 +479,9 @@ class SocketBroker:
             self._note(f"{WRONG_PORT}{port}, but must listen on $PORT")
 
 
-def _attach(sock: _socket.socket, steps: array[int]) -> None:
-    place, length = steps.buffer_info()
-    sock.setsockopt(_socket.SOL_SOCKET, SO_ATTACH_FILTER, _words64(length // 8, place))
+def _attach(sock: _socket.socket, steps: bytes) -> None:
+    kept = array("B", steps)
+    sock.setsockopt(_socket.SOL_SOCKET, SO_ATTACH_FILTER, filter_argument(kept))
 
 
 def _internet_address(pid: int, place: int, length: int) -> bytes:
@@ -456,10 +496,14 @@ def _internet_address(pid: int, place: int, length: int) -> bytes:
 
 
 def _is_tcp(pid: int, fd: int) -> bool:
+    return _protocol(pid, fd).startswith(b"TCP")
+
+
+def _protocol(pid: int, fd: int) -> bytes:
     try:
-        return os.getxattr(f"/proc/{pid}/fd/{fd}", "system.sockprotoname").startswith(b"TCP")
+        return os.getxattr(f"/proc/{pid}/fd/{fd}", "system.sockprotoname")
     except OSError:
-        return False
+        return b""
 
 
 def _words64(*words: int) -> bytes:

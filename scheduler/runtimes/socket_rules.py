@@ -13,10 +13,11 @@ cloud metadata address such as 169.254.169.254. This needs no list of local addr
           SYN-ACK    dropped if near, unless it is from the app's own port, DNS (53), the node's SQL database,
                      or a local port that the run was given (the S3 port, or a build's proxy or package index)
           others     accepted
-    UDP              dropped if near, unless it is from DNS (53), or from a UDP port that a public app publishes here
+    UDP              dropped if near, unless it is from DNS (53), or from a UDP port that is open to apps here
     ICMP echo        dropped if near, unless it is from this machine
 
-An app can still send a datagram to a local port, but cannot receive the reply.
+Before these rules come those of `node_filter`, for the ports of other nodes. Outgoing datagrams are checked elsewhere:
+a container's by `frame_filter`, and a process app's by the shim, unless it uses `sendmsg()`.
 
 Imported by the shim: small modules only.
 
@@ -24,6 +25,10 @@ Source: `linux/filter.h`, `net/core/filter.c` (the ancillary loads), socket(7) o
 """
 
 from __future__ import annotations
+
+TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
+if TYPE_CHECKING:
+    from array import array
 
 AF_UNSPEC, AF_UNIX, AF_INET, AF_INET6, AF_NETLINK = 0, 1, 2, 10, 16
 SOCK_STREAM, SOCK_DGRAM, SOCK_RAW = 1, 2, 3
@@ -48,11 +53,28 @@ RESOLVER = 53
 SERVICE_NETWORK = bytes((198, 19, 255))
 """The Nth name in an app's `uses` has the address 198.19.255.N, from a range that RFC 2544 reserves for benchmarks."""
 
+SERVICE_RANGES = ((0xFFFFFF00, 0xC613FF00), (0xFFFFF800, 0xC613F000))
+"""The mask and the network of those addresses, and of those that the members of networks get."""
+
 NETWORKS_FILE = "networks.json"
 """The host names of the members of networks, which the daemon keeps beside its socket for shims."""
 
 UDP_PORTS_FILE = "udp-ports"
-"""Likewise, the numbers of the published UDP ports that this node has opened to everyone."""
+"""Likewise, the numbers of the published UDP ports that this node has opened to everyone, and of `local_ports`."""
+
+NODES_FILE = "node-ports"
+"""Likewise, the ports of other nodes that apps must not reach directly. Each line is a `NodeEntry`."""
+
+NodeEntry = tuple[str, bytes, int, frozenset[int]]
+"""A node's id, one of its addresses in packed form, a socket type, and the ports."""
+
+PortsByHost = dict[bytes, frozenset[int]]
+
+NODE_STEPS_MAX = 600
+"""The part of a filter that is for other nodes. Older kernels give a socket's filters 20 KiB in all."""
+
+SLIRP_HOSTS = (bytes((10, 0, 2, 2)), bytes((10, 0, 2, 3)), b"\xff" * 4)
+"""The addresses that slirp4netns translates to loopback or to the machine's name server."""
 
 EPHEMERAL_PORT_FIRST = 32_768
 DEBUGGER_PORTS = frozenset((2345, 5005, 5678, 5858, 6499, 6899, 9222, *range(9229, 9240)))
@@ -63,7 +85,8 @@ WRONG_PORT = "the app tried to listen on port "
 
 LOAD_BYTE, LOAD_HALF, LOAD_WORD, AND, EQUAL, GIVE = 0x30, 0x28, 0x20, 0x54, 0x15, 0x06
 NETWORK_HEADER, DEVICE_TYPE = 0xFFF00000, 0xFFFFF000 + 28
-JUMP = 0x05
+JUMP, ANY_BIT, LOAD_HEADER_LENGTH, LOAD_HALF_AFTER_HEADER = 0x05, 0x45, 0xB1, 0x48
+SO_ATTACH_FILTER, FRAME_HEADER, IPV4_FRAME, UDP_PROTOCOL, FRAGMENT_OFFSET = 26, 14, 0x0800, 17, 0x1FFF
 LOOPBACK_DEVICE = 772
 SYN, SYN_ACK = 0x02, 0x12
 LINK_LOCAL_V4, LINK_LOCAL_V6, LINK_LOCAL_V6_MASK = 0xA9FE, 0xFE80, 0xFFC0
@@ -106,6 +129,92 @@ def datagram_filter(open_ports: tuple[int, ...]) -> bytes:
         checks += [(EQUAL, 0, 1, port), (GIVE, 0, 0, 0xFFFFFFFF)]
     from_here = [(LOAD_HALF, 0, 0, DEVICE_TYPE), (EQUAL, 1, 0, LOOPBACK_DEVICE), (JUMP, 0, 0, len(checks))]
     return _program([*from_here, *checks]) + packet_filter(SOCK_DGRAM, 0)
+
+
+def node_filter(kind: int, nodes: PortsByHost) -> bytes:
+    """Return steps to put before a socket's filter, which drop SYN-ACKs or datagrams from these ports."""
+    steps = _node_steps(nodes, 12, 8, NETWORK_HEADER, (LOAD_HALF, 0, 0, 0), 0)
+    if kind == SOCK_STREAM and steps:
+        steps[:0] = [(LOAD_BYTE, 0, 0, 13), (AND, 0, 0, SYN_ACK), (EQUAL, 1, 0, SYN_ACK), (JUMP, 0, 0, len(steps))]
+    return _program([*steps])
+
+
+def frame_filter(own: list[bytes], open_ports: tuple[int, ...], nodes: PortsByHost, is_opposite: bool = False) -> bytes:
+    """Return the filter for the Ethernet frames that a container sends, which drops datagrams to closed ports.
+
+    Args:
+        own: This machine's IPv4 addresses, at which only DNS and `open_ports` are open.
+        is_opposite: Accept exactly the frames that would be dropped.
+    """
+    accept, drop = (0, 0xFFFFFFFF) if is_opposite else (0xFFFFFFFF, 0)
+    port, host = (LOAD_HALF_AFTER_HEADER, 0, 0, FRAME_HEADER + 2), (LOAD_WORD, 0, 0, FRAME_HEADER + 16)
+    local = [port, *_give_if([*open_ports], accept), (GIVE, 0, 0, drop)]
+    hosts = [int.from_bytes(each, "big") for each in (*SLIRP_HOSTS, *own)]
+    tests: list[Step] = [host]
+    for place, each in enumerate(hosts):  # a conditional jump could not pass so many steps
+        tests += [(EQUAL, 0, 1, each), (JUMP, 0, 0, 2 * (len(hosts) - place - 1) + 3)]
+    tests += [(LOAD_BYTE, 0, 0, FRAME_HEADER + 16), (EQUAL, 1, 0, 127), (EQUAL, 0, "remote", 0)]
+    return _program([
+        (LOAD_HALF, 0, 0, 12), (EQUAL, 0, "other", IPV4_FRAME),
+        (LOAD_BYTE, 0, 0, FRAME_HEADER + 9), (EQUAL, 0, "other", UDP_PROTOCOL),
+        (LOAD_HALF, 0, 0, FRAME_HEADER + 6), (ANY_BIT, "other", 0, FRAGMENT_OFFSET),  # useless without the first one
+        *(step for mask, net in SERVICE_RANGES for step in (host, (AND, 0, 0, mask), *_give_if([net], drop))),
+        (LOAD_HEADER_LENGTH, 0, 0, FRAME_HEADER), port, (EQUAL, 0, 1, RESOLVER),
+        "other", (GIVE, 0, 0, accept),
+        *tests, (JUMP, 0, 0, 1), "remote", (JUMP, 0, 0, len(local)), *local,
+        (LOAD_HALF, 0, 0, FRAME_HEADER + 16), *_give_if([LINK_LOCAL_V4], drop),
+        host, *_give_if([int.from_bytes(each, "big") for each in METADATA_V4], drop),
+        *_node_steps(nodes, 16, 24, FRAME_HEADER, port, drop), (GIVE, 0, 0, accept),
+    ])  # fmt: skip
+
+
+def _give_if(values: list[int], result: int) -> list[Step]:
+    return [step for value in values for step in ((EQUAL, 0, 1, value), (GIVE, 0, 0, result))]
+
+
+def _node_steps(nodes: PortsByHost, v4_at: int, v6_at: int, header: int, port: Step, result: int) -> list[Step]:
+    """Give the result for these addresses and ports, as far as `NODE_STEPS_MAX` allows, and else fall through.
+
+    Addresses with the same ports, as those of most nodes are, share the steps for them.
+    """
+    groups: dict[frozenset[int], list[bytes]] = {}
+    for host in sorted(nodes, key=len):
+        groups.setdefault(nodes[host], []).append(host)
+    found: list[Step] = []
+    for ports, hosts in groups.items():
+        ending = [port, *_give_if(sorted(ports), result)]
+        steps = [(JUMP, 0, 0, len(ending)), *ending]
+        for host in hosts:
+            version, start = (0x40, v4_at) if len(host) == 4 else (0x60, v6_at)
+            test: list[Step] = [(LOAD_BYTE, 0, 0, header), (AND, 0, 0, 0xF0), (EQUAL, 0, len(host) // 2 + 1, version)]
+            for at in range(0, len(host), 4):
+                word = int.from_bytes(host[at : at + 4], "big")
+                test += [(LOAD_WORD, 0, 0, header + start + at), (EQUAL, 0, (len(host) - at) // 2 - 1, word)]
+            if len(found) + len(steps) + len(test) < NODE_STEPS_MAX:
+                steps[:0] = [*test, (JUMP, 0, 0, len(steps) - len(ending))]
+        found += steps if len(steps) > len(ending) + 1 else []
+    return found
+
+
+def filter_argument(steps: array[int]) -> bytes:
+    """Return the sock_fprog of a filter, which must stay alive until the kernel has read it."""
+    place, length = steps.buffer_info()
+    return (length // 8).to_bytes(8, "little") + place.to_bytes(8, "little")
+
+
+def show_nodes(entries: list[NodeEntry]) -> bytes:
+    """Return the content of `NODES_FILE`."""
+    rows = ((node, host.hex(), kind, *sorted(ports)) for node, host, kind, ports in entries)
+    return "".join(f"{' '.join(map(str, row))}\n" for row in rows).encode()
+
+
+def parse_nodes(content: bytes) -> list[NodeEntry]:
+    """Read `NODES_FILE`. One that a power cut has damaged counts as empty until the daemon replaces it."""
+    try:
+        rows = [line.split() for line in content.decode().splitlines()]
+        return [(node, bytes.fromhex(host), int(kind), frozenset(map(int, ports))) for node, host, kind, *ports in rows]
+    except ValueError:
+        return []
 
 
 def ping_filter() -> bytes:
@@ -189,12 +298,17 @@ def loopback_address(family: int, port: int) -> bytes:
     return head + host + bytes(8) if family == AF_INET else head + bytes(14) + b"\xff\xff" + host + bytes(4)
 
 
+def packed_host(address: bytes) -> bytes:
+    """Return the host in an internet sockaddr. An IPv4-mapped IPv6 address becomes an IPv4 one."""
+    if int.from_bytes(address[:2], "little") == AF_INET:
+        return address[4:8]
+    return address[8:24].removeprefix(bytes(10) + b"\xff\xff")
+
+
 def host_of(address: bytes) -> str:
-    """The host in an internet sockaddr, as text; an IPv4 address in IPv6 clothes without them."""
-    host = address[8:24]
-    if int.from_bytes(address[:2], "little") == AF_INET or host[:12] == bytes(10) + b"\xff\xff":
-        v4 = address[4:8] if int.from_bytes(address[:2], "little") == AF_INET else host[12:]
-        return ".".join(map(str, v4))
+    """Return the same as text."""
+    if len(host := packed_host(address)) == 4:
+        return ".".join(map(str, host))
     return ":".join(f"{int.from_bytes(host[at : at + 2], 'big'):x}" for at in range(0, 16, 2))
 
 

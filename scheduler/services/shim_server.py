@@ -32,10 +32,10 @@ OUT_OF_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS)
 
 
 class NodePorts(Protocol):
-    """The part of `daemon.apps.ports.app_access.AppAccess` that lets apps reach ports of their node."""
+    """The part of `daemon.apps.ports.app_access.AppAccess` that lets apps reach ports of nodes."""
 
-    async def is_direct(self, port: int) -> bool: ...
-    def connect(self, app: str, port: int) -> AbstractAsyncContextManager[ByteStream]: ...
+    async def is_direct(self, port: int, host: str) -> bool: ...
+    def connect(self, app: str, port: int, host: str) -> AbstractAsyncContextManager[ByteStream]: ...
 
 
 class ShimServer:
@@ -81,9 +81,9 @@ class ShimServer:
 
     async def _find(self, request: bytes) -> str:
         try:
-            word, app, asked = _parse(request, "find", "knock")
+            word, app, asked, host = _parse(request, "find", "knock")
             if word == "knock":
-                return "open" if await self._node.is_direct(asked) else "relay"
+                return "open" if await self._node.is_direct(asked, host) else "relay"
             await self._connector.probe(app, asked)
             port = self._connector.direct_port(self._connector.check(app, asked))
         except FreecloudError as error:
@@ -93,13 +93,14 @@ class ShimServer:
     async def _carry(self, request: bytes, sock: socket.socket) -> None:
         goal = ""
         try:
-            word, app, port = _parse(request, "carry", "visit")
-            goal = app if word == "carry" else f"port {port} of the node"
+            word, app, port, host = _parse(request, "carry", "visit")
+            goal = app if word == "carry" else f"port {port} of {host or 'the node'}"
             if not is_unreserved(sock.fileno()):
                 hint = "raise its open file limit"
                 raise ExhaustedError("this node has too many connections", hint=hint, code="limit.descriptors")
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            async with (self._connector if word == "carry" else self._node).connect(app, port) as replica:
+            opening = self._connector.connect(app, port) if word == "carry" else self._node.connect(app, port, host)
+            async with opening as replica:
                 with closing(watched(sock)) as client:
                     await join_streams(client, replica)
         except FreecloudError as error:
@@ -135,8 +136,8 @@ async def _receive(channel: trio.socket.SocketType) -> tuple[bytes, socket.socke
     return request, socket.socket(fileno=descriptors[0]) if descriptors else None
 
 
-def _parse(request: bytes, *operations: str) -> tuple[str, str, int]:
+def _parse(request: bytes, *operations: str) -> tuple[str, str, int, str]:
     match request.split():
-        case [b"1", word, app, port] if word in map(str.encode, operations) and port.isdigit():
-            return word.decode(), app.decode(errors="replace"), int(port)
+        case [b"1", word, app, port, *host] if word in map(str.encode, operations) and port.isdigit():
+            return word.decode(), app.decode(errors="replace"), int(port), b"".join(host).decode(errors="replace")
     raise ProtocolError("invalid request from a replica's supervisor process", hint="restart the app")

@@ -25,11 +25,12 @@ from scheduler.ingress.routes import Target
 from scheduler.ingress.tunnel_handler import CONNECT_S
 from scheduler.ingress.upstreams import ROUND_KIND, TUNNEL_KIND
 from scheduler.ports import ContainerPort, LocalPort
-from scheduler.runtimes.messages import RUNTIME, ContainerTunnel, TunnelRound, TunnelTo
+from scheduler.runtimes.messages import RUNTIME, ContainerTunnel, TunnelRound, TunnelTo, VisitTunnel
 
 SERVICE_KIND = "service"
 FORWARD_KIND = "service-forward"
 CONTAINER_KIND = "service-container"
+VISIT_KIND = "service-visit"
 
 TUNNELS_MAX = 512
 """Service tunnels that a node opens on one link, of its 1,280 streams. As in the ingress, connections to one app get no
@@ -97,6 +98,10 @@ class ServiceTunnels:
             return await self._tunnel(helper, FORWARD_KIND if is_known else ROUND_KIND, header, target.app, deadline)
         kind = SERVICE_KIND if is_known else TUNNEL_KIND
         return await self._tunnel(target.node, kind, RUNTIME.encode(wanted), target.app, deadline)
+
+    async def visit(self, node: NodeId, app: str, port: int, *, deadline: float) -> ByteStream:
+        """Connect an app to another node's ingress or HTTPS port, at which it is an outside visitor."""
+        return await self._tunnel(node, VISIT_KIND, RUNTIME.encode(VisitTunnel(app, port)), "the ingress", deadline)
 
     async def _connect_here(
         self, wanted: TunnelTo, deadline: float, container_port: int = 0, client: str = ""

@@ -1,13 +1,14 @@
-"""Decides which ports of this node its own apps may connect to, and makes those connections for them.
+"""Decides which ports of nodes the apps of this node may connect to, and makes those connections for them.
 
 An app is an outside visitor. It gets what is open on all addresses, and the ports that the node's owner has listed.
+Another node's ingress is reached through a tunnel, at whose end that node connects as it does for its own apps.
 """
 
 from __future__ import annotations
 
 import socket
 from collections.abc import AsyncIterator, Callable, Container
-from contextlib import asynccontextmanager, closing
+from contextlib import aclosing, asynccontextmanager, closing
 from typing import TYPE_CHECKING
 
 import trio
@@ -18,17 +19,23 @@ from daemon.documents.status import Addresses
 from mesh.errors import RefusedError, UnreachableError
 from mesh.http.app_visitors import source_address, visitor_address
 from mesh.http.streams import ByteStream
-from mesh.stream_copy import watched
+from mesh.names import NodeId, Role
+from mesh.stream_copy import join_streams, watched
+from scheduler.runtimes.messages import RUNTIME, VisitTunnel
 from scheduler.services.connector import CONNECT_S, ServiceConnector
+from scheduler.services.tunnels import VISIT_KIND, ServiceTunnels
 
 if TYPE_CHECKING:
+    from daemon.apps.ports.other_nodes import OtherNodes
     from daemon.apps.ports.publications import Publication
+    from mesh.rpc.server import Caller, RpcServer
+    from mesh.rpc.tunnel import Tunnel
 
 FOR_VISITORS = ("ingress", "https")
 
 
 class AppAccess:
-    """The ports of one node, as its apps see them.
+    """The ports of this node and of the others, as this node's apps see them.
 
     Args:
         listed: The node's `local_ports` setting.
@@ -42,30 +49,44 @@ class AppAccess:
         state: Callable[[], LedgerState],
         connector: ServiceConnector,
         private_ports: Callable[[], Container[int]],
+        others: OtherNodes,
+        tunnels: ServiceTunnels,
     ) -> None:
+        self._others, self._tunnels = others, tunnels
         self._addresses, self._listed, self._state = addresses, listed, state
         self._connector, self._private_ports = connector, private_ports
 
-    async def is_direct(self, port: int) -> bool:
+    def register(self, server: RpcServer) -> None:
+        server.register_tunnel(VISIT_KIND, Role.TRUSTED, self._serve_visit)
+
+    async def is_direct(self, port: int, host: str) -> bool:
         """Return True if the app may connect itself, and False if `connect` must carry its connection.
+
+        Args:
+            host: The address of another node, or "" for this one.
 
         Raises:
             FreecloudError: The port is closed to apps, or is published by an app that is down.
         """
-        if (goal := self._goal(port)) is not None and not isinstance(goal, str):
+        goal = self._goal_at(host, port) if host else self._goal(port)
+        if goal is not None and not isinstance(goal, str):
             await self._connector.probe(goal.app, goal.app_port)
             self._connector.check(goal.app, goal.app_port)
         return goal is None
 
     @asynccontextmanager
-    async def connect(self, app: str, port: int) -> AsyncIterator[ByteStream]:
+    async def connect(self, app: str, port: int, host: str) -> AsyncIterator[ByteStream]:
         """Connect an app to the ingress or to a published port, and close the stream at the end.
 
         A published port is not visited, because another process may have taken it.
         """
-        if (goal := self._goal(port)) is None:
+        if (goal := self._goal_at(host, port) if host else self._goal(port)) is None:
             raise UnreachableError(f"port {port} is no longer published")
-        if isinstance(goal, str):
+        if isinstance(goal, str) and host:
+            deadline = trio.current_time() + CONNECT_S
+            async with aclosing(await self._tunnels.visit(NodeId(goal), app, port, deadline=deadline)) as tunnel:
+                yield tunnel
+        elif isinstance(goal, str):
             with closing(watched(await _connect_from(source_address(app), goal, port))) as ingress:
                 yield ingress
         else:
@@ -76,23 +97,49 @@ class AppAccess:
             async with self._connector.connect(goal.app, goal.app_port, client) as replica:
                 yield replica
 
+    async def _serve_visit(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
+        wanted = RUNTIME.decode(header, VisitTunnel)
+        name = own_port_name(self._addresses, wanted.port)
+        if why := why_never_open(self._addresses, name) if name else f"the node has no ingress at port {wanted.port}":
+            raise RefusedError(why)
+        host = _host_for_apps(str(dict(self._addresses)[name]))
+        with closing(watched(await _connect_from(source_address(wanted.app), host, wanted.port))) as ingress:
+            await join_streams(tunnel, ingress)
+
+    def _goal_at(self, host: str, port: int) -> NodeId | Publication:
+        """Return the other node whose ingress has this address, or a publication. Raise RefusedError for others."""
+        for record in self._others.records_at(host, port)[:1]:
+            if port in record.visitor_ports:
+                return record.node_id
+            if (published := self._published(port)) is not None:
+                self._check_public(published, port)
+                return published
+        raise RefusedError("the node that had this port is not serving it now")
+
+    def _cure(self, port: int) -> str:
+        with_port = ",".join(map(str, (*self._listed, port)))
+        return f"the node's owner can open it with `freecloud up --local-ports {with_port}`"
+
+    def _check_public(self, published: Publication, port: int) -> None:
+        if port not in self._listed and not published.is_public:
+            hint = f"name {published.app} in `uses` and connect to that name; or {self._cure(port)}"
+            raise RefusedError(f"apps count as outside visitors, and {published.app} is not public", hint=hint)
+
     def _goal(self, port: int) -> str | Publication | None:
         """Return the host of the ingress, a publication, or None for a listed port. Raise RefusedError for others."""
-        is_listed, with_port = port in self._listed, ",".join(map(str, (*self._listed, port)))
-        cure = f"the node's owner can open it with `freecloud up --local-ports {with_port}`"
+        is_listed, cure = port in self._listed, self._cure(port)
         if name := own_port_name(self._addresses, port):
             address = str(dict(self._addresses)[name])
             if why := why_never_open(self._addresses, name):
                 raise RefusedError(why)
             if not (is_unspecified(address) or is_listed):
                 raise RefusedError(f"the {name} port is open only at {address}", hint=cure)
-            return "127.0.0.1" if is_unspecified(address) else split_address(address)[0]
+            return _host_for_apps(address)
         if (published := self._published(port)) is not None:
             hint = f"name {published.app} in `uses` and connect to that name; or {cure}"
             if not is_listed and (published.host or not is_unspecified(self._addresses["ingress"])):
                 raise RefusedError(f"{published.app} does not publish it on all addresses", hint=hint)
-            if not is_listed and not published.is_public:
-                raise RefusedError(f"apps count as outside visitors, and {published.app} is not public", hint=hint)
+            self._check_public(published, port)
             return published
         if port in self._private_ports():
             raise RefusedError("another app's replica uses it", hint="name that app in `uses`")
@@ -122,6 +169,10 @@ def why_never_open(addresses: Addresses, name: str) -> str:
     if ":" in split_address(address)[0] and not is_unspecified(address):
         return f"the {name} port has only an IPv6 address, at which the node cannot tell apps from other clients"
     return ""
+
+
+def _host_for_apps(address: str) -> str:
+    return "127.0.0.1" if is_unspecified(address) else split_address(address)[0]
 
 
 async def _connect_from(source: str, host: str, port: int) -> socket.socket:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Container, Mapping
 
 import trio
 
+from daemon.apps.ports.app_access import own_port_name
 from daemon.cluster.core import NodeCore
 from mesh.dataclass import dataclass
 from mesh.names import NodeId, Role
@@ -78,10 +79,13 @@ class PublishedPorts:
         return reasons.get(port, "") if trio.current_time() - arrived_at < REPORT_LIFE_S else ""
 
     def _share_udp(self, ports: list[int]) -> None:
-        """Tell the shims of apps from which UDP ports they may receive. After a failure, the next call tries again."""
+        """Tell the shims of apps which UDP ports they may use. After a failure, the next call tries again."""
+        core = self._core
+        listed = [port for port in core.config.network.local_ports if not own_port_name(core.addresses, port)]
+        ports = sorted({*ports, *listed})
         if ports == self._shared:
             return
-        path = self._core.home.services_socket.with_name(UDP_PORTS_FILE)
+        path = core.home.services_socket.with_name(UDP_PORTS_FILE)
         try:
             if ports:
                 (draft := path.with_suffix(".new")).write_text(" ".join(map(str, ports)))

@@ -3,6 +3,7 @@
 import errno
 import os
 import random
+import select
 import shutil
 import socket
 from contextlib import asynccontextmanager, suppress
@@ -14,6 +15,7 @@ import trio
 
 from consensus.ledger.ledger_state import LedgerState
 from daemon.apps.ports.app_access import AppAccess
+from daemon.apps.ports.other_nodes import OtherNodes
 from scheduler.ingress.context import IngressConfig
 from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.local import LocalReplicas
@@ -82,7 +84,8 @@ async def services(home, listed=()):
         ingress.set_routes(RouteTable(endpoints=endpoints))
         tunnels = ServiceTunnels("me", None, lambda replica, index: ports.get(replica), lambda _: None, lambda _: True)
         connector = ServiceConnector(ingress, tunnels, random.Random())
-        access = AppAccess({"ingress": "127.0.0.1:1"}, listed, LedgerState, connector, ports.values)
+        others = OtherNodes("me", listed, home / "run", LedgerState, dict)
+        access = AppAccess({"ingress": "127.0.0.1:1"}, listed, LedgerState, connector, ports.values, others, tunnels)
         nursery.start_soon(ShimServer(home / "run" / "services.sock", connector, access, lambda kind, text: None).run)
         yield ports
         nursery.cancel_scope.cancel()
@@ -110,7 +113,7 @@ async def run_app(sandbox, home, code, uses=USES, **changes):
             await run.stop(5)
             lines, _ = read_tail(launch.log, 100, 64 * 1024)
             print(*(line.text for line in lines), sep="\n")
-    return told, [line.text for line in lines if line.text.startswith("cannot connect")]
+    return told, [line.text for line in lines if line.text.startswith(("cannot connect", "dropped"))]
 
 
 @pytest.mark.nightly_except("bubblewrap")
@@ -324,11 +327,11 @@ tell(pings=[ping("{FAR}"), ping("{ADDRESS}")], got=[far, ask("{ADDRESS}", 2)])
 
 @pytest.mark.nightly
 @BOTH_MODES
-async def test_an_app_hears_only_the_udp_ports_that_the_daemon_has_listed(supervised, home):
+async def test_an_app_uses_only_the_udp_ports_that_the_daemon_has_listed(supervised, home):
     sandbox = await sandbox_for(SandboxLevel.BUBBLEWRAP, supervised, home)
 
     async def answer():
-        client = (await closed.recvfrom(10))[1]
+        client = (await public.recvfrom(10))[1]
         await closed.sendto(b"closed", client)
         await public.sendto(b"public", client)
 
@@ -339,6 +342,7 @@ async def test_an_app_hears_only_the_udp_ports_that_the_daemon_has_listed(superv
 sock = socket.socket(type=socket.SOCK_DGRAM)
 sock.settimeout(20)
 sock.sendto(b"?", {closed.getsockname()})
+sock.sendto(b"?", {public.getsockname()})
 first = sock.recv(10).decode()
 connects = [sock.connect_ex(each) for each in ({public.getsockname()}, {closed.getsockname()})]
 tell(got=[first, *connects, ask(*{public.getsockname()})])
@@ -346,5 +350,7 @@ tell(got=[first, *connects, ask(*{public.getsockname()})])
         async with services(home), trio.open_nursery() as nursery:
             (home / "run" / UDP_PORTS_FILE).write_text(" ".join(map(str, (*range(1, 256), public.getsockname()[1]))))
             nursery.start_soon(answer)
-            told, _ = await run_app(sandbox, home, code, uses=())
+            told, notes = await run_app(sandbox, home, code, uses=())
+        assert not select.select([closed], [], [], 0)[0]
+        assert notes[0].startswith(f"dropped a datagram to port {closed.getsockname()[1]} of the node: it is closed")
     assert told["got"] == ["public", 0, errno.ECONNREFUSED, "ECONNREFUSED"]

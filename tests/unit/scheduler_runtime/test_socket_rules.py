@@ -18,6 +18,7 @@ from scheduler.runtimes.socket_rules import (
     handshake_filter,
     is_near,
     may_exist,
+    node_filter,
     packet_filter,
 )
 
@@ -49,6 +50,8 @@ def passes(
                 return operand != 0
             case 0x15:
                 place += yes if register == operand else no
+            case 0x05:
+                place += operand
             case 0x54:
                 register &= operand
             case _ if operand == DEVICE_TYPE:
@@ -190,3 +193,24 @@ def test_the_filter_for_a_handshake_admits_one_loopback_port_and_no_new_connecti
     assert all(admitted(flags=flags) for flags in (SYN_ACK, ACK, RST))
     assert not any([admitted(flags=SYN), admitted(port=21_001), admitted(device=ETHERNET)])
     assert not any([admitted("127.0.0.2"), admitted("::1")])
+
+
+@pytest.mark.parametrize("kind", [STREAM, DGRAM])
+def test_only_the_listed_ports_of_other_nodes_cannot_answer(kind: int) -> None:
+    listed = {"10.0.0.1": {80, 443}, "10.0.0.2": {80, 443}, "fd00::2": {80, 443}, "10.0.0.3": {8080}}
+    nodes = {ipaddress.ip_address(host).packed: frozenset(ports) for host, ports in listed.items()}
+    program = node_filter(kind, nodes) + packet_filter(kind, 80)
+    for host in (*listed, "10.0.0.4", "fd00::3", "fd01::2", "::a00:1:0:0"):
+        for port in (80, 443, 8080, 22):
+            answer = struct.pack("!HH9xB", port, 40_000, SYN_ACK)
+            is_heard = passes(kind, network_header(host), answer, ETHERNET, program=program)
+            assert is_heard == (port not in listed.get(host, ())), (host, port)
+
+
+def test_the_filter_for_a_large_mesh_stays_within_the_kernels_limit() -> None:
+    nodes = {bytes((10, 0, 0, number)): frozenset((80, 1000 + number % 3)) for number in range(250)}
+    program = node_filter(STREAM, nodes) + packet_filter(STREAM, PORT)
+    assert len(program) // 8 < 700
+    answer = struct.pack("!HH9xB", 80, 40_000, SYN_ACK)
+    assert not passes(STREAM, network_header("10.0.0.0"), answer, ETHERNET, program=program)
+    assert passes(STREAM, network_header("10.0.1.0"), answer, ETHERNET, program=program)

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from daemon.apps.ports.publications import Publication, publications
+from daemon.apps.ports.publications import Publication, other_port_hint, publications
 from daemon.apps.ports.service import RETRY_S
 from daemon.cluster.core import NodeCore
 from daemon.config.config import split_address
@@ -132,7 +132,7 @@ class Listeners:
         listed = self._listed[port]
         for name, address in self._core.addresses.items():
             if split_address(str(address))[1] == port_number(port):
-                return f"it is the node's {name} port; publish another one"
+                return f"it is the node's {name} port; {other_port_hint(port, listed.app_port, self._wanted)}"
         if port == RESOLVER and not listed.is_dns:
             return "only a container can publish the DNS port; publish another one"
         if not (listed.is_loopback or _includes(self._host, listed.host or self._host)):

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from itertools import count
+
 from consensus.ledger.ledger_ports import live_releases
 from consensus.ledger.ledger_state import LedgerState
 from mesh.dataclass import dataclass
@@ -28,6 +31,17 @@ class Publication:
 
     def is_for(self, node: NodeId) -> bool:
         return self.nodes is None or node in self.nodes
+
+
+def other_port_hint(port: int, inner: int, published: Iterable[int]) -> str:
+    """Say what to write in place of a published port that is one of a node's own."""
+    number, taken = port_number(port), {port_number(each) for each in published}
+    first = number + 8000 if number < 1000 else 8080
+    other, suffix = next(each for each in count(first) if each != number and each not in taken), "/udp" * is_udp(port)
+    return (
+        f'publish another one: in a compose file write "{other}:{inner}{suffix}" in place of '
+        f'"{number}:{inner}{suffix}", and in app.yaml `publish: {{{other}{suffix}: {inner}}}`'
+    )
 
 
 def publications(state: LedgerState, app: str = "") -> dict[int, Publication]:

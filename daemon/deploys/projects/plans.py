@@ -10,6 +10,7 @@ import trio
 
 from daemon.apps.compose.plan import Facts, FolderUse, PlannedApp, Translation
 from daemon.apps.compose.translation import translate
+from daemon.apps.ports.publications import other_port_hint
 from daemon.apps.projects.archives import is_within
 from daemon.apps.projects.decisions import Handover, handovers
 from daemon.apps.projects.members import all_projects, current_manifests, current_text, removal_order
@@ -27,7 +28,7 @@ from daemon.documents.projects import PlannedService, ProjectFolder, ProjectPlan
 from daemon.web.auth import Principal
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, RefusedError, UsageError, rebuild
-from mesh.port_keys import show_port
+from mesh.port_keys import port_number, show_port
 from scheduler.manifest.manifest import DATABASE, Manifest, fit_to_level
 from scheduler.manifest.published import published, without_ports
 from scheduler.planning.cluster_view import look
@@ -92,12 +93,24 @@ async def check_project(
         except FreecloudError as error:
             raise about(apps[service], error) from error
         notes += [f"{service}: {notice}" for notice in volume_notices(services, draft)]
+        notes += [f"{service}: {notice}" for notice in _own_port_notices(services, draft.manifest)]
     if orphans and not request.prune:
         notes.append(f"no longer in the compose file, and left as they are: {', '.join(orphans)}; --prune removes them")
     manifests = {service: each.manifest for service, each in drafts.items()}
     after = _predecessors(manifests, apps, moving)
     ordered = {service: apps[service] for service in _order(after, moving)}
     return CheckedProject(translation, ordered, manifests, after, orphans, moving, notes)
+
+
+def _own_port_notices(services: AppComponents, manifest: Manifest) -> list[str]:
+    """Name the published ports that a node will not open, because its ingress has them."""
+    notices, records = [], [view.record for view in services.views.view().values() if view.record]
+    for port, inner in published(manifest).items():
+        holders = sorted(each.name for each in records if port_number(port) in each.visitor_ports)
+        if holders:
+            hint = other_port_hint(port, inner, (*services.ledger.state.ports.owners(), *published(manifest)))
+            notices.append(f"the ingress of {', '.join(holders)} has port {show_port(port)}; {hint}")
+    return notices
 
 
 def about(planned: PlannedApp, error: FreecloudError) -> FreecloudError:

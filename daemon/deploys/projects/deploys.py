@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
@@ -21,6 +22,7 @@ from daemon.deploys.projects.records import ProjectRecord, read_record, store_re
 from daemon.deploys.projects.releases import Preparation, Prepared, keep_service, release_service
 from daemon.deploys.projects.reports import ProjectReport
 from daemon.deploys.projects.requests import ProjectDeployment, ProjectRequest, load_request
+from daemon.deploys.projects.switching import start_service
 from daemon.deploys.removal import remove_app
 from daemon.deploys.steps.front_page import page_to_keep
 from daemon.deploys.steps.serving import why_down
@@ -80,6 +82,7 @@ class _ProjectDeploy:
         self._emit = emit
         self._report = ProjectReport(services, project, emit)
         self._was_stopped = False
+        self._to_start: Sequence[str] = ()  # the apps that `projects stop` has stopped
         self._checkpoint: Checkpoint | None = None
         self._cautions: list[tuple[str, str]] = []  # services, each with a warning about its image or checkpoint
         self._failed_at: dict[str, float] = {}  # by service, the time of its rollback
@@ -93,6 +96,7 @@ class _ProjectDeploy:
 
     async def _deploy(self, held: ExitStack) -> ProjectLine:
         self._was_stopped = self._report.is_stopped()
+        self._to_start = read_record(self._services, self._project).stopped
         self._order.check_project(self._project)  # the lock does not serve those that wait in order
         checked, prepared = await Preparation(
             self._services, self._caller.principal, self._request, held, self._emit_for
@@ -147,7 +151,8 @@ class _ProjectDeploy:
             after = {app_of[name]: [app_of[each] for each in names] for name, names in checked.after.items()}
             after |= {app: [*names] for app, names in old.after.items() if app in project.inactive_apps}
             without = {*project.without, *(key for key in old.without if key.startswith(inactive))}
-            await store_record(self._services, self._project, ProjectRecord(after, sorted(without)))
+            stopped = list(filter(self._services.ledger.state.runs.is_stopped, old.stopped))
+            await store_record(self._services, self._project, ProjectRecord(after, sorted(without), stopped))
         except FreecloudError as error:
             self._report.warn(self._project, f"the order of the services and `--without` are not remembered: {error}")
 
@@ -199,7 +204,12 @@ class _ProjectDeploy:
         send, receive = trio.open_memory_channel[None](len(prepared))
 
         async def attempt(service: str) -> None:
-            state, _ = self._report.states[prepared[service].planned.app] = await self._release(prepared[service])
+            app, states = prepared[service].planned.app, self._report.states
+            states[app] = await self._release(prepared[service])
+            if states[app][0] == "stopped" and app in self._to_start:  # as `docker compose up` does
+                self._report.warnings[service] = []
+                await start_service(self._services, self._project, app, self._report)
+            state = states[app][0]
             if state not in ("failed", "rolled-back"):
                 schedule.succeed(service, trio.current_time(), is_new=state == "healthy")
             elif missed := schedule.fail(service, self._failed_at.pop(service, trio.current_time())):
@@ -241,7 +251,8 @@ class _ProjectDeploy:
         if outcome == "healthy":
             has_exited = remarks_of(self._services, planned.app) == {ReplicaRemark.COMPLETED}
             return "completed" if planned.must_complete or has_exited else "healthy", ""
-        if outcome == "stopped" and (not planned.must_complete or self._was_stopped):  # its start keeps the order
+        is_awaited = planned.must_complete and not self._was_stopped and planned.app not in self._to_start
+        if outcome == "stopped" and not is_awaited:  # a start keeps the order
             return "stopped", ""
         return "rolled-back" if outcome == "rolled-back" else "failed", text
 

@@ -25,6 +25,7 @@ class ProjectRecord:
 
     after: Mapping[str, Sequence[str]] = field(default_factory=dict)  # by app, the apps that it waits for
     without: Sequence[str] = ()  # the optional keys that the user has chosen to leave out
+    stopped: Sequence[str] = ()  # the apps that `projects stop` has stopped, which the next deploy starts
 
 
 def read_record(services: AppComponents, project: str) -> ProjectRecord:
@@ -33,7 +34,7 @@ def read_record(services: AppComponents, project: str) -> ProjectRecord:
         return ProjectRecord()
     try:
         fields = json.loads(zlib.decompress(stored))
-        return ProjectRecord(fields["after"], fields["without"])
+        return ProjectRecord(fields["after"], fields["without"], fields.get("stopped", ()))
     except (zlib.error, ValueError, TypeError, KeyError) as error:
         raise DamagedError(f"cannot read the record of the project {project}", why=type(error).__name__) from error
 
@@ -43,7 +44,9 @@ async def store_record(services: AppComponents, project: str, record: ProjectRec
     state = services.ledger.state
     if record.without:
         require_level(state, LEVEL, "this mesh cannot remember the keys that are left out yet")
-    is_needed = record.without or any(record.after.values()) or RECORD_PREFIX + project in state.secrets
+    is_needed = (
+        record.without or record.stopped or any(record.after.values()) or RECORD_PREFIX + project in state.secrets
+    )
     if is_needed and state.mesh is not None and state.mesh.feature_level >= LEVEL and project in all_projects(state):
         new = zlib.compress(json.dumps(asdict(record), sort_keys=True).encode())
         name, deadline = RECORD_PREFIX + project, change_deadline(services)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import replace
 from typing import Literal
 
 import trio
@@ -14,7 +15,7 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
 from daemon.deploys.projects.checkpoints import lock_of
-from daemon.deploys.projects.records import read_record
+from daemon.deploys.projects.records import read_record, store_record
 from daemon.deploys.projects.reports import ProjectReport
 from daemon.deploys.restarts import follow_restart
 from daemon.deploys.steps.rollouts import follow_release
@@ -45,6 +46,11 @@ async def accept_switch(services: AppComponents, project: str, action: Action) -
     return Work(f"project.{action}", subject, run, failure_event="project.failed", keeps_releases=False)
 
 
+async def start_service(services: AppComponents, project: str, app: str, report: ProjectReport) -> None:
+    """Start one service for a deploy that holds the project's lock, and put its state in the report."""
+    await _Switch(services, project, "start", report).switch(app)
+
+
 class _Switch:
     """One stop, start or restart of a project, under its lock. A service that fails does not hold up the others."""
 
@@ -56,11 +62,14 @@ class _Switch:
 
     async def run(self) -> ProjectLine:
         report, apps = self._report, members_of(self._services.ledger.state, self._project)
-        recorded = read_record(self._services, self._project).after
-        after = predecessors({app: [each for each in recorded.get(app, ()) if each in apps] for app in apps})
+        record, stopped = read_record(self._services, self._project), []
+        after = predecessors({app: [each for each in record.after.get(app, ()) if each in apps] for app in apps})
         if self._action == "stop":
             after = {app: {other for other in apps if app in after[other]} for app in apps}
-        await each_after(after, self._switch)
+            is_stopped = self._services.ledger.state.runs.is_stopped
+            stopped = sorted(app for app in apps if app in record.stopped or not is_stopped(app))
+        await store_record(self._services, self._project, replace(record, stopped=stopped))
+        await each_after(after, self.switch)
         failed = [report.service_of(app) for app in apps if report.states[app][0] == "failed"]
         text = f"the {self._action} of {', '.join(failed)} failed" if failed else _DONE[self._action]
         results = [report.result(report.service_of(app), app) for app in apps]
@@ -69,7 +78,7 @@ class _Switch:
             line["warnings"], line["access"] = [], []  # they are about services that should be running
         return line
 
-    async def _switch(self, app: str) -> None:
+    async def switch(self, app: str) -> None:
         state: ServiceState
         try:
             problem = await (self._stop(app) if self._action == "stop" else self._start(app))

@@ -56,6 +56,8 @@ from scheduler.volumes.tools.worker import marks
 
 TAR = "application/x-tar"
 
+CHECK_EVERY_BYTES = 8 << 20
+
 
 async def list_volumes(call: Call) -> Volumes:
     app = _given(call, "app")
@@ -129,9 +131,11 @@ async def import_volume(call: Call) -> Lines[VolumeProgress]:
 
     async def body() -> AsyncIterator[bytes]:
         nonlocal size_bytes, head
-        size_bytes = 0
+        size_bytes, checked_bytes, before = 0, size_bytes, current_view(services)
         async for piece in call.request.stream():
             size_bytes += len(piece)
+            if size_bytes > checked_bytes + CHECK_EVERY_BYTES:  # a pipe has no size; `before` lacks the upload itself
+                requests.check_import_room(before, {app: (checked_bytes := size_bytes)})
             head += piece[: marks.HEAD_BYTES - len(head)]
             yield piece
         await call.auth.check_still(call.principal)

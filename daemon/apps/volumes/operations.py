@@ -162,6 +162,8 @@ class Operations:
         job = await context.contents.job(self._folders, has_owners=has_owners)
         ownership = (before.ownership if before else None) or Ownership(0, 0, 0o755)
         room_bytes = max(0, context.core.headroom.disk_use().free_bytes - SPARE_BYTES)
+        # The mirror needs as much again, and can use the space of the archive, which is deleted.
+        room_bytes = min(room_bytes, (room_bytes + await context.repositories.upload_size(upload)) // 2)
         async with context.repositories.read_upload(upload) as archive:
             has_files, is_exact = await context.tools.unpack(
                 job, archive, place.content, room_bytes, ownership if has_owners else None

@@ -64,11 +64,14 @@ class Repositories:
     @asynccontextmanager
     async def read_upload(self, upload_id: str) -> AsyncIterator[AsyncIterator[bytes]]:
         """Open an uploaded archive for reading. Raises MissingError if it does not exist."""
-        size_bytes = await self._uploads.size(_checked(upload_id))
-        if size_bytes is None:
-            raise MissingError("the uploaded archive no longer exists", hint="import it again")
-        async with aclosing(self._uploads.chunks(upload_id, size_bytes)) as chunks:
+        async with aclosing(self._uploads.chunks(upload_id, await self.upload_size(upload_id))) as chunks:
             yield chunks
+
+    async def upload_size(self, upload_id: str) -> int:
+        """Return the bytes of an uploaded archive. Raises MissingError if it does not exist."""
+        if (size_bytes := await self._uploads.size(_checked(upload_id))) is None:
+            raise MissingError("the uploaded archive no longer exists", hint="import it again")
+        return size_bytes
 
     async def delete_upload(self, upload_id: str) -> None:
         """Delete an uploaded archive. It is safe to repeat."""

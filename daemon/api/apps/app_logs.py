@@ -32,7 +32,7 @@ async def app_logs(call: Call) -> Lines[LogLineDocument]:
     name, replica_id = call.path("name"), call.query("replica")
     check_log_names(name, replica_id)
     follow = call.is_set("follow")
-    request = LogsRequest(name, replica_id, line_count(call.query("lines", "100"), follow=follow), follow)
+    request = LogsRequest(name, replica_id, line_count(call.query("lines", "100"), least=0), follow)
     if request.follow and name not in call.services.ledger.state.apps:
         raise MissingError(
             f"app {name!r} not found",
@@ -86,9 +86,8 @@ async def stream_logs(services: Services, request: LogsRequest, emit: Emit[LogLi
         raise MissingError(f"app {request.app!r} not found, and it left no logs", hint="see `freecloud apps list`")
 
 
-def line_count(text: str, *, follow: bool = False) -> int:
-    """Read the parameter `lines`. A client that follows the log may want none of the old ones."""
-    least = 0 if follow else 1
+def line_count(text: str, *, least: int = 1) -> int:
+    """Read the parameter `lines`."""
     if not (text.isascii() and text.isdigit() and len(text) < 8) or not least <= int(text) <= LOG_LINES_MAX:
         raise UsageError(f"lines must be a number from {least} to {LOG_LINES_MAX}, not {text!r}")
     return int(text)

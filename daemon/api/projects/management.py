@@ -89,7 +89,7 @@ def _service(services: Services, manifest: Manifest) -> ProjectService:
 
 async def project_logs(call: Call) -> Lines[ProjectLogLine]:
     services, follow = call.services, call.is_set("follow")
-    lines = line_count(call.query("lines", "100"), follow=follow)
+    lines = line_count(call.query("lines", "100"), least=0)
     apps, writing = list(members_of(services.ledger.state, call.path("name"))), trio.Lock()
 
     async def relay(app: str, emit: Emit[ProjectLogLine]) -> None:

@@ -185,7 +185,7 @@ def _builds(local: LocalProject) -> list[tuple[PlannedApp, dict[str, Any]]]:
     for app in translate(replace(local.project, services=services), Facts()).apps:
         if (container := app.manifest.container) is not None and (build := container.dockerfile) is not None:
             dockerfile = {
-                "path": build.path,
+                **({"text": build.text} if build.text else {"path": build.path}),
                 "context": build.context,
                 "target": build.target,
                 "args": dict(build.args),

@@ -53,7 +53,7 @@ def build_locally(
         without: The files with secrets, and the data folders, that must not reach the image, with the reasons.
     """
     program, dockerfile = find_builder(), dockerfile_of(manifest)
-    if not (source / dockerfile.path).is_file():
+    if not dockerfile.text and not (source / dockerfile.path).is_file():
         hint = "`dockerfile:` is relative to the source folder"
         raise UsageError(f"{source / dockerfile.path} does not exist", hint=hint)
     architectures = mesh_architectures(client, manifest)
@@ -89,7 +89,9 @@ def copy_context(
                     with path.open("wb") as copy:
                         shutil.copyfileobj(file, copy)
                     path.chmod(member.mode)
-    outside = shutil.copyfile(top / dockerfile.path, into / "Dockerfile")  # the context may ignore it
+    outside = into / "Dockerfile"  # the context may ignore it
+    outside.write_bytes(dockerfile.text.encode() or (top / dockerfile.path).read_bytes())
+    (top / dockerfile.context).mkdir(parents=True, exist_ok=True)  # an inline Dockerfile may copy nothing
     return outside, prepare_context(top, dockerfile.path, dockerfile.context)
 
 

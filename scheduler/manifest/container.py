@@ -170,7 +170,9 @@ def _dockerfile(top: Section) -> Dockerfile:
             raise mistake(node, "dockerfile cannot be false", hint="remove it")
         is_default = node.kind is ScalarKind.FLAG
         return Dockerfile() if is_default else Dockerfile(inner_path(top, "dockerfile", "", "Dockerfile"))
-    section = Section(node, "dockerfile", ("path", "context", "target", "args"))
+    section = Section(node, "dockerfile", ("path", "context", "target", "args", "text"))
+    if section.has("path") and section.has("text"):
+        raise mistake(section.node_of("text"), "give dockerfile.path or dockerfile.text, not both")
     context = inner_path(section, "context", ".", "backend")
     args = []
     for key, value in pairs_of(section.node_of("args"), "dockerfile.args", 200) if section.has("args") else ():
@@ -182,6 +184,7 @@ def _dockerfile(top: Section) -> Dockerfile:
         context=context,
         target=_matching(section, "target", re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,127}"), "production"),
         args=tuple(sorted(args)),
+        text=text_of(section.node_of("text"), "dockerfile.text", bytes_max=16_384) if section.has("text") else "",
     )
 
 

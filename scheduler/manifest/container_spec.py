@@ -56,6 +56,7 @@ class Dockerfile:
     context: str = "."
     target: str = ""
     args: tuple[tuple[str, str], ...] = ()
+    text: str = added(30, "")  # the file's content; `path` then only names it in messages
 
 
 @dataclass(frozen=True, slots=True)

@@ -627,6 +627,7 @@ def fit_to_level(manifest: Manifest, level: int) -> Manifest:
 
 def _require_container_level(container: Container, level: int) -> None:
     _require_level({"image": container.image, "dockerfile": container.dockerfile}, level, CONTAINERS_LEVEL)
+    _require_level({"dockerfile.text": container.dockerfile and container.dockerfile.text}, level, DEFAULTS_LEVEL)
     _require_level({"ulimits": container.ulimits, "restart.policy": container.may_complete}, level, DEFAULTS_LEVEL)
     ports = {"publish: PORT/udp": container.udp_ports, "publish: ADDRESS:PORT": container.port_hosts}
     _require_level(ports, level, UDP_LEVEL)

@@ -190,7 +190,8 @@ def _networks(networks: dict[str, tuple[str, ...]]) -> str:
 def _dockerfile(file: Dockerfile) -> str:
     if file == Dockerfile(file.path):
         return file.path
-    fields = {"path": file.path, "context": file.context, "target": file.target, "args": dict(file.args)}
+    source = {"text": file.text} if file.text else {"path": file.path}
+    fields = {**source, "context": file.context, "target": file.target, "args": dict(file.args)}
     return _mapping({key: value for key, value in fields.items() if value})
 
 

@@ -86,6 +86,7 @@ def test_an_ordinary_user_runs_builds_and_snapshots_containers(tmp_path: Path) -
         node = UsersNode(vm)
         node.install()
         node.check_image()
+        node.check_copies_and_datagrams()
         node.check_volume()
         node.check_build_and_services()
         node.check_removal()
@@ -137,6 +138,12 @@ class UsersNode:
         self.sh(f"kill -KILL {pid}")
         self.vm.wait(f"! test -d /proc/{pid}")
         assert self.page("web") == run
+
+    def check_copies_and_datagrams(self) -> None:
+        self.sh("freecloud apps cp pass web:/data/own && freecloud apps cp web:/data/own/pass back && cmp pass back")
+        assert self.inside("web", "stat -c %U /data/own/pass") == "app"
+        self.inside("web", "timeout 2 busybox nslookup a.test 10.0.2.2:5399; true")
+        self.vm.wait(f"grep -r 'dropped a datagram to port 5399 of the node' {self.home}/logs")
 
     def check_volume(self) -> None:
         self.inside("web", "su app -c 'echo first > /data/own/row'")

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import os
 import pty
+import select
+import shlex
 import shutil
 import subprocess
+import tarfile
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,6 +19,7 @@ from tests.acceptance.test_projects import MISSING, deploy, inside, projects, re
 from tests.e2e import images, registry
 from tests.e2e.cluster import Cluster, Done, cluster, command_environment
 from tests.tools.schema_check import misfits_printed
+from tests.unit.scheduler_runtime.targets import require_own_network
 
 pytestmark = [pytest.mark.nightly, pytest.mark.skipif(bool(MISSING), reason=MISSING or "")]
 
@@ -83,7 +87,7 @@ def test_a_project_is_stopped_started_and_deployed_without_its_registry(
     assert "left out db.cap_add=SYS_TIME" in again.err
 
 
-def test_a_stopped_project_stays_stopped_and_quiet_through_a_reboot_and_a_deploy(
+def test_a_stopped_project_stays_quiet_through_a_reboot_and_a_deploy_starts_it(
     setting: tuple[Cluster, registry.Registry], tmp_path: Path
 ) -> None:
     text = SHOP.replace("[db]", "{job: {condition: service_completed_successfully}}").replace("\nvolumes:", JOB)
@@ -99,7 +103,18 @@ def test_a_stopped_project_stays_stopped_and_quiet_through_a_reboot_and_a_deploy
     assert replicas(node, "shop-web") != before
     replica = replicas(node, "shop-web")[0][0]
     assert succeeded(node.run("apps", "logs", "shop-web", "--replica", replica, "--tail", "1")).out.count("\n") == 1
+    for command in (("apps", "logs", "shop-web"), ("projects", "logs", "shop")):
+        assert succeeded(node.run(*command, "--tail", "0")).out == ""
     assert succeeded(node.run("projects", "logs", "shop", "--tail", "all")).out.count(" 3\n") == 4
+
+    with node.begin("apps", "logs", "shop-web", "--tail", "0", "-f") as following:
+        assert following.stdout is not None
+        try:
+            while not select.select([following.stdout], [], [], 0.2)[0]:
+                inside(node, "shop-web", "sh", "-c", "echo fresh > /proc/1/fd/1")
+            assert "fresh" in following.stdout.readline()
+        finally:
+            following.terminate()
 
     warnings = node.status()["warnings"]
     assert succeeded(node.run("projects", "stop", "shop")).err.count("warning") == 0
@@ -108,9 +123,12 @@ def test_a_stopped_project_stays_stopped_and_quiet_through_a_reboot_and_a_deploy
     assert [each["state"] for each in projects(node, "list")["projects"]] == ["stopped"]
     assert set(node.status()["warnings"]) <= set(warnings)
     assert node.client.get("/v1/alerts")["alerts"] == []
-    assert set(deploy(node, write(shop, {"compose.yaml": text.replace("yes", "no")})).values()) == {"stopped"}
-    assert states(projects(node, "start", "shop")) == running
-    assert inside(node, "shop-db", "cat", "/data/order").split()[-5:] == ["-web", "-db", "db", "job", "web"]
+    new = f'\n  new: {{image: "box:1", command: [sh, -c, "{RUN}", new], volumes_from: [web]}}\nvolumes:'
+    text = text.replace("yes", "no").replace("\nvolumes:", new)
+    assert deploy(node, write(shop, {"compose.yaml": text})) == running | {"new": "healthy"}
+    assert inside(node, "shop-db", "cat", "/data/order").split()[-6:] == ["-web", "-db", "db", "job", "web", "new"]
+    succeeded(node.run("apps", "stop", "shop-new"))
+    assert deploy(node, shop)["new"] == "stopped"
 
     setting[1].stop()
     other = write(shop, {"compose.yaml": text.replace("box:1", "box:2")})
@@ -135,6 +153,65 @@ def test_an_import_that_cannot_fit_is_refused_before_its_upload(
         assert done.status and "into the volumes of big-web" in done.err and "uploading" not in done.err, done.err
     assert node.client.get("/v1/volumes")["volumes"] == []
     assert node.client.post("/v1/imports/check", {"sizes": {"big-web": 1}}) == {"nodes": {"big-web": node.name}}
+
+
+def test_a_piped_or_compressed_import_that_cannot_fit_leaves_the_volume_and_the_disk(tmp_path: Path) -> None:
+    require_own_network()  # and with it mounts of its own
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=700m,mode=711", "none", tmp_path], check=True)
+    try:
+        with cluster(tmp_path) as mesh:
+            [node], kept = mesh.start(1), write(tmp_path / "kept", {"row": "old"})
+            succeeded(node.run("volumes", "import", "notes/data", str(kept), "--create"))
+            command = shlex.join([*node.command, "volumes", "import", "notes/data", "-"])
+            header = tarfile.TarInfo("large")
+            header.size = 300 << 20
+            (tmp_path / "header").write_bytes(header.tobuf())
+            for content, reason in (
+                ("(cat header; yes | head -c 301M) | gzip -1", "the unpacked files are larger than the limit"),
+                ("cat header /dev/urandom", "into the volumes of notes"),
+            ):
+                environment = command_environment(node.home, node.environment)
+                done = subprocess.run(
+                    ["sh", "-c", f"{content} | {command}"],
+                    cwd=tmp_path,
+                    env=environment,
+                    capture_output=True,
+                    text=True,
+                )
+                assert done.returncode and reason in done.stderr, done.stderr
+                assert shutil.disk_usage(tmp_path).free > 400 << 20
+            succeeded(node.run("volumes", "export", "notes/data", "-o", str(tmp_path / "out.tar")))
+            assert subprocess.check_output(["tar", "-xOf", tmp_path / "out.tar"]) == b"old"
+    finally:
+        subprocess.run(["umount", "-l", tmp_path], check=True)
+
+
+def test_an_inline_dockerfile_an_unusual_signal_and_no_network_work_and_a_clash_names_another_port(
+    setting: tuple[Cluster, registry.Registry], tmp_path: Path
+) -> None:
+    node = setting[0].nodes[0]
+    port = node.addresses["ingress"].rpartition(":")[2]
+    text = f"""
+    services:
+      web:
+        build: {{dockerfile_inline: "FROM box:1\\nCOPY page /www/index.html"}}
+        command: [httpd, -f, -p, '8000', -h, /www]
+        ports: ["{port}:8000"]
+      alone:
+        build: {{context: empty, dockerfile_inline: "FROM box:1\\nRUN echo built > /made"}}
+        command: [sh, -c, "trap 'echo got PWR; exit' PWR; sleep 3600 & wait"]
+        network_mode: none
+        stop_signal: SIGPWR
+    """
+    (folder := write(tmp_path / "own", {"compose.yaml": text, "page": "inline"})).joinpath("empty").mkdir()
+    hint = f'in a compose file write "8080:8000" in place of "{port}:8000"'
+    assert hint in (plan := succeeded(node.run("deploy", str(folder), "--compose", "--plan"))).out + plan.err
+    assert hint in succeeded(node.run("deploy", str(folder), "--compose")).err
+    assert node.get("own-web")[2] == b"inline"
+    seen = inside(node, "own-alone", "sh", "-c", "cat /made; wget -qO- web:8000 2>&1; true")
+    assert seen.startswith("built\n") and "bad address" in seen
+    succeeded(node.run("apps", "stop", "own-alone"))
+    assert "got PWR" in node.run("apps", "logs", "own-alone").out
 
 
 def test_files_are_copied_and_users_chosen_in_a_container_on_another_node(

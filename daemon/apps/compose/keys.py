@@ -32,6 +32,8 @@ class Keys:
         refused = {name: hint for names, hint in self.refused.items() for name in names.split()}
         check_keys(node, (*self.read.split(), *ignored, *refused), report)
         for name, entry in node.entries().items():
+            if (name, entry.value) == ("network_mode", "none"):
+                continue  # `read_networks` reads it
             if name in refused and not _is_default(name, entry):
                 refuse = report.unsupported if _is_optional(name, entry) else report.refuse
                 refuse(entry.place, entry.key, "not supported", refused[name])
@@ -73,7 +75,7 @@ SERVICE = Keys(
     read="image build command entrypoint environment env_file secrets configs volumes tmpfs ports networks links "
     "container_name hostname extra_hosts depends_on healthcheck user working_dir read_only init stop_signal "
     "stop_grace_period cap_add cap_drop shm_size platform scale deploy cpus mem_limit profiles extends "
-    "mem_reservation restart ulimits",
+    "mem_reservation restart ulimits volumes_from",
     ignored="expose labels label_file annotations security_opt sysctls dns dns_opt dns_search domainname "
     "logging tty stdin_open attach develop pull_policy pull_refresh_after mem_swappiness "
     "memswap_limit oom_kill_disable oom_score_adj pids_limit cpu_count cpu_percent cpu_shares cpu_quota cpu_period "
@@ -86,7 +88,6 @@ SERVICE = Keys(
         "runtime isolation credential_spec": "containers run on Linux, with runc",
         "mac_address": "a container has no fixed address",
         "group_add": "name the group in `user`",
-        "volumes_from": "mount the same named volumes in both services",
         "external_links": f"write {EXTENSION}: {{uses: {{HOST: APP}}}}",
         "use_api_socket": "the nodes do not run Docker",
         "pre_start post_start pre_stop": "use a service that must complete, or the entrypoint",
@@ -95,10 +96,9 @@ SERVICE = Keys(
 )
 BUILD = Keys(
     "build.",
-    read="context dockerfile target args",
+    read="context dockerfile dockerfile_inline target args",
     ignored="labels tags cache_from cache_to no_cache no_cache_filter pull platforms provenance sbom shm_size ulimits",
     refused={
-        "dockerfile_inline": "save it as a Dockerfile",
         "additional_contexts ssh secrets entitlements privileged network extra_hosts isolation": (
             "build the image yourself, and name it in `image`"
         ),

@@ -9,6 +9,7 @@ import heapq
 import posixpath
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from types import MappingProxyType
 
 from daemon.apps.compose import keys
@@ -17,11 +18,11 @@ from daemon.apps.compose.files import Files, argument, folder_of, path_of
 from daemon.apps.compose.inactive import mounted_folders, secret_files
 from daemon.apps.compose.mounts import MountReader
 from daemon.apps.compose.names import app_name, project_name
-from daemon.apps.compose.network import Memberships, read_networks, read_ports
+from daemon.apps.compose.network import read_networks, read_ports
 from daemon.apps.compose.nodes import Lookup, Node, Scope
 from daemon.apps.compose.plan import Condition, Dependency
 from daemon.apps.compose.problems import EVERY_OPTIONAL, Report, is_named, printable
-from daemon.apps.compose.project import Project, Service
+from daemon.apps.compose.project import MountKind, Project, Service
 from daemon.apps.compose.settings import SettingsReader
 from daemon.apps.compose.sources import PathKind, Source, Variables
 from daemon.apps.compose.translation import check_manifests
@@ -132,7 +133,7 @@ def read_project(
         files=tuple(map(path_of, nodes)),
         documents=files.document_paths,
         secret_files=secret_files(files, top, inactive.values(), folder),
-        services=_ordered(services, report),
+        services=_with_inherited_mounts(_ordered(services, report)),
         inactive=tuple(inactive),
         inactive_apps=frozenset(_inactive_app(project, key, node) for key, node in inactive.items()),
         inactive_folders=mounted_folders(files, top, inactive, project),
@@ -201,10 +202,11 @@ def _service(name: str, node: Node, top: Node, active: Collection[str], files: F
     settings = SettingsReader(name, node, files).read() | environment.settings
     if mounts.tmpfs:
         settings["tmpfs"] = next(iter(mounts.tmpfs.values())).made(list(mounts.tmpfs.values()))
-    networks = Memberships()
+    networks = None
     with report.collecting():
         networks = read_networks(name, node, top, report)
-    links, dependencies = _dependencies(name, node, top, active, report)
+    sources = _volume_sources(node, report)
+    links, dependencies = _dependencies(name, node, top, active, sources, report)
     ports, overrides = read_ports(name, node, report), dict(node.at(keys.EXTENSION).entries())
     for key in overrides.keys() & {"project", "source"}:
         refused = overrides.pop(key)
@@ -217,9 +219,10 @@ def _service(name: str, node: Node, top: Node, active: Collection[str], files: F
         secrets=environment.secrets,
         mounts=(*mounts.mounts.values(), *environment.mounts),
         ports=ports,
-        networks=networks.aliases,
-        named_networks=frozenset(networks.named),
-        is_internal=bool(networks.aliases) and networks.internal >= networks.aliases.keys(),
+        networks=networks.aliases if networks else {},
+        named_networks=frozenset(networks.named if networks else ()),
+        is_internal=networks is not None and networks.is_internal,
+        volumes_from=tuple((source, is_read_only) for source, (_, is_read_only) in sources.items()),
         links=links,
         dependencies=dependencies,
         is_job=flag_of(overrides.pop("job", None)),
@@ -227,11 +230,41 @@ def _service(name: str, node: Node, top: Node, active: Collection[str], files: F
     )
 
 
+def _volume_sources(service: Node, report: Report) -> dict[str, tuple[Node, bool]]:
+    """Read `volumes_from`. Return each service with its item, and whether it has `:ro`."""
+    found = {}
+    with report.collecting():
+        for item in service.at("volumes_from").items():
+            if item.text().startswith("container:"):
+                raise item.refusal("a container outside the project is not supported", "name a service")
+            if not (parts := re.fullmatch(r"(?:service:)?([^:]+)(?::(ro|rw))?", item.text())):
+                raise item.invalid("SERVICE or SERVICE:ro")
+            found[parts[1]] = item, parts[2] == "ro"
+    return found
+
+
+def _with_inherited_mounts(services: dict[str, Service]) -> dict[str, Service]:
+    """Apply `volumes_from` to services that are in order. `VolumePlan` adds the anonymous volumes, which it names."""
+    for name, service in services.items():
+        mounts = {each.target: each for each in service.mounts}
+        for source, is_read_only in reversed(service.volumes_from):
+            for each in services[source].mounts if source in services else ():
+                if each.kind is not MountKind.ANONYMOUS:
+                    mounts.setdefault(each.target, replace(each, read_only=each.read_only or is_read_only))
+        services[name] = replace(service, mounts=tuple(mounts.values())) if service.volumes_from else service
+    return services
+
+
 def _dependencies(
-    name: str, service: Node, top: Node, active: Collection[str], report: Report
+    name: str,
+    service: Node,
+    top: Node,
+    active: Collection[str],
+    sources: Mapping[str, tuple[Node, bool]],
+    report: Report,
 ) -> tuple[dict[str, str], tuple[Dependency, ...]]:
-    """Read `links` and `depends_on`. A link is also a dependency."""
-    links, needed, dependencies = {}, {}, []
+    """Read `links` and `depends_on`. A link and each of the `sources` of volumes is also a dependency."""
+    links, needed, dependencies = {}, {name: item.made(None) for name, (item, _) in sources.items()}, []
     with report.collecting():
         for item in service.at("links").items():
             other, _, alias = item.text().partition(":")

@@ -26,6 +26,7 @@ OTHER_PROTOCOLS = frozenset({
 HOST_NAMES_MAX = 64
 
 _WEB_KEYS = ("domains", "sticky", "http", "url_variable", "port")
+_DNS_SERVER = re.compile(r"unbound|dnscrypt|dnsmasq|dnsproxy|stubby|coredns|bind9|knot-resolver|pdns|powerdns")
 _RANGE = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?")
 
 
@@ -89,10 +90,19 @@ class Memberships:
         self.named: set[str] = set()
         self.internal: set[str] = set()
 
+    @property
+    def is_internal(self) -> bool:
+        """Whether no network leads out, which is also so with `network_mode: none`."""
+        return self.internal >= self.aliases.keys()
+
 
 def read_networks(name: str, service: Node, top: Node, report: Report) -> Memberships:
     own = [node for key in ("container_name", "hostname") if (node := service.get(key)) and node.text()]
     networks = Memberships()
+    if service.at("network_mode").value == "none":
+        if service.at("networks").entries():
+            raise service.at("networks").refusal("a service with `network_mode: none` cannot join a network")
+        return networks
     for key, membership in (service.at("networks").entries() or {"default": service.made(None)}).items():
         with report.collecting():
             if key != "default" and key not in top.at("networks").entries():
@@ -116,7 +126,8 @@ def port_settings(service: Service, report: Report) -> Settings:
     """Choose the app's kind and main port, and publish its ports."""
     wanted = () if service.is_internal else service.ports
     if service.is_internal and service.ports:
-        what = f"{service.name} is only on internal networks, so its ports are not published, as in Docker"
+        state = "is only on internal networks" if service.networks else "has no network"
+        what = f"{service.name} {state}, so its ports are not published, as in Docker"
         report.note(service.ports[0].node.place, what)
     ports = [port for port in wanted if not port.is_udp]
     speaks_http = [
@@ -150,6 +161,19 @@ def _published(ports: Collection[Port], report: Report) -> list[Port]:
             cure = "remove the addresses to open it at all of them"
             report.note(port.node.place, f"port {name} is opened only at {first.host}, and not at {port.host}; {cure}")
     return list(found.values())
+
+
+def note_udp_servers(services: Mapping[str, Service], report: Report) -> None:
+    """Warn about the services that seem to serve UDP to others on their networks."""
+    for service in services.values():
+        others = (each for each in services.values() if each is not service)
+        has_peers = service.named_networks or any(each.networks.keys() & service.networks for each in others)
+        exposed = service.node.at("expose").value
+        is_exposed = isinstance(exposed, list) and any(str(each.value).endswith("/udp") for each in exposed)
+        is_dns = (image := service.settings.get("image")) is not None and _DNS_SERVER.search(image.text())
+        if has_peers and (is_exposed or is_dns or any(port.is_udp for port in service.ports)):
+            cure = "for UDP, publish the port, list it in the node's --local-ports, and send to 10.0.2.2"
+            report.note(service.node.place, f"other services reach {service.name} by its name only over TCP; {cure}")
 
 
 def host_names(service: Service, services: Mapping[str, Service], silent: Collection[str], report: Report) -> Settings:

@@ -75,6 +75,7 @@ class Service:
     overrides: dict[str, Node]  # the manifest keys of `x-freecloud`
     named_networks: frozenset[str] = frozenset()  # those of `networks` that are external or have a `name`
     is_internal: bool = False  # all its networks are
+    volumes_from: tuple[tuple[str, bool], ...] = ()  # services, each with whether its mounts are read-only here
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,10 +16,12 @@ from daemon.apps.compose.values import bytes_of, flag_of, integer_of, number_of,
 from scheduler.manifest.container_spec import CAPABILITIES, HOST_GATEWAY, ULIMITS
 from scheduler.manifest.manifest import GRACE_S_MAX, MIB
 from scheduler.manifest.resources import MEMORY_BYTES_MIN
+from scheduler.manifest.stop import LINUX_SIGNALS
 
 Settings = dict[str, Node]
 
-_SIGNALS = {"1": "SIGHUP", "2": "SIGINT", "3": "SIGQUIT", "10": "SIGUSR1", "12": "SIGUSR2", "15": "SIGTERM"}
+_SIGNALS = {str(number): name for number, name in enumerate(LINUX_SIGNALS, 1)}
+_REAL_TIME_SIGNAL = re.compile(r"(SIG)?RTM(IN|AX)([+-][0-9]{1,2})?|3[4-9]|[45][0-9]|6[0-4]", re.IGNORECASE)
 _DEFAULT_IN_DOCKER = ("AUDIT_WRITE", "MKNOD")  # without effect in a user namespace
 _TEXTS = {"user": "user", "working_dir": "workdir", "hostname": "hostname", "platform": "platform"}
 
@@ -57,13 +59,16 @@ class SettingsReader:
                 raise self._service.refusal("the service has neither `image` nor `build`")
             return {"image": image.made(image.text())}
         keys.BUILD.check(build, self._report, self._name)
-        if build.get("dockerfile_inline"):
-            return {}
         context = self._files.existing(build.get("context") or build.made("."), PathKind.FOLDER, PathKind.EMPTY_FOLDER)
         file = build.get("dockerfile") or build.made("Dockerfile")
-        file = file.made(posixpath.normpath(posixpath.join(context, file.text())))
-        path = self._files.existing(replace(file, scope=Scope(".", file.scope.lookup)), PathKind.FILE)
-        entries = {"path": file.made(path), "context": build.made(context)}
+        if (inline := build.get("dockerfile_inline")) and inline.text():
+            if build.get("dockerfile"):
+                raise inline.refusal("give `dockerfile` or `dockerfile_inline`, not both")
+            entries = {"text": inline.made(inline.text()), "context": build.made(context)}
+        else:
+            file = file.made(posixpath.normpath(posixpath.join(context, file.text())))
+            path = self._files.existing(replace(file, scope=Scope(".", file.scope.lookup)), PathKind.FILE)
+            entries = {"path": file.made(path), "context": build.made(context)}
         if (target := build.get("target")) and target.text():
             entries["target"] = target.made(target.text())
         if args := variables_of(build.at("args")):
@@ -163,6 +168,9 @@ class SettingsReader:
         stop = {}
         if (node := self._service.get("stop_signal")) and node.text():
             stop["signal"] = node.made(_SIGNALS.get(node.text(), node.text()))
+            if _REAL_TIME_SIGNAL.fullmatch(node.text()):
+                self._report.note(node.place, f"{node.key} is changed to SIGTERM, because it is a real-time signal")
+                stop["signal"] = node.made("SIGTERM")
         if node := self._service.get("stop_grace_period"):
             stop["grace"] = self._duration(node, 0, GRACE_S_MAX)
         if "signal" in stop and stop["signal"].text().upper() in ("SIGKILL", "KILL", "9"):

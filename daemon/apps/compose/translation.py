@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from daemon.apps.compose.keys import EXTENSION
-from daemon.apps.compose.network import host_names, port_settings
+from daemon.apps.compose.network import host_names, note_udp_servers, port_settings
 from daemon.apps.compose.nodes import Node
 from daemon.apps.compose.plan import Condition, Facts, PlannedApp, Translation
 from daemon.apps.compose.problems import Report
@@ -78,6 +78,7 @@ class _Translator:
                 with self._report.collecting():
                     apps.append(self._app(service))
         self._check_ports(apps)
+        note_udp_servers(project.services, self._report)
         self._volumes.note_unused([app.manifest for app in apps])
         needed = {each for app in apps for path in app.paths for each in (path, *parents(path))}
         folders = [each for each in self._volumes.folders() if each not in needed]
@@ -188,7 +189,7 @@ class _Translator:
             names = re.findall(r"\$\{([\w.]+)", node.masked or "")
             if may_hold_secret(path) and any(name == "..." or is_secret_name(name) for name in names):
                 what = f"{node.key} contains a variable, whose value the manifest stores unencrypted"
-                cure = "" if "args" in path else "; for a password, use `environment` and sh -c '... $$NAME'"
+                cure = "" if "dockerfile" in path else "; for a password, use `environment` and sh -c '... $$NAME'"
                 self._report.note(node.place, what + cure)
 
 
@@ -256,5 +257,7 @@ def _scalars(node: Node, path: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...
 def _paths(manifest: Manifest) -> tuple[str, ...]:
     assert manifest.container is not None
     dockerfile, files = manifest.container.dockerfile, manifest.container.files
-    built = (dockerfile.context, dockerfile.path) if dockerfile else ()
+    built = (
+        () if not dockerfile else (dockerfile.context,) if dockerfile.text else (dockerfile.context, dockerfile.path)
+    )
     return tuple(sorted({*built, *(source for _, source in files)}))

@@ -163,12 +163,21 @@ class VolumePlan:
     def _classify(self) -> None:
         by_volume: dict[str, list[Use]] = {}
         settled = self._settle_binds()
+        anonymous: dict[str, list[Mount]] = {}  # by service
         for service in self._project.services.values():
-            for mount in (*service.mounts, *self._image_volumes(service)):
+            inherited = {
+                each.target: replace(each, read_only=each.read_only or is_read_only)
+                for source, is_read_only in service.volumes_from
+                for each in anonymous.get(source, ())
+                if each.target not in _taken_paths(service)
+            }
+            own = (each for each in self._image_volumes(service) if each.target not in inherited)
+            for mount in (*service.mounts, *inherited.values(), *own):
                 if mount.kind in BIND_KINDS and mount.source in settled:
                     continue
                 if mount.kind is MountKind.ANONYMOUS:
-                    mount = replace(mount, volume=self._anonymous(service, mount.target))
+                    mount = replace(mount, volume=mount.volume or self._anonymous(service, mount.target))
+                    anonymous.setdefault(service.name, []).append(mount)
                 (by_volume.setdefault(mount.volume, []) if mount.volume else self._shipped).append((service, mount))
         for name, uses in by_volume.items():
             named = [mount for _, mount in uses if mount.kind in _NAMED]

@@ -64,7 +64,7 @@ def is_secret_name(name: str) -> bool:
 
 
 def may_hold_secret(path: Path) -> bool:
-    return path[-1] in COMMANDS or path[:2] == ("dockerfile", "args")
+    return path[-1] in COMMANDS or path[:2] in (("dockerfile", "args"), ("dockerfile", "text"))
 
 
 def text_of(lines: list[Line]) -> str:

@@ -22,6 +22,11 @@ _STANDARD = "tag:yaml.org,2002:"
 _TAGS = (RESET, OVERRIDE, "!", *(_STANDARD + name for name in ("str", "int", "float", "bool", "null", "map", "seq")))
 _NULLS = ("", "~", "null", "Null", "NULL")
 _STRAY = "\U0010fffd"  # stands for a byte that is not UTF-8, which only a comment may contain
+_ANCHOR = re.compile(r"(?<![^\s\[{,])[&*][\w./@+-]+", re.ASCII)
+_ESCAPES = {ord(char): f"-0nchor{ord(char)}-" for char in "./@+"}
+_ESCAPED = re.compile(r"-0nchor(43|46|47|64)-")
+"""libyaml allows fewer characters in an anchor than YAML does. Whatever looks like one is escaped for the parser."""
+
 _UNPRINTABLE = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ufffe\uffff]")
 
 
@@ -37,7 +42,9 @@ def parse_documents(text: str, file: str, budget: Budget) -> list[Node]:
     """Return the documents of a file that are not empty."""
     if found := _UNPRINTABLE.search(text):
         raise refusal(Place(file, text.count("\n", 0, found.start()) + 1), "", "control characters are not allowed")
-    events = yaml.parse(STRAY_BYTE.sub(_STRAY, text), Loader=yaml.CSafeLoader)
+    escaped = text if _ESCAPED.search(text) else _ANCHOR.sub(lambda found: found[0].translate(_ESCAPES), text)
+    events = yaml.parse(STRAY_BYTE.sub(_STRAY, escaped), Loader=yaml.CSafeLoader)
+    events = events if escaped == text else map(_unescaped, events)
     builder = _Builder(events, file, budget)
     try:
         documents = [builder.node(event, 0) for event in events if isinstance(event, yaml.NodeEvent)]
@@ -46,6 +53,12 @@ def parse_documents(text: str, file: str, budget: Budget) -> list[Node]:
     except UnicodeError:
         raise refusal(Place(file, 1), "", "invalid YAML: a tag is not valid UTF-8") from None
     return [document for document in documents if document.value is not None]
+
+
+def _unescaped(event: yaml.Event) -> yaml.Event:
+    if isinstance(event, yaml.ScalarEvent):
+        event.value = _ESCAPED.sub(lambda found: chr(int(found[1])), event.value)
+    return event
 
 
 class _Builder:

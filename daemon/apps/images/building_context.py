@@ -27,12 +27,14 @@ def encode_attributes(links: Mapping[str, str], modes: Mapping[str, int]) -> byt
     return json.dumps({"links": links, "modes": modes}, sort_keys=True).encode()
 
 
-def read_script(source: Path, dockerfile: str) -> Script:
-    """Read the Dockerfile at a path below the source.
+def read_script(source: Path, dockerfile: str, text: str = "") -> Script:
+    """Read the Dockerfile at a path below the source, unless the manifest has its text.
 
     Raises:
         UsageError: It is missing or not valid.
     """
+    if text:
+        return parse_script(dockerfile, text.encode())
     if not (source / dockerfile).is_file():
         hint = "`dockerfile` in app.yaml is relative to the source folder"
         raise UsageError(f"the source has no file {dockerfile}", hint=hint, code=INVALID)

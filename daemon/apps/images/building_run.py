@@ -89,7 +89,7 @@ class Build:
     def _prepare(self) -> tuple[Recipe, Path]:
         """Write the files that buildah reads. Blocks."""
         file, source, machine = self._file, self._folder / "source", os.uname().machine
-        script, architecture = read_script(source, file.path), ARCHITECTURES.get(machine, machine)
+        script, architecture = read_script(source, file.path, file.text), ARCHITECTURES.get(machine, machine)
         recipe = plan_build(script, file.target, dict(file.args), architecture)
         if recipe.foreign:
             why = f"this node is {architecture}, and nodes do not emulate other processors"

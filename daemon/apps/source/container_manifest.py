@@ -27,6 +27,7 @@ class Dockerfile(NamedTuple):
     context: str
     target: str
     args: dict[str, str]
+    text: str = ""  # the file's content, if the manifest has it
 
 
 def container_keys(text: str, stored: Mapping[str, str | None], *, is_detected: bool) -> dict[str, Any] | None:
@@ -61,7 +62,7 @@ def dockerfile_of(keys: Mapping[str, Any]) -> Dockerfile:
     given: dict[str, Any] = value if isinstance(value, dict) else {"path": value} if isinstance(value, str) else {}
     context = posixpath.normpath(given.get("context") or ".")
     path = posixpath.normpath(given.get("path") or posixpath.join(context, "Dockerfile"))
-    return Dockerfile(path, context, given.get("target") or "", dict(given.get("args") or {}))
+    return Dockerfile(path, context, given.get("target") or "", dict(given.get("args") or {}), given.get("text") or "")
 
 
 def apply_flags(

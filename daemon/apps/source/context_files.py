@@ -103,10 +103,11 @@ class ContainerFiles:
         build = build if isinstance(build, Mapping) else {} if build is True else {"path": build}
         context = _inner(build.get("context") or ".", "dockerfile.context")
         dockerfile = _inner(build.get("path") or f"{context}/Dockerfile", "dockerfile")
-        self._add_named(dockerfile, "`dockerfile`")
+        if not (text := _text(build.get("text"))):
+            self._add_named(dockerfile, "`dockerfile`")
         if ignore_file := ignore_file_of(self._source, dockerfile, context):
             self._add_named(ignore_file, "the build")
-        script, given = read_script(self._source, dockerfile), build.get("args")
+        script, given = read_script(self._source, dockerfile, text), build.get("args")
         arguments = {str(name): _text(value) for name, value in given.items()} if isinstance(given, Mapping) else {}
         recipes = [plan_build(script, _text(build.get("target")), arguments, each) for each in ARCHITECTURES]
         sources = [source for recipe in recipes for source in recipe.sources]

@@ -112,8 +112,8 @@ class Preparation:
     def _check_sent(self, planned: PlannedApp, manifest: Manifest) -> None:
         assert manifest.container is not None
         needed = [source for _, source in manifest.container.files]
-        if manifest.container.dockerfile is not None and planned.service not in self._request.images:
-            needed.append(manifest.container.dockerfile.path)
+        if (file := manifest.container.dockerfile) and not file.text and planned.service not in self._request.images:
+            needed.append(file.path)
         if missing := [path for path in needed if path not in self._paths]:
             raise about(planned, UsageError(f"{missing[0]} is not in the uploaded source"))
 

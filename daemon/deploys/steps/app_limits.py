@@ -124,7 +124,7 @@ def _base_images(source: Path, file: Dockerfile) -> set[str]:
     references: set[str] = set()
     for architecture in ARCHITECTURES.values():
         with suppress(UsageError):  # a build for that architecture fails in the same way, before it pulls
-            recipe = plan_build(read_script(source, file.path), file.target, dict(file.args), architecture)
+            recipe = plan_build(read_script(source, file.path, file.text), file.target, dict(file.args), architecture)
             references |= set(recipe.bases.values())
     return references
 

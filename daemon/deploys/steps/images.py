@@ -175,7 +175,7 @@ def _origin(container: Container) -> object:
 
 async def _check_source(services: AppComponents, container: Container, bundle: str | None, *, builds: bool) -> None:
     needed = [(source, "files") for _, source in container.files]
-    if builds and container.dockerfile is not None:
+    if builds and container.dockerfile is not None and not container.dockerfile.text:
         needed.insert(0, (container.dockerfile.path, "dockerfile"))
     paths = await services.bundles.inspect(bundle, folders=True) if needed and bundle else frozenset()
     for path, key in needed:

@@ -14,7 +14,7 @@ def container_inputs(container: Container, dockerfile_text: str | None) -> Conta
     if (build := container.dockerfile) is None:
         return inputs
     inputs["dockerfile"], inputs["context"] = build.path, build.context
-    if dockerfile_text is not None:
+    if (dockerfile_text := build.text or dockerfile_text) is not None:
         script = parse_script(build.path, dockerfile_text.encode())
         recipes = [plan_build(script, build.target, dict(build.args), each) for each in ARCHITECTURES.values()]
         inputs["sources"] = sorted({source for recipe in recipes for source in recipe.sources})

@@ -8,9 +8,11 @@ import pytest
 
 from cli.project.env_file import read_env_file
 from daemon.apps.compose.loading import load
+from daemon.apps.compose.plan import Facts
 from daemon.apps.compose.problems import ComposeError
 from mesh.errors import UsageError
-from tests.unit.compose.samples import problems, service, source_of, translated
+from scheduler.images.config import ImageConfig
+from tests.unit.compose.samples import apps_of, problems, service, source_of, translated
 
 GREEDY = service("cap_add: [NET_ADMIN, SYS_TIME, CHOWN]\nprivileged: true\nvolumes: [/var/run/docker.sock:/run/d.sock]")
 KEYS = ("web.cap_add=NET_ADMIN", "web.cap_add=SYS_TIME", "web.privileged", "web.volumes=/var/run/docker.sock")
@@ -37,9 +39,7 @@ def test_a_remembered_choice_covers_no_other_key() -> None:
     assert "SYS_ADMIN" in problem
 
 
-@pytest.mark.parametrize(
-    "key", ["network_mode: none", "network_mode: service:vpn", "runtime: runsc", "volumes: [/dev/null:/a]", "imag: x"]
-)
+@pytest.mark.parametrize("key", ["network_mode: service:vpn", "runtime: runsc", "volumes: [/dev/null:/a]", "imag: x"])
 def test_a_key_that_restricts_and_a_mistake_cannot_be_left_out(key: str) -> None:
     assert len(problems(service(key), without=["unsupported"])) == 1
 
@@ -91,3 +91,52 @@ def test_a_volume_that_stands_for_a_folder_is_a_bind_mount(options: str, mount: 
 def test_a_host_with_several_addresses_keeps_the_first() -> None:
     translation = translated(service("extra_hosts: ['nas=10.0.0.1,10.0.0.2']"))
     assert 'nas: "10.0.0.1"' in translation.apps[0].text and "only its first address" in translation.notices[0]
+
+
+def test_an_anchor_may_have_dots_and_text_that_looks_like_one_stays() -> None:
+    text = "x-a: &env.v1.2 {HOSTS: 'a *.example.com &b/c'}\n" + service("environment: {<<: *env.v1.2, B: a *b.c}")
+    assert translated(text).apps[0].secrets == {"HOSTS": "a *.example.com &b/c", "B": "a *b.c"}
+    assert "put text that starts with * in quotes" in problems(service("command: [*.txt]"))[0]
+
+
+@pytest.mark.parametrize(("written", "name"), [("SIGPWR", "SIGPWR"), ("6", "SIGABRT"), ("SIGRTMIN+3", "SIGTERM")])
+def test_a_container_may_have_an_unusual_stop_signal(written: str, name: str) -> None:
+    translation = translated(service(f"stop_signal: {written}"))
+    assert translation.apps[0].manifest.stop.signal == name
+    assert any("real-time signal" in each for each in translation.notices) == (name == "SIGTERM")
+
+
+def test_a_service_without_a_network_neither_reaches_others_nor_is_reached() -> None:
+    translation = translated(service("network_mode: none\nports: ['8080:80']") + "  db: {image: redis}\n")
+    web, db = (apps_of(translation)[name].manifest for name in ("web", "db"))
+    assert web.container is not None and web.container.is_internal
+    assert (web.network.uses, db.network.uses) == ((), (("db", "blog-db"),))
+    assert "web has no network, so its ports are not published" in translation.notices[0]
+
+
+def test_an_inline_dockerfile_is_in_the_manifest_and_the_plan_hides_its_variables() -> None:
+    text = service("build:\n  dockerfile_inline: |\n    FROM a\n    RUN echo $$HOME ${TOKEN}")
+    (app,) = translated(text, variables={"TOKEN": "opensesame"}).apps
+    assert app.manifest.container is not None and app.manifest.container.dockerfile is not None
+    assert app.manifest.container.dockerfile.text == "FROM a\nRUN echo $HOME opensesame\n"
+    assert (app.paths, "opensesame" in app.shown) == ((".",), False)
+
+
+def test_volumes_from_shares_the_mounts_and_the_volumes_of_the_image() -> None:
+    text = service("volumes_from: ['app:ro']\nvolumes: [own:/b]")
+    text += "  app: {image: php, volumes: ['code:/a', 'other:/b', /cache]}\nvolumes: {code: , other: , own: }\n"
+    images = {"app": ImageConfig("amd64", volumes=("/html",)), "web": ImageConfig("amd64", volumes=("/html",))}
+    apps = apps_of(translated(text, facts=Facts(images)))
+    assert [each.service for each in apps["web"].dependencies] == ["app"]
+    owned = {each.path: each.name for each in apps["app"].manifest.volumes}
+    assert (container := apps["web"].manifest.container) is not None
+    expected = {(owned[path], path, False) for path in ("/a", "/cache", "/html")} | {("own", "/b", True)}
+    assert {(each.volume, each.path, not each.read_only) for each in container.mounts} == expected
+
+
+@pytest.mark.parametrize("keys", ["image: mvance/unbound", "image: a, expose: [514/udp]", "image: a, ports: [53/udp]"])
+def test_the_plan_says_that_services_reach_each_other_only_over_tcp(keys: str) -> None:
+    server = f"  dns: {{{keys}}}\n"
+    (notice,) = translated(service("user: www") + server).notices
+    assert "other services reach dns by its name only over TCP" in notice
+    assert not translated("services:\n" + server).notices

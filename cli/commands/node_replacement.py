@@ -68,13 +68,17 @@ def replace_lost(
         _show(plan, output.note)
     if plans and not agrees(f"Replace {' and '.join(plan['name'] for plan in plans)}?"):
         for plan in plans:
-            command = f"freecloud nodes replace {plan['name']}" + " --gone" * plan["may_return"]
-            output.note(f"{plan['name']} is still a member; if it is gone for good, run `{command}`")
+            name_the_command(plan["name"], may_return=plan["may_return"])
         return
     accepted = {key for plan in plans for key in plan["accept"]}
     body: dict[str, object] = {"gone": True, "along_with": ids}
     for plan in plans:
         yield _carry_out(client, {**plan, "accept": sorted(accepted)}, body, is_json=is_json)
+
+
+def name_the_command(name: str, *, may_return: bool = False) -> None:
+    command = f"freecloud nodes replace {name}" + " --gone" * may_return
+    output.note(f"{name} is still a member; if it is gone for good, run `{command}`")
 
 
 def _path(node: str) -> str:

@@ -79,17 +79,21 @@ def run(options: argparse.Namespace) -> int:
 
 def _offer_replacement(options: argparse.Namespace, client: Client, plan: RecoveryPlan, result: Recovered) -> None:
     """Show the plan for the always-on nodes that did not take part, and carry it out if the user wants that."""
-    from cli.commands.node_replacement import replace_lost
+    from cli.commands.node_replacement import name_the_command, replace_lost
     from cli.providers import prompts
 
     def agrees(question: str) -> bool:
-        return options.replace or (not options.yes and prompts.confirm(question, default=False))
+        return options.replace or prompts.confirm(question, default=False)
 
     survivors = {survivor["id"] for survivor in plan["survivors"]}
     try:
         nodes: list[Node] = client.get("/v1/nodes")["nodes"]
         absent = [node for node in nodes if node["id"] not in survivors and node["state"] not in HERE]
         lost = [node for node in absent if node["role"] != "guest" and not node.get("part_time")]
+        if options.yes and not options.replace:  # a script must not wait for a plan, which checks all files
+            for node in lost:
+                name_the_command(node["name"])
+            return
         for replaced in replace_lost(client, lost, agrees, is_json=options.json):
             result.setdefault("replaced", []).append(replaced)
     except FreecloudError as error:

@@ -39,7 +39,7 @@ def test_down_saves_the_volume_and_a_recovery_continues_from_there(tmp_path):
         notes("/add/7")
         assert "notes stays down until this node is back" in home.run("down").err
         wait_until("status warns", lambda: "freecloud volumes recover notes" in node.run("status").err)
-        assert "recover them first" in node.run("nodes", "remove", name).err
+        assert f"freecloud nodes replace {name}" in node.run("nodes", "remove", name).err
         assert "a recovery loses the writes after" in node.run("volumes", "recover", "notes").err
         assert volumes("recover", "notes", "--to", node.name, "--yes")["node"] == node.name
         assert notes("/notes") == [7]

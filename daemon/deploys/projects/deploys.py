@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 
@@ -31,7 +31,7 @@ from daemon.documents.apps import DeployLine
 from daemon.documents.projects import ProjectLine, ServiceState
 from daemon.web.answers import Emit
 from gossip.record import ReplicaRemark
-from mesh.errors import FreecloudError, UsageError
+from mesh.errors import DamagedError, FreecloudError, UsageError
 from mesh.rpc.failures import sole_error
 
 
@@ -96,7 +96,8 @@ class _ProjectDeploy:
 
     async def _deploy(self, held: ExitStack) -> ProjectLine:
         self._was_stopped = self._report.is_stopped()
-        self._to_start = read_record(self._services, self._project).stopped
+        with suppress(DamagedError):  # `_remember` warns about it
+            self._to_start = read_record(self._services, self._project).stopped
         self._order.check_project(self._project)  # the lock does not serve those that wait in order
         checked, prepared = await Preparation(
             self._services, self._caller.principal, self._request, held, self._emit_for

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from daemon.cluster.level_hold import advertised_level
 from daemon.cluster.roles import BATTERY, has_battery
 from daemon.config.api_urls import api_origin
 from daemon.config.config import Config, is_loopback
@@ -18,7 +19,7 @@ from daemon.config.exposure import dns_clients, exposure_of, is_ingress_open
 from daemon.documents.status import Addresses
 from daemon.local.node_usage import CpuUse
 from daemon.local.shares import ShareWatch
-from daemon.version import FEATURE_LEVEL, VERSION
+from daemon.version import VERSION
 from gossip.record import (
     API_URL_LEVEL,
     CONDITION_BYTES_MAX,
@@ -195,7 +196,7 @@ class OwnRecord:
             ingress_address=self._addresses["ingress"],
             api_address=self._addresses["http"],
             program_version=VERSION,
-            feature_level=FEATURE_LEVEL,
+            feature_level=advertised_level(self._config.home),
             cpus=capacity.cpus,
             memory_bytes=capacity.memory_bytes,
             disk_free_bytes=shutil.disk_usage(self._config.home).free // DISK_STEP_BYTES * DISK_STEP_BYTES,

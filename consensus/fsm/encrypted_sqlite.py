@@ -162,7 +162,7 @@ def translate_error(error: apsw.Error, path: str) -> Exception:
         return damaged(path, str(error))
     # SQLite reports no room for the index of its write-ahead log as an I/O error.
     if isinstance(error, apsw.FullError) or getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_SHMSIZE:
-        hint = "free some space; writes resume automatically"
+        hint = "free some space (see `freecloud disk`); writes resume automatically"
         return NoSpace("the disk is full", why=f"cannot write {path}", hint=hint)
     if isinstance(error, _DISK_ERRORS):
         return DiskError(f"cannot use {path}", why=str(error), hint=AFTER_A_FAILURE)

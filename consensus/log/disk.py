@@ -322,6 +322,6 @@ def is_unreadable(error: DiskError) -> bool:
 def disk_failure(error: OSError, doing: str, name: str) -> DiskError | NoSpace:
     """Convert an `OSError` into `NoSpace` if the disk is full, or else into `DiskError`, with a readable message."""
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
-        hint = "free some space; writes resume automatically"
+        hint = "free some space (see `freecloud disk`); writes resume automatically"
         return NoSpace("the disk is full", why=f"cannot {doing} {name}", hint=hint)
     return DiskError(f"cannot {doing} {name}", why=_reason(error), hint=AFTER_A_FAILURE)

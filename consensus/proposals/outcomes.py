@@ -85,7 +85,7 @@ def unanswered_read(quorum: Quorum, members: Mapping[NodeId, Member], *, is_full
         return NoQuorumError(
             "this node's disk is full",
             why="it cannot store the latest changes, so it cannot read current data",
-            hint="free some disk space on this node, or use another node",
+            hint="free some disk space on this node (see `freecloud disk`), or use another node",
         )
     return no_quorum(quorum.text(members), "no leader responded in time")
 

@@ -238,7 +238,7 @@ class Headroom:
 
     def _disk_full(self, what: str, limit: str) -> UnavailableError:
         why = f"its disk is full: {self._disk_share(limit)}"
-        hint = "free some space or remove stored files; the node then resumes automatically"
+        hint = "free some space or remove stored files (see `freecloud disk`); the node then resumes automatically"
         return UnavailableError(what, why=why, hint=hint, code="limit.disk-mark")
 
     def _disk_share(self, limit: str) -> str:
@@ -251,7 +251,7 @@ class Headroom:
             found["memory"] = f"this node is low on memory and rejects requests over TCP: {why}"
         if self._is_past(limits.disk_writes_percent):
             share = self._disk_share("disk_writes_percent")
-            found["disk"] = f"this node's disk is full: it rejects writes ({share})"
+            found["disk"] = f"this node's disk is full: it rejects writes ({share}); see `freecloud disk`"
         elif self._is_past(limits.disk_copies_percent):
             share = self._disk_share("disk_copies_percent")
             found["disk"] = f"this node's disk is nearly full: it rejects copies from other nodes ({share})"

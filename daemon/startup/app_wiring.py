@@ -42,6 +42,7 @@ from daemon.config.tls import ApiTls
 from daemon.deploys.components import AppComponents
 from daemon.deploys.service import DeployService
 from daemon.deploys.views.apps import preferred_url
+from daemon.disk.service import DiskService
 from daemon.edge.gateway.exposure import unchosen_exposure
 from daemon.edge.gateway.settings import gateway_notices
 from daemon.edge.gateway.trusted import make_ingress
@@ -527,6 +528,7 @@ class AppServices:
         self._ports = PublishedPorts(core, server, self._connector, self._runner.ports_in_use)
         self._images: ImageService = ImageService(core, self._runner, storage.files, self._channel, server)
         ImagePreparer(self._images, self._bundles, self._exchange).register(server)
+        DiskService(self._images, storage.chunks).register(server)
         self._volumes: VolumeService = VolumeService(
             core, self._runner, storage.files, self._channel, self._images, server
         )

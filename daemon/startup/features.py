@@ -33,6 +33,7 @@ from daemon.api.backup import backup, backup_schedule
 from daemon.api.catalog import routes as catalog
 from daemon.api.cluster import (
     allowances,
+    disk,
     groups,
     hosted,
     leaving,
@@ -329,6 +330,7 @@ FEATURES = (
     Feature("the API's certificate", certificate.OPERATIONS, warnings={"API TLS": lambda s: s.api_tls.warnings()}),
     Feature("API tokens", tokens.OPERATIONS, backup="daemon.backup.rules.tokens"),
     Feature("the dashboard", sign_in_api.OPERATIONS),
+    Feature("disk use", disk.OPERATIONS),
     Feature("events", events.OPERATIONS),
     Feature("metrics", metrics.OPERATIONS, tasks={"metrics": lambda s: s.metrics.run}),
     Feature(

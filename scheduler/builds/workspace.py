@@ -326,7 +326,7 @@ class Workspace:
         if outcome.reason != "exited":
             raise FailedError(f"{kind} was interrupted: {outcome}")
         if "no space left on device" in cause.lower():
-            raise FailedError(f"{kind} failed: this node's disk is full")
+            raise FailedError(f"{kind} failed: this node's disk is full", hint="see `freecloud disk`")
         raise build_error(f"{kind} failed: {cause or outcome}", self._advice)
 
 

@@ -91,7 +91,7 @@ def is_disk_full(words: str) -> bool:
 
 
 def disk_full(what: str, why: str) -> ExhaustedError:
-    return ExhaustedError(what, why=why, hint="free some space on that node; see `freecloud status`", code=DISK_FULL)
+    return ExhaustedError(what, why=why, hint="free some space on that node; see `freecloud disk`", code=DISK_FULL)
 
 
 def shortened(words: str) -> str:

@@ -403,7 +403,7 @@ class ChunkStore:
             raise NoSpace(
                 "this node has no disk space for more chunks",
                 why=why,
-                hint="free some disk space or remove stored files; see `freecloud storage status`",
+                hint="free some disk space or remove stored files; see `freecloud disk` and `freecloud storage status`",
             )
 
     def _now_s(self) -> int:

@@ -121,6 +121,8 @@ COMMANDS = (
     "registry list",
     "images list",
     "images prune",
+    "disk",
+    "disk prune",
     "registry logout 127.0.0.1:2",
     "deploy --plan --manifest {manifest}",
     "deploy --manifest {manifest}",
@@ -541,6 +543,7 @@ def _images(ask: Asker, node: Daemon, folder: Path) -> None:
     ask._check("PUT", "/v1/backup/blobs/{digest}", 200, "application/json", [stored])
     assert [each["state"] for each in ask("GET", "/v1/images")["images"]] == ["deploying"]
     assert ask("POST", "/v1/images/prune", {})["spared"]
+    assert ask("GET", "/v1/disk")["nodes"] and ask("POST", "/v1/disk/prune", {})["nodes"]
 
 
 def _sites(ask: Asker) -> None:

@@ -33,7 +33,7 @@ def explain_failure(what: str, remote: Remote, output: Iterable[str], *, has_cre
     if re.search(_NO_COMMIT, text):
         return MissingError(what, why="the repository does not offer that commit", code="git.ref")
     if "no space left on device" in text.lower():
-        return FailedError(what, why="this node's disk is full", code="git.failed")
+        return FailedError(what, why="this node's disk is full", hint="see `freecloud disk`", code="git.failed")
     if re.search(_UNREACHABLE, text):
         return UnavailableError(what, why=words, code="git.unreachable")
     return FailedError(what, why=words, code="git.failed")

@@ -257,4 +257,5 @@ def _failure(digest: str) -> str:
 
 
 def _no_space(digest: str, why: str) -> FailedError:
-    return FailedError(_failure(digest), why=why, hint="free some space on that node", code="image.disk-full")
+    hint = "free some space on that node; see `freecloud disk`"
+    return FailedError(_failure(digest), why=why, hint=hint, code="image.disk-full")

@@ -43,7 +43,7 @@ def explain(error: Exception, source: str) -> FreecloudError:
         hint = "allow other versions in `packages` or `versions`"
         return UsageError("the packages cannot be installed together", why=cause, hint=hint, code=CONFLICT)
     if "no space left" in cause.lower():
-        return FailedError("cannot install the packages", why="this node's disk is full")
+        return FailedError("cannot install the packages", why="this node's disk is full", hint="see `freecloud disk`")
     archive = re.search(r"[\w.+!=-]+\.(?:conda|tar\.bz2)", cause)
     if re.search(r"hash|sha256|checksum", cause, re.IGNORECASE):
         what = f"the download of {archive[0] if archive else 'a package'} does not match its hash"

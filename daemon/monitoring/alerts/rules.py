@@ -88,7 +88,8 @@ def check_node(seen: Observation, node: NodeFacts) -> None:
         seen.add(Finding(NODE_DOWN, name, CRITICAL if member.trusted else WARNING, summary, hint))
     elif node.state != "alive":
         seen.unsure.add((NODE_DOWN, name))
-    hint = f"free some space on {name}; run `freecloud status` there for details"
+    see = "see `freecloud disk` and `freecloud disk prune`" if member.trusted else "run `freecloud status` there"
+    hint = f"free some space on {name}; {see}"
     if node.record is None or node.state not in LIVING:
         seen.unsure.add((DISK_FULL, name))
     elif DISK_FULL in node.conditions and member.is_part_time:

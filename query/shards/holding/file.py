@@ -370,7 +370,7 @@ class ShardFile:
     def _check_room(self, size: int) -> None:
         if size > 0 and size > self._free_bytes():
             why = f"it needs {size // MIB + 1} MiB more, and {self.free_bytes_min // MIB} MiB must stay free"
-            raise NoSpace("the disk is full", why=why, hint="free some space or add a node")
+            raise NoSpace("the disk is full", why=why, hint="free some space or add a node; see `freecloud disk`")
 
     @contextmanager
     def _failures(self, path: Path | None) -> Iterator[None]:

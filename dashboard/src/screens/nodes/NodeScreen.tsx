@@ -16,6 +16,7 @@ import { DrainProgress } from "@/screens/nodes/actions/DrainProgress";
 import { NodeDialog, NodeMenu, type NodeRequest } from "@/screens/nodes/actions/NodeActions";
 import { LabelChips, StateBadges } from "@/screens/nodes/badges";
 import { isResponding, lastHeard, roleName } from "@/screens/nodes/describe";
+import { NodeDisk } from "@/screens/nodes/NodeDisk";
 import { NodeHealth } from "@/screens/nodes/NodeHealth";
 import { NodeReplicas } from "@/screens/nodes/NodeReplicas";
 import { NodeSleepCard } from "@/screens/nodes/NodeSleepCard";
@@ -111,6 +112,7 @@ function Details({ node, onRequest }: { node: Node; onRequest: OnRequest }) {
       {node.trusted &&
         (node.state === "down" || node.state === "left" ? <NoCharts name={node.name} /> : <Charts name={node.name} />)}
       <NodeReplicas node={node} />
+      {node.trusted && isResponding(node) && <NodeDisk name={node.name} />}
       {!hasProblem && health}
     </>
   );

@@ -291,6 +291,8 @@ PRINTED: dict[str, Any] = {
     "nodes why": nodes.NodeStory,
     "nodes links": nodes.Links,
     "nodes remove": hosted.NodeDeleted,
+    "nodes replace": recovery.Replacement,
+    "nodes replace --plan": recovery.ReplacementPlan,
     "nodes drain": nodes.NodeDraining,
     "nodes drain --wait": nodes.NodeLeaving,
     "nodes set": nodes.NodeRole,

@@ -15,8 +15,11 @@ HIDDEN = (
 )
 """Addresses that mean something else in a container, where loopback is often trusted, and private IPv6 addresses."""
 
-IPV6_CLIENTS = ip_network("240.0.0.0/5")
-"""A reserved range. A container has no IPv6, and a private address would pass its rules for the local network."""
+IPV6_CLIENTS = ip_network("44.128.0.0/16")
+"""Amateur radio's range for tests. A container has no IPv6, and must not take such a client for a local one.
+
+A reserved range would not do: Python's `is_private`, for one, is true for 240.0.0.0/4 and for 198.18.0.0/15.
+"""
 
 
 @lru_cache(maxsize=1024)

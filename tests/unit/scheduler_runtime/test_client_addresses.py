@@ -28,6 +28,7 @@ def test_a_public_ipv6_client_does_not_pass_for_a_local_one() -> None:
     one, same, other = map(seen_address, ("2001:db8:0:1::1", "2001:db8:0:1::2", "2001:db8:0:2::1"))
     assert one == same != other
     assert ipaddress.ip_address(one) in IPV6_CLIENTS
+    assert not ipaddress.ip_address(one).is_private
     assert seen_address("::ffff:192.0.2.7") == "192.0.2.7"
 
 

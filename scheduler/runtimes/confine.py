@@ -24,6 +24,7 @@ environment). It imports nothing from the project, because only this file is mou
     sockets_fd    send the seccomp listener over this socket, so that `shim_sockets.py` creates the internet sockets
     own_ports     pass `bind` calls to the shim too
     datagrams     and `sendto` calls with an address
+    held_modes    and these calls, each with the place of its argument, if that is a setuid or setgid mode
     attached      "pipes" or "terminal": a user's command; with "terminal", stdin becomes the controlling terminal
     close_from    the lowest descriptor to close (default 3), so that the app inherits none of the daemon's
     env_fd        take the environment from this descriptor (JSON) instead of inheriting one
@@ -162,6 +163,7 @@ def main() -> None:
             no_sysv_shm=options.get("no_sysv_shm", False),
             own_ports=options.get("own_ports", False),
             datagrams=options.get("datagrams", False),
+            held_modes=options.get("held_modes", ()),
         )
     close_descriptors(options.get("close_from", 3))
     exec_command(command, environment)
@@ -362,7 +364,14 @@ def landlock_abi() -> int:
 
 
 def restrict_calls(
-    *, no_unix: bool, sockets_fd: int | None, supervised: bool, no_sysv_shm: bool, own_ports: bool, datagrams: bool
+    *,
+    no_unix: bool,
+    sockets_fd: int | None,
+    supervised: bool,
+    no_sysv_shm: bool,
+    own_ports: bool,
+    datagrams: bool,
+    held_modes: tuple[tuple[int, int], ...],
 ) -> None:
     """A seccomp filter that refuses what no app needs and escapes are made of."""
     machine = os.uname().machine
@@ -378,6 +387,7 @@ def restrict_calls(
         no_sysv_shm=no_sysv_shm,
         own_ports=own_ports,
         datagrams=datagrams,
+        held_modes=held_modes,
     )
     buffer = ctypes.create_string_buffer(pack_program(program))
     pointer = struct.pack("@HP", len(program), ctypes.addressof(buffer))
@@ -409,6 +419,7 @@ def filter_program(
     permitted: tuple[str, ...] = (),
     own_ports: bool = False,
     datagrams: bool = False,
+    held_modes: tuple[tuple[int, int], ...] = (),
 ) -> list[tuple[int, int, int, int]]:
     """The BPF steps (code, jump if true, jump if false, operand). The `permitted` calls are not refused."""
     architecture, numbers = MACHINES[machine]
@@ -448,6 +459,9 @@ def filter_program(
         steps += [(equal, 0, 1, numbers["connect"]), (give, 0, 0, tell)]
     if brokered and (supervised or own_ports):  # Landlock or the packet filter enforces the rules
         steps += [(equal, 0, 1, numbers["bind"]), (give, 0, 0, tell)]
+    for number, argument in held_modes:
+        steps += [(equal, 0, 4, number), (load, 0, 0, 16 + 8 * argument), (any_bit, 0, 1, 0o6000), (give, 0, 0, tell)]
+        steps += [(give, 0, 0, allow)]
     if brokered and datagrams:  # `send` is the same call with an address of length 0
         steps += [(equal, 0, 3, numbers["sendto"]), (load, 0, 0, 56), (equal, 1, 0, 0), (give, 0, 0, tell)]
     return [*steps, (give, 0, 0, allow)]

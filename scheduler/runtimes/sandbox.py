@@ -171,7 +171,26 @@ class Sandbox:
             "app": launch.app,
             "networks": networks,
             "own_ports": launch.has_own_ports and self.allows_own_ports,
+            "held_modes": [number for number, _ in self._held_modes(launch)],
+            "private_folders": [] if launch.folders else self._private_folders(launch),
         }
+
+    def _held_modes(self, launch: Launch) -> list[tuple[int, int]]:
+        """Return the `chmod` calls that the shim decides if they set the setuid or setgid bit, for `confine.py`.
+
+        Landlock does not cover `chmod`, so at that level an app without folders could reach a share too.
+        """
+        if launch.container is not None or not (launch.folders or self.rung is SandboxLevel.LANDLOCK):
+            return []
+        from scheduler.shares.setuid_filter import mode_changes
+
+        return [(number, argument) for _, number, argument in mode_changes(os.uname().machine)]
+
+    def _private_folders(self, launch: Launch) -> list[str]:
+        """Return the folders in which the files of an app without shared folders may get those bits."""
+        if self.rung is not SandboxLevel.LANDLOCK:
+            return []
+        return [*map(os.path.realpath, _writable(launch)), *([TMP, SHM] if self.own_mounts else [])]
 
     def user_of(self, launch: Launch) -> int | None:
         """Return the uid that owns a launch's sockets and pipes, or None if that is the daemon's."""
@@ -266,7 +285,7 @@ class Sandbox:
         if launch.stdio is not None:
             options["attached"] = "terminal" if launch.stdio.terminal else "pipes"
         if self.brokered:
-            options |= {"sockets_fd": SOCKETS_FD, "datagrams": True}
+            options |= {"sockets_fd": SOCKETS_FD, "datagrams": True, "held_modes": self._held_modes(launch)}
         if launch.has_own_ports and self.allows_own_ports:
             options["own_ports"] = True
         if self.supervised:

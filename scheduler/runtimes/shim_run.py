@@ -190,6 +190,8 @@ class Shim:
                 networks=wanted.get("networks"),
                 own_ports=self.own_ports,
                 on_bind=self._announce_ports,
+                held_modes=wanted.get("held_modes", ()),
+                private_folders=wanted.get("private_folders", ()),
             )
         return int(theirs.detach())
 

@@ -112,6 +112,7 @@ class SocketBroker:
         networks: The settings for `shim_networks.py`, if the app is a container with `networks` or `internal`.
         own_ports: Replaces the fixed ports that the app binds, if it may have any.
         on_bind: Called after each such replacement.
+        held_modes, private_folders: The numbers of the calls for `setgid_folders.py`, and its `private` folders.
     """
 
     def __init__(
@@ -134,7 +135,10 @@ class SocketBroker:
         networks: dict[str, Any] | None = None,
         own_ports: OwnPorts | None = None,
         on_bind: Callable[[], None] = lambda: None,
+        held_modes: Sequence[int] = (),
+        private_folders: Sequence[str] = (),
     ) -> None:
+        self._held_modes, self._private_folders = held_modes, private_folders
         self._channel = channel
         self._owner = owner
         self._port = port
@@ -283,6 +287,10 @@ class SocketBroker:
                 self._bind(request, pid, arguments[0] & 0xFFFFFFFF, _internet_address(pid, *arguments[1:]))
             elif number == self._sendto_number:
                 self._send(request, pid, arguments[0] & 0xFFFFFFFF, arguments[2], _internet_address(pid, *words[8:10]))
+            elif number in self._held_modes:
+                from scheduler.shares.setgid_folders import answer
+
+                answer(self._listener, notice, has_capabilities=False, private=self._private_folders)
             else:
                 self._make(request, *(argument & 0xFFFFFFFF for argument in arguments))
         except ImportError as error:  # an upgrade has replaced the package under this process

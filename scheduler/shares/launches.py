@@ -45,7 +45,7 @@ def mounter_command(launch: Launch, sandbox: Sandbox) -> list[str]:
         raise FailedError(f"shared folders are not supported on {machine}")
     architecture, numbers = confine.MACHINES[machine]
     guard: dict[str, Any] = {
-        "filter": confine.pack_program(filter_steps(machine, architecture)).hex(),
+        "filter": confine.pack_program(filter_steps(machine, architecture, has_shim=sandbox.brokered)).hex(),
         "call": numbers["seccomp"],
     }
     guard |= {"landlock": False, "brokered": False}

@@ -78,17 +78,22 @@ def without_chown_to(profile: dict[str, Any], uid: int) -> dict[str, Any]:
     return profile | {"syscalls": [rule for rule in rules if rule["names"]]}
 
 
-def filter_steps(machine: str, architecture: int) -> list[tuple[int, int, int, int]]:
-    """Return the rule as BPF steps, in the form of `confine.filter_program`."""
+def filter_steps(machine: str, architecture: int, *, has_shim: bool = False) -> list[tuple[int, int, int, int]]:
+    """Return the rule as BPF steps, in the form of `confine.filter_program`.
+
+    Args:
+        has_shim: Hold `chmod` for the listener of the filter that `confine.py` adds. Without one, the call fails.
+    """
     load, equal, at_least, any_bit, give = 0x20, 0x15, 0x35, 0x45, 0x06
     allow, kill, deny, absent = 0x7FFF0000, 0x80000000, 0x50000 | EPERM, 0x50000 | ENOSYS
     steps = [(load, 0, 0, 4), (equal, 1, 0, architecture), (give, 0, 0, kill), (load, 0, 0, 0)]
     steps += [(at_least, 0, 1, 0x40000000), (give, 0, 0, deny)]  # the x32 table has other numbers
     for opaque in OPAQUE.values():
         steps += [(equal, 0, 1, opaque), (give, 0, 0, absent)]
-    for flags, mode, on_x86, on_arm in CALLS.values():
+    for name, (flags, mode, on_x86, on_arm) in CALLS.items():
+        action = 0x7FC00000 if has_shim and "chmod" in name else deny
         if (number := on_x86 if machine == "x86_64" else on_arm) is not None:
             test = [] if flags is None else [(load, 0, 0, 16 + 8 * flags), (any_bit, 0, 3, O_CREAT | O_TMPFILE)]
-            test += [(load, 0, 0, 16 + 8 * mode), (any_bit, 0, 1, SET_UID | SET_GID), (give, 0, 0, deny)]
+            test += [(load, 0, 0, 16 + 8 * mode), (any_bit, 0, 1, SET_UID | SET_GID), (give, 0, 0, action)]
             steps += [(equal, 0, len(test) + 1, number), *test, (give, 0, 0, allow)]
     return [*steps, (give, 0, 0, allow)]

@@ -7,6 +7,7 @@ import pty
 import shutil
 import stat
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -404,7 +405,7 @@ def test_the_node_of_an_ordinary_user_shares_folders_with_processes_and_containe
         family = write(files / "family", {"album/photo": "e"})
         for each in (family, family / "album"):
             each.chmod(0o2775)
-        for app, path in (("root", "/files/family"),):
+        for app, path in (("root", "/files/family"), ("web", "files/family")):
             check_family_folder(node, app, path, family)
         assert "not permitted" in shell(node, "root", f"chown -R {OWNER} /files").err
         script = "chown -R $PUID:$PGID /files && touch /files/done; exec httpd -f -p 8000 -h /www"
@@ -440,6 +441,17 @@ def test_a_process_has_its_folders_without_bubblewrap(level: str) -> None:
         assert page(node, "web", "/files/song") == "la"
         assert ((files / "song").stat().st_uid, (files / "song").stat().st_mode & stat.S_ISUID) == (OWNER, 0)
         assert not (media / "new").exists()
+
+        family = write(files / "family", {"album/photo": "e"})
+        for each in (family, family / "album"):
+            each.chmod(0o2775)
+        check_family_folder(node, "web", "files/family", family)
+        deploy(node, own / "other", f"name: other\n{SERVER}")
+        with tempfile.TemporaryDirectory(dir="/var/tmp") as visible:  # the app has a /tmp of its own
+            song = write(Path(visible), {"song": "la"}) / "song"
+            done = shell(node, "other", f"chmod 4755 {song}; touch own; chmod 4755 own; stat -c %a own")
+            assert (done.out, song.stat().st_mode & stat.S_ISUID) == ("4755\n", 0)
+            assert level != "landlock" or "Operation not permitted" in done.err
 
 
 @pytest.mark.nightly
@@ -515,8 +527,8 @@ def test_an_app_works_in_a_setgid_folder_with_files_of_several_users(node: Daemo
     assert [line.rpartition(": ")[2] for line in shell(node, "web", script).err.splitlines()] == ["Permission denied"]
     assert [(files / name).read_text()[1:] for name in ("other-group", "roots-group", "sisters")] == ["+\n"] * 3
     assert ((files / "old").read_text(), (files / "old").stat().st_uid) == ("d", 0)
+    check_family_folder(node, "web", inside, files)
     if kind == "container":
-        check_family_folder(node, "web", inside, files)
         stranger = ("apps", "exec", "web", "--user", "app", "--")
         assert "not permitted" in node.run(*stranger, "chmod", "2777", "/data/album").err
         assert "Permission denied" in node.run(*stranger, "chmod", "2777", "/root/any").err

@@ -237,6 +237,14 @@ class BackupArchive(TypedDict):
     size_bytes: int  # Its size
     scheduled: bool  # Whether the schedule made it, and will delete it
     incomplete: bool  # Whether the schedule has flagged it as lacking something
+    incremental: bool  # Whether it is a snapshot in a restic repository
+    added_bytes: int | None  # Space that it added to that repository; null for an archive
+
+
+class BackupRemoved(TypedDict):
+    """An incremental backup that was deleted."""
+
+    location: str  # Its path or URL
 
 
 class BackupArchives(TypedDict):
@@ -445,6 +453,7 @@ PRINTED: dict[str, Any] = {
     "backup restore": backup.MeshBackup,
     "backup extract": BackupExtract,
     "backup list": BackupArchives,
+    "backup remove": BackupRemoved,
     "backup schedule set": backup_schedule.BackupScheduleState,
     "backup schedule show": backup_schedule.BackupScheduleState,
     "backup schedule run": backup_schedule.BackupScheduleState,

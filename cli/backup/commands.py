@@ -1,4 +1,4 @@
-"""`freecloud backup create`, `verify`, `restore` and `extract`."""
+"""`freecloud backup create`, `verify`, `restore`, `extract` and `remove`."""
 
 from __future__ import annotations
 
@@ -16,9 +16,10 @@ from cli import output
 from cli.backup import listing, location_flags, passphrase, schedule
 from cli.options import LINUX_ONLY, home_of, is_linux, verb, verbs
 from daemon.base.sizes import format_size
-from mesh.errors import UsageError
+from mesh.errors import MissingError, UsageError
 
 if TYPE_CHECKING:
+    from cli.documents import BackupRemoved
     from daemon.backup.archiving.sections import Context
     from daemon.documents.backup import MeshBackup
 
@@ -49,6 +50,11 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
             command.add_argument("--skip-database", action="append", default=[], metavar="NAME", help=summary)
     _configure_extract(place)
     listing.configure(place)
+    summary = "delete an incremental backup, and free its space"
+    command = verb(place, "remove", summary, remove, "freecloud backup remove /mnt/usb/NAME.fcsnapshot")
+    command.add_argument("location", help="a file or s3://BUCKET/KEY that ends in .fcsnapshot")
+    location_flags.add_s3_flags(command)
+    passphrase.add_flag(command)
     schedule.configure(place)
 
 
@@ -138,6 +144,29 @@ def extract(options: argparse.Namespace) -> int:
     with _Progress() as progress:
         report = run(options, progress.show, progress.warn)
     return show(options, report)
+
+
+def remove(options: argparse.Namespace) -> int:
+    from cli.backup import incremental
+    from daemon.backup.archiving.catalog import POINTER
+
+    place, name = location_flags.split(options)
+    if not name.endswith(POINTER):
+        if not place.has(name):
+            raise MissingError(f"{options.location} does not exist", hint="see `freecloud backup list`")
+        hint = "name one that `freecloud backup list` shows; an archive is deleted like any other file"
+        raise UsageError(f"the name of an incremental backup ends in {POINTER}", hint=hint)
+    if not is_linux():
+        raise UsageError("cannot run `freecloud backup remove` on this system", why=LINUX_ONLY)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # unwinding releases the repository
+    with _Progress() as progress:
+        incremental.remove(options, place, name, progress.show)
+    removed: BackupRemoved = {"location": place.at(name).name}
+    if options.json:
+        output.result(removed)
+    else:
+        output.note(f"removed {removed['location']}")
+    return 0
 
 
 class _Progress:

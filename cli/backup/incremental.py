@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import os
 import time
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -17,6 +18,7 @@ from daemon.backup.archiving.encryption import ArchiveKey
 from daemon.backup.archiving.locations import Directory
 from daemon.backup.archiving.restic import find_restic
 from daemon.backup.archiving.sections import Context
+from mesh.errors import MissingError
 
 if TYPE_CHECKING:
     from daemon.documents.backup import MeshBackup
@@ -30,6 +32,19 @@ def create(options: argparse.Namespace, place: Directory, context: Context) -> M
         while place.has(name := operations.file_name(mesh, now, catalog.POINTER)):
             now += 1
         return operations.create(writer.at(name), None, context)
+
+
+def remove(options: argparse.Namespace, place: Directory, name: str, progress: Callable[[str], None]) -> None:
+    """Delete one backup and free its space. This also finishes a removal that was interrupted."""
+    if not (stored := repository.stored_key(place)):
+        raise MissingError(f"{place.name} has no incremental backups")
+    writer = repository.Repository(place, key_for(options, stored, place.name), _restic(options), progress)
+    with writer.writing():
+        existed = place.has(name)
+        place.delete(name)
+        place.delete(catalog.flag_of(name))
+        if not writer.forget(lambda each: each == name) and not existed:
+            raise MissingError(f"{place.at(name).name} does not exist", hint="see `freecloud backup list`")
 
 
 def key_for(options: argparse.Namespace, stored: str, place: str) -> ArchiveKey:

@@ -53,4 +53,6 @@ def _document(place: locations.Directory, archive: catalog.Archive) -> BackupArc
         "size_bytes": archive.size_bytes,
         "scheduled": archive.is_scheduled,
         "incomplete": archive.is_incomplete,
+        "incremental": archive.is_incremental,
+        "added_bytes": archive.added_bytes,
     }

@@ -69,6 +69,15 @@ def directory(options: argparse.Namespace, *, writing: bool = False) -> Director
     return Folder(Path(options.location))
 
 
+def split(options: argparse.Namespace) -> tuple[Directory, str]:
+    """Return the folder or prefix of the file that the command names, and its name there."""
+    if is_s3(options):
+        from cli.backup import s3_flags
+
+        return s3_flags.resolve(options, writing=False)
+    return Folder(Path(options.location).parent), Path(options.location).name
+
+
 def is_s3(options: argparse.Namespace) -> bool:
     """Tell a bucket from a path. Refuse other URLs, and the flags for a bucket with a path."""
     if not options.location:

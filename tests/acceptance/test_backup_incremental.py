@@ -18,7 +18,7 @@ from bench.meshes import scratch
 from cli.backup.passphrase import VARIABLE
 from daemon.backup.archiving.repository import FOLDER, SALT
 from daemon.files.object_paths import path_of
-from scheduler.runtimes.procfs import start_time_of
+from scheduler.runtimes.procfs import read_file, start_time_of
 from scheduler.runtimes.shim_memory import descendants
 from tests.acceptance.test_backup_volumes import CONTENT, PASSPHRASE, deploy, new_mesh, run
 from tests.e2e import managed_postgres
@@ -30,6 +30,7 @@ from tests.e2e.s3 import create_key, endpoint_of
 from tests.e2e.storage_double import BUCKET
 from tests.tools import restic
 from tests.tools.package_cache import package_cache
+from tests.tools.schema_check import misfits_printed
 
 pytestmark = pytest.mark.deadline(900)
 
@@ -75,13 +76,13 @@ def problems(node) -> list[str]:
     return [each for each in node.status()["warnings"] if "scheduled backup" in each]
 
 
-def restic_writing(pid: int, place: Path) -> int:
-    """Wait until a descendant of this process has begun a backup and holds restic's lock, and return it."""
+def restic_writing(pid: int, place: Path | None = None) -> int:
+    """Wait until a descendant of this process has begun a backup, with restic's lock if in a folder. Return it."""
 
     def found():
-        commands = {each: Path(f"/proc/{each}/cmdline") for each in descendants(pid)}
-        with_stdin = [each for each, path in commands.items() if path.exists() and b"--stdin\0" in path.read_bytes()]
-        return with_stdin[0] if with_stdin and list((place / FOLDER).glob("locks/" + "?" * 64)) else None
+        with_stdin = [each for each in descendants(pid) if b"--stdin\0" in read_file(f"/proc/{each}/cmdline")]
+        is_locked = place is None or list((place / FOLDER).glob("locks/" + "?" * 64))
+        return with_stdin[0] if with_stdin and is_locked else None
 
     return wait_until("restic writes", found, 120, 0.01)
 
@@ -179,6 +180,21 @@ def test_a_kill_leaves_no_backup_and_no_lock_that_stops_the_next(node, tmp_path)
 
 
 @pytest.mark.nightly
+def test_the_locks_of_another_machine_are_removed_once_its_heartbeat_has_stopped(node, tmp_path):
+    store(node, "large", 30 * MB)
+    with node.begin("backup", "create", str(tmp_path), "--incremental") as command:
+        restic_writing(command.pid, tmp_path)
+        command.kill()
+    for lease in list(tmp_path.glob(f"{FOLDER}/leases/[!.]*")):
+        lease.rename(lease.with_name("f" * 16 + lease.name[16:]))
+    assert [*tmp_path.glob(f"{FOLDER}/locks/*")] and [*tmp_path.glob(f"{FOLDER}/leases/ffff*")]
+    made = create(node, tmp_path)["location"]
+    without_node(tmp_path, "remove", made)  # pruning needs restic's exclusive lock
+    assert used(tmp_path) < MB and not [*tmp_path.glob(f"{FOLDER}/l*/[!.]*")]
+    node.client.delete(path_of("photos", "large"))
+
+
+@pytest.mark.nightly
 def test_a_full_disk_fails_the_backup_and_gets_its_space_back(node, tmp_path):
     if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=60m", "tmpfs", tmp_path], check=False).returncode:
         pytest.skip("needs root, to mount a small disk")
@@ -214,6 +230,9 @@ def test_retention_frees_space_and_spares_manual_backups_and_other_meshes(node, 
     assert set(listed(tmp_path)) == {foreign, manual, new} and used(tmp_path) < before - 25 * MB
     for each in (foreign, manual, new):
         without_node(tmp_path, "verify", each)
+    assert not misfits_printed("backup remove", without_node(tmp_path, "remove", foreign, "--json").out)
+    assert "does not exist" in without_node(tmp_path, "remove", foreign, status=3).err
+    assert listed(tmp_path) == [manual, new] and len([*(tmp_path / FOLDER / "snapshots").iterdir()]) == 2
     node.client.delete(PATH)
 
 
@@ -302,7 +321,7 @@ def test_a_bucket_gets_its_backup_from_another_node_after_the_first_dies(tmp_pat
         (writer,) = (each for each in mesh.nodes if each.name == first["node"])
         node = next(each for each in mesh.nodes if each is not writer)
         run(node, "backup", "schedule", "run", "--yes", "--no-wait")
-        wait_until("the run writes", lambda: writer.client.get(PATH)["schedule"]["progress"]["written_bytes"], 60, 0.02)
+        restic_writing(writer.pid)
         writer.destroy()
 
         def later():

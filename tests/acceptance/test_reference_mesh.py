@@ -41,7 +41,7 @@ def test_the_programs_survive_a_power_cut_and_a_restore():
 
 @pytest.mark.soak
 def test_the_programs_are_restored_from_an_incremental_backup():
-    only = ("gitea", "django", "compose")
+    only = ("gitea", "radicale", "compose")
     if why := missing(only):
         pytest.skip(why)
     with scratch() as folder, reference_mesh(folder, only=only, environment=PATIENT) as mesh:
@@ -52,7 +52,7 @@ def test_the_programs_are_restored_from_an_incremental_backup():
         assert mesh.back_up().suffix == ".fcsnapshot"
         print(run(mesh.node, "backup", "list", mesh.backups).out)
 
-        mesh.restore(mesh.backups)
+        mesh.restore(mesh.backups, count=1)
         mesh.wait_until_all_answer()
         mesh.read_all("before")
         mesh.read_all("after")

@@ -29,7 +29,7 @@ from daemon.backup.archiving.encryption import FRAME_BYTES, ArchiveKey
 from daemon.backup.archiving.leases import Lease
 from daemon.backup.archiving.locations import Directory, Folder, Location, Write
 from daemon.backup.archiving.marked import MarkedSource
-from daemon.backup.archiving.restic import Restic
+from daemon.backup.archiving.restic import DESTINATION_FULL, Restic
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, DamagedError, FailedError, FreecloudError, RefusedError
 from scheduler.volumes.tools.worker.restic import parse
@@ -157,7 +157,7 @@ class Repository:
             with self._backup(name) as (write, summary):
                 yield write
         except FailedError as error:
-            if error.stable_code == "backup.destination-full":
+            if error.stable_code == DESTINATION_FULL:
                 self._give_space_back(error)
             raise
         self._lease.check(asking=True)
@@ -176,8 +176,13 @@ class Repository:
         for start in range(0, len(unwanted), FORGOTTEN_AT_ONCE):
             self._progress("deleting old backups")
             self._restic.run(what, "forget", *unwanted[start : start + FORGOTTEN_AT_ONCE], watch=self._lease.check)
-        if unwanted:
-            self._prune(what)
+        try:
+            if unwanted:
+                self._prune(what)
+        except FailedError as error:
+            if error.stable_code != DESTINATION_FULL:
+                raise
+            self._prune_in_place(what)
         return len(unwanted)
 
     @contextmanager
@@ -208,12 +213,16 @@ class Repository:
             raise FailedError(what, why="restic reported no snapshot", hint="it must be version 0.17.1 or later")
 
     def _give_space_back(self, error: FreecloudError) -> None:
-        """Delete what a failed backup has uploaded, which needs no free space unless packs are rewritten."""
+        """Delete what a failed backup has uploaded."""
         try:
-            self._clean_up()
-            self._prune("its data still takes up space", "--max-repack-size", "0")
+            self._prune_in_place("its data still takes up space")
         except (FreecloudError, OSError) as second:
             error.why += f"; {second}"
+
+    def _prune_in_place(self, what: str) -> None:
+        """Delete only the pack files that are wholly unused, which needs almost no free space."""
+        self._clean_up()
+        self._prune(what, "--max-repack-size", "0")
 
     def _prune(self, what: str, *options: str) -> None:
         self._lease.check(asking=True)

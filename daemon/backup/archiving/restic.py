@@ -21,6 +21,7 @@ from scheduler.volumes.tools.worker.restic import Outcome
 NEEDED = "incremental backups need restic 0.17.1 or later"
 INSTALL = "install it from https://restic.net or with your package manager, in a folder on PATH"
 POLL_S = 0.5
+DESTINATION_FULL = "backup.destination-full"
 FULL = ("no space left on device", "quota", "not enough space")
 
 
@@ -77,8 +78,8 @@ class Running:
         outcome = Outcome(self._errors)
         outcome.status = self.process.returncode
         if any(text in outcome.cause.lower() for text in FULL):
-            hint = "free some space there, or keep fewer backups"
-            return FailedError(self._what, why=outcome.cause, hint=hint, code="backup.destination-full")
+            hint = "free some space there, for example with `freecloud backup remove`"
+            return FailedError(self._what, why=outcome.cause, hint=hint, code=DESTINATION_FULL)
         return FailedError(self._what, why=outcome.cause, code="backup.restic")
 
 

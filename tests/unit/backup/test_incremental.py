@@ -53,6 +53,13 @@ def test_the_output_does_not_depend_on_the_pieces_and_bodies_may_hold_marks(monk
         assert bodies_of(content) == [body, b"", body]
 
 
+def test_the_stored_format_stays_readable():
+    mark = bytes.fromhex("f5c16e0b92d847a31c7db95e64e8238a")
+    entry = b'{"section":"files","kind":"object","header":{}}'
+    records = b"M\xf7\xf7\xf7\x02{}", b"E\xf7\xf7\xf7/" + entry + b"a\xf7", b'S\xf7\xf7\xf7\r{"last":true}'
+    assert bodies_of(mark.join([b"freecloud-records\n\x01", *records])) == [b"a\x00"]
+
+
 def test_an_insertion_leaves_the_rest_unchanged_and_zeros_give_restic_no_cuts():
     body = random.Random(1).randbytes(3 << 20) + bytes(512)
     before, after = written([body]), written([b"new" + body])

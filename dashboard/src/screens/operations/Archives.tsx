@@ -88,7 +88,9 @@ function ArchiveRow({ archive }: { archive: StoredArchive }) {
       <TableCell className="whitespace-nowrap max-sm:hidden">{SOURCES[source]}</TableCell>
       <TableCell className="text-right whitespace-nowrap">
         {formatBytes(size_bytes)}
-        {added_bytes !== null && <p className="text-xs text-muted-foreground">added {formatBytes(added_bytes)}</p>}
+        {typeof added_bytes === "number" && (
+          <p className="text-xs text-muted-foreground">added {formatBytes(added_bytes)}</p>
+        )}
       </TableCell>
     </TableRow>
   );

@@ -23,7 +23,7 @@ from cli import output
 from cli.commands.doctor_containers import local_findings, node_findings
 from cli.commands.doctor_visitors import KEEPALIVED_CONFIG, keepalived_findings, loop_findings
 from cli.options import client_of, common, home_of, is_linux, node_of
-from daemon.base.advice import advice_for_down_node
+from daemon.base.advice import advice_for_down_node, advice_for_lost_quorum
 from daemon.client import Client
 from daemon.version import VERSION
 from mesh.errors import FreecloudError, MissingError, RefusedError, UsageError
@@ -247,18 +247,22 @@ def _daemon(client: Client, *, here: bool, keepalived_config: Path | None = None
     yield from node_findings(client) if any("why_no_containers" in other for other in nodes) else ()
     agrees = quorum["has_quorum"]
     text = "the mesh has a quorum" if agrees else "the mesh has no quorum"
-    hint = "start the other voters; if one has a new address, run `freecloud nodes reach NAME HOST:PORT`"
-    yield _finding(agrees, text, hint)
+    if not any(each["code"] == "no-quorum" for each in status.get("outages", [])):
+        yield _finding(agrees, text, advice_for_lost_quorum("the other voters"))
     for name, address in sorted(node["addresses"].items()) if here else ():
         yield _port(name, str(address))
     yield from keepalived_findings(client, keepalived_config) if here else ()
     yield from loop_findings(client)
     yield from _certificate_findings(certificate) if certificate else ()
+    outages = status.get("outages", [])
+    for outage in outages:
+        yield _finding(False, "; ".join([outage["summary"], *outage["effects"]]), outage["hint"])
     for other in nodes:
-        if other["state"] == "down":
+        if other["state"] == "down" and not any(other["name"] in each["nodes"] for each in outages):
             advice = advice_for_down_node(other["name"], is_hosted=bool(other.get("hosted")))
             yield _finding(False, f"{other['name']} is down", advice)
     told = tuple(f"{other['name']} is down" for other in nodes if other["state"] == "down")
+    told += tuple(text for outage in outages for text in outage["warnings"])
     told += SANDBOX_WARNINGS if "sandbox_problems" in node else ()
     told += tuple(certificate["warnings"]) if certificate else ()
     is_alone = sum(other["trusted"] and other["state"] != "removed" for other in nodes) == 1

@@ -25,7 +25,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     check.add_argument("--can-stop", action="store_true", help="check that the node can stop or reboot now")
     parser.add_argument("--wait", action="store_true", help="with --can-stop: wait until it can")
     parser.add_argument("--timeout", metavar="DURATION", help=f"with --wait: give up after this time (default: {WAIT})")
-    common(parser, run, "freecloud health --can-stop --wait && sudo reboot")
+    common(parser, run, "freecloud health --can-stop --wait")
 
 
 def run(options: argparse.Namespace) -> int:

@@ -11,7 +11,7 @@ from cli.options import client_of, common, verbose
 from cli.versions import mismatch_warning, version_fields
 
 if TYPE_CHECKING:
-    from daemon.documents.status import Front, NodeCounts, PartTimeCopy, Quorum, SeenNode, Status, Tolerance
+    from daemon.documents.status import Front, NodeCounts, Outage, PartTimeCopy, Quorum, SeenNode, Status, Tolerance
 
 NAMES_MAX = 8
 
@@ -67,17 +67,33 @@ def run(options: argparse.Namespace) -> int:
 def _warn(status: Status) -> int:
     if mismatch := mismatch_warning(status):
         output.warn(mismatch)
-    for alert in status.get("alerts", []):
+    outages = status.get("outages", [])
+    for outage in outages:
+        _show_outage(outage)
+    grouped = {alert_id for outage in outages for alert_id in outage["alerts"]}
+    shown = {*status.get("alerted_warnings", []), *(text for outage in outages for text in outage["warnings"])}
+    for alert in (each for each in status.get("alerts", []) if each["id"] not in grouped):
         advice = (
             "the problem is gone, and the alert is about to resolve" if alert["state"] == "clearing" else alert["hint"]
         )
         output.note(f"alert ({alert['severity']}): {alert['summary']}; {advice}")
     for warning in status["warnings"]:
-        if warning not in status.get("alerted_warnings", []):
+        if warning not in shown:
             output.warn(warning)
     for suggestion in status.get("suggestions", []):
         output.note(f"hint: {suggestion}")
     return 0
+
+
+def _show_outage(outage: Outage) -> None:
+    label = f"alert ({outage['severity']})" if outage["alerts"] else "warning"
+    if not outage["effects"]:
+        output.note(f"{label}: {outage['summary']}; {outage['hint']}")
+        return
+    output.note(f"{label}: {outage['summary']}")
+    for effect in outage["effects"]:
+        output.note(f"  - {effect}")
+    output.note(f"  what to do: {outage['hint']}")
 
 
 def _front(front: Front) -> str:

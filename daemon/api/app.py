@@ -171,6 +171,8 @@ class Api:
             held.enter_context(self._streams.place(principal))
         if operation.adds:
             self._services.headroom.check_addition()
+        if operation.is_job:
+            held.enter_context(self._services.jobs.running("request", f"{operation.method} {scope['path']}", 1))
         answer = await operation.handler(self._call(principal, request))
         if is_link:  # the handler has checked the link's proof
             scope[OPERATION] = operation

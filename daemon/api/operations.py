@@ -105,6 +105,7 @@ class Operation(Generic[D]):
         media_type: JSON, LINES for streamed JSON lines, or CONTENT for an object's bytes, which `answer` describes.
         adds: Whether it adds lasting data to the cluster state or the disk, and so is refused when space is low.
         also_json: Whether a client that accepts only JSON gets a streamed response as a single JSON document.
+        is_job: Whether it is long work that a stop of the node would waste. It is listed in `jobs` while it runs.
     """
 
     method: str
@@ -118,6 +119,7 @@ class Operation(Generic[D]):
     adds: bool = False
     query: dict[str, Any] = field(default_factory=lambda: schema())
     also_json: bool = False
+    is_job: bool = False
 
     @property
     def template(self) -> str:

@@ -1,8 +1,48 @@
-"""Advice that `status`, alerts and `doctor` share."""
+"""Advice that `status`, alerts and `doctor` share, and the warnings that follow from an absent node."""
 
 from __future__ import annotations
+
+from collections.abc import Iterable
+
+
+class Symptom(str):
+    """A status warning that says which absent nodes cause it, so that `status` can show it under them."""
+
+    effect: str
+    nodes: frozenset[str]
+    alerts: frozenset[tuple[str, str]]
+
+
+def symptom(text: str, effect: str, nodes: Iterable[str], *alerts: tuple[str, str]) -> Symptom:
+    """Mark a warning.
+
+    Args:
+        text: The whole warning.
+        effect: The warning without its advice, or "" if it says no more than that the nodes are absent.
+        nodes: The names of the nodes. Those that turn out to be running or restarting are ignored.
+        alerts: The code and subject of each alert about the same problem.
+    """
+    marked = Symptom(text)
+    marked.effect, marked.nodes, marked.alerts = effect, frozenset(nodes), frozenset(alerts)
+    return marked
 
 
 def advice_for_down_node(name: str, *, is_hosted: bool) -> str:
     start = "start it at its provider" if is_hosted else "start it with `freecloud up` on its machine"
-    return f"{start}; if it is running, see `freecloud nodes why {name}`"
+    gone = f"freecloud nodes {'remove' if is_hosted else 'replace'} {name}"
+    return f"{start}; if it is running, see `freecloud nodes why {name}`; if it is gone for good, run `{gone}`"
+
+
+def advice_for_lost_quorum(missing: str, *, is_moved: bool = False, is_part_time: bool = False) -> str:
+    """Say how to regain a quorum.
+
+    Args:
+        missing: The voters that this node cannot reach, in words.
+        is_moved: This node's address has changed.
+        is_part_time: This node is part-time, and so is more likely to be away than the others are to be down.
+    """
+    reach = "`freecloud nodes reach NAME HOST:PORT`"
+    if is_moved:
+        return f"this node's address has changed; if the others' have too, run {reach} with a new address"
+    first = f"check this machine's network, or start {missing}" if is_part_time else f"start {missing}"
+    return f"{first}; if an address has changed, run {reach}; only if the loss is permanent, run `freecloud recover`"

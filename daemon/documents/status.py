@@ -168,6 +168,19 @@ class Front(TypedDict):
     problem: str  # Why Caddy or HTTP/3 is unavailable, which is also in `warnings`; empty if there is no problem
 
 
+class Outage(TypedDict):
+    """Absent nodes, the problems that follow from their absence, and the one thing to do about them."""
+
+    code: str  # node-down for one node, or no-quorum for all nodes whose absence has ended the quorum
+    nodes: list[str]  # Names of the nodes
+    severity: str  # critical or warning
+    summary: str  # The cause, in one sentence
+    hint: str  # What to do, with the command to run
+    effects: list[str]  # What follows from it, one sentence each
+    alerts: list[str]  # Ids of the entries of the status's `alerts` that it stands for
+    warnings: list[str]  # The entries of the status's `warnings` that it stands for
+
+
 class Status(TypedDict):
     """The status of the mesh as seen from the responding node."""
 
@@ -194,3 +207,4 @@ class Status(TypedDict):
     suggestions: NotRequired[list[str]]  # Advice that needs no action, one sentence each; absent if there is none
     alerts: NotRequired[list[Alert]]  # The open alerts; absent on an untrusted node
     alerted_warnings: NotRequired[list[str]]  # The entries of `warnings` that an open alert repeats
+    outages: NotRequired[list[Outage]]  # Alerts and warnings, grouped by absent node; absent if there is none

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from consensus.ledger.ledger_replication import CHAIN_MAX
 from consensus.ledger.postgres_records import Member, Origin, Server
@@ -30,6 +30,12 @@ VERBS = {
 
 SEE_STATUS = "see `freecloud db postgres status`"
 RECOVER = "`freecloud db postgres recover`"
+
+
+def _start_or_replace(names: Sequence[str]) -> str:
+    if len(names) == 1:
+        return f"start {names[0]}, or if it is gone for good, run `freecloud nodes replace {names[0]}`"
+    return f"start {' or '.join(names)}, or run `freecloud nodes replace NAME` for each that is gone for good"
 
 
 @dataclass(frozen=True, slots=True)
@@ -220,6 +226,29 @@ class Health:
         found = [self._outage(), *map(self._full_disk, self.server.members), self._missing_copy()]
         return [*filter(None, found), *self.index_problems(), *self._member_problems(), *self._archive_problems()]
 
+    def absent_causes(self, problem: Problem) -> list[str]:
+        """Name the silent nodes that explain a problem. None does if a member on a running node fails as well."""
+        server = self.server
+        if problem.code not in (DOWN, NO_STANDBY):
+            return []
+        reports = [self.report(each) for each in server.members]
+        if any(each.state is State.BROKEN or (each.problem and each.state is not State.RUNNING) for each in reports):
+            return []
+        return self._silent()
+
+    @staticmethod
+    def related_alerts(problem: Problem) -> list[tuple[str, str]]:
+        """Return the key of a problem's alert, and of those about missing copies, which stay open during an outage."""
+        stale = [(NO_STANDBY, "standby"), (NO_STANDBY, "spare")] if problem.code == DOWN else []
+        return [(problem.code, problem.subject), *stale]
+
+    def _silent(self) -> list[str]:
+        """Name the nodes that do not answer, and have a member or would get the missing one."""
+        nodes = {each.node for each in self.server.members}
+        if self.server.spare is None:
+            nodes.update(self.others(self.server.primary.node, Standing.STAYING, Standing.STOPPING))
+        return sorted(self.hosts[node].name for node in nodes if node not in self.reports)
+
     def _outage(self) -> Problem | None:
         server, primary = self.server, self.server.primary
         if self.commits:
@@ -238,12 +267,16 @@ class Health:
         elif server.in_sync and server.is_star and 0 < len(absent) < len(server.replicas):
             why = f"a failover needs both replicas, but {self.trouble(absent[0])}"
             hint = f"{why}; start {self.name(primary)} or {self.name(absent[0])}, or if both are lost, see {RECOVER}"
+            if primary.node not in self.reports and absent[0].node not in self.reports:
+                hint = f"{why}; {_start_or_replace([self.name(primary), self.name(absent[0])])}"
         elif self.can_promote:
             name = self.name(primary)
             first = "wait for it" if self._is_coming_up(primary) else f"start {name}"
             hint = f"{first}, or promote the standby without loss by `freecloud nodes drain {name}`"
+            if primary.node not in self.reports:
+                hint += f"; if it is gone for good, run `freecloud nodes replace {name}`"
         elif primary.node not in self.reports:
-            hint = f"start {self.name(primary)}, or if it is lost, see {RECOVER}"
+            hint = _start_or_replace([self.name(primary)])
         elif problem := self.report(primary).problem:
             hint = f"{problem}; see `freecloud db postgres logs`, and if it cannot be repaired, {RECOVER}"
         else:
@@ -273,6 +306,8 @@ class Health:
         repair = f"start or repair {names}" if names else "start or add another node"
         if not self.has_quorum:
             return f"{repair}, or if it is lost, run `freecloud recover`"
+        if names and all(each.node not in self.reports for each in server.synchronous):
+            return _start_or_replace([*map(self.name, server.synchronous)])
         return f"{repair}, or go on with a single copy by {RECOVER}"
 
     def _full_disk(self, member: Member) -> Problem | None:
@@ -285,7 +320,8 @@ class Health:
         return Problem(DISK_FULL, name, f"the disk of PostgreSQL's {self.role(member)} on {name} is full", hint)
 
     def _missing_copy(self) -> Problem | None:
-        server, hint = self.server, f"{SEE_STATUS}; start the missing node, or drain it if it will not return"
+        server, silent = self.server, self._silent()
+        hint = _start_or_replace(silent) if silent else SEE_STATUS
         if not self.commits or server.origin is not Origin.EXISTING:
             return None
         if server.joiner is not None and server.joiner.node in self.reports:

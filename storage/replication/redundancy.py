@@ -164,10 +164,10 @@ class Redundancy:
         names, kind = self._names(absent), "always-on" if part_time_in(self._ledger.state) else "trusted"
         if len(absent) == 1:
             why = f"the only other {kind} node, {names}, is stopped or unreachable"
-            hint = f"start {names}, or run `freecloud nodes remove {names}` if it will not return"
+            hint = f"start {names}, or run `freecloud nodes replace {names}` if it is gone for good"
         else:
             why = f"all other {kind} nodes ({names}) are stopped or unreachable"
-            hint = "start one of them, or run `freecloud nodes remove NAME` for each that will not return"
+            hint = "start one of them, or run `freecloud nodes replace NAME` for each that is gone for good"
         return UnavailableError("cannot store a second copy", why=why, hint=hint)
 
     def _names(self, nodes: Sequence[NodeId]) -> str:

@@ -183,7 +183,7 @@ class ChunkReplicator:
                 what = "too few of the nodes responsible for a chunk stored a copy"
             why = "; ".join(dict.fromkeys(quorum.reasons)) or "no node responded in time"
             kind = StoreFullError if quorum.is_any_disk_full else UnavailableError
-            raise kind(what, why=why, hint="start or add a node, or remove lost nodes with `freecloud nodes remove`")
+            raise kind(what, why=why, hint="start or add a node, or run `freecloud nodes replace` for a lost one")
         if self._me in quorum.placement.part_time:
             await self._repair_local(name, ciphertext)  # its extra copy, which it would otherwise download again
 

@@ -219,6 +219,7 @@ COMMANDS = (
 RUN_ELSEWHERE = (
     *("join", "recover"),  # after `COMMANDS`, in the same test
     "apps cp",  # test_project_habits.py
+    "health --can-stop",  # test_stops_and_outages.py
     "demo",  # test_first_mesh.py
     "backup restore",  # it needs an empty mesh; test_old_archives.py
     "service",  # test_systemd.py, in a VM

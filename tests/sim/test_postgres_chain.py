@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import replace
 from math import inf
 
 import pytest
@@ -10,7 +11,7 @@ import pytest
 from consensus.ledger.ledger_replication import CHAIN_MAX
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.postgres_records import LEVEL, STAR_LEVEL, Keep, Step
-from scheduler.postgres.departures import drain_pending
+from scheduler.postgres.departures import drain_pending, stop_obstacle
 from scheduler.postgres.health import Health
 from tests.sim.postgres import TICK_S, World
 from tests.sim.postgres_node import Rules
@@ -105,6 +106,26 @@ def test_a_rolling_restart_copies_nothing(is_planned):
         check_healed(world)
     assert (world.steps[Step.PROMOTE], world.steps[Step.COPY]) == (3, copies)
     assert world.steps["rewind"] == (0 if is_planned else 3)
+
+
+@pytest.mark.parametrize("is_planned", [True, False])
+@pytest.mark.parametrize("place", [0, 1, 2])
+def test_commits_go_on_if_each_node_stops_as_soon_as_it_has_no_obstacle(place, is_planned):
+    world = settled(3)
+    for _ in range(4):
+        for _ in range(round(120 / TICK_S)):
+            reports = {each.id: each.report() for each in world.nodes if each.is_awake}
+            replayed = {key: replace(each, replayed=each.position) for key, each in reports.items()}  # not modelled
+            health = Health(world.server, world.hosts, replayed)
+            node = world.node_of(world.server.chain[min(place, len(world.server.chain) - 1)])
+            if node.is_awake and stop_obstacle(health, node.id) is None:
+                break
+            world.run(TICK_S)
+        else:
+            pytest.fail(f"it never became safe: {world.server}")
+        node.terminate(40) if is_planned else world.kill(node, world.now + 40)
+        world.run(16)
+        assert not node.is_awake and commits_within(world, 2)
 
 
 def test_a_primary_keeps_its_role_when_the_whole_mesh_stops():

@@ -14,7 +14,7 @@ from daemon.monitoring.replicas import replica_document
 from mesh.names import NodeId
 from scheduler.manifest.manifest import decode_manifest
 
-AWAITED_JOBS = ("deploy", "backup")
+AWAITED_JOBS = ("deploy", "backup", "request")
 """The families of jobs that fail if they are interrupted. The upkeep of files continues after a restart."""
 
 
@@ -64,8 +64,8 @@ def _check_app(services: Services, report: StopReport, name: str, placed: list[R
 def _check_jobs(services: Services, report: StopReport) -> None:
     state = services.ledger.state
     for job in services.jobs.list():
-        if job.name.partition(".")[0] in AWAITED_JOBS:
-            report.wait("job", f"the job {job.name} is running: {job.text}")
+        if (family := job.name.partition(".")[0]) in AWAITED_JOBS:
+            report.wait("job", f"a {family} is running: {job.text}")
     is_always_on = report.me in state.members and state.members[report.me].is_always_on
     if is_always_on and (nodes := deploying_nodes(state) & report.present - {report.me}):
         report.wait("job", f"a deploy is running on {report.names(nodes)}")

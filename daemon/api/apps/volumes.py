@@ -78,6 +78,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
         ARCHIVE,
         adds=True,
         query=schema((), volume="string", node="string", create="boolean"),
+        is_job=True,
     ),
     Operation(
         "POST",
@@ -97,6 +98,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
         SnapshotVolume,
         media_type=CONTENT,
         query=schema((), volume="string", snapshot="integer", set_aside="string"),
+        is_job=True,
     ),
     Operation(
         "POST",

@@ -134,7 +134,7 @@ def _suggestions(services: Services, members: Mapping[NodeId, Member]) -> list[s
     is_steady = me in members and members[me].is_always_on and not battery(me)
     found = []
     for node in services.ledger.quorum().voters:
-        if node in members and members[node].is_always_on:
+        if node in members and members[node].is_always_on and observed(services, node).state != "down":
             absences = count_absences(services.gossip.history(node), wall_ms()) if is_steady and node != me else 0
             found.append(suggestion(members[node].name, battery=battery(node), absences=absences, always_on=always_on))
     return sorted(filter(None, found))

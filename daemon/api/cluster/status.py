@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from math import inf
 
@@ -13,25 +13,26 @@ from consensus.ledger.records import Member, MemberStatus, ReleaseState
 from consensus.ledger.voters import is_stopping
 from consensus.replica.epochs import epoch_number
 from daemon.api.cluster.availability import add_availability
+from daemon.api.cluster.outages import absent_members, find_outages, quorum_advice
 from daemon.api.cluster.upgrade import reported_level, upgrade_document
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.base.advice import advice_for_down_node
+from daemon.base.advice import advice_for_down_node, symptom
 from daemon.base.tasks import failed_check, warnings_of
-from daemon.cluster.discovery.address_book import has_moved
 from daemon.cluster.member_status import observed, state_of
 from daemon.cluster.membership import LIED
 from daemon.cluster.roles import size_warning
-from daemon.deploys.views.apps import app_summary
+from daemon.deploys.views.apps import app_summary, source_warnings
+from daemon.deploys.views.uses import uses_problems
 from daemon.documents.apps import AppSummary
 from daemon.documents.nodes import NodeState
 from daemon.documents.status import AppCounts, DatabaseUse, NodeCounts, Quorum, SandboxProblem, SeenNode, Status
+from daemon.monitoring.alerts.findings import APP_FAILING, HIGH_5XX, NO_QUORUM
+from daemon.monitoring.replicas import replica_document
 from daemon.version import FEATURE_LEVEL, VERSION
 from mesh.names import NodeId
 from query.store.entries import PART as SQL_PART
-
-REACH = "`freecloud nodes reach NAME HOST:PORT`"
-RECOVER = "only if they are permanently lost, run `freecloud recover`"
+from scheduler.manifest.manifest import decode_manifest
 
 
 async def get_status(call: Call) -> Status:
@@ -82,6 +83,9 @@ def status_document(services: Services) -> Status:
     }
     add_availability(services, status)
     extend_by_features(services, status)
+    if outages := find_outages(services, status):
+        status["outages"] = outages
+    status["warnings"] = list(map(str, status["warnings"]))
     return status
 
 
@@ -191,24 +195,33 @@ def _app_problems(app: AppSummary) -> Iterator[str]:
         yield f"{app['healthy']} of {app['replicas']} replicas healthy; {see}"
 
 
-def no_quorum_warning(reached: int, voters: int, needed: int, *, is_moved: bool = False) -> str:
+def no_quorum_warning(reached: int, voters: int, needed: int, advice: str) -> str:
     """Explain why there is no leader. Enough voters can be reachable while one of them is not allowed to vote."""
     effect = "writes are unavailable, but running apps keep running"
     if reached >= needed:
         return f"no quorum: enough voters are reachable, but they have not elected a leader; {effect}"
-    advice = f"start the other nodes, or if one has a new address, run {REACH}; {RECOVER}"
-    if is_moved:
-        advice = f"this node's address has changed; if the others' have too, run {REACH} with a new address"
     return f"no quorum: this node reaches {reached} of {voters} voters and needs {needed}; {effect} ({advice})"
 
 
+def _quorum_warnings(services: Services) -> list[str]:
+    quorum, members = services.ledger.quorum(), services.ledger.state.members
+    missing = [members[node].name for node in quorum.voters if node in members and node not in quorum.reached]
+    found = [
+        no_quorum_warning(len(quorum.reached), len(quorum.voters), quorum.needed, quorum_advice(services, missing))
+    ]
+    if quorum.reached == (services.identity.node_id,) and len(quorum.voters) > 1:
+        found.append("this node cannot reach any other voter")
+    return [symptom(text, "", missing, (NO_QUORUM, "")) for text in found]
+
+
 def _node_warnings(services: Services) -> list[str]:
-    found = []
+    found: list[str] = []
     for member in services.ledger.state.active_members().values():
         seen = observed(services, member.node_id)
         if member.status is MemberStatus.DRAINING and not (member.is_part_time and is_stopping(member)):
             is_stopped = seen.state == "left"
-            found.append(f"{member.name} {'was stopped with `freecloud down`' if is_stopped else 'is draining'}")
+            text = f"{member.name} {'was stopped with `freecloud down`' if is_stopped else 'is draining'}"
+            found.append(symptom(text, "" if is_stopped or is_stopping(member) else text, [member.name]))
         if member.status is MemberStatus.DRAINING and (day := dict(member.labels).get(LIED)) and not member.trusted:
             found.append(
                 f"{member.name} failed a storage audit on {day}: it claimed chunks that it does not have; see "
@@ -218,7 +231,8 @@ def _node_warnings(services: Services) -> list[str]:
             found += _part_time_warnings(services, member)
         elif seen.state == "down":
             is_hosted = member.node_id in services.ledger.state.hosted
-            found.append(f"{member.name} is down; {advice_for_down_node(member.name, is_hosted=is_hosted)}")
+            advice = advice_for_down_node(member.name, is_hosted=is_hosted)
+            found.append(symptom(f"{member.name} is down; {advice}", "", [member.name]))
         elif not seen.direct:
             found.append(
                 f"this node has no direct connection to {member.name}, but other nodes do; see `freecloud nodes why "
@@ -230,7 +244,43 @@ def _node_warnings(services: Services) -> list[str]:
 def _part_time_warnings(services: Services, member: Member) -> list[str]:
     if member.node_id not in services.ledger.quorum().voters:
         return []
-    return [f"{member.name} is part-time but still a voter; keep it running until an always-on node has taken over"]
+    effect = f"{member.name} is part-time but still a voter"
+    return [symptom(f"{effect}; keep it running until an always-on node has taken over", effect, [member.name])]
+
+
+def _app_warnings(services: Services, app: AppSummary, absent: Mapping[str, Member]) -> Iterator[str]:
+    name, state = app["name"], services.ledger.state
+    needed = _needed_by_app(services, name, absent) if absent and app["state"] == ReleaseState.STABLE.value else ()
+    for text in _app_problems(app):
+        effect = f"app {name} has {app['healthy']} of {app['replicas']} replicas healthy"
+        yield symptom(f"{name}: {text}", effect, needed, (APP_FAILING, name), (HIGH_5XX, name))
+    causes: dict[str, Iterable[str]] = {}
+    if absent and app["debts"]:
+        always_on = [each for each, member in absent.items() if member.is_always_on]
+        causes = dict.fromkeys(source_warnings(services, app["release"], app["holders"]), always_on)
+        manifest = decode_manifest(state.releases[name, app["release"]].manifest)
+        causes |= {text: _needed_by_app(services, used, absent) for used, text in uses_problems(services, manifest)}
+    for text in app["debts"]:
+        yield symptom(f"{name}: {text}", f"{name}: {text}", causes.get(text, ()))
+
+
+def _needed_by_app(services: Services, name: str, absent: Mapping[str, Member]) -> set[str]:
+    """Name the absent nodes that have an app's replicas, volumes or folders, unless it also fails on another node."""
+    state = services.ledger.state
+    if (app := state.apps.get(name)) is None:
+        return set()
+    placed = [
+        replica_document(services, services.runner, services.sleep, each)
+        for each in state.assignments.values()
+        if each.app == name
+    ]
+    if any(each["health"] in ("unhealthy", "backing-off", "failed") and each["node"] not in absent for each in placed):
+        return set()
+    manifest = decode_manifest(state.releases[name, app.current].manifest)
+    homes = {manifest.node, *(each["node"] for each in placed)}
+    if (volumes := state.volumes.apps.get(manifest.volume_app)) is not None:
+        homes.add(state.members[volumes.node].name)
+    return homes & absent.keys()
 
 
 def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
@@ -244,18 +294,15 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
         found.append(warning)
     quorum = services.ledger.quorum()
     if not quorum.has_leader:
-        own_address = services.config.advertise or services.addresses["mesh"]
-        moved = has_moved(state.members.get(services.identity.node_id), own_address)
-        found.append(no_quorum_warning(len(quorum.reached), len(quorum.voters), quorum.needed, is_moved=moved))
-        if quorum.reached == (services.identity.node_id,) and len(quorum.voters) > 1:
-            found.append("this node cannot reach any other voter")
+        found.extend(_quorum_warnings(services))
     elif quorum.leader_known_indirectly:
         found.append("this node has no direct connection to the leader and reaches it through other nodes")
     found.extend(services.tasks.warnings())
     found.extend(_node_warnings(services))
     found.extend(feature_warnings(services))
+    absent = absent_members(services)
     for app in apps:
-        found.extend(f"{app['name']}: {text}" for text in (*_app_problems(app), *app["debts"]))
+        found.extend(_app_warnings(services, app, absent))
     found.extend(services.headroom.warnings())
     if why := services.ledger.missing_files():
         what = "the SQL database" if state.stored_parts[SQL_PART].required_entry else "the object index"

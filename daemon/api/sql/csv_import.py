@@ -52,5 +52,6 @@ OPERATIONS = (
         ImportedUpload,
         ARCHIVE,
         query=schema(("name",), **dict.fromkeys(TEXTS, "string"), header_line="integer", text="string[]"),
+        is_job=True,
     ),
 )

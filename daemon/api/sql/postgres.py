@@ -8,6 +8,7 @@ from typing import Any
 from daemon.api.feature import NodeHooks
 from daemon.api.operations import Call, Handler, LazyHandler, Operation
 from daemon.api.services import Services
+from daemon.base.advice import symptom
 from daemon.documents.postgres import (
     PostgresDestroyed,
     PostgresDiscarded,
@@ -44,8 +45,17 @@ def _streaming(
 
 
 def status_warnings(services: Services) -> list[str]:
-    health = services.postgres.health()
-    return [] if health is None else [str(problem) for problem in health.problems()]
+    if (health := services.postgres.health()) is None:
+        return []
+    return [
+        symptom(
+            str(each),
+            str(each) if health.is_failing_over else each.summary,
+            health.absent_causes(each),
+            *health.related_alerts(each),
+        )
+        for each in health.problems()
+    ]
 
 
 def add_notice(services: Services, status: Status) -> None:

@@ -68,6 +68,7 @@ OPERATIONS = (
         PostgresDump,
         media_type=CONTENT,
         query=schema(format="string"),
+        is_job=True,
     ),
     Operation(
         "POST",
@@ -79,5 +80,6 @@ OPERATIONS = (
         ARCHIVE,
         adds=True,
         query=schema(source="string", replace="boolean"),
+        is_job=True,
     ),
 )

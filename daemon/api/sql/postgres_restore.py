@@ -94,6 +94,7 @@ OPERATIONS = (
         RESTORE,
         LINES,
         adds=True,
+        is_job=True,
     ),
     Operation(
         "POST",
@@ -105,5 +106,6 @@ OPERATIONS = (
         CLONE,
         LINES,
         adds=True,
+        is_job=True,
     ),
 )

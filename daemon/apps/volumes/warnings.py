@@ -11,6 +11,7 @@ from consensus.ledger.records import MemberStatus
 from consensus.ledger.volume_records import AppVolumes, Leftover, OperationKind, Volume
 from consensus.ledger.voters import is_stopping
 from daemon.apps.volumes.mounts import borrowers_of, running_users
+from daemon.base.advice import symptom
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.core import NodeCore
 from gossip.members import MemberState
@@ -36,6 +37,7 @@ class VolumeWarning:
     summary: str
     hint: str
     is_critical: bool = False
+    absent_node: str = ""  # the name of the node whose absence is the cause
 
     def __str__(self) -> str:
         return f"{self.summary}; {self.hint}"
@@ -116,12 +118,15 @@ def volume_warnings(view: ClusterView) -> Iterator[VolumeWarning]:
 def _node_down(view: ClusterView, record: AppVolumes, gone: str, *, is_needed: bool) -> VolumeWarning:
     app, node = record.app, view.name_of(record.node)
     summary = f"the volumes of {app} are on {node}, which {gone}; {worst_loss(record, view.wall_ms)}"
-    hint = f"run `freecloud volumes recover {app}` to continue on another node"
+    recover = f"run `freecloud volumes recover {app}`"
     if record.operation is not None and record.operation.kind is OperationKind.RECOVER:
         hint = f"they are being recovered on {view.name_of(record.operation.target)}"
-    elif view.members[record.node].status is not MemberStatus.REMOVED:
-        hint = f"start {node}, or {hint}"
-    return VolumeWarning(NODE_DOWN, app, summary, hint, is_critical=is_needed)
+        return VolumeWarning(NODE_DOWN, app, summary, hint, is_needed)
+    if view.members[record.node].status is MemberStatus.REMOVED:
+        return VolumeWarning(NODE_DOWN, app, summary, f"{recover} to continue on another node", is_needed)
+    replace_it = f"if it is gone for good, run `freecloud nodes replace {node}`"
+    hint = f"start {node}, or {replace_it}; to continue only this app on another node, {recover}"
+    return VolumeWarning(NODE_DOWN, app, summary, hint, is_needed, node)
 
 
 def drain_obstacle(view: ClusterView, record: AppVolumes) -> str:
@@ -144,7 +149,11 @@ def drain_obstacle(view: ClusterView, record: AppVolumes) -> str:
 
 def status_warnings(core: NodeCore) -> list[str]:
     view, kept = current_view(core), [each for each in core.ledger.state.volumes.leftovers if each.is_kept]
-    warnings = [*map(str, volume_warnings(view)), *(_set_aside(view, each) for each in kept[:SET_ASIDE_NAMED])]
+    warnings: list[str] = [
+        symptom(str(each), each.summary, [each.absent_node], (each.code, each.subject))
+        for each in volume_warnings(view)
+    ]
+    warnings += [_set_aside(view, each) for each in kept[:SET_ASIDE_NAMED]]
     if len(kept) > SET_ASIDE_NAMED:
         warnings.append(f"more set-aside folders: {len(kept) - SET_ASIDE_NAMED}; see `freecloud volumes list`")
     return warnings
@@ -152,9 +161,13 @@ def status_warnings(core: NodeCore) -> list[str]:
 
 def _set_aside(view: ClusterView, leftover: Leftover) -> str:
     target = f"{leftover.app}/{leftover.name} --set-aside {leftover.folder}"
+    node, volume = view.name_of(leftover.node), f"{leftover.app}/{leftover.name}"
+    summary = f"{node} keeps a former folder of the volume {volume}, which may have writes that no snapshot has"
+    if absence(view, leftover.node):
+        hint = f"it can be saved once {node} is back; if that is gone for good, run `freecloud nodes replace {node}`"
+        return symptom(f"{summary}; {hint}", summary, [node])
     return (
-        f"{view.name_of(leftover.node)} keeps a former folder of the volume {leftover.app}/{leftover.name}, which may "
-        f"have writes that no snapshot has; save it with `freecloud volumes export {target}`, and delete it with "
+        f"{summary}; save it with `freecloud volumes export {target}`, and delete it with "
         f"`freecloud volumes rm {target}`"
     )
 

@@ -46,22 +46,22 @@ def find_problem(
     node = name_of(record.schedule.node)
     if writer is Writer.REMOVED:
         return problem(f"the scheduled backup cannot run: its node {node} was removed", advice_for(writer, node))
-    hint = SEE if writer is Writer.RUNNING else advice_for(writer, node)
+    hint, absent = (SEE, "") if writer is Writer.RUNNING else (advice_for(writer, node), node)
     if is_overdue(record, now_ms):
         cause = trouble if writer is Writer.RUNNING else f"its node {node} is not running"
         summary = f"the scheduled backup is overdue since {when(record.due_ms)}"
-        return problem(f"{summary}: {cause}" if cause else summary, hint, PATIENT)
+        return problem(f"{summary}: {cause}" if cause else summary, hint, PATIENT, absent)
     if record.failures and (failure := record.failure) is not None:
         summary = f"the scheduled backup failed on {name_of(failure.node)}: {failure.message}"
         patience = 1 if record.failures > 1 else PATIENT if record.run is None else RETRY_PATIENCE
-        return problem(summary, hint, patience)
+        return problem(summary, hint, patience, absent)
     if (checked := record.verification) is not None and checked.error:
         return problem(f"the scheduled backup failed its verification: {checked.error}", START_ANEW)
     if writer is Writer.DOWN:
-        return problem(f"the scheduled backup cannot run: its node {node} is not running", hint, PATIENT)
+        return problem(f"the scheduled backup cannot run: its node {node} is not running", hint, PATIENT, absent)
     if record.run is not None and is_too_slow(record, now_ms):
         began = f"the last one began on {name_of(record.run.node)} at {when(record.run.started_ms)}"
-        return problem(f"the scheduled backup is overdue: {began}, and has not ended", hint, PATIENT)
+        return problem(f"the scheduled backup is overdue: {began}, and has not ended", hint, PATIENT, absent)
     if (success := record.success) is not None and not success.is_complete:
         return Finding(
             BACKUP_FAILED, INCOMPLETE, WARNING, f"the scheduled backup is incomplete: {success.warnings[0]}", SEE
@@ -69,5 +69,5 @@ def find_problem(
     return None
 
 
-def problem(summary: str, hint: str = SEE, patience: int = 1) -> Finding:
-    return Finding(BACKUP_FAILED, "", WARNING, summary, hint, patience)
+def problem(summary: str, hint: str = SEE, patience: int = 1, absent_node: str = "") -> Finding:
+    return Finding(BACKUP_FAILED, "", WARNING, summary, hint, patience, absent_node)

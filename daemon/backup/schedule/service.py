@@ -17,6 +17,7 @@ from daemon.backup.schedule.messages import (
     Check,
     Progress,
 )
+from daemon.base.advice import symptom
 from daemon.cluster.core import NodeCore
 from mesh.job import Jobs
 from mesh.rpc.server import Caller, RpcServer
@@ -50,7 +51,8 @@ class BackupScheduler:
         return self._runner.problem() if self._runner else None
 
     def warnings(self) -> list[str]:
-        return [str(problem)] if (problem := self.problem()) else []
+        found = self.problem()
+        return [symptom(str(found), found.summary, [found.absent_node], found.key)] if found else []
 
     def removal_notices(self, member: Member) -> list[str]:
         """Say whether the backups end with this member."""

@@ -24,7 +24,11 @@ def used_services(services: AppComponents, manifest: Manifest) -> list[UsedServi
 
 
 def uses_warnings(services: AppComponents, manifest: Manifest) -> list[str]:
-    """Warn about each used app that refuses connections.
+    return [warning for _, warning in uses_problems(services, manifest)]
+
+
+def uses_problems(services: AppComponents, manifest: Manifest) -> list[tuple[str, str]]:
+    """Return each used app that refuses connections, with a warning.
 
     Services of the app's own compose project are left out. Each uses all the others, whether or not it ever connects,
     and one that has completed refuses connections for good.
@@ -33,7 +37,7 @@ def uses_warnings(services: AppComponents, manifest: Manifest) -> list[str]:
     problems = {used["app"]: used["problem"] for used in used_services(services, manifest) if used["problem"]}
     own = all_projects(services.ledger.state).get(project, {}) if project and problems else {}
     return [
-        f"it uses {app}, which {problem}, so those connections are refused"
+        (app, f"it uses {app}, which {problem}, so those connections are refused")
         for app, problem in problems.items()
         if app not in own
     ]

@@ -9,12 +9,15 @@ from typing import Literal
 from consensus.ledger import ledger_alerts
 from consensus.ledger.ledger_alerts import ALERTS_LEVEL, AlertRecord
 from consensus.ledger.ledger_state import LedgerState
+from daemon.base.advice import advice_for_down_node
 from daemon.base.clock import when
 from daemon.cluster.core import NodeCore
+from daemon.cluster.member_status import observed
 from daemon.documents.alerts import Alert, AlertDelivery, Alerts
 from daemon.documents.status import Status
 from daemon.monitoring.alerts import findings
 from daemon.monitoring.alerts.alerter import progress_of
+from daemon.monitoring.alerts.causes import reporting_node
 from daemon.monitoring.alerts.service import AlertService
 from daemon.monitoring.export.service import Exports
 from mesh.errors import UpgradeNeeded
@@ -28,7 +31,7 @@ _STATES: dict[int, Literal["sent", "dropped"]] = {
 
 _WARNINGS = {
     (findings.NODE_DOWN, None): r"{} (is down|did not wake);",
-    (findings.NO_QUORUM, ""): r"no quorum:(?!.*address has changed)|this node cannot reach any other voter",
+    (findings.NO_QUORUM, ""): r"no quorum:(?!.*this node's address)|this node cannot reach any other voter",
     (findings.APP_FAILING, None): r"{}: (release \d+ failed|\d+ of \d+ replicas healthy);",
     (
         findings.BACKUP_FAILED,
@@ -81,7 +84,18 @@ def _alert_documents(core: NodeCore, alerts: AlertService, exports: Exports, *, 
             document["summary"], document["hint"] = current.summary, current.hint
         elif timers.is_clearing(record.key):
             document["state"] = "clearing"
+        document["hint"] = _hint_without_reporter(core, record) or document["hint"]
     return documents
+
+
+def _hint_without_reporter(core: NodeCore, record: AlertRecord) -> str:
+    """Return the advice for an alert whose own hint needs a node that has gone down since, or ""."""
+    state = core.ledger.state
+    name = reporting_node(state, record.code, record.subject)
+    node = next((node for node, member in state.active_members().items() if member.name == name), None)
+    if node is None or observed(core, node).state != "down" or state.members[node].is_part_time:
+        return ""
+    return f"{name} is down; {advice_for_down_node(name, is_hosted=node in state.hosted)}"
 
 
 def _alerted_warnings(alerts: Sequence[Alert], warnings: Sequence[str], node_name: str) -> list[str]:

@@ -35,6 +35,7 @@ class Finding:
     summary: str
     hint: str
     patience: int = 1  # it must last this many times the usual time
+    absent_node: str = ""  # the name of the node whose absence is the cause
 
     def __str__(self) -> str:
         return f"{self.summary}; {self.hint}"

@@ -9,7 +9,7 @@ from consensus.layout.table import COPIES
 from consensus.ledger.ledger_runs import RunState
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Member, MemberStatus, ReleaseState
-from daemon.base.advice import advice_for_down_node
+from daemon.base.advice import advice_for_down_node, advice_for_lost_quorum
 from daemon.documents.apps import Replica
 from daemon.monitoring.alerts.findings import (
     APP_FAILING,
@@ -63,12 +63,7 @@ def check_quorum(seen: Observation, me: str, voters: Collection[str], reached: C
     """Report that this node has no leader."""
     missing = _names([name for name in voters if name not in reached])
     cause = f"{me} cannot reach {missing}" if missing else f"{me} reaches all voters, but they have elected no leader"
-    hint = "run `freecloud status` on each node"
-    if missing:
-        hint = (
-            "start the missing nodes, or if one has a new address, run `freecloud nodes reach NAME HOST:PORT`; "
-            "only if they are permanently lost, run `freecloud recover`"
-        )
+    hint = advice_for_lost_quorum(missing) if missing else "run `freecloud status` on each node"
     seen.add(Finding(NO_QUORUM, "", CRITICAL, f"no quorum, so writes are unavailable: {cause}", hint))
 
 
@@ -83,8 +78,7 @@ def check_node(seen: Observation, node: NodeFacts) -> None:
         return
     if node.state in ("down", "unknown", "failed"):
         summary = f"node {name} did not wake" if node.state == "failed" else f"node {name} is down"
-        advice = advice_for_down_node(name, is_hosted=node.is_hosted)
-        hint = f"{advice}; if it will not return, run `freecloud nodes remove {name}`"
+        hint = advice_for_down_node(name, is_hosted=node.is_hosted)
         seen.add(Finding(NODE_DOWN, name, CRITICAL if member.trusted else WARNING, summary, hint))
     elif node.state != "alive":
         seen.unsure.add((NODE_DOWN, name))

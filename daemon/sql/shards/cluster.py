@@ -13,10 +13,12 @@ from consensus.fsm.encrypted_sqlite import translate_errors
 from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.leader_duties import GossipStatus
 from consensus.ledger.records import PART_TIME_LEVEL, Member, MemberStatus
+from daemon.base.advice import symptom
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
 from daemon.cluster.rationing import is_rationed
 from daemon.cluster.stop_report import StopReport
+from daemon.monitoring.alerts.findings import MISSING_COPIES
 from daemon.sql.shards.calls import ShardCalls
 from mesh.errors import FreecloudError, RefusedError
 from mesh.names import NodeId
@@ -24,7 +26,7 @@ from query.attached.instances import HOLDER, read_instances
 from query.shards import snapshot
 from query.shards.messages import Poll, Report
 from query.shards.placing.facts import Candidate, Facts
-from query.shards.placing.safety import endangered_by_removal, left_on, needed_after_stop, shard_warnings
+from query.shards.placing.safety import SHARDS, endangered_by_removal, left_on, needed_after_stop, shard_problems
 from query.shards.shard_map import INSTANCE_PREFIX
 from query.store.tables import StoreTables
 
@@ -132,7 +134,10 @@ class Cluster:
         return {holder: report for holder, report in responses.items() if isinstance(report, Report)}
 
     def warnings(self) -> list[str]:
-        return shard_warnings(self._latest())
+        return [
+            symptom(str(each), each.summary, each.absent, (MISSING_COPIES, each.subject), (MISSING_COPIES, SHARDS))
+            for each in shard_problems(self._latest())
+        ]
 
     def check_stop(self, report: StopReport, reports: Mapping[str, Report] | None = None) -> None:
         """Check that each shard of this node has a valid copy elsewhere, and that no running holder is behind."""

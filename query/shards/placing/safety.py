@@ -8,11 +8,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from consensus.layout.table import COPIES
+from mesh.dataclass import dataclass
 from query.shards.messages import Report
 from query.shards.placing.facts import FULL, SILENT, Candidate, Facts
 
 ENOUGH = 2
 """Copies that remain when a running node is removed, if there are that many other holders."""
+
+SHARDS, UNREACHABLE_SHARDS = "shards", "unreachable-shards"
+"""The subjects of the alerts about missing copies."""
 
 SEE = "see `freecloud db shards`"
 
@@ -48,23 +52,42 @@ def wanted_copies(facts: Facts) -> dict[int, int]:
     return wanted | {shard: min(COPIES, len(pinned)) for shard, pinned in facts.map.pinned().items()}
 
 
+@dataclass(frozen=True, slots=True)
+class ShardProblem:
+    summary: str
+    hint: str = ""
+    absent: frozenset[str] = frozenset()  # the names of the holders whose absence causes it
+    subject: str = ""  # of its alert
+
+    def __str__(self) -> str:
+        return f"{self.summary}; {self.hint}" if self.hint else self.summary
+
+
 def shard_warnings(facts: Facts) -> list[str]:
-    """Return the lines for `freecloud status`. A shard without trimmed rows is safe in the Raft log."""
+    return list(map(str, shard_problems(facts)))
+
+
+def shard_problems(facts: Facts) -> Iterator[ShardProblem]:
+    """Yield the problems for `freecloud status`. A shard without trimmed rows is safe in the Raft log."""
     places, wanted = facts.map.all_places(), wanted_copies(facts)
     counts = {shard: len(holders) for shard, holders in available_copies(facts).items() if places[shard].floor}
-    found = []
+    absent = frozenset(one.name for one in facts.usable() if one.absent_s is not None)
     if unreachable := sum(not count for count in counts.values()):
-        found.append(f"SQL shards with no reachable copy: {unreachable}; statements that need them fail; {SEE}")
+        summary = f"SQL shards with no reachable copy: {unreachable}; statements that need them fail"
+        yield ShardProblem(summary, SEE, absent, UNREACHABLE_SHARDS)
     if short := sum(0 < count < wanted[shard] for shard, count in counts.items()):
-        found.append(f"SQL shards with too few reachable copies: {short}; {SEE}")
+        yield ShardProblem(f"SQL shards with too few reachable copies: {short}", SEE, absent, SHARDS)
     if facts.fill >= FULL:
         used = f"{facts.buffer_bytes >> 20} of {facts.buffer_bytes_max >> 20} MiB"
-        found.append(f"the buffer of the sharded tables is nearly full ({used}), so writes may fail; {SEE}")
-    troubled = [one for one in facts.map.holders if one.problem and one.id in facts.candidates]
-    found += [f"shard holder {facts.name(one.id)}: {one.problem}" for one in troubled]
-    failing = [one for one in facts.map.extras if one.problem and one.id in facts.part_time()]
-    found += [f"{facts.name(one.id)} cannot keep its extra copies of SQL shards: {one.problem}" for one in failing]
-    return found + list(_pin_warnings(facts))
+        yield ShardProblem(f"the buffer of the sharded tables is nearly full ({used}), so writes may fail", SEE)
+    for one in facts.map.holders:
+        if one.problem and one.id in facts.candidates:
+            name = facts.name(one.id)
+            yield ShardProblem(f"shard holder {name}: {one.problem}", absent=absent & {name})
+    for extra in facts.map.extras:
+        if extra.problem and extra.id in facts.part_time():
+            yield ShardProblem(f"{facts.name(extra.id)} cannot keep its extra copies of SQL shards: {extra.problem}")
+    yield from map(ShardProblem, _pin_warnings(facts))
 
 
 def _pin_warnings(facts: Facts) -> Iterator[str]:

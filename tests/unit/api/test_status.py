@@ -12,6 +12,7 @@ from consensus.proposals.outcomes import Quorum
 from consensus.proposals.proposals import ProposalStatistics
 from daemon.api.cluster.status import _app_problems, no_quorum_warning, quorum_document
 from daemon.api.services import Services
+from daemon.base.advice import advice_for_lost_quorum
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger_state import member
 
@@ -53,12 +54,12 @@ def test_a_leader_whom_the_ledger_of_this_node_does_not_name_yet_is_told_by_its_
 
 
 def test_the_quorum_warning_counts_voters_only_when_too_few_are_reachable() -> None:
-    assert "reaches 1 of 3 voters and needs 2" in no_quorum_warning(reached=1, voters=3, needed=2)
-    assert "have not elected a leader" in no_quorum_warning(reached=1, voters=1, needed=1)
-    assert "1 of 1" not in no_quorum_warning(reached=1, voters=1, needed=1)
+    assert "reaches 1 of 3 voters and needs 2" in no_quorum_warning(reached=1, voters=3, needed=2, advice="")
+    assert "have not elected a leader" in no_quorum_warning(reached=1, voters=1, needed=1, advice="")
+    assert "1 of 1" not in no_quorum_warning(reached=1, voters=1, needed=1, advice="")
 
 
 def test_a_node_without_a_quorum_names_nodes_reach_before_recover_and_alone_if_it_has_moved() -> None:
-    stayed, moved = (no_quorum_warning(reached=1, voters=3, needed=2, is_moved=is_moved) for is_moved in (False, True))
+    stayed, moved = (advice_for_lost_quorum("n2, n3", is_moved=is_moved) for is_moved in (False, True))
     assert stayed.index("freecloud nodes reach") < stayed.index("freecloud recover")
     assert "freecloud nodes reach" in moved and "recover" not in moved

@@ -11,7 +11,7 @@ from consensus.layout.table import PARTITIONS
 from query.shards.keys import named_shard
 from query.shards.placing.coordinator import BATCH_MAX, OLD_TRANSACTION_S
 from query.shards.placing.health import SILENT_S
-from query.shards.placing.safety import left_on, shard_warnings
+from query.shards.placing.safety import left_on, needed_after_stop, shard_warnings
 from query.shards.transitions import Forget, Pin
 from tests.sim.shard_world import BUFFER_ROWS, DROP_AFTER_S, TICK_S, World
 
@@ -83,6 +83,19 @@ def test_a_dead_holder_of_an_idle_mesh_is_replaced_in_time() -> None:
     assert "n1" in world.shares() and "too few reachable copies" in shard_warnings(world.facts())[0]
     world.settle()
     assert "n1" not in world.shares() and world.fewest_copies() == 3 and not shard_warnings(world.facts())
+
+
+def test_a_stop_needs_another_valid_copy_and_waits_for_a_running_holder_that_is_behind() -> None:
+    world = settled(3)
+    reports = {name: holder.report() for name, holder in world.holders.items()}
+    assert needed_after_stop(world.facts(), "n1", reports) == (0, set())
+    assert needed_after_stop(world.facts(), "n1", {"n2": reports["n2"]}) == (0, {"n3"})
+    stop(world, "n3")
+    assert needed_after_stop(world.facts(), "n1", None) == (0, set())
+    stop(world, "n2")
+    assert needed_after_stop(world.facts(), "n1", None) == (0, {"n2", "n3"})
+    only, needed = needed_after_stop(settled(1).facts(), "n1", None)
+    assert only and not needed
 
 
 def test_a_half_full_buffer_drops_a_silent_holder_early() -> None:

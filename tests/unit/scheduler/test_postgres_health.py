@@ -13,6 +13,8 @@ from scheduler.postgres.departures import (
     drain_warnings,
     removal_obstacle,
     restart_pending,
+    stop_cost,
+    stop_obstacle,
     stop_pending,
     stop_warning,
 )
@@ -47,7 +49,7 @@ def health(copies=3, nodes=None, *, silent="", in_sync=True, standings=(), **cha
         (health(2, silent="b"), "waiting, because the standby on b does not answer; start", ["postgres-down writes"]),
         (health(silent="b"), "the spare on c takes its place", ["postgres-down writes"]),
         (health(silent="a", b={"problem": "cannot replicate"}), "b takes over", ["postgres-down primary"]),
-        (health(silent="a", in_sync=False), "start a, or if it is lost", ["postgres-down primary"]),
+        (health(silent="a", in_sync=False), "run `freecloud nodes replace a`", ["postgres-down primary"]),
         (health(2, silent="a"), "without loss by `freecloud nodes drain a`", ["postgres-down primary"]),
         (health(2, b={"is_streaming": False}), "they resume when b streams", ["postgres-down writes"]),
         (health(2, 3, silent="a"), "the standby on b takes over", ["postgres-down primary"]),
@@ -239,3 +241,46 @@ def test_a_hand_over_is_not_described_as_a_failure():
     state = star(a={"state": State.STARTING})
     state = replace(state, server=replace(state.server, successor="b"))
     assert "the primary on a is handing over; new connections wait for its successor" in state.guarantee()
+
+
+@pytest.mark.parametrize(
+    ("state", "verdicts"),
+    [
+        (star(), ("cost", "free", "free")),
+        (star(2), ("cost", "cost")),
+        (star(1), ("cost",)),
+        (star(1, a=BROKEN), ("cost",)),
+        (star(silent="c"), ("needs c", "needs c")),
+        (star(2, 3, silent="c"), ("needs c", "needs c")),
+        (star(2, 3), ("wait", "wait", "free")),
+        (star(2, 3, c={"is_disk_full": True}), ("danger", "danger", "free")),
+        (star(2, 3, c={"unfit": "it has no sandbox"}), ("cost", "cost", "free")),
+        (star(c={"is_streaming": False}), ("wait", "wait", "wait")),
+        (star(c=BROKEN), ("danger", "danger", "free")),
+        (star(in_sync=False), ("wait", "wait", "wait")),
+        (star(a={"position": 1 << 30}, b={"replayed": 1 << 30}), ("wait", "wait", "wait")),
+        (star(3, 4, silent="d"), ("cost", "free", "free")),
+    ],
+)
+def test_a_stop_waits_for_what_passes_and_is_refused_for_what_lasts(state, verdicts):
+    def verdict(node):
+        if (obstacle := stop_obstacle(state, node)) is None:
+            return "cost" if stop_cost(state, node) else "free"
+        return f"needs {min(obstacle.absent)}" if obstacle.absent else "danger" if obstacle.is_lasting else "wait"
+
+    assert tuple(map(verdict, "abc"[: len(verdicts)])) == verdicts
+
+
+@pytest.mark.parametrize(
+    ("state", "causes"),
+    [
+        (star(silent="c"), ["c"]),
+        (star(1, 2, silent="b"), ["b"]),
+        (star(3, 5, silent="ac"), ["a", "c"]),
+        (star(silent="c", a=BROKEN), []),  # the primary's own advice must not be hidden
+    ],
+)
+def test_a_problem_is_blamed_on_silent_nodes_only_if_the_others_work(state, causes):
+    problem = state.problems()[0]
+    assert state.absent_causes(problem) == causes
+    assert ("freecloud nodes replace" in problem.hint) == bool(causes)

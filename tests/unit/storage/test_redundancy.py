@@ -69,7 +69,7 @@ async def test_an_upload_is_refused_while_the_second_node_is_down_and_works_once
         with pytest.raises(UnavailableError, match="cannot store a second copy") as refused:
             await one.change(put("refused", "1"))
         name = one.member.ledger.state.members[two.member.node.id].name
-        assert f"`freecloud nodes remove {name}`" in refused.value.hint
+        assert f"`freecloud nodes replace {name}`" in refused.value.hint
         assert one.files.warnings()[0].startswith("uploads are refused")
         await one.member.ledger.propose(RemoveMember(two.member.node.id, "a test"), deadline=soon())
         await one.change(put("alone", "1"))

@@ -5,7 +5,7 @@ import { userEvent } from "@testing-library/user-event";
 import { afterEach, expect, it, vi } from "vitest";
 
 import { Alerts } from "@/screens/overview/Alerts";
-import type { Alert } from "@sdk/schema";
+import type { Alert, Outage } from "@sdk/schema";
 
 let listed: Alert[] = [];
 
@@ -33,6 +33,36 @@ it("shows an open alert's severity, age, hint and failed deliveries, and keeps m
   }
   expect(row.textContent).not.toContain("pager");
   expect(within(row).getByRole("link").getAttribute("href")).toBe("/nodes/n3");
+});
+
+it("shows the alerts that follow from a dead node under it, with one advice", () => {
+  const deliveries: Alert["deliveries"] = [{ destination: "chat", state: "retrying", error: "503" }];
+  const open = [
+    alert({ deliveries }),
+    alert({ id: "a2", code: "volume-down", summary: "its own summary", hint: "its own hint", deliveries }),
+    alert({ id: "a3", code: "cron-failed", summary: "cron job mail failed", hint: "see the runs" }),
+  ];
+  const texts = {
+    summary: "node n3 is down",
+    hint: "run `freecloud nodes replace n3`",
+    effects: ["<b>notes</b> waits"],
+  };
+  const outage: Outage = {
+    code: "node-down",
+    nodes: ["n3"],
+    severity: "critical",
+    alerts: ["a1", "a2"],
+    warnings: [],
+    ...texts,
+  };
+  render(<Alerts open={open} outages={[outage]} />);
+  const shown = screen.getByRole("list", { name: "Open alerts" });
+  expect(shown.textContent).toMatch(/n3 is down.*<b>notes<\/b> waits.*freecloud nodes replace n3/);
+  expect(shown.textContent.match(/Not yet sent to chat/g)).toHaveLength(1);
+  expect(within(shown).getByRole("link", { name: "View node" }).getAttribute("href")).toBe("/nodes/n3");
+  expect(screen.getByRole("heading").textContent).toBe("2 open alerts");
+  expect(shown.textContent).toMatch(/job mail failed/);
+  expect(document.body.textContent).not.toMatch(/its own|nodes why/i);
 });
 
 it("moves an alert to the resolved ones of the last day", async () => {

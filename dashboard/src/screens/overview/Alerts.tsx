@@ -10,33 +10,38 @@ import { Button } from "@/components/ui/button";
 import { Card, CardHeader } from "@/components/ui/card";
 import { useNow } from "@/lib/clock";
 import { formatDuration, plural } from "@/lib/format";
-import { alertLink } from "@/screens/overview/problems";
-import type { Alert } from "@sdk/schema";
+import { alertLink, ungroupedAlerts } from "@/screens/overview/problems";
+import type { Alert, Outage } from "@sdk/schema";
 
 const SHOWN_AT_FIRST = 5;
 const RECENT_MS = 24 * 3600_000;
 
-/** The open alerts, which come live with the status, and those that were resolved in the last day. */
-export function Alerts({ open }: { open: Alert[] }) {
+/**
+ * The open alerts, which come live with the status, and those that were resolved in the last day.
+ * An outage takes the place of the alerts that follow from it.
+ */
+export function Alerts({ open: all, outages = [] }: { open: Alert[]; outages?: Outage[] }) {
+  const open = ungroupedAlerts(all, outages);
+  const count = outages.length + open.length;
   const [isExpanded, setExpanded] = useState(false);
   const [showsResolved, setShowsResolved] = useState(false);
   const now = useNow();
   const { data, error, reload } = useQuery("alerts", (signal) =>
     call(api.GET("/v1/alerts", { params: { query: { all: true } }, signal })),
   );
-  const openIds = open.map(({ id }) => id).join();
+  const openIds = all.map(({ id }) => id).join();
   useEffect(() => reload(), [reload, openIds]);
   const resolved = (data?.alerts ?? []).filter(
     ({ resolved_at }) => resolved_at && now - Date.parse(resolved_at) < RECENT_MS,
   );
-  if (open.length + resolved.length === 0) return null;
-  const isCritical = open.some(({ severity }) => severity === "critical");
+  if (count + resolved.length === 0) return null;
+  const isCritical = [...outages, ...open].some(({ severity }) => severity === "critical");
   return (
-    <Card className={isCritical ? "border-danger/40" : open.length > 0 ? "border-warning/40" : undefined}>
-      <CardHeader title={open.length > 0 ? plural(open.length, "open alert") : "No open alerts"}>
+    <Card className={isCritical ? "border-danger/40" : count > 0 ? "border-warning/40" : undefined}>
+      <CardHeader title={count > 0 ? plural(count, "open alert") : "No open alerts"}>
         {open.length > SHOWN_AT_FIRST && (
           <Button variant="ghost" size="sm" className="-my-1.5" onClick={() => setExpanded(!isExpanded)}>
-            {isExpanded ? "Show fewer" : `Show all ${open.length}`}
+            {isExpanded ? "Show fewer" : `Show all ${count}`}
           </Button>
         )}
         {resolved.length > 0 && (
@@ -46,27 +51,85 @@ export function Alerts({ open }: { open: Alert[] }) {
         )}
       </CardHeader>
       <ProblemAlert error={error} onRetry={reload} className="mx-4 mb-3" />
-      <AlertList label="Open alerts" alerts={isExpanded ? open : open.slice(0, SHOWN_AT_FIRST)} />
-      {showsResolved && <AlertList label="Resolved alerts" alerts={resolved} />}
+      {count > 0 && (
+        <ul aria-label="Open alerts">
+          {outages.map((outage) => (
+            <OutageRow key={outage.nodes.join()} outage={outage} alerts={all} />
+          ))}
+          {(isExpanded ? open : open.slice(0, SHOWN_AT_FIRST)).map((alert) => (
+            <AlertRow key={alert.id} alert={alert} />
+          ))}
+        </ul>
+      )}
+      {showsResolved && resolved.length > 0 && (
+        <ul aria-label="Resolved alerts">
+          {resolved.map((alert) => (
+            <AlertRow key={alert.id} alert={alert} />
+          ))}
+        </ul>
+      )}
     </Card>
   );
 }
 
-function AlertList({ label, alerts }: { label: string; alerts: Alert[] }) {
-  if (alerts.length === 0) return null;
+function OutageRow({ outage, alerts }: { outage: Outage; alerts: Alert[] }) {
+  const grouped = alerts.filter(({ id }) => outage.alerts.includes(id));
+  const [openedAt] = grouped.map(({ opened_at }) => opened_at).sort();
+  const link = alertLink({ code: outage.code, subject: outage.nodes[0] ?? "" });
   return (
-    <ul aria-label={label}>
-      {alerts.map((alert) => (
-        <AlertRow key={alert.id} alert={alert} />
-      ))}
-    </ul>
+    <li className="flex flex-wrap items-start gap-x-3 gap-y-1 border-t px-4 py-2.5">
+      <div className="w-20 shrink-0">
+        <Badge tone={outage.severity === "critical" ? "danger" : "warning"}>{outage.severity}</Badge>
+      </div>
+      <div className="min-w-0 flex-1 wrap-anywhere max-sm:order-last max-sm:basis-full">
+        <p className="font-medium">
+          <Sentence text={outage.summary} />
+        </p>
+        <div className="text-[13px] text-muted-foreground">
+          {outage.effects.length > 0 && (
+            <ul aria-label="Effects" className="my-1 list-disc pl-4">
+              {outage.effects.map((effect) => (
+                <li key={effect}>
+                  <Sentence text={effect} />
+                </li>
+              ))}
+            </ul>
+          )}
+          <p className="text-foreground">
+            <Sentence text={outage.hint} />
+          </p>
+          <Undelivered alerts={grouped} />
+        </div>
+      </div>
+      {openedAt && (
+        <p className="text-[13px] leading-5 text-muted-foreground max-sm:flex-1">
+          opened <Time at={openedAt} />
+        </p>
+      )}
+      {link && (
+        <Link href={link.href} className="link text-[13px] leading-5 font-medium whitespace-nowrap">
+          {link.label}
+        </Link>
+      )}
+    </li>
   );
+}
+
+/** Name each destination once that has not received one of these alerts. */
+function Undelivered({ alerts }: { alerts: Alert[] }) {
+  const undelivered = alerts.flatMap(({ deliveries }) => deliveries).filter(({ state }) => state !== "sent");
+  const latest = new Map(undelivered.map((each) => [each.destination, each]));
+  return [...latest.values()].map(({ destination, state, error }) => (
+    <p key={destination} className="text-warning">
+      Not {state !== "dropped" && "yet "}sent to {destination}
+      {error && `: ${error}`}
+    </p>
+  ));
 }
 
 function AlertRow({ alert }: { alert: Alert }) {
   const { severity, opened_at, resolved_at } = alert;
   const link = alertLink(alert);
-  const undelivered = alert.deliveries.filter(({ state }) => state !== "sent");
   return (
     <li className="flex flex-wrap items-start gap-x-3 gap-y-1 border-t px-4 py-2.5">
       <div className="w-20 shrink-0">
@@ -87,12 +150,7 @@ function AlertRow({ alert }: { alert: Alert }) {
                 <Sentence text={alert.hint} />
               )}
             </p>
-            {undelivered.map(({ destination, state, error }) => (
-              <p key={destination} className="text-warning">
-                Not {state !== "dropped" && "yet "}sent to {destination}
-                {error && `: ${error}`}
-              </p>
-            ))}
+            <Undelivered alerts={[alert]} />
           </div>
         )}
       </div>

@@ -14,7 +14,7 @@ import { AppReleases, RecentEvents } from "@/screens/overview/Activity";
 import { Alerts } from "@/screens/overview/Alerts";
 import { FirstSteps } from "@/screens/overview/FirstSteps";
 import { ProblemList } from "@/screens/overview/ProblemList";
-import { backupProblems, findProblems, type Problem } from "@/screens/overview/problems";
+import { backupProblems, findProblems, type Problem, ungroupedAlerts } from "@/screens/overview/problems";
 import { Tiles } from "@/screens/overview/Tiles";
 import type { AppSummary, Node, Status } from "@sdk/schema";
 
@@ -42,7 +42,7 @@ export function OverviewScreen() {
       <Loadable state={state} rows={8}>
         {({ status, nodes, apps, problems }) => (
           <>
-            {status.alerts && <Alerts open={status.alerts} />}
+            {status.alerts && <Alerts open={status.alerts} outages={status.outages} />}
             {problems.length > 0 && <ProblemList problems={problems} />}
             {status.quorum.has_quorum && (isAlone(nodes) || apps.length === 0) && (
               <FirstSteps needsNode={isAlone(nodes)} needsApp={apps.length === 0} onAddNode={() => setAdding(true)} />
@@ -84,7 +84,8 @@ function isAlone(nodes: Node[]): boolean {
 }
 
 function Verdict({ status, nodes, problems }: Mesh) {
-  const alerts = status.alerts ?? [];
+  const outages = status.outages ?? [];
+  const alerts = [...outages, ...ungroupedAlerts(status.alerts ?? [], outages)];
   const total = alerts.length + problems.length;
   if (status.quorum.has_quorum && total === 0 && isAlone(nodes)) return <Badge dot>No redundancy</Badge>;
   const isSevere =

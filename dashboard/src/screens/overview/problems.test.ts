@@ -3,7 +3,7 @@ import { expect, it } from "vitest";
 import { appState } from "@/lib/appState";
 import { alertLink, backupProblems, findProblems } from "@/screens/overview/problems";
 import { appsSummary } from "@/screens/overview/summaries";
-import type { Alert, AppSummary, BackupCoverage, Node, Status } from "@sdk/schema";
+import type { AppSummary, BackupCoverage, Node, Status } from "@sdk/schema";
 
 const app = (name: string, more: Partial<AppSummary>) => ({ name, state: "stable", reason: "", ...more }) as AppSummary;
 
@@ -45,6 +45,11 @@ it("leaves out a warning that has become an alert", () => {
   expect(findProblems(status, [], []).map(({ text }) => text)).toEqual(["n2 is draining"]);
 });
 
+it("leaves out a warning that an outage stands for", () => {
+  const status = { warnings: ["n3 is down", "n2 is draining"], outages: [{ warnings: ["n3 is down"] }] } as Status;
+  expect(findProblems(status, [], []).map(({ text }) => text)).toEqual(["n2 is draining"]);
+});
+
 it("warns of data without a backup, but not of an empty mesh", () => {
   const texts = (more: Partial<BackupCoverage>) => {
     const data: BackupCoverage = { data: ["tables", "postgres"], scheduled: false, last_success_at: null, ...more };
@@ -65,7 +70,7 @@ it.each([
   ["missing-copies", "lost-files", "/files"],
   ["a-newer-code", "x", undefined],
 ])("links the alert %s of %s to %s", (code, subject, href) => {
-  expect(alertLink({ code, subject } as Alert)?.href).toBe(href);
+  expect(alertLink({ code, subject })?.href).toBe(href);
 });
 
 it("tells an app that has scaled to zero from a stopped one", () => {

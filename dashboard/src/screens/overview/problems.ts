@@ -1,5 +1,5 @@
 import type { Loaded } from "@/api/hooks";
-import type { Alert, AppSummary, BackupCoverage, Node, Status } from "@sdk/schema";
+import type { Alert, AppSummary, BackupCoverage, Node, Outage, Status } from "@sdk/schema";
 
 export interface Problem {
   text: string;
@@ -19,16 +19,25 @@ const DATA = { tables: "SQL tables", objects: "files", volumes: "volumes", postg
 
 /**
  * List what needs attention, the most severe first: the node's warnings, and the states that it does not warn of.
- * A warning that has become an alert is left out.
+ * A warning that has become an alert, or that an outage stands for, is left out.
  */
 export function findProblems(status: Status, nodes: Node[], apps: AppSummary[]): Problem[] {
+  const shown = new Set([
+    ...(status.alerted_warnings ?? []),
+    ...(status.outages ?? []).flatMap((each) => each.warnings),
+  ]);
   const problems = status.warnings
-    .filter((text) => !SHOWN_ELSEWHERE.test(text) && !status.alerted_warnings?.includes(text))
+    .filter((text) => !SHOWN_ELSEWHERE.test(text) && !shown.has(text))
     .map((text) => describe(text, nodes, apps));
   for (const node of nodes.filter((each) => each.state === "suspect" && !each.part_time)) {
     problems.push({ text: `${node.name} is not responding`, isSevere: false, link: nodeLink(node.name) });
   }
   return problems.sort((a, b) => Number(b.isSevere) - Number(a.isSevere));
+}
+
+/** Return the alerts that no outage stands for. */
+export function ungroupedAlerts(alerts: Alert[], outages: Outage[]): Alert[] {
+  return alerts.filter(({ id }) => !outages.some((outage) => outage.alerts.includes(id)));
 }
 
 /** Warn of data that no backup holds. The status does not, because a mesh without backups is healthy. */
@@ -71,7 +80,7 @@ function describe(warning: string, nodes: Node[], apps: AppSummary[]): Problem {
 }
 
 /** Return the screen that explains an alert. */
-export function alertLink({ code, subject }: Alert): Problem["link"] {
+export function alertLink({ code, subject }: Pick<Alert, "code" | "subject">): Problem["link"] {
   if (code.startsWith("postgres-")) return { href: "/operations/postgres", label: "View PostgreSQL" };
   switch (code) {
     case "node-down":

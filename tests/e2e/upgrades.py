@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import compileall
 import os
 import re
 import shlex
@@ -17,6 +18,7 @@ from pathlib import Path
 import pytest
 
 from bench.meshes import scratch
+from cli.ssh.remote.installation import reuse_bytecode
 from cli.upgrade.source import read_source
 from daemon.version import FEATURE_LEVEL
 from tests.e2e import namespaces
@@ -24,7 +26,7 @@ from tests.e2e.cluster import TIMING, Cluster, Daemon, Done
 from tests.e2e.namespaces import network
 from tests.e2e.sshd import PORT, SSHD, UID, USER, Machine, machine
 from tests.e2e.wheel import pip
-from tests.tools.docs import ROOT
+from tests.tools.docs import PACKAGES, ROOT
 
 NEXT = "9.0.0"
 UPGRADE_S = 1800
@@ -34,6 +36,8 @@ PATH = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 def this_build(folder: Path) -> Path:
     folder.mkdir()
+    for package in PACKAGES:  # once, instead of for each installation
+        compileall.compile_dir(ROOT / package, quiet=1)
     return read_source(ROOT, folder).wheel
 
 
@@ -58,6 +62,7 @@ def install(wheel: Path, environment: Path, link: Path | None = None) -> Path:
     pip("--python", str(environment / "bin/python"), "install", "--no-deps", "--no-index", "--no-compile", str(wheel))
     (packages,) = environment.glob("lib/python*/site-packages")
     (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib") + "\n")
+    reuse_bytecode(packages, PACKAGES, ROOT)
     if link is not None:
         link.parent.mkdir(parents=True, exist_ok=True)
         link.symlink_to(environment / "bin/freecloud")

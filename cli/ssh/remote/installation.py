@@ -13,7 +13,9 @@ import time
 import venv
 import zipfile
 from collections.abc import Sequence
+from contextlib import suppress
 from importlib import metadata
+from importlib.util import cache_from_source
 from pathlib import Path, PurePosixPath
 from typing import IO
 
@@ -45,6 +47,7 @@ class Installation:
         self.command = self.current / "bin" / "freecloud"
         self.releases = self.folder / "releases"  # the environments of `freecloud upgrade`
         self._staged = self.folder / "installing"
+        self.staged_packages = self._staged / "lib" / _library_folder() / "site-packages"
         self._replaced = self.folder / "installing.old"
         self._wheels = self.folder / "installing.tmp"
         self._lock: IO[bytes] | None = None
@@ -94,12 +97,12 @@ class Installation:
                 if not (data := stream.read(min(size, MIB))):
                     raise EOFError
                 size -= file.write(data)
-        unpack(path, self._staged / "lib" / _library_folder() / "site-packages")
+        unpack(path, self.staged_packages)
         path.unlink()
 
     def reuse(self, search_path: Sequence[str], pins: Sequence[str]) -> list[str]:
         """Take these versions from another environment of this Python, and return the pins of those that it has."""
-        target, found = self._staged / "lib" / _library_folder() / "site-packages", []
+        target, found = self.staged_packages, []
         for distribution in metadata.distributions(path=list(search_path)):
             pin = f"{re.sub(r'[-_.]+', '-', distribution.name or '').lower()}=={distribution.version}"
             if pin not in pins or pin in found or "editable" in (distribution.read_text("direct_url.json") or ""):
@@ -129,7 +132,7 @@ class Installation:
 
     def verify(self, fingerprint: str, packages: Sequence[str], self_test: str = SELF_TEST) -> None:
         """Check that the new environment loads, and compile it so that the daemon need not."""
-        python, folder = self._staged / "bin" / "python", self._staged / "lib" / _library_folder() / "site-packages"
+        python, folder = self._staged / "bin" / "python", self.staged_packages
         compiling = ["-P", "-m", "compileall", "-q", "-j0", *(str(folder / name) for name in packages)]
         for words in (compiling, ["-P", "-c", self_test]):
             if (done := run([python, *words])).returncode:
@@ -209,6 +212,18 @@ def unpack(wheel: Path, site_packages: Path) -> None:
             path = Path(archive.extract(entry, site_packages))
             if entry.external_attr >> 16 & 0o100:
                 path.chmod(0o755)
+
+
+def reuse_bytecode(folder: Path, packages: Sequence[str], previous: Path) -> None:
+    """Take the bytecode of unchanged modules from another installation, because a small machine compiles slowly."""
+    for module in (path for package in packages for path in (folder / package).rglob("*.py")):
+        old = previous / module.relative_to(folder)
+        with suppress(OSError):  # it is new, or was never compiled
+            if old.read_bytes() == module.read_bytes():
+                compiled = Path(cache_from_source(str(module)))
+                compiled.parent.mkdir(exist_ok=True)
+                shutil.copyfile(cache_from_source(str(old)), compiled)
+                os.utime(module, ns=(time.time_ns(), old.stat().st_mtime_ns))  # bytecode records its source's time
 
 
 def _link_or_copy(source: Path, target: Path) -> None:

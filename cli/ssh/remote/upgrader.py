@@ -19,6 +19,7 @@ from typing import IO, Any
 from cli.ssh.remote.agent import Agent, Answer, describe_platform, failure_of
 from cli.ssh.remote.checks import stop_check
 from cli.ssh.remote.daemons import Daemon, running_homes
+from cli.ssh.remote.installation import reuse_bytecode
 from cli.ssh.remote.launchers import launcher
 from cli.ssh.remote.node import Node
 from cli.ssh.remote.processes import Failure, run
@@ -29,6 +30,7 @@ IDLE_S = 90
 
 LOCK_S = 300.0
 GUARD_S, GUARD_POLL_S, DOWN_S, RESTARTS_MAX = 600.0, 1.0, 20.0, 3
+PRINT_PATH = "import sys; print(*sys.path, sep='\\n')"
 OWN_SELF_TEST = "from cli.ssh.remote.installation import SELF_TEST; exec(SELF_TEST)"
 
 
@@ -40,6 +42,7 @@ class Upgrader(Agent):
     def __init__(self) -> None:
         super().__init__()
         self._lock: IO[bytes] | None = None
+        self._search_path: list[str] = []  # of the running version, if it has the same Python
 
     def ping(self) -> None:
         """Show that the CLI is still there."""
@@ -107,10 +110,13 @@ class Upgrader(Agent):
         start = self._switch.daemon.describe()
         if os.path.realpath(start["python"]) != os.path.realpath(sys.executable) or not Path(start["python"]).exists():
             return {"reused": []}
-        done = run([start["python"], "-I", "-c", "import sys; print(*sys.path, sep='\\n')"])
-        return {"reused": self.installation.reuse(done.stdout.splitlines(), pins)}
+        done = run([start["python"], "-P", "-c", PRINT_PATH], extra=start["environment"], inherit=False)
+        self._search_path = done.stdout.splitlines()
+        return {"reused": self.installation.reuse(self._search_path, pins)}
 
     def keep_release(self, name: str, packages: Sequence[str]) -> None:
+        if previous := next((each for each in self._search_path if Path(each, "daemon/version.py").exists()), None):
+            reuse_bytecode(self.installation.staged_packages, packages, Path(previous))
         self.installation.verify(name, packages, OWN_SELF_TEST)
         command = self.installation.keep_as(name) / "bin" / "freecloud"
         command.write_text(launcher(str(command.with_name("python"))))

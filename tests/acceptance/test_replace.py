@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import re
 import shlex
 from collections.abc import Iterator
@@ -12,8 +13,8 @@ import pytest
 
 from bench.meshes import scratch
 from daemon.config.home import Home
-from mesh.errors import ConflictError
-from tests.acceptance.postgres.test_part_time import is_archived
+from mesh.errors import ConflictError, RefusedError
+from tests.acceptance.postgres.test_part_time import chunks_on, is_archived
 from tests.acceptance.test_part_time import ok, refusal
 from tests.acceptance.test_part_time_apps import sources_on
 from tests.acceptance.test_part_time_files import wait_mirrored
@@ -29,7 +30,7 @@ from tests.tools.schema_check import misfits_printed
 pytestmark = pytest.mark.deadline(900)
 
 BUCKET = next(iter(BUCKETS.values()))
-PHOTO = bytes(range(256)) * 2000
+PHOTO = random.Random(1).randbytes(3_000_000)
 PLACE = ("--zone", "attic", "--label", "disk=ssd")
 
 
@@ -280,3 +281,41 @@ def test_a_replacement_can_be_repeated_and_the_old_machine_stays_out(mesh: Clust
         spare.destroy()
         old.destroy()
     wait_healthy(mesh)
+
+
+@pytest.mark.nightly
+def test_a_part_time_node_needs_the_flag_and_its_successor_is_part_time(mesh: Cluster) -> None:
+    server, old = mesh.add(), mesh.add("--part-time")
+    mesh.settle()
+    old.destroy()
+    wait_down(server, "n2")
+    assert "n2 is part-time" in (said := refusal(server, "nodes", "replace", "n2", "--yes")) and "add --gone" in said
+    with pytest.raises(RefusedError, match="it is part-time, so it may return"):
+        server.client.post("/v1/nodes/n2/replacement", {"accept": []})
+    new = new_machine(mesh, old, ok(server, "nodes", "replace", "n2", "--gone", "--yes").out)
+    assert new.client.get("/v1/nodes/n2")["part_time"]
+    wait_healthy(mesh)
+
+
+@pytest.mark.nightly
+def test_the_plan_names_a_file_that_the_laptop_had_not_copied(mesh: Cluster) -> None:
+    old, laptop = mesh.add(), mesh.add("--part-time")
+    mesh.settle()
+    old.client.call("PUT", f"/v1/buckets/{BUCKET}")
+    put(old, BUCKET, "early", PHOTO)
+    wait_mirrored(old)
+    copied = wait_until("the laptop has the first file", lambda: chunks_on(laptop))
+    put(old, BUCKET, "late", PHOTO[::-1])
+    late = wait_until("the laptop has the second file", lambda: chunks_on(laptop) - copied)
+    wait_mirrored(old)
+    mesh.wait_applied()
+    mesh.stop()
+    for chunk in late:  # as if the lid had closed after the index entry arrived, and before its chunks did
+        chunk.unlink()
+    assert laptop.up().status == 0
+    wait_until("no quorum", lambda: not laptop.status()["quorum"]["has_quorum"])
+
+    recovered = ok(laptop, "recover", "--yes", laptop.status()["mesh"]["id"])
+    done = ok(laptop, *advised(recovered.err, "nodes replace"), "--yes")
+    assert f"1 stored file that no running node can read: {BUCKET}/late\n" in done.err
+    assert "removed n1" in done.err and get(laptop, BUCKET, "early") == PHOTO

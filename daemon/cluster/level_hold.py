@@ -56,7 +56,7 @@ def add_hold(status: Status, home: Path | str) -> None:
     """Show the hold in a node's status, with the commands that end it."""
     if (hold := read_hold(home)) is None:
         return
-    status["node"]["feature_level"] = hold["feature_level"]
+    status["hold"], status["node"]["feature_level"] = hold, hold["feature_level"]
     status["warnings"].append(
         f"an upgrade is unfinished, so this node stays at feature level {hold['feature_level']}; unless it is still "
         f"running, finish it on {hold['machine']} with `{hold['repeat']}`, or return to {hold['previous_version']} "

@@ -7,7 +7,7 @@ from typing import Literal, NotRequired, TypedDict
 from daemon.documents.alerts import Alert
 from daemon.documents.apps import SharedNetwork
 from daemon.documents.ingress import Exposure
-from daemon.documents.nodes import NodeState, Upgrade
+from daemon.documents.nodes import LevelHold, NodeState, Upgrade
 
 RefusalKind = Literal[
     "host",
@@ -67,6 +67,7 @@ class ThisNode(TypedDict):
     memory_used_bytes: int  # Memory used by the daemon
     disk_used_percent: float  # Usage of the disk that holds its state directory
     ledger_bytes: int  # Size of its copy of the cluster state on disk
+    failed_tasks: NotRequired[list[str]]  # Background tasks that crashed recently; absent on an untrusted node
 
 
 class Mesh(TypedDict):
@@ -192,6 +193,7 @@ class Status(TypedDict):
     nodes: NodeCounts  # Number of nodes in each state
     sees: list[SeenNode]  # The other nodes
     upgrade: NotRequired[Upgrade | None]  # Null unless an upgrade is unfinished; absent on an untrusted node
+    hold: NotRequired[LevelHold]  # Absent unless `freecloud upgrade` has switched this node and has not finished
     apps: AppCounts  # Totals for the apps
     database: DatabaseUse  # The SQL database on this node
     postgres: NotRequired[str]  # The managed PostgreSQL server in a few words; absent if the mesh has none

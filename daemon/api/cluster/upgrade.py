@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 def add_status(services: Services, status: Status) -> None:
     """Add what `freecloud upgrade` checks on this node, and the hold that it may have left."""
+    status["node"]["failed_tasks"] = services.tasks.failed()
     add_hold(status, services.config.home)
 
 

@@ -103,3 +103,13 @@ class Upgrade(TypedDict):
     target_level: int  # Highest feature level that a trusted node supports
     waiting_for: list[str]  # Names of the nodes that hold the level back, including offline ones
     outdated: list[str]  # Names of untrusted and hosted nodes below the target that do not hold it back
+
+
+class LevelHold(TypedDict):
+    """The hold of an unfinished `freecloud upgrade` on a node, which can still return to its previous version."""
+
+    feature_level: int  # The level that the node reports meanwhile
+    previous_version: str  # The version to which it would return
+    machine: str  # Host name of the machine on which the command ran
+    repeat: str  # The command that finishes the upgrade there
+    undo: str  # The command that undoes it

@@ -108,6 +108,21 @@ def edit_labels(page, name):
     expect(page.locator("main img")).to_have_count(0)
 
 
+def test_a_node_shows_its_disk_use_and_prunes_it(page, mesh):
+    (cache := mesh.nodes[1].home / "builds/removed/cache").mkdir(parents=True)
+    (cache / "download").write_bytes(os.urandom(3 << 20))
+    visit(page, "/nodes/n2")
+    table = page.get_by_role("table", name="Disk use by kind")
+    expect(table).to_contain_text(re.compile(r"caches3(\.0)?\sMiB"))
+    check_screen(page, "node-disk")
+    button(page, "Prune").click()
+    dialog = page.get_by_role("dialog")
+    expect(shown_command(dialog)).to_have_text("freecloud disk prune --only n2")
+    button(dialog, "Prune").click()
+    expect(table).not_to_contain_text("caches")
+    assert not cache.exists()
+
+
 def test_the_overview_shows_the_mesh_and_leads_to_the_map(page, mesh):
     expect(page.locator("[data-tile=Quorum]")).to_contain_text(f"Leader {mesh.leader().name} · 3 of 3 voters")
     expect(page.locator("[data-tile=Storage]").get_by_role("status")).to_have_count(0)

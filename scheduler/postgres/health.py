@@ -313,7 +313,7 @@ class Health:
     def _full_disk(self, member: Member) -> Problem | None:
         if not self.reports.get(member.node, Report()).is_disk_full:
             return None
-        name, hint = self.name(member), f"free some space on {self.name(member)}"
+        name, hint = self.name(member), f"free some space on {self.name(member)}; see `freecloud disk`"
         if member == self.server.primary:
             summary = f"PostgreSQL is read-only, because the disk of {name} is full"
             return Problem(DISK_FULL, name, summary, hint, True)

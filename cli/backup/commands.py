@@ -204,9 +204,11 @@ def _context(options: argparse.Namespace) -> Iterator[Context]:
         raise UsageError(f"{command} does not work with a remote node", why=why, hint=hint)
     if not is_linux():
         raise UsageError(f"cannot run {command} on this system", why=LINUX_ONLY, hint=hint)
+    from daemon.backup.command_lock import announced  # it needs Linux
+
     home = home_of(options)
-    with _Progress() as progress:
-        yield Context(Client(home / "run" / "daemon.sock"), home, progress.show, progress.warn)
+    with announced(socket := home / "run" / "daemon.sock"), _Progress() as progress:
+        yield Context(Client(socket), home, progress.show, progress.warn)
 
 
 def _print(options: argparse.Namespace, report: MeshBackup, done: str) -> int:

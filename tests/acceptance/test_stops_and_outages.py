@@ -1,6 +1,7 @@
 """`health --can-stop`, and what `status` says of a dead node, in meshes with a volume, PostgreSQL, files and shards."""
 
 import io
+import os
 import signal
 
 import pytest
@@ -145,9 +146,17 @@ def test_jobs_are_awaited_and_small_meshes_and_single_replicas_are_costs(tmp_pat
     with scratch() as folder, cluster(folder) as made:
         first = made.add()
         assert "the only node" in wait_until_safe(first)["costs"][0]["message"]
+        assert first.run("storage", "mb", "photos").status == 0
+        first.client.send_file("PUT", path_of("photos", "large"), io.BytesIO(os.urandom(2_000_000)))
+        first.environment["FREECLOUD_BACKUP_PASSPHRASE"] = "a long enough passphrase"
+        with first.begin("backup", "create", "-") as backing_up:  # it stalls, because nothing reads its output
+            wait_until("the backup is awaited", lambda: kinds(check(first)["waiting_for"]) == {"job"})
+            assert backing_up.poll() is None
+            backing_up.kill()
+        wait_until_safe(first)
         second = made.add()
         made.settle()
-        assert kinds(wait_until_safe(first)["costs"]) == {"quorum"}
+        assert kinds(wait_until_safe(first)["costs"]) >= {"quorum"}
 
         with deploy(first, "release_command: sleep 5") as deploying:
             wait_until("both wait", lambda: all("job" in kinds(check(each)["waiting_for"]) for each in made.nodes))

@@ -7,6 +7,7 @@ from collections import defaultdict
 from consensus.ledger.records import ReleaseState
 from daemon.api.feature import NodeHooks
 from daemon.api.services import Services
+from daemon.backup.command_lock import is_command_running
 from daemon.cluster.stop_report import StopReport
 from daemon.deploys.job_records import deploying_nodes
 from daemon.documents.apps import Replica
@@ -66,6 +67,8 @@ def _check_jobs(services: Services, report: StopReport) -> None:
     for job in services.jobs.list():
         if (family := job.name.partition(".")[0]) in AWAITED_JOBS:
             report.wait("job", f"a {family} is running: {job.text}")
+    if is_command_running(services.home.socket):
+        report.wait("job", "`freecloud backup` is running on this machine")
     is_always_on = report.me in state.members and state.members[report.me].is_always_on
     if is_always_on and (nodes := deploying_nodes(state) & report.present - {report.me}):
         report.wait("job", f"a deploy is running on {report.names(nodes)}")

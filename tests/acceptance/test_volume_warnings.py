@@ -38,7 +38,9 @@ def test_down_saves_the_volume_and_a_recovery_continues_from_there(tmp_path):
 
         notes("/add/7")
         assert "notes stays down until this node is back" in home.run("down").err
-        wait_until("status warns", lambda: "freecloud volumes recover notes" in node.run("status").err)
+        wait_until("status warns", lambda: f"the volumes of notes are on {name}" in node.run("status").err)
+        wait_until("one advice", lambda: f"`freecloud nodes replace {name} --gone`" in node.run("status").err)
+        assert "freecloud volumes recover notes" in " ".join(node.status()["warnings"])
         assert f"freecloud nodes replace {name}" in node.run("nodes", "remove", name).err
         assert "a recovery loses the writes after" in node.run("volumes", "recover", "notes").err
         assert volumes("recover", "notes", "--to", node.name, "--yes")["node"] == node.name

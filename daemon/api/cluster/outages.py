@@ -13,8 +13,7 @@ from daemon.cluster.member_status import observed
 from daemon.documents.alerts import Alert
 from daemon.documents.status import Outage, Status
 from daemon.monitoring.alerts.causes import reporting_node
-from daemon.monitoring.alerts.findings import CRITICAL, MISSING_COPIES, NO_QUORUM, NODE_DOWN, WARNING
-from daemon.monitoring.alerts.rules import FILES
+from daemon.monitoring.alerts.findings import CRITICAL, FILES, MISSING_COPIES, NO_QUORUM, NODE_DOWN, WARNING
 
 
 def absent_members(services: Services) -> dict[str, Member]:

@@ -18,6 +18,9 @@ CRITICAL, WARNING = "critical", "warning"
 Key = tuple[str, str]
 """A code and a subject."""
 
+FILES = "files"
+"""The subject of the alert about missing copies of files."""
+
 INCOMPLETE = "incomplete"
 """The subject of the alert about an archive that lacks some data, so that a later failure is announced too."""
 

@@ -18,7 +18,7 @@ from daemon.documents.apps import Replica
 from daemon.monitoring.alerts import rules
 from daemon.monitoring.alerts.certificate_rules import certificate_problems, check_certificates
 from daemon.monitoring.alerts.error_rates import ErrorRates
-from daemon.monitoring.alerts.findings import DISK_FULL, HIGH_5XX, MISSING_COPIES, WARNING, Finding, Observation
+from daemon.monitoring.alerts.findings import DISK_FULL, FILES, HIGH_5XX, MISSING_COPIES, WARNING, Finding, Observation
 from daemon.monitoring.alerts.postgres_rules import check_postgres
 from daemon.monitoring.alerts.shard_copies import count_short_shards
 from daemon.monitoring.alerts.sources import AlertSources
@@ -120,7 +120,7 @@ class Observer:
             except FreecloudError:
                 is_known = False
             if not is_known:
-                seen.unsure.add((MISSING_COPIES, rules.FILES))
+                seen.unsure.add((MISSING_COPIES, FILES))
         rules.check_files(seen, nodes, is_short=has_files and short > 0, is_gaining=has_files and gaining > 0)
 
     async def _check_shards(self, seen: Observation) -> None:

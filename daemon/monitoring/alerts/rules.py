@@ -19,6 +19,7 @@ from daemon.monitoring.alerts.findings import (
     DEPLOY_FAILED,
     DISK_FULL,
     DNS_FAILED,
+    FILES,
     HIGH_5XX,
     INCOMPLETE,
     MISSING_COPIES,
@@ -37,7 +38,7 @@ from scheduler.planning.rollout import wanted
 LOST_FILES = "lost-files"
 """Like `DISK_FULL`, `MISSING_COPIES` and `high-5xx:APP`, a condition that a node reports in its gossip record."""
 
-FILES, SHARDS, UNREACHABLE_SHARDS = "files", "shards", "unreachable-shards"
+SHARDS, UNREACHABLE_SHARDS = "shards", "unreachable-shards"
 
 LIVING = ("alive", "suspect")
 NAMES_MAX = 5

@@ -310,7 +310,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
             f"this node is fetching {what} from another node and does not take part in the mesh until then: {why}"
         )
     if services.ledger.statistics().read_only:
-        found.append("this node's disk is full: it rejects writes until you free some space")
+        found.append("this node's disk is full: it rejects writes until you free some space; see `freecloud disk`")
     found.extend(services.sandbox_report.warnings())
     return found
 

@@ -273,6 +273,7 @@ NEVER_MET = {
     "RedirectLoop",
     "SharedNetwork",
     "Survival",
+    "UnansweredNode",
     "Upgrade",
     "UploadedImage",
     "UploadedImages",

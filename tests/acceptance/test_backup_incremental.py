@@ -59,7 +59,9 @@ def create(node, place):
 
 
 def run_schedule(node):
-    return run(node, "backup", "schedule", "run", "--yes", "--json").json["schedule"]
+    done = run(node, "backup", "schedule", "run", "--yes", "--json")
+    assert not misfits_printed("backup schedule run", done.out)
+    return done.json["schedule"]
 
 
 def without_node(home: Path, *words, status=0, extra=None):

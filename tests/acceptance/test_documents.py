@@ -221,6 +221,7 @@ RUN_ELSEWHERE = (
     "apps cp",  # test_project_habits.py
     "health --can-stop",  # test_stops_and_outages.py
     "demo",  # test_first_mesh.py
+    "backup remove",  # it needs restic; test_backup_incremental.py
     "backup restore",  # it needs an empty mesh; test_old_archives.py
     "service",  # test_systemd.py, in a VM
     "proxy",  # it runs until it is interrupted; shared/test_ports.py
@@ -253,6 +254,7 @@ NEVER_MET = {
     "AppImage",
     "AppLogin",
     "BackupFailure",
+    "BackupVerification",
     "Exposure",
     "ExtraCopies",
     "Front",

@@ -36,7 +36,7 @@ LEAVES = [
 NEEDS_NO_DAEMON = {"init", "up", "join", "service", "doctor", "demo", "version", "completion"}
 """The only commands that do something without a daemon; each of them is tried by itself below or in another file."""
 
-READS_ARCHIVES = {("backup", "verify"), ("backup", "list"), ("backup", "extract")}
+READS_ARCHIVES = {("backup", "verify"), ("backup", "list"), ("backup", "extract"), ("backup", "remove")}
 """These need no daemon either."""
 
 ALSO_NEEDED = {

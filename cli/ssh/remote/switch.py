@@ -196,17 +196,27 @@ class Switch:
 
 def prune(installation: Installation) -> None:
     """Delete the installations that freecloud made, unless a node, its last upgrade or a process needs them."""
-    needed = [journal[side]["python"] for journal in journals(installation) for side in ("previous", "new")]
-    for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):  # it has ended
-            needed.append(os.fsdecode((process / "cmdline").read_bytes()))  # an app's supervisor outlives its daemon
     for folder in sorted(installation.releases.glob("*")):
-        if not any(f"{folder}/" in text for text in needed):
+        if not _is_needed(installation, folder):
             (folder / "build").unlink(missing_ok=True)  # an interrupted deletion must not look like an installation
             shutil.rmtree(folder)
     first = installation.current  # from `nodes add --ssh`; its command stays, and leads to the new version
     is_replaced = installation.command.is_file() and str(installation.releases) in installation.command.read_text()
     is_ours = (first / "build").is_file() and (first / "lib").is_dir()
-    if is_ours and is_replaced and not any(f"{first}/" in text for text in needed):
+    if is_ours and is_replaced and not _is_needed(installation, first):
         (first / "build").write_text("pruned")
         shutil.rmtree(first / "lib")
+
+
+def _is_needed(installation: Installation, folder: Path) -> bool:
+    pythons = (journal[side]["python"] for journal in journals(installation) for side in ("previous", "new"))
+    if any(Path(python).is_relative_to(folder) for python in pythons):
+        return True
+    for process in Path("/proc").glob("[0-9]*"):  # an app's supervisor outlives its daemon
+        is_named = False
+        with suppress(OSError):  # it has ended, or its root is hidden
+            is_named = os.fsencode(f"{folder}/") in (process / "cmdline").read_bytes()
+            is_named = is_named and Path(f"{process}/root{folder}").samefile(folder)  # a container has its own
+        if is_named:
+            return True
+    return False

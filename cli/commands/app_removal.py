@@ -76,6 +76,7 @@ def _changes(effects: RemovalEffects) -> Iterator[tuple[str, str, str]]:
         ("delete", "deleted", "domain", effects["domains"]),
         ("delete", "deleted", "cron job", effects["cron_jobs"]),
         ("revoke", "revoked", "API token", effects.get("tokens", [])),
+        ("remove", "removed", "user", effects.get("users", [])),
     ):
         if names:
             yield verb, past, f"{noun}{'s' * (len(names) > 1)} {', '.join(names)}"

@@ -1,4 +1,4 @@
-"""Applying entries about API tokens, app secrets and proposers' sessions."""
+"""Applying entries about API tokens, accounts, app secrets and proposers' sessions."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from consensus.ledger.ledger_entries import (
     NO_SECRET,
+    ChangeAccount,
     OpenSession,
     PutApiToken,
     PutSecret,
@@ -39,14 +40,37 @@ def open_session(facts: Facts, entry: OpenSession, context: Context) -> Result:
 def put_api_token(facts: Facts, entry: PutApiToken, context: Context) -> Result:
     if entry.token.token_id in facts.tokens:
         return conflict("this token exists already", entry.token.token_id)
+    if entry.made_by and entry.made_by not in facts.tokens:
+        return refused("token", "the session or token that asked for this was revoked")
     if len(facts.tokens) >= facts.limits.tokens:
-        tokens = f"{facts.limits.tokens} API tokens"
-        return refused("limit.tokens", f"the mesh has {tokens}", hint="revoke one that is not used")
+        return _too_many_tokens(facts)
     token, life_ms = entry.token, entry.life_ms
     if life_ms:
         token = replace(token, created_ms=context.time_ms, expires_ms=context.time_ms + life_ms)
     facts.tokens[token.token_id] = token
     return done(entry.token.token_id)
+
+
+def _too_many_tokens(facts: Facts) -> Refused:
+    return refused("limit.tokens", f"the mesh has {facts.limits.tokens} API tokens", hint="revoke one that is not used")
+
+
+def change_account(facts: Facts, entry: ChangeAccount, context: Context) -> Result:
+    own = [token.token_id for token in facts.tokens.values() if entry.user and token.user == entry.user]
+    revoked = [token_id for token_id in own if entry.revoke_all or token_id in entry.revoked]
+    if entry.session is not None and entry.session.token_id in facts.tokens:
+        return conflict("this token exists already", entry.session.token_id)
+    if entry.session is not None and len(facts.tokens) - len(revoked) >= facts.limits.tokens:
+        return _too_many_tokens(facts)
+    if entry.secret is None:
+        result = remove_secret(facts, RemoveSecret(entry.secret_name), context)
+    else:
+        result = put_secret(facts, PutSecret(entry.secret, entry.expected_mark), context)
+    if isinstance(result, Refused):
+        return result
+    for token_id in revoked:
+        del facts.tokens[token_id]
+    return result if entry.session is None else put_api_token(facts, PutApiToken(entry.session, entry.life_ms), context)
 
 
 def revoke_api_token(facts: Facts, entry: RevokeApiToken, context: Context) -> Result:

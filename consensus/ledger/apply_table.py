@@ -11,6 +11,7 @@ from consensus.ledger.ledger_entries import (
     Admit,
     AmendRelease,
     Assign,
+    ChangeAccount,
     ChangeMember,
     CreateMesh,
     DropKey,
@@ -79,4 +80,5 @@ APPLY: dict[type, Apply] = {
     RevokeApiToken: apply_credentials.revoke_api_token,
     PutSecret: apply_credentials.put_secret,
     RemoveSecret: apply_credentials.remove_secret,
+    ChangeAccount: apply_credentials.change_account,
 }

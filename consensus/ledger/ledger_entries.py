@@ -287,6 +287,7 @@ class PutApiToken:
 
     token: ApiToken
     life_ms: int = 0  # 0 from older versions: use the token's own `expires_ms`
+    made_by: str = added(30, "")  # the id of a user's token; the entry is refused if that one was revoked meanwhile
 
 
 @LEDGER.message("ledger.revoke-api-token")
@@ -310,6 +311,24 @@ class PutSecret:
 @dataclass(frozen=True, slots=True)
 class RemoveSecret:
     name: str
+
+
+@LEDGER.message("ledger.change-account")
+@dataclass(frozen=True, slots=True)
+class ChangeAccount:
+    """Replaces or removes the secret that holds a user's account, and changes the user's tokens in the same step.
+
+    A sign-in that races with a reset therefore either fails or is revoked by it. It needs feature level 30.
+    """
+
+    user: str
+    secret_name: str
+    secret: SecretRecord | None  # None removes it
+    expected_mark: bytes  # as in `PutSecret`
+    revoke_all: bool = False
+    revoked: tuple[str, ...] = ()
+    session: ApiToken | None = None  # to be added
+    life_ms: int = 0  # of that session
 
 
 # --- sub-state-machines -----------------------------------------------------------------------------------------
@@ -360,6 +379,7 @@ Entry = (
     | RevokeApiToken
     | PutSecret
     | RemoveSecret
+    | ChangeAccount
     | ForPart
 )
 

@@ -127,6 +127,8 @@ class ApiToken:
     scopes: tuple[str, ...]  # of "read", "deploy", "data", "admin"
     created_ms: int
     expires_ms: int  # 0: never
+    user: str = added(30, "")  # the account that it belongs to, and ends with
+    is_session: bool = added(30, False)  # that user got it by signing in
 
 
 @dataclass(frozen=True, slots=True)

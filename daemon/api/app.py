@@ -20,6 +20,7 @@ from starlette.routing import Match, Route
 from daemon.api.access import certificate, cors
 from daemon.api.access.app_tokens import admitted
 from daemon.api.access.authenticator import Authenticator
+from daemon.api.accounts.routes import SIGN_IN
 from daemon.api.apps import app_exec
 from daemon.api.apps.exec_websocket import serve_exec
 from daemon.api.apps.proxy import serve_proxy
@@ -153,7 +154,7 @@ class Api:
         """The answer; what it needs until its last byte is sent is put into `held`."""
         scope = request.scope
         is_link = scope["path"].startswith(shares.LINKS)
-        if scope["path"].startswith((sign_in_api.PREFIX, git.HOOKS, certificate.PROOFS)):
+        if scope["path"] == SIGN_IN or scope["path"].startswith((sign_in_api.PREFIX, git.HOOKS, certificate.PROOFS)):
             principal, scope[AGE] = VISITOR, 0.0
         else:
             principal = BEARER if is_link else await self._principal(request)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import secrets
 from dataclasses import replace
-from typing import Any
 
 import trio
 
 from consensus.ledger.ledger_entries import PutApiToken, RevokeApiToken
 from consensus.ledger.records import ApiToken
+from daemon.api.access.anonymous_body import small_body
 from daemon.api.access.tokens import revoke, token_document
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
@@ -19,10 +19,8 @@ from daemon.dashboard.browser_keys import browser_name, check_signature, hex_fie
 from daemon.documents.credentials import AccessToken, SignInLink, SignInNonce, Token, TokenRevoked
 from daemon.web.auth import ANONYMOUS, SCOPES
 from daemon.web.sign_ins import ACCESS_LIFE_S, CODE_LIFE_S, ID_PREFIX, NEW_LINK, Temporary, is_browser
-from daemon.web.validation import parse, schema
+from daemon.web.validation import schema
 from mesh.errors import (
-    DeadlineError,
-    ExhaustedError,
     FreecloudError,
     MissingError,
     NoQuorumError,
@@ -37,8 +35,6 @@ PREFIX = "/v1/sign-in/"
 
 SIGN_IN_LIFE_MS = 7 * 24 * 3600 * 1000
 TEMPORARY_LIFE_MS = 3600 * 1000
-BODY_BYTES_MAX = 4096
-BODY_S = 10.0
 CATCH_UP_S = 3.0
 CATCH_UP_PAUSE_S = 0.05
 PRUNED_MAX = 4
@@ -56,7 +52,8 @@ async def create_link(call: Call) -> SignInLink:
         wanted = ["admin"]
     if not wanted or not set(wanted) <= set(SCOPES):
         raise UsageError("a sign-in needs one or more valid scopes", why=f"valid scopes: {', '.join(SCOPES)}")
-    code = call.auth.sign_ins.create_code(tuple(sorted(set(wanted))), boottime())
+    made_by = call.principal.token_id if call.principal.user else ""
+    code = call.auth.sign_ins.create_code(tuple(sorted(set(wanted))), boottime(), made_by)
     return {
         "url": f"{call.auth.origins.for_link(call.request)}/#code={code}",
         "scopes": [scope for scope in SCOPES if scope in wanted],
@@ -65,8 +62,9 @@ async def create_link(call: Call) -> SignInLink:
 
 
 async def redeem_code(call: Call) -> AccessToken:
-    fields = await _small_body(call, REDEEM)
+    fields = await small_body(call, REDEEM)
     secret_hash = key_hash(hex_field(fields, "public_key", 32), call.services.identity.node_id, fields["origin"])
+    made_by = call.auth.sign_ins.maker_of(fields["code"])
     try:
         scopes = call.auth.sign_ins.redeem_code(fields["code"], boottime())
     except RefusedError:
@@ -75,9 +73,22 @@ async def redeem_code(call: Call) -> AccessToken:
     now_ms = await call.services.leaders_clock.now_ms()
     name = browser_name(call.request.headers.get("user-agent", ""))
     record = ApiToken(ID_PREFIX + secrets.token_hex(4), name, secret_hash, scopes, now_ms, now_ms + TEMPORARY_LIFE_MS)
-    call.auth.sign_ins.add_temporary(Temporary(record, may_store=True))
-    await _store(call, record, now_ms)
-    return await _access_token(call, record.token_id)
+    if made_by:
+        await _store_for_user(call, record, made_by, now_ms)
+    else:
+        call.auth.sign_ins.add_temporary(Temporary(record, may_store=True))
+        await _store(call, record, now_ms)
+    return await access_token(call, record.token_id)
+
+
+async def _store_for_user(call: Call, record: ApiToken, made_by: str, now_ms: int) -> None:
+    """Store the sign-in from a user's link as that user's. It is never temporary, because a removal must end it."""
+    ledger, deadline = call.services.ledger, change_deadline(call.services)
+    if (maker := ledger.state.tokens.get(made_by)) is None:
+        raise RefusedError("this sign-in link is not valid", why="its creator was signed out", code="sign-in.code")
+    await _remove_expired(call, now_ms, deadline)
+    entry = PutApiToken(replace(record, user=maker.user), SIGN_IN_LIFE_MS, made_by)
+    await ledger.wait_index((await ledger.propose(entry, deadline=deadline)).index, deadline=deadline)
 
 
 async def create_nonce(call: Call) -> SignInNonce:
@@ -85,7 +96,7 @@ async def create_nonce(call: Call) -> SignInNonce:
 
 
 async def renew_access(call: Call) -> AccessToken:
-    fields = await _small_body(call, PROOF)
+    fields = await small_body(call, PROOF)
     public_key, origin = hex_field(fields, "public_key", 32), fields["origin"]
     call.auth.sign_ins.check_nonce(fields["nonce"], boottime())
     check_signature(public_key, origin, fields["nonce"], hex_field(fields, "signature", 64))
@@ -101,7 +112,7 @@ async def renew_access(call: Call) -> AccessToken:
     if now_ms < record.expires_ms and call.services.ledger.leader is not None:
         await _store(call, record, now_ms)
     call.auth.sign_ins.check_nonce(fields["nonce"], boottime())  # again, because the steps above may have waited
-    return await _access_token(call, record.token_id, fields["nonce"])
+    return await access_token(call, record.token_id, fields["nonce"])
 
 
 async def show_session(call: Call) -> Token:
@@ -119,20 +130,6 @@ async def sign_out(call: Call) -> TokenRevoked:
         raise UsageError("only a browser can sign out", hint="revoke an API token with `freecloud auth tokens revoke`")
     await revoke(call, call.principal.token_id)
     return {"id": call.principal.token_id}
-
-
-async def _small_body(call: Call, fields: dict[str, Any]) -> dict[str, Any]:
-    """Read the body of an anonymous request, which gets little memory and time."""
-    content = b""
-    with trio.move_on_after(BODY_S) as reading:
-        async for piece in call.request.stream():
-            content += piece
-            if len(content) > BODY_BYTES_MAX:
-                why = f"the limit for signing in is {BODY_BYTES_MAX} bytes"
-                raise ExhaustedError("the request body is too large", why=why, code="limit.body")
-    if reading.cancelled_caught:
-        raise DeadlineError(f"the request body did not arrive within {BODY_S:.0f} seconds")
-    return parse(content, fields)
 
 
 async def _store(call: Call, record: ApiToken, now_ms: int) -> None:
@@ -193,7 +190,7 @@ async def _catch_up(call: Call) -> None:
     raise NoQuorumError("cannot verify this browser's sign-in", why=why, hint=f"try again, or {NEW_LINK}")
 
 
-async def _access_token(call: Call, record_id: str, nonce: str = "") -> AccessToken:
+async def access_token(call: Call, record_id: str, nonce: str = "") -> AccessToken:
     now_ms = await call.services.leaders_clock.now_ms()
     record = call.auth.records().get(record_id)
     if record is None:

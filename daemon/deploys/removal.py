@@ -6,6 +6,7 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from consensus.ledger.ledger_entries import Entry, RemoveSecret, RevokeApiToken
+from daemon.accounts import store as accounts
 from daemon.apps.domains.ownership import custom_domains
 from daemon.apps.git.service import FOLLOW
 from daemon.apps.projects import CHECKPOINTS_PREFIX, RECORD_PREFIX
@@ -53,7 +54,10 @@ async def remove_app(services: AppComponents, name: str) -> AppRemoved:
 
 
 async def _end_automatic_deploys(services: AppComponents, name: str, deadline: float) -> None:
-    """Revoke an app's tokens and stop following its branch, so that neither reaches a later app of that name."""
+    """Revoke an app's tokens and users and stop following its branch, so that none reaches a later app of that name."""
+    for user in accounts.limited_to(services, name):
+        with suppress(MissingError):  # removed meanwhile
+            await accounts.remove(services, user)
     state = services.ledger.state
     entries: list[Entry] = [RevokeApiToken(each.token_id) for each in state.tokens.values() if app_of(each) == name]
     entries += [RemoveSecret(FOLLOW + name)] * (FOLLOW + name in state.secrets)
@@ -98,8 +102,10 @@ def describe_removal(services: AppComponents, name: str, *, along_with: Collecti
     servers = {each: SERVERS[key].title for key, each in services.scheduler.manifest_of(name).servers}
     if "main_app" not in app and (servers := {each: servers[each] for each in servers if each in state.apps}):
         effects["servers"] = servers
-    if tokens := sorted(each.name for each in state.tokens.values() if app_of(each) == name):
+    if tokens := sorted(each.name for each in state.tokens.values() if app_of(each) == name and not each.is_session):
         effects["tokens"] = tokens
+    if users := accounts.limited_to(services, name):
+        effects["users"] = users
     if (database := state.postgres.database_of(name)) is not None:
         effects["postgres_database"] = database.name
     elif effects["database_role"] and (named := databases_in_use(state, name) & state.postgres.databases.keys()):

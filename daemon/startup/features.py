@@ -10,7 +10,9 @@ from functools import partial
 from typing import Any
 
 from consensus.ledger.postgres_records import SECRET as POSTGRES_SECRET
+from daemon.accounts import PREFIX as ACCOUNT
 from daemon.api.access import certificate, tokens
+from daemon.api.accounts import routes as accounts
 from daemon.api.apps import (
     app_exec,
     app_logs,
@@ -329,6 +331,7 @@ FEATURES = (
     ),
     Feature("the API's certificate", certificate.OPERATIONS, warnings={"API TLS": lambda s: s.api_tls.warnings()}),
     Feature("API tokens", tokens.OPERATIONS, backup="daemon.backup.rules.tokens"),
+    Feature("accounts", accounts.OPERATIONS, secret_kinds={ACCOUNT: Treatment.BEFORE_APPS}),
     Feature("the dashboard", sign_in_api.OPERATIONS),
     Feature("disk use", disk.OPERATIONS),
     Feature("events", events.OPERATIONS),

@@ -43,6 +43,7 @@ class Principal:
     token_id: str = ""  # of the token that says so; "" for the owner
     app: str = ""  # the only app that it may see and change; "" if it has no such limit
     processes: tuple[str, ...] = field(default=(), compare=False)  # the apps of that app's processes, which count as it
+    user: str = ""  # the account whose session or token it has; "" for the owner, and for tokens and links of no user
 
     def require(self, scope: str) -> None:
         """Raises RefusedError unless the principal has this scope."""
@@ -144,7 +145,14 @@ def principal_of_token(header: str, tokens: Mapping[str, ApiToken], now_ms: int)
     if token is None or not right:
         raise _wrong_token()
     check_alive(token.token_id, tokens, now_ms)
-    return Principal(f"token {token.name!r}", granted(tuple(token.scopes)), token.token_id, app_of(token))
+    return principal_of(token)
+
+
+def principal_of(token: ApiToken) -> Principal:
+    """Return the caller who holds this API token, session or browser sign-in."""
+    kind = "browser" if is_browser(token.token_id) else "token"
+    name = f"user {token.user!r}" if token.is_session else f"{kind} {token.name!r}"
+    return Principal(name, granted(tuple(token.scopes)), token.token_id, app_of(token), user=token.user)
 
 
 def app_of(token: ApiToken) -> str:

@@ -34,6 +34,7 @@ NEW_LINK = "run `freecloud dashboard` for a new link"
 class _Code:
     scopes: tuple[str, ...]
     expires_at: float
+    made_by: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +64,7 @@ class SignIns:
         self._grants: dict[str, dict[bytes, _Grant]] = {}  # by record id and token digest, oldest first
         self.temporary: dict[str, Temporary] = {}
 
-    def create_code(self, scopes: tuple[str, ...], now: float) -> str:
+    def create_code(self, scopes: tuple[str, ...], now: float, made_by: str = "") -> str:
         self._expire_codes(now)
         if len(self._codes) >= CODES_MAX:
             raise ExhaustedError(
@@ -73,8 +74,13 @@ class SignIns:
                 code="limit.sign-ins",
             )
         code = secrets.token_urlsafe(24)
-        self._codes[_digest(code)] = _Code(scopes, now + CODE_LIFE_S)
+        self._codes[_digest(code)] = _Code(scopes, now + CODE_LIFE_S, made_by)
         return code
+
+    def maker_of(self, code: str) -> str:
+        """Return the id of the user's session or token that created an unused code, or "" if no user did."""
+        known = self._codes.get(_digest(code))
+        return known.made_by if known else ""
 
     def redeem_code(self, code: str, now: float) -> tuple[str, ...]:
         """Use up a code and return the scopes that it grants."""

@@ -22,6 +22,9 @@ FOR_OWN_APP = {
 
 ELIGIBILITY = "/v1/db/postgres/eligibility"
 
+OWN_ACCOUNT = ("/v1/account", "/v1/session", "/v1/sign-out")
+"""The starts of the paths that concern only the caller's own account."""
+
 CHECKED_BY_HANDLER = {
     "GET": ("/v1/apps", "/v1/session"),
     "POST": ("/v1/apps", "/v1/apps/check", "/v1/apps/detect", "/v1/apps/plan", "/v1/bundles", "/v1/git/deploys"),
@@ -37,6 +40,8 @@ def admitted(principal: Principal, operation: Operation[Any], request: Request, 
         require_own_app(principal, request.path_params["name"])
     elif operation.path == ELIGIBILITY:
         require_own_app(principal, request.query_params.get("app", ""))
+    elif principal.user and operation.path.startswith(OWN_ACCOUNT):
+        return replace(principal, scopes=granted(("read",)))
     elif operation.path not in CHECKED_BY_HANDLER.get(operation.method, ()):
         return principal
     return replace(principal, scopes=granted(("deploy",)))

@@ -4,17 +4,22 @@ from __future__ import annotations
 
 from collections import ChainMap
 from collections.abc import Mapping
+from functools import cached_property
+from typing import TYPE_CHECKING
 
 import trio
 
 from consensus.ledger.records import ApiToken
 from daemon.api.access.origins import Origins
 from daemon.api.services import Services
-from daemon.web.auth import Principal, Throttle, check_alive, granted, offers_token, principal_of_token
+from daemon.web.auth import Principal, Throttle, check_alive, offers_token, principal_of, principal_of_token
 from daemon.web.sign_ins import ACCESS_PREFIX, SignIns, is_browser
 from mesh.errors import RefusedError
 from mesh.http.asgi import Scope
 from mesh.loop.clock import boottime
+
+if TYPE_CHECKING:
+    from daemon.accounts.gate import Gate
 
 
 class Authenticator:
@@ -28,6 +33,13 @@ class Authenticator:
         self.catching_up = trio.Lock()
         """Held while the node asks the leader about a sign-in that it does not know."""
 
+    @cached_property
+    def gate(self) -> Gate:
+        """The queue and the throttle of password checks."""
+        from daemon.accounts.gate import Gate  # only a node at which users sign in needs it
+
+        return Gate()
+
     async def authenticate(self, header: str, scope: Scope) -> Principal:
         """Return the holder of the token in an Authorization header; raise RefusedError if it is not valid."""
         now_ms = await self._services.leaders_clock.now_ms()
@@ -35,7 +47,7 @@ class Authenticator:
         if text.startswith(ACCESS_PREFIX) and scheme.lower() == "bearer":
             # Never throttled: a browser must get the 401 that makes it renew, whatever others at its address do.
             record = self._browser(self.sign_ins.record_id_of(text.strip(), boottime()) or "", now_ms)
-            return Principal(f"browser {record.name!r}", granted(tuple(record.scopes)), record.token_id)
+            return principal_of(record)
         try:
             return principal_of_token(header, self._services.ledger.state.tokens, now_ms)
         except RefusedError:

@@ -40,6 +40,8 @@ def token_document(token: ApiToken) -> Token:
     }
     if app := app_of(token):
         document["app"] = app
+    if token.user:
+        document["user"], document["is_session"] = token.user, token.is_session
     return document
 
 
@@ -47,7 +49,7 @@ async def create_token(call: Call) -> NewToken:
     wanted = await json_of(call, CREATE)
     scopes = tuple(sorted(set(wanted.get("scopes") or ())))
     if wanted.get("app") is not None:
-        scopes = await _scopes_for_app(call, wanted["app"], scopes)
+        scopes = await scopes_for_app(call, wanted["app"], scopes)
     elif not scopes or not set(scopes) <= set(SCOPES):
         raise UsageError("a token needs one or more valid scopes", why=f"valid scopes: {', '.join(SCOPES)}")
     if not 1 <= len(wanted["name"]) <= 63 or not wanted["name"].isprintable():
@@ -55,13 +57,13 @@ async def create_token(call: Call) -> NewToken:
     if not 0 < wanted["life_ms"] <= LIFE_MS_MAX:
         raise UsageError("a token's lifetime must be more than 0 and at most ten years")
     text, token_id, secret_hash = make_token(call.services.identity.certificate)
-    token = ApiToken(token_id, wanted["name"], secret_hash, scopes, created_ms=0, expires_ms=0)
-    entry = PutApiToken(token, life_ms=wanted["life_ms"])
+    token = ApiToken(token_id, wanted["name"], secret_hash, scopes, 0, 0, call.principal.user)
+    entry = PutApiToken(token, wanted["life_ms"], made_by=call.principal.token_id if token.user else "")
     await call.services.ledger.propose(entry, deadline=change_deadline(call.services))
     return {"id": token_id, "token": text}
 
 
-async def _scopes_for_app(call: Call, app: str, scopes: tuple[str, ...]) -> tuple[str, ...]:
+async def scopes_for_app(call: Call, app: str, scopes: tuple[str, ...]) -> tuple[str, ...]:
     if scopes:
         raise UsageError("a token for one app cannot have scopes", why="they would apply to the whole mesh")
     ledger = call.services.ledger

@@ -8,25 +8,29 @@ from collections.abc import Iterator
 from consensus.ledger.ledger_entries import PutApiToken
 from consensus.ledger.records import ApiToken
 from daemon.backup.context import BackupContext
-from daemon.backup.records import BackupRules, Fields, Record, Stage, Step, as_text, required
+from daemon.backup.records import BackupRules, Fields, Record, Stage, Step, as_text
 from daemon.backup.target import commit
 from daemon.web.sign_ins import is_browser
+from daemon.web.validation import schema
 
 
 def _read(context: BackupContext) -> Iterator[Record]:
-    """Save the API tokens. A browser's sign-in is tied to the address of an old node."""
+    """Save the API tokens. A browser's sign-in is tied to the address of an old node, and users sign in again."""
     state = context.core.ledger.state
     tokens = [token for _, token in sorted(state.tokens.items()) if not is_browser(token.token_id)]
-    for token in tokens:
+    for token in (token for token in tokens if not token.is_session):
         times = {"created_ms": token.created_ms, "expires_ms": token.expires_ms}
         rights = {"secret_hash": as_text(token.secret_hash), "scopes": token.scopes}
-        yield "token", {"id": token.token_id, "name": token.name, **rights, **times}
+        owner = {"user": token.user} if token.user else {}
+        yield "token", {"id": token.token_id, "name": token.name, **rights, **times, **owner}
 
 
 async def _restore(context: BackupContext, fields: Fields) -> list[str]:
     secret_hash = base64.b64decode(fields["secret_hash"], validate=True)
     times = fields["created_ms"], fields["expires_ms"]
-    token = ApiToken(fields["id"], fields["name"], secret_hash, tuple(fields["scopes"]), *times)
+    token = ApiToken(
+        fields["id"], fields["name"], secret_hash, tuple(fields["scopes"]), *times, fields.get("user") or ""
+    )
     known = context.core.ledger.state.tokens.get(token.token_id)
     if known is None:
         await commit(context.core, PutApiToken(token))
@@ -40,7 +44,9 @@ RULES = BackupRules(
     steps={
         "token": Step(
             _restore,
-            required(
+            schema(
+                ("id", "name", "secret_hash", "scopes", "created_ms", "expires_ms"),
+                user="string",
                 id="string",
                 name="string",
                 secret_hash="string",

@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from starlette.requests import Request
 
+from daemon.api.access.app_tokens import OWN_ACCOUNT
 from daemon.api.body import check_query
 from daemon.api.operations import ARCHIVE, openapi
 from daemon.startup.features import OPERATIONS
@@ -83,8 +84,9 @@ def test_every_operation_has_a_known_scope_and_what_changes_something_needs_more
     for operation in OPERATIONS:
         assert operation.scope in (*SCOPES, LINK, ANONYMOUS), operation.path
         proves_itself = operation.path.startswith(("/v1/sign-in/", "/v1/hooks/git/", "/v1/certificate-proofs/"))
+        proves_itself |= operation.path == "/v1/sign-in"
         assert (operation.scope == ANONYMOUS) == proves_itself, operation.path
-        if operation.method != "GET" and operation.path != "/v1/session":  # any browser may sign itself out
+        if operation.method != "GET" and not operation.path.startswith(OWN_ACCOUNT):
             assert operation.scope != "read", f"{operation.method} {operation.path}"
     assert len({(operation.method, operation.path) for operation in OPERATIONS}) == len(OPERATIONS)
 

@@ -1,0 +1,78 @@
+"""A user's account as it is stored, and its changes. This module does no I/O."""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import json
+import re
+import secrets
+from dataclasses import asdict, field, replace
+
+from mesh.dataclass import dataclass
+from mesh.errors import UsageError
+
+NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,31}")
+LINK_LIFE_MS = 24 * 3600 * 1000
+
+
+@dataclass(frozen=True, slots=True)
+class Account:
+    name: str
+    scope: str  # as in an API token: one of its scopes, or `app:NAME`
+    created_ms: int
+    password_hash: str = field(default="", repr=False)  # Argon2id, in PHC format; "" until the link is used
+    link_hash: str = field(default="", repr=False)
+    link_expires_ms: int = 0
+    totp_key: str = field(default="", repr=False)  # base32
+    totp_step: int = 0  # the time step of the last accepted code; that one and all earlier ones are refused
+    device_key: str = field(default="", repr=False)
+    signed_in_ms: int = 0
+
+    def encode(self) -> bytes:
+        return json.dumps(asdict(self)).encode()
+
+    @staticmethod
+    def decode(content: bytes) -> Account:
+        return Account(**json.loads(content))
+
+    def with_link(self, mesh_id: str, now_ms: int) -> tuple[Account, str]:
+        """Drop all credentials. Return the account and the code of a link that sets a new password."""
+        code = f"{self.name}:{secrets.token_hex(24)}"
+        cleared = Account(self.name, self.scope, self.created_ms, signed_in_ms=self.signed_in_ms)
+        return replace(cleared, link_hash=_link_hash(mesh_id, code), link_expires_ms=now_ms + LINK_LIFE_MS), code
+
+    def accepts_link(self, code: str, mesh_id: str, now_ms: int) -> bool:
+        return hmac.compare_digest(self.link_hash, _link_hash(mesh_id, code)) and now_ms < self.link_expires_ms
+
+    def with_password(self, password_hash: str) -> Account:
+        device_key = secrets.token_hex(32)
+        return replace(self, password_hash=password_hash, link_hash="", link_expires_ms=0, device_key=device_key)
+
+    def new_device(self) -> str:
+        """Return a proof that its holder has signed in before. It grants nothing but a throttle of its own."""
+        return self._device(secrets.token_hex(8))
+
+    def knows_device(self, device: str) -> bool:
+        expected = self._device(device.partition(".")[0])
+        return bool(self.device_key) and hmac.compare_digest(device.encode(), expected.encode())
+
+    def _device(self, device_id: str) -> str:
+        return f"{device_id}.{hmac.digest(self.device_key.encode(), device_id.encode(), 'sha256').hex()}"
+
+
+def normal_name(text: str) -> str:
+    """Undo what a phone's keyboard does to a name."""
+    return text.strip().lower()
+
+
+def checked_name(text: str) -> str:
+    if not NAME.fullmatch(name := normal_name(text)):
+        why = "it must be 1 to 32 of a-z, 0-9, '.', '_' and '-', and start with a letter or a digit"
+        raise UsageError(f"invalid user name {text[:40]!r}", why=why)
+    return name
+
+
+def _link_hash(mesh_id: str, code: str) -> str:
+    """Include the mesh, so that restoring a backup cannot revive a link that was used after it."""
+    return hashlib.sha256(f"{mesh_id}\n{code}".encode()).hexdigest()

@@ -1,0 +1,83 @@
+"""Reads and changes accounts. Each is an internal secret, so that encryption, key rotation and backups cover it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from consensus.ledger.ledger_entries import NO_SECRET, ChangeAccount
+from consensus.ledger.records import ApiToken
+from daemon.accounts import LEVEL, PREFIX
+from daemon.accounts.record import Account
+from daemon.cluster.core import NodeCore
+from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.level_check import require_level
+from daemon.secrets.records import ATTEMPTS, read_secret
+from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.web.auth import APP_SCOPE
+from mesh.dataclass import dataclass
+from mesh.errors import ConflictError, MissingError
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A new state of an account. The other fields are as in `ChangeAccount`."""
+
+    account: Account
+    revoke_all: bool = False
+    revoked: tuple[str, ...] = ()
+    session: ApiToken | None = None
+    life_ms: int = 0
+
+
+def names(core: NodeCore) -> list[str]:
+    return sorted(name.removeprefix(PREFIX) for name in core.ledger.state.secrets if name.startswith(PREFIX))
+
+
+def read(core: NodeCore, name: str) -> Account | None:
+    content = read_secret(core.ledger, core.keys, PREFIX + name)
+    return None if content is None else Account.decode(content)
+
+
+def limited_to(core: NodeCore, app: str) -> list[str]:
+    """Return the names of the users who are limited to this app."""
+    return [name for name in names(core) if (account := read(core, name)) and account.scope == APP_SCOPE + app]
+
+
+def tokens_of(core: NodeCore, name: str) -> list[ApiToken]:
+    """Return a user's sessions and tokens, oldest first."""
+    own = [token for token in core.ledger.state.tokens.values() if token.user == name]
+    return sorted(own, key=lambda token: token.created_ms)
+
+
+async def change(core: NodeCore, name: str, decide: Callable[[Account | None], Change]) -> Account:
+    """Commit what `decide` makes of the current account. It is called again if another change came first."""
+    ledger, deadline = core.ledger, change_deadline(core)
+    for _ in range(ATTEMPTS):
+        await ledger.read_barrier(deadline=deadline)
+        require_level(ledger.state, LEVEL, "accounts need a newer version on every trusted node")
+        stored = ledger.state.secrets.get(PREFIX + name)
+        new = decide(read(core, name))
+        record = SealedSecrets(ledger, core.keys).seal(PREFIX + name, new.account.encode())
+        mark = stored.mark if stored else NO_SECRET
+        entry = ChangeAccount(name, PREFIX + name, record, mark, new.revoke_all, new.revoked, new.session, new.life_ms)
+        try:
+            committed = await ledger.propose(entry, deadline=deadline)
+        except ConflictError:
+            continue
+        await ledger.wait_index(committed.index, deadline=deadline)
+        return new.account
+    raise ConflictError("cannot change the account", why="other requests keep changing it", hint="try again")
+
+
+async def remove(core: NodeCore, name: str) -> None:
+    """Remove an account with its sessions and tokens, even if it cannot be decrypted."""
+    ledger, deadline = core.ledger, change_deadline(core)
+    await ledger.read_barrier(deadline=deadline)
+    if PREFIX + name not in ledger.state.secrets:
+        raise no_such_user(name)
+    committed = await ledger.propose(ChangeAccount(name, PREFIX + name, None, b"", revoke_all=True), deadline=deadline)
+    await ledger.wait_index(committed.index, deadline=deadline)
+
+
+def no_such_user(name: str) -> MissingError:
+    return MissingError(f"user {name[:40]!r} not found", hint="see `freecloud users list`")

@@ -1,0 +1,1 @@
+"""The routes for user accounts and their sessions."""

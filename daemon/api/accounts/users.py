@@ -1,0 +1,97 @@
+"""The handlers with which an admin adds, lists, resets and removes users."""
+
+from __future__ import annotations
+
+from daemon.accounts import store
+from daemon.accounts.record import Account, checked_name, normal_name
+from daemon.api.access.tokens import scopes_for_app
+from daemon.api.accounts.routes import NEW_USER
+from daemon.api.body import json_of
+from daemon.api.operations import Call
+from daemon.base.clock import when
+from daemon.cluster.core import NodeCore
+from daemon.documents.accounts import User, UserChanged, UserLink, Users
+from daemon.web.auth import APP_SCOPE, SCOPES
+from mesh.errors import ConflictError, ExhaustedError, UsageError
+
+USERS_MAX = 50
+
+
+async def list_users(call: Call) -> Users:
+    now_ms = await call.services.leaders_clock.now_ms()
+    accounts = [store.read(call.services, name) for name in store.names(call.services)]
+    return {"users": [user_document(call.services, account, now_ms) for account in accounts if account]}
+
+
+def user_document(core: NodeCore, account: Account, now_ms: int) -> User:
+    has_link = now_ms < account.link_expires_ms
+    document: User = {
+        "name": account.name,
+        "scope": next((scope for scope in SCOPES if scope == account.scope), "deploy"),
+        "state": "active" if account.password_hash else "invited" if has_link else "link-expired",
+        "totp": bool(account.totp_key),
+        "sessions": sum(each.is_session and now_ms < each.expires_ms for each in store.tokens_of(core, account.name)),
+        "created_at": when(account.created_ms),
+        "signed_in_at": when(account.signed_in_ms) if account.signed_in_ms else None,
+    }
+    if account.scope.startswith(APP_SCOPE):
+        document["app"] = account.scope.removeprefix(APP_SCOPE)
+    return document
+
+
+async def add_user(call: Call) -> UserLink:
+    wanted = await json_of(call, NEW_USER)
+    name, scope = checked_name(wanted["name"]), wanted.get("scope")
+    if (scope is None) == (wanted.get("app") is None):
+        raise UsageError("a user needs either a scope or an app")
+    if scope is None:
+        (scope,) = await scopes_for_app(call, wanted["app"], ())
+    elif scope not in SCOPES:
+        raise UsageError(f"invalid scope {scope[:40]!r}", why=f"valid scopes: {', '.join(SCOPES)}")
+    now_ms = await call.services.leaders_clock.now_ms()
+    account, code = Account(name, scope, now_ms).with_link(mesh_id(call), now_ms)
+
+    def add(known: Account | None) -> store.Change:
+        if known is not None:
+            raise ConflictError(
+                f"user {name!r} exists already", hint=f"for a new link, run `freecloud users reset {name}`"
+            )
+        if len(store.names(call.services)) >= USERS_MAX:
+            raise ExhaustedError("cannot add another user", why=f"the limit is {USERS_MAX}", code="limit.users")
+        return store.Change(account, revoke_all=True)
+
+    return _link(call, await store.change(call.services, name, add), code, now_ms)
+
+
+async def reset_user(call: Call) -> UserLink:
+    name, code = normal_name(call.path("name")), ""
+    now_ms = await call.services.leaders_clock.now_ms()
+
+    def reset(known: Account | None) -> store.Change:
+        nonlocal code
+        if known is None:
+            raise store.no_such_user(name)
+        account, code = known.with_link(mesh_id(call), now_ms)
+        return store.Change(account, revoke_all=True)
+
+    account = await store.change(call.services, name, reset)
+    return _link(call, account, code, now_ms)
+
+
+async def remove_user(call: Call) -> UserChanged:
+    name = normal_name(call.path("name"))
+    await store.remove(call.services, name)
+    return {"name": name}
+
+
+def mesh_id(call: Call) -> str:
+    mesh = call.services.ledger.state.mesh
+    return mesh.mesh_id if mesh else ""
+
+
+def _link(call: Call, account: Account, code: str, now_ms: int) -> UserLink:
+    return {
+        "user": user_document(call.services, account, now_ms),
+        "url": f"{call.auth.origins.for_link(call.request)}/#welcome={code}",
+        "expires_at": when(account.link_expires_ms),
+    }

@@ -20,11 +20,13 @@ ADD_TIMEOUT_S = 90.0
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     example = "freecloud domains add shop.example.com --app shop"
     place = verbs(parser, example)
-    add = verb(place, "add", "serve an app, a redirect or Git webhooks under a domain", add_domain, example)
+    add = verb(place, "add", "serve an app, the dashboard, a redirect or webhooks at a domain", add_domain, example)
     add.add_argument("name", metavar="DOMAIN", help="such as shop.example.com, example.com/api or '*.example.com'")
     about(add, "--app", "app", help="app that answers under the domain")
     about(add, "--redirect", "domain", metavar="TARGET", help="instead, redirect to this host, with the same path")
     add.add_argument("--hooks", action="store_true", help="instead, receive the webhooks of Git servers there")
+    add.add_argument("--dashboard", action="store_true", help="instead, serve the dashboard and the API, over HTTPS")
+    add.add_argument("--inside", action="store_true", help="with --dashboard, admit only inside visitors")
     listing = verb(place, "list", "list domains and their certificates", list_domains, "freecloud domains list")
     about(listing, "--app", "app", help="list only the domains of this app")
     for word, summary, run in (
@@ -36,11 +38,11 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def add_domain(options: argparse.Namespace) -> int:
-    uses = {key: value for key in ("app", "redirect", "hooks") if (value := getattr(options, key))}
+    uses = {key: value for key in ("app", "redirect", "hooks", "dashboard") if (value := getattr(options, key))}
     if len(uses) != 1:
         hint = f"for example, `freecloud domains add {options.name} --app APP`"
-        raise UsageError("give exactly one of --app, --redirect and --hooks", hint=hint)
-    body = {"name": options.name, **uses}
+        raise UsageError("give exactly one of --app, --redirect, --hooks and --dashboard", hint=hint)
+    body = {"name": options.name, **uses, **({"inside": True} if options.inside else {})}
     domain: Domain = client_of(options).call("POST", "/v1/domains", body=body, timeout=ADD_TIMEOUT_S)
     if options.json:
         output.result(domain)
@@ -50,6 +52,9 @@ def add_domain(options: argparse.Namespace) -> int:
     output.note(f"added {domain['name']} {use}; point its DNS record to a node of this mesh")
     if domain.get("hooks"):
         output.note("`freecloud git show APP` now prints a webhook URL at this name")
+    if domain.get("dashboard"):
+        who = "inside visitors" if domain.get("inside") else "anyone who reaches that node"
+        output.note(f"{who} can open the sign-in page; create an account with `freecloud users add NAME`")
     if domain["certificate"]["state"] == "pending":
         output.note("a certificate is being ordered; see `freecloud domains list`")
     if access := domain.get("access"):
@@ -116,6 +121,8 @@ def retry_domain(options: argparse.Namespace) -> int:
 
 
 def _use(domain: Domain) -> str:
+    if domain.get("dashboard"):
+        return "the dashboard, inside only" if domain.get("inside") else "the dashboard"
     return f"a redirect to {domain['redirect']}" if "redirect" in domain else "webhooks"
 
 

@@ -34,17 +34,21 @@ DOMAINS = Codec(Limits(total_bytes_max=1 << 29))
 @dataclass(frozen=True, slots=True)
 class Domain:
     name: str  # from feature level 30 on, it may have a wildcard and a path
-    app: str  # "" for a redirect or for webhooks
+    app: str  # "" for a redirect, for webhooks or for the dashboard
     by_command: bool  # added with `domains add`, so it stays when the app's manifest does not list it
     index: int  # of the entry that last changed it
     redirect: str = added(30, "")  # the host, and perhaps the path, that its visitors are sent to
     is_hooks: bool = added(30, False)  # it receives Git webhooks
+    is_dashboard: bool = added(30, False)  # it serves the dashboard and the API
+    is_inside: bool = added(30, False)  # the dashboard is only for inside visitors
 
     @property
     def use(self) -> str:
         """The words that follow the domain's name in a message about its owner."""
         if self.app:
             return f"belongs to app {self.app}"
+        if self.is_dashboard:
+            return "serves the dashboard" + (" to inside visitors" if self.is_inside else "")
         return "receives Git webhooks" if self.is_hooks else f"redirects to {self.redirect}"
 
 
@@ -91,6 +95,13 @@ class AddDomain:
     by_command: bool
     redirect: str = added(30, "")  # as in `Domain`
     is_hooks: bool = added(30, False)
+    is_dashboard: bool = added(30, False)
+    is_inside: bool = added(30, False)
+
+
+def purpose_of(domain: Domain | AddDomain) -> tuple[str, bool, bool, bool]:
+    """Return the fields that say what a domain without an app does."""
+    return domain.redirect, domain.is_hooks, domain.is_dashboard, domain.is_inside
 
 
 @DOMAINS.message("domains.drop")
@@ -216,8 +227,8 @@ class DomainsState:
 
     def _add(self, change: AddDomain, context: Context) -> Result:
         known = self._domains.get(change.name)
-        wanted = Domain(change.name, change.app, change.by_command, context.index, change.redirect, change.is_hooks)
-        if known is not None and (known.app, known.redirect) != (wanted.app, wanted.redirect):
+        wanted = Domain(change.name, change.app, change.by_command, context.index, *purpose_of(change))
+        if known is not None and (known.app, purpose_of(known)) != (wanted.app, purpose_of(wanted)):
             return refused("domain.taken", f"domain {change.name} {known.use}")
         if known is None and len(self._domains) >= DOMAINS_MAX:
             return refused("limit.domains", f"cannot add domain {change.name}", f"the limit is {DOMAINS_MAX} domains")

@@ -40,6 +40,7 @@ def for_ingress(limits: NodeLimits, trusted_proxies: tuple[Network, ...] = ()) -
         in_flight_max=limits.ingress_in_flight,
         uploads_percent=limits.ingress_uploads_percent,
         uploads_bytes_a_second=limits.ingress_uploads_mib_per_second * MIB,
+        api_body_bytes_max=OBJECT_BYTES_MAX,
         http=replace(_for_http(limits), trusted_proxies=trusted_proxies),
         relay=RelayLimits(
             response_s=limits.http_answer_s, idle_s=limits.http_stream_idle_s, upgraded_idle_s=limits.websocket_idle_s

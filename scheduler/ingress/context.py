@@ -11,7 +11,7 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.http.exchange import Handler
-from mesh.http.limits import HttpLimits
+from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
 from mesh.http.proxies import Network
 from mesh.http.relay import RelayLimits
 from mesh.names import NodeId
@@ -58,6 +58,7 @@ class IngressConfig:
     uploads_bytes_a_second: int = CROWD_BYTES_A_SECOND  # of many together, while others ask
     inside: tuple[Network, ...] | None = None  # the visitors who get private apps; None treats all visitors alike
     allow_inside: tuple[Network, ...] = ()  # the meaning of `inside` in an app's `http.allow`
+    api_body_bytes_max: int = DEFAULT_LIMITS.body_bytes_max  # at the dashboard's domain
     http: HttpLimits = field(default_factory=HttpLimits)
     relay: RelayLimits = field(default_factory=RelayLimits)
 
@@ -79,7 +80,7 @@ class IngressContext:
     names: PublicNames = field(default_factory=PublicNames)
     not_retried: Counter[str] = field(default_factory=Counter)  # safe requests, by the limit that forbade a retry
     guesses: Guesses = field(default_factory=Guesses)
-    hooks: Handler | None = None
+    hooks: Handler | None = None  # the API, for the domains of webhooks and of the dashboard
     wake: Wake | None = None
     held: int = 0  # requests waiting in `wait_rerouted`
     _rerouted: trio.Event = field(default_factory=trio.Event)

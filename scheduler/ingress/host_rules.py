@@ -1,4 +1,4 @@
-"""Routes the hosts that are more than one app's exact name: those with paths, wildcards, redirects or webhooks. No I/O.
+"""Routes the hosts that are more than one app's exact name: those with paths or wildcards, or without an app. No I/O.
 
 An exact host beats a wildcard, and then the longest path wins, on whole segments. A wildcard stands for one label.
 """
@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 from urllib.parse import unquote_to_bytes
 
-from scheduler.ingress.routes import AppMatch, Destination, Hooks, Redirect, Unrouted
+from scheduler.ingress.routes import AppMatch, Dashboard, Destination, Hooks, Redirect, Unrouted
 from scheduler.manifest.domain_names import split_domain, wildcard_of
 
 _UNUSUAL = re.compile(rb"[%\\;A-Z]|//|/\.")
@@ -31,7 +31,7 @@ class HostRules:
             host, path = split_domain(name)
             self._by_host.setdefault(host, {})[path.encode()] = name
         for name, destination in entries.items():
-            if isinstance(destination, Hooks):  # a rollback may bring back an app's path on this host
+            if isinstance(destination, Hooks | Dashboard):  # a rollback may bring back an app's path on this host
                 self._by_host[name] = {b"": name}
 
     def find(self, host: str, path: bytes) -> Destination | Redirect | None:

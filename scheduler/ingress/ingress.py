@@ -125,7 +125,7 @@ class Ingress:
         self._all.wake = self._public.wake = wake
 
     def set_hooks(self, handler: Handler) -> None:
-        """Pass Git webhooks at the domains for them to this handler."""
+        """Pass the requests at the domains for Git webhooks and for the dashboard to this handler."""
         self._all.hooks = self._public.hooks = handler
 
     def set_untrusted(self, nodes: Container[NodeId]) -> None:

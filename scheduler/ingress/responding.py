@@ -12,6 +12,7 @@ from mesh.http.exchange import Exchange
 from mesh.http.forwarding import SAFE_METHODS, drop_headers
 from mesh.http.limits import DEFAULT_LIMITS
 from mesh.http.messages import Headers, Via
+from mesh.http.proxies import client_scheme
 from mesh.http.relay import Outcome, RelayLimits, RelayStatus
 from mesh.http.responses import problem
 from scheduler.ingress import front_page, waking_page
@@ -19,12 +20,23 @@ from scheduler.ingress.context import IngressConfig, IngressContext
 from scheduler.ingress.guards import GUESSES_MAX, RouteGuard, offered_digest
 from scheduler.ingress.public_names import CHALLENGE_PATH, https_location, needs_https, redirect_location
 from scheduler.ingress.request_log import End
-from scheduler.ingress.routes import PATH_PREFIX, AppMatch, Hooks, HostRedirect, Redirect, Unrouted, host_name
+from scheduler.ingress.routes import (
+    PATH_PREFIX,
+    AppMatch,
+    Dashboard,
+    Hooks,
+    HostRedirect,
+    Redirect,
+    Unrouted,
+    host_name,
+)
 from scheduler.manifest.container_spec import ANSWER_S, BODY_BYTES
-from scheduler.manifest.manifest import Http
+from scheduler.manifest.manifest import INSIDE, Http
 
 HOOK_TARGET = re.compile(rb"/v1/hooks/git/[a-z0-9-]{1,40}")
 """The only part of the API that a domain for webhooks serves."""
+
+INSIDE_ONLY = RouteGuard((INSIDE,))
 
 
 def body_bytes_max(config: IngressConfig, http: Http | None) -> int:
@@ -48,6 +60,7 @@ class IngressResponder:
         self._http: Http | None = None  # the app's own settings, if it has any
         self._status = 0
         self._detail = ""
+        self._is_for_api = False  # its path may name a user's file, and stays out of the request log
         self.end = End.SERVED
 
     def _app_limits(self) -> RelayLimits:
@@ -172,7 +185,7 @@ class IngressResponder:
         self._status = status
         await self._exchange.respond(status, [(b"location", location)])
 
-    async def _answer_without_app(self, found: Redirect | HostRedirect | Hooks | Unrouted) -> None:
+    async def _answer_without_app(self, found: Redirect | HostRedirect | Hooks | Dashboard | Unrouted) -> None:
         request, endpoints, names = self._request, self._exchange.endpoints, self._context.names
         if isinstance(found, Redirect):
             await self._redirect(found)
@@ -180,6 +193,8 @@ class IngressResponder:
             await self._send_to(redirect_location(found, request, endpoints, names.https_port))
         elif isinstance(found, Hooks):
             await self._receive_hook(found)
+        elif isinstance(found, Dashboard):
+            await self._serve_dashboard(found)
         elif found is Unrouted.AMBIGUOUS:
             title = "the path is ambiguous on a host that several apps share"
             hint = "write it without dot segments, and its first parts in lower case and without escapes"
@@ -198,6 +213,43 @@ class IngressResponder:
         else:
             await hooks(exchange)
             self._status = exchange.status
+
+    async def _serve_dashboard(self, found: Dashboard) -> None:
+        request, exchange, context = self._request, self._exchange, self._context
+        endpoints, gateway = exchange.endpoints, context.config.http.gateway
+        self._is_for_api = True
+        is_behind_edge = gateway is not None and gateway.is_https and not endpoints.is_proxy
+        if (
+            context.hooks is None
+            or endpoints.client is None
+            or endpoints.via not in (None, Via.PROXY)
+            or is_behind_edge
+        ):
+            title = "the dashboard is not served through an untrusted gateway or proxy"
+            hint = "point this name at a trusted node that has --https, or at a proxy in its --trusted-proxies"
+            await self._answer(End.DENIED, 403, title, "dashboard.untrusted", hint=hint)
+        elif found.is_inside and not INSIDE_ONLY.allows(request, endpoints, context.config.allow_inside):
+            hint = "the node's --inside must list your address, and a proxy on the way must be in its --trusted-proxies"
+            await self._answer(End.DENIED, 403, "only inside visitors get the dashboard", "dashboard.inside", hint=hint)
+        elif client_scheme(request, endpoints) != "https":
+            await self._refuse_plain(found)
+        elif not request.target.isascii():
+            await self._answer(End.REFUSED, 400, "the URL must be percent-encoded", "protocol.http")
+        else:
+            exchange.limit_body(context.config.api_body_bytes_max, "upload the file in parts")
+            exchange.endpoints = replace(endpoints, scheme="https", peer=None)  # a peer would count as the owner
+            await context.hooks(exchange)
+            self._status = exchange.status
+            self.end = End.UPGRADED if exchange.upgraded else End.SERVED
+
+    async def _refuse_plain(self, found: Dashboard) -> None:
+        """Send a browser to HTTPS. An API client gets an error, or it would go on sending its token in the clear."""
+        request, endpoints = self._request, self._exchange.endpoints
+        if (found.has_https or endpoints.is_proxy) and request.method in ("GET", "HEAD") and request.path == b"/":
+            await self._send_to(https_location(request, endpoints, self._context.names.https_port or 443))
+        else:
+            hint = "use https://" if found.has_https else "this node has no certificate; see `freecloud domains list`"
+            await self._answer(End.DENIED, 403, "the dashboard is served only over HTTPS", "dashboard.https", hint=hint)
 
     async def _answer(
         self, end: End, status: int, title: str, code: str, *, hint: str = "", extra: Headers | None = None

@@ -191,6 +191,14 @@ class Hooks:
     has_https: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class Dashboard:
+    """The destination of a domain that serves the dashboard and the API."""
+
+    has_https: bool = False
+    is_inside: bool = False  # only inside visitors get it
+
+
 class Unrouted(Enum):
     """The reason that a request for a host with rules reaches no app."""
 
@@ -198,7 +206,7 @@ class Unrouted(Enum):
     AMBIGUOUS = "ambiguous"  # a web framework could take its path for that of another app
 
 
-Destination = AppMatch | HostRedirect | Hooks | Unrouted
+Destination = AppMatch | HostRedirect | Hooks | Dashboard | Unrouted
 
 
 def find_app(

@@ -116,7 +116,7 @@ class ProxyRequest(IngressResponder):
             end=self.end,
             detail=self._detail,
             request_id=self._request.fields.request_id,
-            path=self._request.path[:PATH_BYTES_MAX],
+            path=b"" if self._is_for_api else self._request.path[:PATH_BYTES_MAX],
             endpoints=self._exchange.endpoints,
         )
 

@@ -5,6 +5,8 @@ Host. Host must therefore be a name or an address of this node. An IP address ca
 beyond loopback, and may have many addresses, accepts any.
 
 Origin must be this node's, or the API origin of another member, whose dashboard fails over to this node.
+
+A domain of the dashboard counts for both, but only over HTTPS.
 """
 
 from __future__ import annotations
@@ -16,12 +18,16 @@ from urllib.parse import urlsplit
 import trio
 from starlette.requests import Request
 
+from consensus.ledger.ledger_domains import Domain
 from daemon.api.access.member_origins import MemberOrigins, api_origins, is_local
 from daemon.api.services import Services
+from daemon.apps.domains.ownership import dashboard_domain, node_records
 from daemon.config.api_urls import api_origin, named_origins
 from daemon.config.config import is_loopback, split_address
 from gossip.events import Lagged, RecordChanged
 from mesh.errors import RefusedError
+from mesh.http.asgi import Scope
+from mesh.http.messages import first_value
 
 
 class Origins:
@@ -45,10 +51,11 @@ class Origins:
         """Raise RefusedError for a foreign Host or Origin. Return the Origin if it is another member's."""
         host = self._check_host(request)
         origin = request.headers.get("origin")
-        if origin is None or origin.lower() in (f"http://{host}", f"https://{host}", *self._named):
+        schemes = ("https",) if self.is_at_domain(request.scope) else ("http", "https")
+        if origin is None or origin.lower() in (*(f"{scheme}://{host}" for scheme in schemes), *self._named):
             return None
         self._update_members()
-        if not self._members.admits(origin.lower()):
+        if not self._members.admits(origin.lower()) and not self._is_dashboards(origin.lower()):
             why = "the Origin header is not the API address of a node of this mesh"
             raise RefusedError("cross-origin request rejected", why=why, code="origin")
         return origin
@@ -56,14 +63,34 @@ class Origins:
     def _check_host(self, request: Request) -> str:
         """Return the Host header in lower case, or raise RefusedError if it is foreign."""
         host = request.headers.get("host", "")
-        if not self._is_ours(host_name(host)):
+        if not self._is_ours(host_name(host)) and not self.is_at_domain(request.scope):
             raise RefusedError(
                 "request rejected", why="the Host header is not a name or address of this node", code="host"
             )
         return host.lower()
 
+    def is_at_domain(self, scope: Scope) -> bool:
+        """Check whether a request came over HTTPS for a domain of the dashboard."""
+        host = (first_value(scope["headers"], b"host") or b"").decode("latin-1")
+        return scope.get("scheme") in ("https", "wss") and self.domain_of(f"https://{host}") is not None
+
+    def domain_of(self, origin: str) -> Domain | None:
+        """Return the dashboard's domain that an origin names, at any port."""
+        scheme, _, host = origin.partition("://")
+        name = host_name(host).removesuffix(".")
+        return dashboard_domain(self._services.ledger.state, name) if scheme == "https" else None
+
+    def _is_dashboards(self, origin: str) -> bool:
+        """Check the port too, because an app may publish another one on the same machines."""
+        if (domain := self.domain_of(origin)) is None:
+            return False
+        ports = (f":{record.settings.https_port}" for record in node_records(self._services.ledger.state))
+        return origin in (f"https://{domain.name}{port}" for port in ("", *ports))
+
     def is_own(self, origin: str) -> bool:
-        """Return whether this is an origin at which another node's dashboard finds this node, and no other."""
+        """Return whether a dashboard finds this node at this origin: one of its own, or a domain of the dashboard."""
+        if self.domain_of(origin) is not None:
+            return True
         config, addresses = self._services.config, self._services.addresses
         self._update_members()
         derived = api_origins(self._address, [config.advertise or addresses["mesh"]])

@@ -11,7 +11,14 @@ from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.apps.domains.claims import claim_domain
 from daemon.apps.domains.destinations import redirect_loops
-from daemon.apps.domains.ownership import appless_domains, how_to_free, public_names, serves_http, source_of
+from daemon.apps.domains.ownership import (
+    appless_domains,
+    dashboard_domain,
+    how_to_free,
+    public_names,
+    serves_http,
+    source_of,
+)
 from daemon.apps.domains.renewal import CERTIFICATES_MAX, Issued, certificate_for, cure
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
@@ -24,8 +31,14 @@ from mesh.errors import MissingError, RefusedError, UpgradeNeeded, UsageError
 from scheduler.manifest.domain_names import is_plain_host, normalize_app_domain, split_domain
 from scheduler.manifest.manifest import APPS_LEVEL
 
-ADD = schema(("name",), name="string", app="string", redirect="string", hooks="boolean")
+ADD = schema(
+    ("name",), name="string", app="string", redirect="string", hooks="boolean", dashboard="boolean", inside="boolean"
+)
 LIST = schema((), app="string")
+NO_HTTPS = (
+    "no node serves HTTPS, and the dashboard is never served over plain HTTP; "
+    "start a node with `--https 0.0.0.0:443 --expose public`, or put a proxy in its --trusted-proxies"
+)
 
 
 async def list_domains(call: Call) -> Domains:
@@ -45,6 +58,8 @@ async def list_domains(call: Call) -> Domains:
 async def add_domain(call: Call) -> Domain:
     wanted = _wanted(await json_of(call, ADD))
     name, app = wanted.name, wanted.app
+    if wanted.is_dashboard:
+        call.principal.require("admin")
     ledger, deadline = call.services.ledger, change_deadline(call.services)
     await ledger.read_barrier(deadline=deadline)
     state = ledger.state
@@ -55,7 +70,10 @@ async def add_domain(call: Call) -> Domain:
             raise UsageError(f"cannot redirect {name} to {wanted.redirect}", why="the redirects would form a loop")
         await claim_domain(ledger, wanted)
         await ledger.read_barrier(deadline=change_deadline(call.services))
-        return _document(call.services, name, app, call.services.domains.certificates.issued())
+        domain = _document(call.services, name, app, call.services.domains.certificates.issued())
+        if wanted.is_dashboard and call.services.domains.authority() is None:
+            domain["warnings"] = [NO_HTTPS]
+        return domain
     if app not in state.apps:
         raise _no_app(app)
     if not serves_http(state, state.apps[app]):
@@ -74,8 +92,16 @@ async def add_domain(call: Call) -> Domain:
 
 def _wanted(body: Mapping[str, Any]) -> AddDomain:
     name, app, target, is_hooks = _normalized(body["name"]), body.get("app"), body.get("redirect"), body.get("hooks")
-    if sum(map(bool, (app, target, is_hooks))) != 1:
-        raise UsageError(f"cannot add domain {name}", why="exactly one of `app`, `redirect` and `hooks` must be given")
+    is_dashboard, is_inside = bool(body.get("dashboard")), bool(body.get("inside"))
+    if sum(map(bool, (app, target, is_hooks, is_dashboard))) != 1:
+        why = "exactly one of `app`, `redirect`, `hooks` and `dashboard` must be given"
+        raise UsageError(f"cannot add domain {name}", why=why)
+    if is_inside and not is_dashboard:
+        hint = "to restrict an app, set `http.allow: [inside]` in its app.yaml"
+        raise UsageError(f"cannot add domain {name}", why="only the dashboard can be limited by `inside`", hint=hint)
+    if is_dashboard and not is_plain_host(name):
+        why = "it needs a host name without a wildcard or a path"
+        raise UsageError(f"cannot serve the dashboard at {name}", why=why)
     if is_hooks and not is_plain_host(name):
         raise UsageError(f"cannot receive webhooks at {name}", why="they need a host name without a wildcard or a path")
     if target and ("/" in name or "*" in target):
@@ -84,12 +110,14 @@ def _wanted(body: Mapping[str, Any]) -> AddDomain:
     target = _normalized(target) if target else ""
     if split_domain(target)[0] == name:
         raise UsageError(f"cannot redirect {name} to {target}", why="the target must be another host")
-    return AddDomain(name, app or "", True, target, bool(is_hooks))
+    return AddDomain(name, app or "", True, target, bool(is_hooks), is_dashboard, is_inside)
 
 
 async def remove_domain(call: Call) -> DomainRemoved:
     ledger, deadline = call.services.ledger, change_deadline(call.services)
     name, app = await _find(call, deadline)
+    if dashboard_domain(ledger.state, name):
+        call.principal.require("admin")  # an app that got the name could show its own sign-in page
     if (source := source_of(ledger.state, name, app)) != "command":
         hint = how_to_free(ledger.state, name, app)
         why = f"the manifest of app {app} lists it" if source == "manifest" else "it comes from a wildcard suffix"
@@ -144,6 +172,9 @@ def _document(services: Services, name: str, app: str, issued: Mapping[str, Issu
             domain["redirect"] = record.redirect
         if record.is_hooks:
             domain["hooks"] = True
+        if record.is_dashboard:
+            domain["dashboard"], domain["inside"] = True, record.is_inside
+            domain["url"] = services.domains.url(name, is_https_only=True)
     return domain
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Container, Mapping
 
 from consensus.ledger.ledger_state import LedgerState
 from daemon.apps.domains.ownership import live_manifests
-from scheduler.ingress.routes import AppMatch, Destination, Hooks, HostRedirect
+from scheduler.ingress.routes import AppMatch, Dashboard, Destination, Hooks, HostRedirect
 from scheduler.manifest.domain_names import split_domain, wildcard_of
 
 
@@ -29,6 +29,8 @@ def destinations(
             target_host, target_path = split_domain(target)
             served = _served_as(target_host, hosts)
             found[name] = HostRedirect(target_host, target_path, bool(served), bool(served) and has_https(served))
+        elif state.domains.records[name].is_dashboard:
+            found[name] = Dashboard(has_https(host), state.domains.records[name].is_inside)
         else:
             found[name] = Hooks(has_https(host))
     return found

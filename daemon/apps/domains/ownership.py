@@ -13,6 +13,7 @@ from consensus.ledger.ledger_domains import (
     NodeRecord,
     NodeSettings,
     SetNode,
+    purpose_of,
 )
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, ReleaseState
@@ -73,7 +74,7 @@ def custom_domains(state: LedgerState) -> dict[str, str]:
 
 
 def appless_domains(state: LedgerState) -> dict[str, Domain]:
-    """Return the domains that redirect or receive webhooks, by name."""
+    """Return the domains that redirect, receive webhooks or serve the dashboard, by name."""
     return {name: record for name, record in state.domains.records.items() if not record.app}
 
 
@@ -81,6 +82,12 @@ def hooks_domain(state: LedgerState) -> str:
     """Return the oldest domain that receives Git webhooks, or ""."""
     records = (record for record in state.domains.records.values() if record.is_hooks)
     return min(((record.index, record.name) for record in records), default=(0, ""))[1]
+
+
+def dashboard_domain(state: LedgerState, host: str) -> Domain | None:
+    """Return the record of a host that serves the dashboard."""
+    record = state.domains.records.get(host)
+    return record if record is not None and record.is_dashboard else None
 
 
 def node_records(state: LedgerState) -> list[NodeRecord]:
@@ -100,7 +107,7 @@ def wildcard_suffixes(state: LedgerState) -> list[str]:
 def public_names(state: LedgerState) -> dict[str, str]:
     """Map the custom domains, and each web app's name under each wildcard suffix, to their apps.
 
-    A name may have a wildcard and a path. One that redirects or receives webhooks maps to "".
+    A name may have a wildcard and a path. One without an app maps to "".
     """
     names = custom_domains(state) | dict.fromkeys(appless_domains(state), "")
     for suffix in wildcard_suffixes(state):
@@ -126,13 +133,18 @@ def how_to_free(state: LedgerState, name: str, app: str) -> str:
 
 
 def domain_conflict(state: LedgerState, owners: Mapping[str, str], wanted: AddDomain) -> RefusedError | None:
-    """Return the error for a domain that is not free, given the `public_names`. A host for webhooks is never shared."""
+    """Return the error for a domain that is not free, given the `public_names`.
+
+    A host for webhooks or for the dashboard is never shared.
+    """
     records, host = state.domains.records, split_domain(wanted.name)[0]
-    is_whole = wanted.is_hooks or (host in records and records[host].is_hooks)
+    is_whole = any(each.is_hooks or each.is_dashboard for each in (wanted, records.get(host, wanted)))
     for name in (each for each in owners if split_domain(each)[0] == host) if is_whole else (wanted.name,):
         if (owner := owners.get(name)) is None:
             continue
-        if (name, owner, "" if owner else records[name].redirect) != (wanted.name, wanted.app, wanted.redirect):
+        if (name, owner) != (wanted.name, wanted.app) or (
+            not owner and purpose_of(records[name]) != purpose_of(wanted)
+        ):
             use = f"belongs to app {owner}" if owner else records[name].use
             return RefusedError(f"domain {name} {use}", hint=how_to_free(state, name, owner), code="domain.taken")
     return None

@@ -142,14 +142,14 @@ class Domains:
         candidates = dict.fromkeys((*listed_domains(state, state.apps[app]), *names))
         return [name for name in candidates if names.get(name) == app and "*" not in name]
 
-    def url(self, name: str) -> str:
+    def url(self, name: str, *, is_https_only: bool = False) -> str:
         """Return the URL of a public name: HTTPS once it has a certificate, with this node's port if possible."""
         state = self._ledger.state
         ports = (record.settings.https_port for record in node_records(state))
         https_port = self._settings.https_port or next(filter(None, ports), 0)
         host, path = split_domain(name)
-        if https_port and self._has_certificate(host):
-            return f"https://{host}{path}/" if https_port == 443 else f"https://{host}:{https_port}{path}/"
+        if is_https_only or (https_port and self._has_certificate(host)):
+            return f"https://{host}{path}/" if https_port in (0, 443) else f"https://{host}:{https_port}{path}/"
         return f"http://{host}{path}/" if self._http_port == 80 else f"http://{host}:{self._http_port}{path}/"
 
     def is_first_order_open(self, name: str) -> bool:

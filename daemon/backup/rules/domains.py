@@ -13,8 +13,14 @@ from daemon.backup.target import commit
 from daemon.web.validation import schema
 from mesh.errors import FreecloudError
 
+FLAGS = ("hooks", "dashboard", "inside")
 FIELDS = schema(
-    ("name", "app", "by_command"), name="string", app="string", by_command="boolean", redirect="string", hooks="boolean"
+    ("name", "app", "by_command"),
+    name="string",
+    app="string",
+    by_command="boolean",
+    redirect="string",
+    **dict.fromkeys(FLAGS, "boolean"),
 )
 
 
@@ -25,12 +31,14 @@ def _read(context: BackupContext) -> Iterator[Record]:
         by_command = record is not None and record.app == app and record.by_command
         yield "domain", {"name": name, "app": app, "by_command": by_command}
     for name, each in sorted(appless_domains(state).items()):
-        yield "domain", {"name": name, "app": "", "by_command": True, "redirect": each.redirect, "hooks": each.is_hooks}
+        flags = dict(zip(FLAGS, (each.is_hooks, each.is_dashboard, each.is_inside), strict=True))
+        yield "domain", {"name": name, "app": "", "by_command": True, "redirect": each.redirect, **flags}
 
 
 async def _restore(context: BackupContext, fields: Fields) -> list[str]:
     name, app = fields["name"], fields["app"]
-    wanted = AddDomain(name, app, fields["by_command"], fields.get("redirect") or "", bool(fields.get("hooks")))
+    flags = (bool(fields.get(flag)) for flag in FLAGS)
+    wanted = AddDomain(name, app, fields["by_command"], fields.get("redirect") or "", *flags)
     check_level(context.core.ledger.state, wanted)
     try:
         await commit(context.core, for_domains(wanted))

@@ -55,7 +55,7 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
     AppRuns: ("app released slots", {"runs": HISTORY, "attempted restart_index": DERIVED}),
     VaultSnapshot: ("retired header entries", {"version": DERIVED}),
     DomainsSnapshot: ("domains", {"nodes": NODES, "orders attempts_ms": HISTORY}),
-    Domain: ("name app by_command redirect is_hooks", {"index": DERIVED}),
+    Domain: ("name app by_command redirect is_hooks is_dashboard is_inside", {"index": DERIVED}),
     SiteRecord: ("app provider name workspace site_id url project", {"published_ms": HISTORY}),
     PackageLock: ("key files notes", {"created_ms": HISTORY}),
     VolumesSnapshot: ("apps", {"leftovers": NODES, "outcomes dead_repositories": HISTORY}),

@@ -11,7 +11,7 @@ from daemon.edge.gateway.urls import gateway_urls
 from daemon.edge.untrusted.order_contents import orders_for
 from mesh.errors import UpgradeNeeded
 from scheduler.agent.assignments import plan_in
-from scheduler.ingress.routes import AppMatch, Hooks, HostRedirect
+from scheduler.ingress.routes import AppMatch, Dashboard, Hooks, HostRedirect
 from scheduler.manifest.domain_names import normalize_app_domain
 from scheduler.manifest.manifest import Manifest, fit_to_level
 from tests.unit.apps.domains.test_ownership import Mesh
@@ -21,12 +21,14 @@ from tests.unit.daemon.untrusted_mesh import PLAIN, assign, decrypt, three_membe
 WWW = AddDomain("www.a.example", "", True, "a.example")
 HOOKS = AddDomain("git.a.example", "", True, is_hooks=True)
 
+CLOUD = AddDomain("cloud.a.example", "", True, is_dashboard=True, is_inside=True)
+
 
 def filled() -> Mesh:
     mesh = Mesh()
     mesh.deploy("shop", "domains: [a.example, '*.a.example', b.example/shop]")
     mesh.deploy("api", "domains: [a.example/api]\nhttp: {keep_path: true}")
-    for change in (WWW, HOOKS, *reconcile_records(mesh.state)):
+    for change in (WWW, HOOKS, CLOUD, *reconcile_records(mesh.state)):
         assert code(mesh.say(for_domains(change))) == "done"
     return mesh
 
@@ -61,6 +63,7 @@ def test_each_kind_of_domain_has_its_destination_and_survives_a_snapshot():
         "a.example/api": AppMatch("api", b"", True),
         "www.a.example": HostRedirect("a.example", "", True, True),
         "git.a.example": Hooks(),
+        "cloud.a.example": Dashboard(is_inside=True),
     }
     copy = LedgerState().domains
     copy.restore(state.domains.snapshot())
@@ -72,6 +75,13 @@ def test_each_kind_of_domain_has_its_destination_and_survives_a_snapshot():
     [
         (WWW, None),
         (HOOKS, None),
+        (CLOUD, None),
+        (AddDomain("cloud.a.example", "", True, is_dashboard=True), "serves the dashboard to inside visitors"),
+        (AddDomain("cloud.a.example", "", True, is_hooks=True), "serves the dashboard"),
+        (AddDomain("cloud.a.example", "shop", False), "serves the dashboard"),
+        (AddDomain("cloud.a.example/assets", "shop", False), "serves the dashboard"),
+        (AddDomain("git.a.example", "", True, is_dashboard=True), "receives Git webhooks"),
+        (AddDomain("b.example", "", True, is_dashboard=True), "b.example/shop belongs to app shop"),
         (AddDomain("www.a.example/api", "api", True), None),
         (AddDomain("a.example/api", "shop", True), "belongs to app api"),
         (AddDomain("www.a.example", "shop", False), "redirects to a.example"),

@@ -25,11 +25,12 @@ from mesh.transports.dial import dial_any
 from mesh.transports.kinds import Transport
 from scheduler.ingress import public_tunnels, waking_page
 from scheduler.ingress.context import IngressConfig
+from scheduler.ingress.host_rules import HostRules
 from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.public_names import PublicNames
 from scheduler.ingress.public_tunnels import PUBLIC_KIND, register_public_tunnels
-from scheduler.ingress.routes import AppMatch, AppRoute, ReportedReplicas, RouteTable, Target, build_routes
+from scheduler.ingress.routes import AppMatch, AppRoute, Dashboard, ReportedReplicas, RouteTable, Target, build_routes
 from scheduler.ingress.tunnel_handler import register_landing
 from scheduler.ingress.untrusted import GatewayProxyRequest, GatewayUpstreams, trusted_target
 from scheduler.ingress.upstreams import MeshUpstreams
@@ -396,6 +397,14 @@ async def test_an_untrusted_node_reaches_only_public_apps_and_states_only_the_ad
         }
         unnamed = (await ask(connection, "/apps/shop/", x_freecloud_visitor="me")).json
         assert unnamed["x-forwarded-for"] == public_tunnels.UNKNOWN_CLIENT[0]
+
+
+async def test_the_dashboard_never_passes_through_an_untrusted_gateway(tmp_path: Path) -> None:
+    async with hosted_of(tmp_path) as hosted, ClientConnection(await hosted.tunnel()) as connection:
+        hosted.back.ingress.set_hooks(describe)
+        hosted.back.ingress.set_names(PublicNames(rules=HostRules({"cloud.example.com": Dashboard(has_https=True)})))
+        answer = await ask(connection, "/v1/status", "cloud.example.com", x_freecloud_visitor="127.0.0.1")
+        assert (answer.status, answer.json["code"]) == (403, "dashboard.untrusted")
 
 
 async def test_one_gateway_has_a_limited_number_of_tunnels(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,131 @@
+"""The dashboard and the API at a domain, with pebble's certificate, on one node with Caddy and one without."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import socket
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+
+from daemon.client import Client
+from daemon.client_websocket import open_websocket
+from mesh.errors import FreecloudError
+from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
+from tests.e2e.front import FRONT, deploy_app, wait_for_front
+from tests.e2e.pebble import Pebble, needs_pebble, pebble, wait_for_certificate
+from tests.tools.caddy import with_caddy
+
+pytestmark = needs_pebble
+
+CLOUD, OFFICE = "cloud.example.test", "office.example.test"
+INSIDE, OUTSIDE = "127.0.0.1", "127.0.0.9"
+
+
+@pytest.fixture(scope="module")
+def ca(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pebble]:
+    with pebble(tmp_path_factory.mktemp("ca")) as authority:
+        yield authority
+
+
+@pytest.fixture(scope="module")
+def mesh(ca: Pebble, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    access = ("--expose", "public", "--inside", INSIDE)
+    with cluster(tmp_path_factory.mktemp("mesh")) as made:
+        made.environment |= ca.environment | with_caddy()
+        first = made.add(*ca.flags(1), *FRONT, *access)
+        made.add(*ca.flags(2), *access)
+        made.settle()
+        for words in ((CLOUD,), (OFFICE, "--inside")):
+            done = first.run("domains", "add", *words, "--dashboard")
+            assert done.out.strip() == f"https://{words[0]}:{ca.https_port}/", done.err
+        deploy_app(first, "shop", public=True, domains=["*.example.test"])
+        wait_for_front(first)
+        for node in made.nodes:
+            for name in (CLOUD, OFFICE):
+                wait_for_certificate(node, name)
+                wait_until("the certificate is presented", lambda node=node, name=name: ca.served(node, name))
+        yield made
+
+
+class Visitor(Client):
+    """The API client, connected to one node as a browser is to https://NAME:PORT/."""
+
+    def __init__(self, ca: Pebble, node: Daemon, token: str | None, name: str = CLOUD, source: str = OUTSIDE) -> None:
+        super().__init__(Path(), node=name, token=token)
+        self._ca, self._host, self._source = ca, node.addresses["https"].rpartition(":")[0], source
+
+    def _connection(self) -> http.client.HTTPConnection:
+        connection = http.client.HTTPSConnection(
+            str(self._node), self._ca.https_port, context=self._ca.client_context()
+        )
+        connection._create_connection = lambda address, *_: socket.create_connection(
+            (self._host, address[1]), 30, (self._source, 0)
+        )
+        return connection
+
+    def page(self) -> http.client.HTTPResponse:
+        with closing(self._connection()) as connection:
+            connection.request("GET", "/")
+            return connection.getresponse()
+
+    def refusal(self, method: str, path: str, **options: Any) -> FreecloudError:
+        with pytest.raises(FreecloudError) as caught:
+            self.call(method, path, **options)
+        return caught.value
+
+
+def token_of(mesh: Cluster, name: str, scope: str) -> str:
+    token = mesh.nodes[0].run("auth", "tokens", "create", name, "--scope", scope).out.strip()
+    mesh.wait_applied()
+    return token
+
+
+@pytest.mark.parametrize("number", [0, 1], ids=["caddy", "built-in"])
+def test_the_page_the_api_streams_and_terminals_work_at_the_name(ca: Pebble, mesh: Cluster, number: int) -> None:
+    node, token = mesh.nodes[number], token_of(mesh, f"admin-{number}", "admin")
+    admin, origin = Visitor(ca, node, token), f"https://{CLOUD}:{ca.https_port}"
+    page = admin.page()
+    assert (page.status, page.headers.get_content_type(), page.headers["Set-Cookie"]) == (200, "text/html", None)
+    assert admin.call("GET", "/v1/status", headers={"Origin": origin})["node"]["name"] == node.name
+    assert admin.post("/v1/sign-in-links")["url"].startswith(f"{origin}/#code=")
+    with closing(admin.lines("GET", "/v1/events", query={"follow": 1}, timeout=30)) as events:
+        assert next(events)["kind"]
+    terminal = open_websocket(admin, "/v1/apps/shop/exec")
+    terminal.send(json.dumps({"command": ["echo", "hello"], "tty": True}))
+    assert json.loads(terminal.receive())["type"] == "started"
+    assert terminal.receive().startswith(b"\x01hello")
+    terminal.close()
+
+    assert Visitor(ca, node, None, source=INSIDE).refusal("GET", "/v1/status").stable_code == "token"
+    assert "machine" in str(admin.refusal("GET", "/v1/vault/key"))
+    for foreign in ("https://shop.example.test", f"https://{CLOUD}:1", origin.replace("https", "http")):
+        assert admin.refusal("GET", "/v1/status", headers={"Origin": foreign}).stable_code == "origin"
+    assert Visitor(ca, node, token, OFFICE).refusal("GET", "/v1/status").stable_code == "dashboard.inside"
+    assert Visitor(ca, node, token, OFFICE, INSIDE).page().status == 200
+
+    guesser, neighbour = (Visitor(ca, node, "fct_0_0_0", source=f"127.0.0.{last}") for last in (10, 11))
+    assert "limit.auth-failures" in (guesser.refusal("GET", "/v1/status").stable_code for _ in range(100))
+    assert neighbour.refusal("GET", "/v1/status").stable_code == "token"
+
+
+def test_the_name_is_only_for_https_and_only_an_admin_changes_it(ca: Pebble, mesh: Cluster) -> None:
+    node, token = mesh.nodes[1], token_of(mesh, "deployer", "deploy")
+    with httpx.Client(base_url=f"http://{node.addresses['ingress']}", trust_env=False) as plain:
+        headers = {"Host": f"{CLOUD}:{ca.http_port}", "Authorization": f"Bearer {token}", "X-Forwarded-Proto": "https"}
+        assert plain.get("/", headers=headers).headers["location"] == f"https://{CLOUD}:{ca.https_port}/"
+        assert plain.get("/v1/status", headers=headers).json()["code"] == "dashboard.https"
+    deployer = Visitor(ca, node, token)
+    for body, code in (
+        ({"name": "other.example.test", "dashboard": True}, "scope"),
+        ({"name": CLOUD, "app": "shop"}, "domain.taken"),
+        ({"name": f"{CLOUD}/assets", "app": "shop"}, "domain.taken"),
+    ):
+        assert deployer.refusal("POST", "/v1/domains", body=body).stable_code == code
+    assert deployer.refusal("DELETE", f"/v1/domains/{CLOUD}").stable_code == "scope"
+    assert "(the dashboard, inside only)" in node.run("domains", "list").out

@@ -35,12 +35,16 @@ def hex_field(fields: dict[str, str], name: str, size_bytes: int) -> bytes:
     return bytes.fromhex(text)
 
 
-def key_hash(public_key: bytes, home_node: str, home_origin: str) -> bytes:
+def key_hash(public_key: bytes, home_node: str, home_origin: str, domain_index: int = 0) -> bytes:
     """Hash a browser's key together with the node and the origin at which it signed in.
 
     That origin may be a tunnel's or a proxy's. Including it lets that one node recognize it as its own later.
+
+    Args:
+        domain_index: That of the dashboard's domain, if the origin is at one. The key is then useless once the domain
+            is removed, because an app may get the name and with it the browser's storage.
     """
-    content = public_key + json.dumps([home_node, home_origin]).encode()
+    content = public_key + json.dumps([home_node, home_origin, *filter(None, [domain_index])]).encode()
     return hashlib.blake2b(content, digest_size=32, person=b"freecloud-signin").digest()
 
 

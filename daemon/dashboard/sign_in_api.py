@@ -63,7 +63,7 @@ async def create_link(call: Call) -> SignInLink:
 
 async def redeem_code(call: Call) -> AccessToken:
     fields = await small_body(call, REDEEM)
-    secret_hash = key_hash(hex_field(fields, "public_key", 32), call.services.identity.node_id, fields["origin"])
+    secret_hash = new_key_hash(call, fields)
     made_by = call.auth.sign_ins.maker_of(fields["code"])
     try:
         scopes = call.auth.sign_ins.redeem_code(fields["code"], boottime())
@@ -91,6 +91,16 @@ async def _store_for_user(call: Call, record: ApiToken, made_by: str, now_ms: in
     await ledger.wait_index((await ledger.propose(entry, deadline=deadline)).index, deadline=deadline)
 
 
+def new_key_hash(call: Call, fields: dict[str, str]) -> bytes:
+    """Return the hash to store for the key of a browser that signs in at this node."""
+    return _key_hash(call, hex_field(fields, "public_key", 32), call.services.identity.node_id, fields["origin"])
+
+
+def _key_hash(call: Call, public_key: bytes, home_node: str, home_origin: str) -> bytes:
+    domain = call.auth.origins.domain_of(home_origin)
+    return key_hash(public_key, home_node, home_origin, domain.index if domain else 0)
+
+
 async def create_nonce(call: Call) -> SignInNonce:
     return {"nonce": call.auth.sign_ins.create_nonce(boottime())}
 
@@ -101,7 +111,7 @@ async def renew_access(call: Call) -> AccessToken:
     call.auth.sign_ins.check_nonce(fields["nonce"], boottime())
     check_signature(public_key, origin, fields["nonce"], hex_field(fields, "signature", 64))
     record = await _find_record(call, fields["id"], fields["home_node"])
-    expected = key_hash(public_key, fields["home_node"], fields["home_origin"])
+    expected = _key_hash(call, public_key, fields["home_node"], fields["home_origin"])
     if not is_browser(record.token_id) or not secrets.compare_digest(record.secret_hash, expected):
         raise _ended()
     # Without this check, whoever answers at another address could have a browser sign this node's nonce.

@@ -19,6 +19,7 @@ from mesh.errors import FreecloudError
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.front import FRONT, deploy_app, wait_for_front
 from tests.e2e.pebble import Pebble, needs_pebble, pebble, wait_for_certificate
+from tests.e2e.signing_client import signed_in
 from tests.tools.caddy import with_caddy
 
 pytestmark = needs_pebble
@@ -129,3 +130,12 @@ def test_the_name_is_only_for_https_and_only_an_admin_changes_it(ca: Pebble, mes
         assert deployer.refusal("POST", "/v1/domains", body=body).stable_code == code
     assert deployer.refusal("DELETE", f"/v1/domains/{CLOUD}").stable_code == "scope"
     assert "(the dashboard, inside only)" in node.run("domains", "list").out
+
+
+def test_a_sign_in_at_the_name_works_on_every_node_and_ends_with_the_domain(ca: Pebble, mesh: Cluster) -> None:
+    first, second = mesh.nodes
+    browser = signed_in(first, origin=f"https://{OFFICE}:{ca.https_port}")
+    token = browser.renew(second, browser.proof(second, browser.origin)).json["access_token"]
+    assert Visitor(ca, second, token, OFFICE, INSIDE).get("/v1/session")["id"] == browser.id
+    assert first.run("domains", "remove", OFFICE).status == 0
+    assert browser.renew(first, browser.proof(first, browser.origin)).refusal == (403, "sign-in.ended")

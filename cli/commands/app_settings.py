@@ -121,9 +121,10 @@ def list_releases(options: argparse.Namespace) -> int:
     for release in answer["releases"]:
         number = f"{release['release']}{' (current)' * release['current']}"
         first, *rest = *filter(None, [described(release)]), *_changes(release), *_images(release)
-        rows.append([number, release["created_at"], release["made_by"], commit_of(release) or "-", first])
-        rows += [["", "", "", "", change] for change in rest]
-    output.table(["release", "created", "by", "commit", "changes"], rows)
+        made = [release["created_at"], release["made_by"], release.get("deployed_by", "-")]
+        rows.append([number, *made, commit_of(release) or "-", first])
+        rows += [["", "", "", "", "", change] for change in rest]
+    output.table(["release", "created", "by", "who", "commit", "changes"], rows)
     return 0
 
 

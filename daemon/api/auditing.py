@@ -13,7 +13,7 @@ from typing import Any
 
 import trio
 
-from daemon.api.operations import AUDIT, Operation
+from daemon.api.operations import AUDIT, NO, Operation
 from daemon.audit import entries
 from daemon.audit.entries import Entry
 from daemon.audit.service import AuditLog
@@ -104,6 +104,9 @@ class Recording:
         # What follows an equals sign in a name is a secret's value, sent by mistake.
         names = (value if name == "key" else value.partition("=")[0] for name, value in parameters.items())
         self.entry.target = "/".join(names)
+
+    def note_query(self, query: Mapping[str, str]) -> None:
+        self.entry.note_request({name: value for name, value in query.items() if value and value not in NO})
 
     def follow(self, answer: Any, parameters: Mapping[str, str]) -> None:
         """Take note of a handler's answer. A stream is complete only once it has produced its last line."""

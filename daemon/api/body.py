@@ -32,7 +32,10 @@ async def json_of(call: Call, schema: dict[str, Any], *, exact: bool = False) ->
                 raise ExhaustedError("the request body is too large", why=why, code="limit.body")
             await arrival.make_room(len(content))
             await arrival.pace(len(piece))
-    return parse(bytes(content), schema, exact=exact)
+    fields = parse(bytes(content), schema, exact=exact)
+    if (entry := call.audit) is not None:
+        entry.note_request(fields)
+    return fields
 
 
 def check_query(request: Request, schema: dict[str, Any]) -> None:

@@ -18,6 +18,7 @@ from daemon.api.access.authenticator import Authenticator
 from daemon.api.large_bodies import LargeBodies
 from daemon.api.schemas import components, reference
 from daemon.api.services import Services
+from daemon.audit.entries import Entry
 from daemon.documents.problem import BrokenOff, Problem
 from daemon.web.answers import CONTENT, JSON, LINES, Content, D, Lines
 from daemon.web.auth import ANONYMOUS, LINK, Principal
@@ -36,6 +37,9 @@ AGE = "freecloud.age"
 
 OPERATION, FAILURE = "freecloud.operation", "freecloud.failure"
 """The scope's keys for the `Operation` of an authenticated request, and for the error that ended a request."""
+
+AUDIT = "freecloud.audit"
+"""The scope's key for the request's entry in the audit log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +68,12 @@ class Call:
             for name in found.keys() & {"if-match", "if-none-match"}:
                 found[name] = ", ".join(self.request.headers.getlist(name))
         return found
+
+    @property
+    def audit(self) -> Entry | None:
+        """The request's entry in the audit log, or None if the operation changes nothing."""
+        entry: Entry | None = self.request.scope.get(AUDIT)
+        return entry
 
     def is_set(self, name: str) -> bool:
         """A yes-or-no parameter of the query; `body.check_query` has let nothing else pass."""

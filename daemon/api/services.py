@@ -10,6 +10,7 @@ from consensus.groups.service import Groups
 from daemon.api.feature import Feature
 from daemon.apps.autoscaling.service import AutoscalingService
 from daemon.apps.dns.service import DnsService
+from daemon.audit.service import AuditLog
 from daemon.backup.schedule.service import BackupScheduler
 from daemon.cluster.discovery.address_book import AddressBook
 from daemon.cluster.handover import VoterHandover
@@ -81,6 +82,7 @@ class Services(AppComponents):
     read_sample: ReadSample
     alerts: AlertService
     exports: Exports
+    audit: AuditLog
     cdn: Cdn
     front: Front | None
     dns: DnsService

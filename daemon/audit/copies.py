@@ -138,7 +138,7 @@ class Copies:
         return boots
 
     async def _keep_sending(self, node_id: NodeId, peer: _Peer) -> None:
-        backoff = Backoff(1.0, WARN_AFTER_S, stable_s=WARN_AFTER_S)
+        backoff = Backoff(1.0, WARN_AFTER_S)
         with peer.scope:
             while True:
                 seen, began = peer.signal.count, trio.current_time()
@@ -147,9 +147,10 @@ class Copies:
                 except (FreecloudError, OSError) as error:
                     peer.failing_since = peer.failing_since if peer.error else began
                     peer.error, peer.must_compare = str(error), True
-                    await trio.sleep(backoff.failed(0.0 if peer.failing_since < began else WARN_AFTER_S))
+                    await trio.sleep(backoff.failed())
                 else:
                     peer.error = ""
+                    backoff.reset()
                     await peer.signal.wait_after(seen)
 
     async def _send_due(self, node_id: NodeId, peer: _Peer) -> None:

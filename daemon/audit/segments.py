@@ -49,7 +49,7 @@ class Segments:
     def read(self, name: str, offset: int = 0) -> bytes:
         """Return a segment from this offset on, or nothing if it has been deleted."""
         try:
-            with open(self._folder / name, "rb") as file:
+            with (self._folder / name).open("rb") as file:
                 file.seek(offset)
                 return file.read(SEGMENT_BYTES_MAX)
         except FileNotFoundError:
@@ -93,7 +93,7 @@ class Segments:
     def _append(self, name: str, content: bytes) -> None:
         sizes, self._sizes = self._listed(), None  # after an error, only the disk knows them
         self._folder.mkdir(mode=0o700, exist_ok=True)
-        with open(self._folder / name, "ab") as file:
+        with (self._folder / name).open("ab") as file:
             if file.tell() != sizes.get(name, 0):
                 raise OSError(0, f"another program has changed {name}")
             file.write(content)

@@ -55,6 +55,7 @@ class AuditLog:
     def finish(self, entry: Entry) -> None:
         """Record a request that has ended. If it has started a job, wait for that job's outcome in the background."""
         if entry.job is not None:
+            entry.outcome, entry.code = "started", ""
             self._core.tasks.start("audit of a deploy", partial(self._follow_job, entry), restarts=False)
             return
         self._running.pop(id(entry), None)
@@ -64,7 +65,6 @@ class AuditLog:
     async def _follow_job(self, entry: Entry) -> None:
         job, entry.job = entry.job, None
         assert job is not None
-        entry.outcome, entry.code = "started", ""
         try:
             entry.note_answer(await job())
             entry.end("ok")

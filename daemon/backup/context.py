@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from daemon.audit.service import AuditLog
 from daemon.backup.records import BackupRules
 from daemon.backup.secret_kinds import Treatment
 from daemon.cluster.core import NodeCore
@@ -21,6 +22,7 @@ from storage.objects.service import Files
 class BackupContext:
     core: NodeCore
     app_databases: AppDatabases
+    audit: AuditLog
     bundle_exchange: BundleExchange
     bundles: BundleStore
     cdn: Cdn

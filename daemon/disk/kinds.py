@@ -29,6 +29,7 @@ PATHS = {
     "bundles": "releases",
     "apps": "replicas",
     "logs": "logs",
+    "audit": "logs",
     "daemon.log*": "logs",
     "metrics": "metrics",
     "log": "cluster-state",

@@ -43,6 +43,7 @@ class Query:
         settings: Session settings, as (name, value).
         types: The names of the parameters' types, with None where the statement decides.
         read_only: Run it within a read-only transaction, which a procedure cannot end.
+        tagged: Gets the command tag of each statement that has run.
     """
 
     text: str
@@ -52,6 +53,7 @@ class Query:
     settings: tuple[tuple[str, str], ...] = ()
     types: tuple[str | None, ...] = ()
     read_only: bool = False
+    tagged: Callable[[str], None] | None = None
 
 
 async def carry_out(
@@ -84,6 +86,8 @@ async def carry_out(
                 described(piece.columns)
             if (part := parts.take(piece)) is None:
                 continue
+            if query.tagged is not None and part["tag"] is not None:
+                query.tagged(part["tag"])
             if query.parameters is not None and part["tag"] is not None:
                 last = part  # its commit is still to come, and may fail
             else:

@@ -27,6 +27,7 @@ from daemon.apps.ports.app_access import AppAccess
 from daemon.apps.ports.other_nodes import OtherNodes
 from daemon.apps.ports.service import PublishedPorts
 from daemon.apps.volumes.service import VolumeService
+from daemon.audit.service import AuditLog
 from daemon.backup.schedule.service import BackupScheduler
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
@@ -629,6 +630,7 @@ class AppServices:
             alerts=self._alerts,
             remotes=self._remotes,
             exports=self._exports,
+            audit=AuditLog(self._core, self._exports, mesh.server),
             cdn=self._cdn,
             front=self._front,
             dns=self._dns,

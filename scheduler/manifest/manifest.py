@@ -292,6 +292,7 @@ class Origin:
     replicas_before: int | None = None
     front_page: str = added(30, "")  # a URL that worked before this release; its rollout needs it to work too
     accepted_at: int = added(30, 0)  # the Raft index at which its deploy was accepted; 0 for a change of settings
+    deployed_by: str = added(30, "")  # the caller, as the audit log names it
 
 
 @dataclass(frozen=True, slots=True)

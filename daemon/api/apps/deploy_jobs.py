@@ -43,6 +43,8 @@ class JobProgress(Lines[Line]):
         self.headers[JOB_HEADER] = job.id
         self._call = call
         self._cancel = job.cancel
+        if call.audit is not None:
+            call.audit.job = job.result
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:

@@ -42,6 +42,7 @@ def backup_context(services: Services, command_level: int = 0) -> BackupContext:
     return BackupContext(
         services,
         services.app_databases,
+        services.audit,
         services.bundle_exchange,
         services.bundles,
         services.cdn,

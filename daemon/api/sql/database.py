@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, MutableMapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from daemon.api.auditing import part_of
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
@@ -41,6 +42,7 @@ _WEIGHT = re.compile(r";\s*q=([01](?:\.[0-9]*)?|\.[0-9]+)")
 
 
 async def query(call: Call) -> Lines[QueryResult] | Content:
+    from daemon.audit.statements import Statements
     from daemon.sql.queries import Query, carry_out  # of use to nobody before
 
     wanted = await json_of(call, QUERY, exact=True)
@@ -56,7 +58,8 @@ async def query(call: Call) -> Lines[QueryResult] | Content:
     if types and len(types) != len(given or ()):
         raise UsageError("field 'parameter_types' must have one item for each parameter")
     role, database = wanted.get("role") or OWNER, wanted.get("database") or OWNER
-    asked = Query(wanted["sql"], parameters, role, database, types=types, read_only=read_only)
+    tagged = None if call.audit is None else Statements(call.audit, wanted["sql"], part_of(call.principal)).add_tag
+    asked = Query(wanted["sql"], parameters, role, database, types=types, read_only=read_only, tagged=tagged)
     socket = call.services.home.sql_socket
     if accept == ARROW:
         from daemon.sql.arrow_answers import answer_in_arrow

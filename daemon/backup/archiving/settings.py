@@ -1,4 +1,4 @@
-"""Backs up and restores the credential vault, API tokens and the settings of attached PostgreSQL servers.
+"""Backs up and restores the credential vault, API tokens, the settings of attached servers and the audit log.
 
 This section of the archive precedes the databases, because their grants name those servers.
 
@@ -14,7 +14,7 @@ from daemon.backup.archiving.archive import Entry, SectionWriter
 from daemon.backup.archiving.records import read_records, restore_record
 from daemon.backup.archiving.sections import Context, Counts, unknown_entry
 
-KINDS = ("vault", "token", "attached_server")
+KINDS = ("vault", "token", "attached_server", "audit_segment")
 
 
 def save(archive: SectionWriter, context: Context) -> Counts:

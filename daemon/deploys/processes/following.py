@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import field, replace
 
 import trio
 
@@ -166,8 +166,10 @@ class Following:
         with services.bundles.holding(bundle):
             await services.scheduler.fetch_source(bundle, deadline=deadline_in(FETCH_S))
             draft, images = await make_draft(), image_digests(self._manifest)
+            name = self._manifest.origin.deployed_by or FOR_PROCESSES.principal.name
+            caller = replace(FOR_PROCESSES, principal=replace(FOR_PROCESSES.principal, name=name))
             await release_one_app(
-                services, FOR_PROCESSES, draft, make_draft, emit, bundle=bundle, stored=images, front_page=""
+                services, caller, draft, make_draft, emit, bundle=bundle, stored=images, front_page=""
             )
 
     async def _retire(self, app: str) -> None:

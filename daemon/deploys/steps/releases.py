@@ -95,7 +95,7 @@ async def release_one_app(
         changes = change_documents(services.ledger.state, draft.base, draft.manifest, caller.principal)
         lock_id = await lock_packages(services, draft.manifest, emit, refresh=refresh)
         source = await _source(services, draft, bundle, emit)
-        draft = await _with_front_page(services, draft, front_page)
+        draft = await _with_origin(services, caller, draft, front_page)
         if not attempt and not has_snapshot:
             await _save_volumes(services, name, draft.manifest.volume_app or name, emit)
         if draft.manifest.uses_postgres:
@@ -137,10 +137,10 @@ async def _guard_migration(services: AppComponents, draft: Draft) -> Draft:
     return await without_second_creation(services, draft)
 
 
-async def _with_front_page(services: AppComponents, draft: Draft, url: str | None) -> Draft:
+async def _with_origin(services: AppComponents, caller: Caller, draft: Draft, url: str | None) -> Draft:
     if url is None and draft.base is not None:
         url = await page_to_keep(services, draft.manifest)
-    origin = replace(draft.manifest.origin, front_page=url or "")
+    origin = replace(draft.manifest.origin, front_page=url or "", deployed_by=caller.principal.name)
     return replace(draft, manifest=replace(draft.manifest, origin=origin))
 
 

@@ -82,6 +82,8 @@ def _release_document(state: LedgerState, release: Release, principal: Principal
         "source_changed": None if base is None else base.bundle != release.bundle,
         "changes": None if changes is None else _documents(changes, principal),
     }
+    if origin.deployed_by:
+        document["deployed_by"] = origin.deployed_by
     if details := commit_details(manifest):
         document["commit_details"] = details
     if manifest.container is not None:

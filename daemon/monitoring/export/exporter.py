@@ -13,7 +13,7 @@ from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
 from daemon.monitoring.export.accounts import Account, Progress
 from daemon.monitoring.export.destinations import Destination
-from daemon.monitoring.export.items import Notice, Span
+from daemon.monitoring.export.items import Labels, LogLine, Notice, Span
 from daemon.monitoring.export.messages import RECORD
 from daemon.monitoring.export.process import ExportProcess, ProcessFailure
 from daemon.monitoring.export.producers import forward_events, sample_metrics
@@ -90,6 +90,10 @@ class Exporter:
     def add_spans(self, spans: Sequence[Span]) -> None:
         if self._trace_keys:
             self.add(self._trace_keys, "traces", spans)
+
+    def add_log_line(self, line_id: str, at_ms: int, text: str, labels: Labels) -> None:
+        if keys := [key for key, signal in self.accounts if signal == "logs"]:
+            self.add(keys, "logs", [LogLine(line_id, at_ms * 1_000_000, text, labels)])
 
     async def notify(self, name: str, notices: Sequence[Notice]) -> Delivery:
         """Make one attempt. The caller keeps the notices that are to be retried, so they are not counted yet."""

@@ -15,7 +15,7 @@ from mesh.rpc.server import Caller, RpcServer
 
 if TYPE_CHECKING:
     from daemon.monitoring.export.exporter import Exporter
-    from daemon.monitoring.export.items import Notice, Span
+    from daemon.monitoring.export.items import Labels, Notice, Span
     from daemon.monitoring.export.sinks.base import Delivery
 
 
@@ -64,6 +64,11 @@ class Exports:
         """Queue spans for every destination of traces, or count them as dropped. Never blocks."""
         if self.loaded:
             self.loaded.add_spans(spans)
+
+    def add_log_line(self, line_id: str, at_ms: int, text: str, labels: Labels) -> None:
+        """Queue a line for every destination of logs, or count it as dropped. Never blocks."""
+        if self.loaded:
+            self.loaded.add_log_line(line_id, at_ms, text, labels)
 
     async def notify(self, destination: str, notices: Sequence[Notice]) -> Delivery:
         """Make one attempt to deliver notices, within 25 s. It needs no quorum, and a failure is a result."""

@@ -56,10 +56,11 @@ def is_audited(operation: Operation[Any]) -> bool:
     return operation.method != "GET" and f"{operation.method} {operation.template}" not in UNCHANGING
 
 
-def part_of(principal: Principal) -> str:
-    """Return the part of the log for a caller's changes."""
+def _part_of(principal: Principal, kind: AuditKind) -> str:
     if principal is VISITOR:
         return entries.ANONYMOUS
+    if kind == "data":
+        return entries.DATA
     return entries.ADMINS if "admin" in principal.scopes else entries.OTHERS
 
 
@@ -74,9 +75,9 @@ def _describe(action: str, summary: str) -> tuple[AuditKind, str, bool]:
 class Recording:
     """A context manager that records one request when it ends. The entry is in the scope, for `Call.audit`."""
 
-    def __init__(self, log: AuditLog, scope: Scope, principal: Principal, action: str, summary: str) -> None:
+    def __init__(self, log: AuditLog | None, scope: Scope, principal: Principal, action: str, summary: str) -> None:
         kind, summary, names_files = _describe(action, summary)
-        part = entries.DATA if kind == "data" and principal is not VISITOR else part_of(principal)
+        part = _part_of(principal, kind)
         is_local = "freecloud.peer" in scope.get("extensions", ())
         address = "local socket" if is_local else (scope.get("client") or ("",))[0]
         self._log = log
@@ -87,14 +88,16 @@ class Recording:
         self.entry.names_files = names_files
 
     @classmethod
-    def of_operation(cls, log: AuditLog, scope: Scope, principal: Principal, operation: Operation[Any]) -> Recording:
+    def of_operation(cls, log: AuditLog | None, scope: Scope, principal: Principal, operation: Operation[Any]) -> Recording:
         recording = cls(log, scope, principal, f"{operation.method} {operation.template}", operation.summary)
         if principal is not VISITOR:  # a stranger does not get to write text into the log
             recording.name_target(scope["path_params"])
+            if operation.scope == "data" and recording.entry.kind != "data":
+                recording.entry.part = entries.SCHEMA
         return recording
 
     @classmethod
-    def of_session(cls, log: AuditLog, scope: Scope, principal: Principal, app: str, kind: str) -> Recording:
+    def of_session(cls, log: AuditLog | None, scope: Scope, principal: Principal, app: str, kind: str) -> Recording:
         recording = cls(log, scope, principal, f"GET /v1/apps/{{name}}/{kind}", SESSIONS[kind])
         if principal is not VISITOR:
             recording.entry.target = app
@@ -144,7 +147,8 @@ class Recording:
             entry.details["scopes"] = ", ".join(token["scopes"])
 
     def __enter__(self) -> Recording:
-        self._log.begin(self.entry)
+        if self._log is not None:
+            self._log.begin(self.entry)
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: TracebackType | None) -> None:
@@ -156,4 +160,5 @@ class Recording:
             self.entry.end("unknown", "disconnected")
         else:
             self.entry.end("failed", "bug")
-        self._log.finish(self.entry)
+        if self._log is not None:
+            self._log.finish(self.entry)

@@ -17,7 +17,7 @@ from daemon.documents.audit import AuditEntry, AuditKind, AuditOutcome
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, Kind, OutcomeUnknown
 
-ADMINS, OTHERS, DATA, DENIED, ANONYMOUS = "admins", "others", "data", "denied", "anonymous"
+ADMINS, OTHERS, SCHEMA, DATA, DENIED, ANONYMOUS = "admins", "others", "schema", "data", "denied", "anonymous"
 """The parts of the log. Each has its own space, so the entries of one never displace those of another."""
 
 TARGETS = ("name", "app", "project", "bucket")

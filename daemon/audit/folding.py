@@ -6,11 +6,11 @@ from collections import Counter
 from dataclasses import replace
 from math import inf
 
-from daemon.audit.entries import ADMINS, ANONYMOUS, DATA, DENIED, OTHERS, Entry
+from daemon.audit.entries import ADMINS, ANONYMOUS, DATA, DENIED, OTHERS, SCHEMA, Entry
 
 WINDOW_S = 60.0
 
-LISTED_MAX = {ADMINS: 600, OTHERS: 120, DATA: 60, DENIED: 20, ANONYMOUS: 20}
+LISTED_MAX = {ADMINS: 600, OTHERS: 120, SCHEMA: 60, DATA: 60, DENIED: 20, ANONYMOUS: 20}
 """For each caller in one window. All anonymous requests count as one caller."""
 
 COUNTERS_MAX = 20
@@ -45,7 +45,7 @@ class Folding:
         coarse = (*caller, entry.action, entry.outcome, entry.code)
         exact = (*coarse, entry.address, entry.target, *entry.details.items())
         if exact not in self._seen and self.take_share(entry, now):
-            if entry.part == DATA:  # an app repeats its statements all day
+            if entry.part in (DATA, SCHEMA):  # an app repeats its statements all day
                 self._seen.add(exact)
             return True
         target = entry.target

@@ -15,12 +15,12 @@ import threading
 from collections.abc import Iterable
 from pathlib import Path
 
-from daemon.audit.entries import ADMINS, ANONYMOUS, DATA, DENIED, OTHERS
+from daemon.audit.entries import ADMINS, ANONYMOUS, DATA, DENIED, OTHERS, SCHEMA
 from daemon.base.clock import wall_ms
 from mesh.errors import UsageError
 
 MIB = 1 << 20
-PART_BYTES = {ADMINS: 16 * MIB, OTHERS: 8 * MIB, DATA: 8 * MIB, DENIED: MIB, ANONYMOUS: MIB}
+PART_BYTES = {ADMINS: 16 * MIB, OTHERS: 8 * MIB, SCHEMA: 4 * MIB, DATA: 8 * MIB, DENIED: MIB, ANONYMOUS: MIB}
 
 SEGMENT_BYTES = 128 * 1024
 """A segment is closed at this size, which its last entry may exceed."""

@@ -11,7 +11,7 @@ from math import inf
 import trio
 
 from daemon.audit.copies import Copies
-from daemon.audit.entries import ADMINS, OTHERS, Entry
+from daemon.audit.entries import ADMINS, OTHERS, SCHEMA, Entry
 from daemon.audit.folding import Folding
 from daemon.audit.segments import PART_BYTES, Segments
 from daemon.cluster.core import NodeCore
@@ -48,7 +48,7 @@ class AuditLog:
         self._lost = 0
 
     def begin(self, entry: Entry) -> None:
-        if entry.part in (ADMINS, OTHERS):
+        if entry.part in (ADMINS, OTHERS, SCHEMA):
             self._running[id(entry)] = trio.current_time() + STARTED_AFTER_S, entry
             self._wake.set()
 

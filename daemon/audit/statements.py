@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from daemon.audit.entries import DATA, Entry
+from daemon.audit.entries import SCHEMA, Entry
 
 ROUTINE = frozenset(
     {"BEGIN", "CLOSE CURSOR", "COMMIT", "COPY", "DECLARE CURSOR", "DELETE", "EXPLAIN", "FETCH", "INSERT", "MERGE"}
@@ -23,14 +23,10 @@ _FIRST_WORD = re.compile(
 
 
 class Statements:
-    """Fills the detail `statement` from the database's command tags, or from the first keyword until there is one.
+    """Fills the detail `statement` from the database's command tags, or from the first keyword until there is one."""
 
-    Args:
-        part: Where the entry belongs if a statement is not routine.
-    """
-
-    def __init__(self, entry: Entry, text: str, part: str) -> None:
-        self._entry, self._part = entry, part
+    def __init__(self, entry: Entry, text: str) -> None:
+        self._entry = entry
         self._kinds: list[str] = []
         found = _FIRST_WORD.match(text, 0, 1024)
         entry.details["statement"] = found[1].upper() if found else UNKNOWN
@@ -39,8 +35,8 @@ class Statements:
         kind = tag.rstrip("0123456789 ")
         if not kind or kind in self._kinds:
             return
-        if kind not in ROUTINE and self._entry.part == DATA:
-            self._entry.part, self._entry.kind = self._part, "change"
+        if kind not in ROUTINE:
+            self._entry.part, self._entry.kind = SCHEMA, "change"
         if len(self._kinds) < KINDS_MAX or kind not in ROUTINE:
             self._kinds.append(kind)
             self._entry.details["statement"] = ", ".join(self._kinds)

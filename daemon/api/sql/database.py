@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable, MutableMapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from daemon.api.auditing import part_of
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
@@ -58,7 +57,7 @@ async def query(call: Call) -> Lines[QueryResult] | Content:
     if types and len(types) != len(given or ()):
         raise UsageError("field 'parameter_types' must have one item for each parameter")
     role, database = wanted.get("role") or OWNER, wanted.get("database") or OWNER
-    tagged = None if call.audit is None else Statements(call.audit, wanted["sql"], part_of(call.principal)).add_tag
+    tagged = None if call.audit is None else Statements(call.audit, wanted["sql"]).add_tag
     asked = Query(wanted["sql"], parameters, role, database, types=types, read_only=read_only, tagged=tagged)
     socket = call.services.home.sql_socket
     if accept == ARROW:

@@ -11,6 +11,7 @@ from typing import Any, Literal, NotRequired, TypedDict
 from daemon.documents import (
     alerts,
     apps,
+    audit,
     backup,
     backup_schedule,
     catalog,
@@ -481,6 +482,7 @@ PRINTED: dict[str, Any] = {
     "status": status.Status,
     "alerts": alerts.Alerts,
     "top": metrics.Top,
+    "audit": audit.AuditEntries,
     "events": system.Event,
     "jobs": system.Jobs,
     "health": system.Health,

@@ -49,6 +49,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "disk": ("cli.commands.disk", "show what fills the nodes' disks, and free space"),
     "telemetry": ("cli.commands.telemetry", "send metrics, logs, traces and alerts to other systems"),
     "events": ("cli.commands.events", "show recent events, or follow new ones"),
+    "audit": ("cli.commands.audit", "show who changed what, and who signed in"),
     "jobs": ("cli.commands.jobs", "list background jobs and their progress"),
     "dashboard": ("cli.commands.dashboard", "open the web dashboard in your browser"),
     "auth": ("cli.commands.auth", "log in to hosting providers, and manage API tokens"),
@@ -109,7 +110,7 @@ def _explained(error: FreecloudError) -> FreecloudError:
     """Name the cause if the node is too old to have the routes that a command needs."""
     new_routes = (
         r" at /v1/((vault|telemetry|remotes|s3|public|cdn|uploads|volumes|registries|images|projects|git|dns)\b"
-        r"|folders\b|catalog\b|installations\b|nodes/[^/]+/wake$|apps/[^/]+/(removal|follow|requests)$|ingress/keepalived$)"
+        r"|audit\b|folders\b|catalog\b|installations\b|nodes/[^/]+/wake$|apps/[^/]+/(removal|follow|requests)$|ingress/keepalived$)"
     )
     if error.stable_code == "not-found" and re.search(new_routes, error.what):
         hint = "upgrade freecloud on that node and restart its daemon"

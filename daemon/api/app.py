@@ -7,7 +7,8 @@ operations that it is given are routed. Errors that handlers raise become RFC 94
 from __future__ import annotations
 
 from collections import defaultdict
-from contextlib import ExitStack
+from collections.abc import Awaitable, Callable
+from contextlib import ExitStack, suppress
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any
@@ -25,14 +26,16 @@ from daemon.api.apps import app_exec
 from daemon.api.apps.exec_websocket import serve_exec
 from daemon.api.apps.proxy import serve_proxy
 from daemon.api.apps.websocket_client import WebSocketClient, bearer_of, refuse, with_subprotocol
+from daemon.api.auditing import Recording, is_audited
 from daemon.api.body import check_query
 from daemon.api.files import shares
 from daemon.api.git import routes as git
 from daemon.api.large_bodies import LargeBodies
 from daemon.api.monitoring import events
-from daemon.api.operations import AGE, FAILURE, OPERATION, Call, Operation, openapi
+from daemon.api.operations import AGE, AUDIT, FAILURE, OPERATION, Call, Operation, openapi
 from daemon.api.services import Services
 from daemon.api.streams import Streams
+from daemon.audit.service import AuditLog
 from daemon.dashboard import sign_in_api
 from daemon.dashboard.page import Page
 from daemon.deploys.views.apps import REACHED_AT
@@ -57,6 +60,7 @@ STARTING_S = 1.0
 
 OPENAPI_PATH = "/v1/openapi.json"
 BROWSER_PROTOCOL = "freecloud"
+WRONG_TOKEN = ("token", "limit.auth-failures")
 
 
 class WrongMethod(RefusedError):
@@ -76,9 +80,11 @@ async def _nothing(request: Request) -> Response:
 class Api:
     """The ASGI application of one node."""
 
-    def __init__(self, services: Services, operations: tuple[Operation[Any], ...]) -> None:
+    def __init__(
+        self, services: Services, operations: tuple[Operation[Any], ...], audit: AuditLog | None = None
+    ) -> None:
         keep_names_out_of_the_log()
-        self._services, self._operations = services, operations
+        self._services, self._operations, self._audit = services, operations, audit
         self._routes: defaultdict[tuple[str, str], list[tuple[Route, Operation[Any]]]] = defaultdict(list)
         for operation in operations:  # by the noun, which all their paths begin with, and by method
             route = Route(operation.path, _nothing, methods=[operation.method])
@@ -127,6 +133,8 @@ class Api:
                     response = await self._serve(request, held)
                     age_s = scope[AGE] if AGE in scope else self._ledgers_age()  # not for those who are refused
             except FreecloudError as error:
+                if error.stable_code in WRONG_TOKEN and AUDIT not in scope:
+                    self._record_stranger(scope, held)
                 self._note_failure(scope, error)
                 response, age_s = _refusal(error), scope.get(AGE)
             if age_s:
@@ -135,8 +143,22 @@ class Api:
 
     def _note_failure(self, scope: Scope, error: FreecloudError) -> None:
         self._services.refusals.add_error(error)
+        if AUDIT in scope:
+            scope[AUDIT].fail(error)
         if self.tracer is not None:
             scope[FAILURE] = error
+
+    def _record(
+        self, scope: Scope, principal: Principal, operation: Operation[Any], held: ExitStack
+    ) -> Recording | None:
+        """Have the audit log record a changing request once its response has ended."""
+        if not is_audited(operation):
+            return None
+        return held.enter_context(Recording.of_operation(self._audit, scope, principal, operation))
+
+    def _record_stranger(self, scope: Scope, held: ExitStack) -> None:
+        with suppress(FreecloudError):  # there is no such route, so nothing could have changed
+            self._record(scope, VISITOR, self._find(scope)[0], held)
 
     def _ledgers_age(self) -> float:
         ledger = self._services.ledger
@@ -164,10 +186,13 @@ class Api:
         operation, scope["path_params"] = self._find(scope)
         if principal is not VISITOR and not is_link:
             scope[OPERATION] = operation
+        recording = self._record(scope, principal, operation, held)
         if principal.app:
             principal = admitted(principal, operation, request, self._services.ledger.state)
         principal.require(operation.scope)
         check_query(request, operation.query)
+        if recording is not None and scope["query_string"]:
+            recording.note_query(request.query_params)
         if operation.media_type == LINES:
             held.enter_context(self._streams.place(principal))
         if operation.adds:
@@ -175,6 +200,8 @@ class Api:
         if operation.is_job:
             held.enter_context(self._services.jobs.running("request", f"{operation.method} {scope['path']}", 1))
         answer = await operation.handler(self._call(principal, request))
+        if recording is not None:
+            recording.follow(answer, scope["path_params"])
         if is_link:  # the handler has checked the link's proof
             scope[OPERATION] = operation
         if not isinstance(answer, Lines | Content):
@@ -197,10 +224,10 @@ class Api:
             if session is not None and BROWSER_PROTOCOL in scope["subprotocols"]:
                 await self._serve_browser_session(scope, *session, receive, send)
                 return
-            principal = await self._principal(request)
             if session is not None:
-                await self._serve_session(principal, *session, receive, send)
+                await self._serve_session(partial(self._principal, request), scope, *session, receive, send)
                 return
+            principal = await self._principal(request)
             if scope["path"] != "/v1/events":
                 raise MissingError("this path does not accept WebSocket connections")
             principal.require("read")
@@ -217,17 +244,31 @@ class Api:
         """Serve a client that can neither set `Authorization` nor read a refused handshake."""
         send = with_subprotocol(send, BROWSER_PROTOCOL)
         try:
-            principal = await self._auth.authenticate(bearer_of(scope["subprotocols"]), scope)
-            await self._serve_session(principal, app, kind, receive, send)
+            authenticate = partial(self._auth.authenticate, bearer_of(scope["subprotocols"]), scope)
+            await self._serve_session(authenticate, scope, app, kind, receive, send)
         except FreecloudError as error:
             self._services.refusals.add_error(error)
             await refuse(error, receive, send)
 
-    async def _serve_session(self, principal: Principal, app: str, kind: str, receive: Receive, send: Send) -> None:
-        principal.require("admin")
-        client = WebSocketClient(partial(self._auth.check_still, principal), receive, send)
-        with self._streams.place(principal):
-            await client.serve(self._services, app, serve_exec if kind == "exec" else serve_proxy)
+    async def _serve_session(
+        self,
+        authenticate: Callable[[], Awaitable[Principal]],
+        scope: Scope,
+        app: str,
+        kind: str,
+        receive: Receive,
+        send: Send,
+    ) -> None:
+        try:
+            principal = await authenticate()
+        except FreecloudError:
+            with Recording.of_session(self._audit, scope, VISITOR, app, kind):
+                raise
+        with Recording.of_session(self._audit, scope, principal, app, kind) as recording:
+            principal.require("admin")
+            client = WebSocketClient(partial(self._auth.check_still, principal), recording.entry, receive, send)
+            with self._streams.place(principal):
+                await client.serve(self._services, app, serve_exec if kind == "exec" else serve_proxy)
 
     def _call(self, principal: Principal, request: Request) -> Call:
         return Call(self._services, principal, request, self._bodies, self._auth)

@@ -13,7 +13,7 @@ from typing import Any
 
 import trio
 
-from daemon.api.operations import AUDIT, NO, Operation
+from daemon.api.operations import AUDIT, NO, Call, Operation
 from daemon.audit import entries
 from daemon.audit.entries import Entry
 from daemon.audit.service import AuditLog
@@ -48,7 +48,9 @@ BULK = re.compile(
 """The actions of the kind `data`, which programs repeat all day."""
 
 FILES = re.compile(r"\w+ /v1/(buckets|versions|renames|uploads|shares)\b")
-SIGN_IN, WEBHOOK = "POST /v1/sign-in", "POST /v1/hooks/"
+SIGN_IN = ("POST /v1/sign-in", "POST /v1/sign-out", "DELETE /v1/session")
+WEBHOOK = "POST /v1/hooks/"
+SUMMARIES = {"POST /v1/sign-in/browser": "Sign a browser in with a name and a password"}
 SESSIONS = {"exec": "Open a terminal in a replica", "proxy": "Connect to an app's port"}
 
 
@@ -64,11 +66,18 @@ def _part_of(principal: Principal, kind: AuditKind) -> str:
     return entries.ADMINS if "admin" in principal.scopes else entries.OTHERS
 
 
+def name_caller(call: Call, principal: Principal) -> None:
+    """Record a request without a token as that of the caller that it has proved to be."""
+    if (entry := call.audit) is not None:
+        entry.part = _part_of(principal, entry.kind)
+        entry.who, entry.user, entry.token_id = principal.full_name, principal.user, principal.token_id
+
+
 @lru_cache(maxsize=512)
 def _describe(action: str, summary: str) -> tuple[AuditKind, str, bool]:
     """Return an action's kind, its summary without the remarks for API users, and whether it is about files."""
     kind: AuditKind = "data" if BULK.match(action) else "sign-in" if action.startswith(SIGN_IN) else "change"
-    short = re.split(r",? and stream|[.;] ", summary)[0]
+    short = SUMMARIES.get(action) or re.split(r",? and stream|, and get|[.;] ", summary)[0]
     return "terminal" if action.endswith("/exec") else kind, short, bool(FILES.match(action))
 
 
@@ -83,12 +92,14 @@ class Recording:
         self._log = log
         self._is_complete = True
         self.entry = scope[AUDIT] = Entry(
-            wall_ms(), part, kind, principal.name, "", principal.token_id, address, action, summary
+            wall_ms(), part, kind, principal.full_name, principal.user, principal.token_id, address, action, summary
         )
         self.entry.names_files = names_files
 
     @classmethod
-    def of_operation(cls, log: AuditLog | None, scope: Scope, principal: Principal, operation: Operation[Any]) -> Recording:
+    def of_operation(
+        cls, log: AuditLog | None, scope: Scope, principal: Principal, operation: Operation[Any]
+    ) -> Recording:
         recording = cls(log, scope, principal, f"{operation.method} {operation.template}", operation.summary)
         if principal is not VISITOR:  # a stranger does not get to write text into the log
             recording.name_target(scope["path_params"])
@@ -136,7 +147,7 @@ class Recording:
         answer.produce = produce_and_note
 
     def _identify(self, answer: Mapping[str, Any], parameters: Mapping[str, str]) -> None:
-        """Name a caller that had no token, and has proved itself to the handler."""
+        """Name the sender of a webhook, or a browser that has redeemed a link."""
         entry = self.entry
         if entry.action.startswith(WEBHOOK):
             entry.part, entry.who = entries.OTHERS, "a signed webhook"

@@ -19,6 +19,11 @@ COUNTERS_MAX = 20
 Key = tuple[object, ...]
 
 
+def _caller_of(entry: Entry) -> Key:
+    """Return the holder of a share. All sessions and tokens of a user have one."""
+    return entry.part, entry.user, "" if entry.user else entry.token_id
+
+
 class Folding:
     """Decides which entries are written at once, and holds the counts of the others until the window ends."""
 
@@ -33,7 +38,7 @@ class Folding:
     def take_share(self, entry: Entry, now: float) -> bool:
         """Count an entry against its caller's share, and return whether there was room."""
         self.ends_at = min(self.ends_at, now + WINDOW_S)
-        caller = entry.part, entry.who, entry.token_id
+        caller = _caller_of(entry)
         if self._listed[caller] >= LISTED_MAX[entry.part]:
             return False
         self._listed[caller] += 1
@@ -41,8 +46,8 @@ class Folding:
 
     def admit(self, entry: Entry, now: float) -> bool:
         """Return whether a finished request gets its own entry. If not, count it."""
-        caller = entry.part, entry.who, entry.token_id
-        coarse = (*caller, entry.action, entry.outcome, entry.code)
+        caller = _caller_of(entry)
+        coarse = (*caller, entry.token_id, entry.action, entry.outcome, entry.code)
         exact = (*coarse, entry.address, entry.target, *entry.details.items())
         if exact not in self._seen and self.take_share(entry, now):
             if entry.part in (DATA, SCHEMA):  # an app repeats its statements all day

@@ -165,7 +165,8 @@ class AppServices:
         self._core = self._make_core()
         self._front = self._make_front()
         self._make_features()
-        self._api = Api(self._make_services(mesh), OPERATIONS)
+        services = self._make_services(mesh)
+        self._api = Api(services, OPERATIONS, services.audit)
         self._ingress.set_hooks(asgi_handler(self._api))
         self.shutdown = Shutdown(
             ledger=mesh.ledger,

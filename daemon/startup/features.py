@@ -52,7 +52,7 @@ from daemon.api.feature import Feature, NodeHooks
 from daemon.api.files import audit, buckets, cdn, remotes, renames, s3_keys, shares, uploads, versions
 from daemon.api.files import stop_hooks as file_stops
 from daemon.api.git import routes as git
-from daemon.api.monitoring import alerts, events, metrics, telemetry
+from daemon.api.monitoring import alerts, audit_log, events, metrics, telemetry
 from daemon.api.operations import Operation
 from daemon.api.projects import routes as projects
 from daemon.api.providers import node_services, provider_tasks, providers, sites, vault
@@ -335,6 +335,13 @@ FEATURES = (
     Feature("the dashboard", sign_in_api.OPERATIONS),
     Feature("disk use", disk.OPERATIONS),
     Feature("events", events.OPERATIONS),
+    Feature(
+        "the audit log",
+        audit_log.OPERATIONS,
+        tasks={"audit log": lambda s: s.audit.run, "copies of the audit log": lambda s: s.audit.copies.run},
+        warnings={"the audit log": lambda s: s.audit.warnings()},
+        backup="daemon.backup.rules.audit",
+    ),
     Feature("metrics", metrics.OPERATIONS, tasks={"metrics": lambda s: s.metrics.run}),
     Feature(
         "alerts",

@@ -45,6 +45,12 @@ class Principal:
     processes: tuple[str, ...] = field(default=(), compare=False)  # the apps of that app's processes, which count as it
     user: str = ""  # the account whose session or token it has; "" for the owner, and for tokens and links of no user
 
+    @property
+    def full_name(self) -> str:
+        """Its name for the audit log and for releases, which also says whose token it is."""
+        user = f"user {self.user!r}"
+        return self.name if not self.user or self.name == user else f"{self.name} of {user}"
+
     def require(self, scope: str) -> None:
         """Raises RefusedError unless the principal has this scope."""
         if scope not in self.scopes and self.app:

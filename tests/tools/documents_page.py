@@ -14,6 +14,7 @@ from daemon.api.schemas import components
 from daemon.documents import (
     alerts,
     apps,
+    audit,
     backup,
     backup_schedule,
     catalog,
@@ -89,6 +90,7 @@ SUBJECTS = (
     metrics,
     telemetry,
     alerts,
+    audit,
     files,
     uploads,
     s3,

@@ -15,10 +15,11 @@ from daemon.accounts.record import Account, normal_name
 from daemon.api.access.anonymous_body import small_body
 from daemon.api.accounts.routes import FIRST_PASSWORD, LOGIN
 from daemon.api.accounts.users import mesh_id, user_document
+from daemon.api.auditing import name_caller
 from daemon.api.operations import Call
 from daemon.base.clock import deadline_in, when
 from daemon.documents.accounts import SignedIn, UserChanged
-from daemon.web.auth import make_token
+from daemon.web.auth import Principal, granted, make_token
 from mesh.errors import NoQuorumError, OutcomeUnknown, RefusedError, UnavailableError, UsageError
 from mesh.security.handshake_limits import source_of
 
@@ -83,7 +84,12 @@ async def open_session(call: Call, fields: dict[str, Any], session: ApiToken) ->
     with _without_node_names():
         account = await store.change(call.services, name, add_session)
     guesses.code_passed(checked.password_hash)
+    name_caller(call, _principal(account, session.token_id))
     return account
+
+
+def _principal(account: Account, token_id: str = "") -> Principal:
+    return Principal(f"user {account.name!r}", granted((account.scope,)), token_id, user=account.name)
 
 
 async def check_password(call: Call, name: str, password: str, proven_client: str) -> Account:
@@ -93,6 +99,8 @@ async def check_password(call: Call, name: str, password: str, proven_client: st
     async with gate.turn(client, proven=proven):
         gate.guesses.check(client, name, trio.current_time(), proven=proven)  # earlier turns may have failed
         account = await _read_current(call, name)
+        if account is not None and call.audit is not None:  # an unknown name may be a password in the wrong field
+            call.audit.target = account.name
         if not await passwords.matches(account.password_hash if account else "", password) or account is None:
             gate.guesses.failed(client, name, trio.current_time())
             raise wrong_login()
@@ -125,7 +133,8 @@ async def choose_password(call: Call) -> UserChanged:
         linked(await _read_current(call, name))
         hashed = await passwords.hash_password(fields["password"])
     with _without_node_names():
-        await store.change(call.services, name, lambda account: store.Change(linked(account).with_password(hashed)))
+        saved = await store.change(call.services, name, lambda old: store.Change(linked(old).with_password(hashed)))
+    name_caller(call, _principal(saved))
     return {"name": name}
 
 

@@ -10,6 +10,7 @@ from typing import Any
 import trio
 
 from daemon.api.services import Services
+from daemon.audit.entries import Entry
 from daemon.cluster.remote_errors import by_name
 from daemon.web.answers import Allow
 from daemon.web.problems import problem
@@ -27,8 +28,9 @@ TEXT_BYTES_MAX = 256 * 1024
 class WebSocketClient:
     """The WebSocket to an authorized client. No data passes after its API token has been revoked or has expired."""
 
-    def __init__(self, allow: Allow, receive: Receive, send: Send) -> None:
+    def __init__(self, allow: Allow, entry: Entry, receive: Receive, send: Send) -> None:
         self._allow = allow
+        self._entry = entry
         self._receive = receive
         self._send = send
 
@@ -46,6 +48,7 @@ class WebSocketClient:
                     return
                 error = by_name(services, sole_error(failure))
                 services.refusals.add_error(error)
+                self._entry.fail(error)
                 await self.send_text({"problem": problem(error)})
 
     async def receive_first(self, expected: dict[str, Any]) -> dict[str, Any]:
@@ -54,7 +57,9 @@ class WebSocketClient:
             first = await self.receive()
         if not isinstance(first, str):
             raise UsageError(f"the first message must be a JSON object, sent within {FIRST_MESSAGE_S_MAX:g} s")
-        return parse_message(first, expected)
+        fields = parse_message(first, expected)
+        self._entry.note_request(fields)
+        return fields
 
     async def receive(self) -> str | bytes:
         message = await self._receive()
@@ -69,6 +74,7 @@ class WebSocketClient:
         await self._send({"type": "websocket.send", "bytes": content})
 
     async def send_text(self, document: dict[str, Any]) -> None:
+        self._entry.note_answer(document)
         await self._send({"type": "websocket.send", "text": json.dumps(document)})
 
     async def keep_checking(self) -> None:

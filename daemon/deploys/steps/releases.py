@@ -140,7 +140,7 @@ async def _guard_migration(services: AppComponents, draft: Draft) -> Draft:
 async def _with_origin(services: AppComponents, caller: Caller, draft: Draft, url: str | None) -> Draft:
     if url is None and draft.base is not None:
         url = await page_to_keep(services, draft.manifest)
-    origin = replace(draft.manifest.origin, front_page=url or "", deployed_by=caller.principal.name)
+    origin = replace(draft.manifest.origin, front_page=url or "", deployed_by=caller.principal.full_name)
     return replace(draft, manifest=replace(draft.manifest, origin=origin))
 
 

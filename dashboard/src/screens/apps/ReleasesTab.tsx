@@ -95,6 +95,9 @@ function Source({ bundle, details }: { bundle: string; details: ReleaseDetails |
         {described?.author && ` by ${described.author}`}
         {dirty && ", with local changes"}
       </p>
+      {details?.deployed_by && (
+        <p className="text-xs wrap-anywhere text-muted-foreground">Deployed by {details.deployed_by}</p>
+      )}
       {changes?.slice(0, CHANGES_SHOWN).map(({ key, text }) => (
         <p key={key} className="line-clamp-2 font-mono text-xs wrap-anywhere">
           {text}

@@ -1,6 +1,7 @@
 import { Redirect, useParams } from "wouter";
 
 import { Page, TabLinks } from "@/components/Page";
+import { AuditTab } from "@/screens/operations/AuditTab";
 import { BackupsTab } from "@/screens/operations/BackupsTab";
 import { DestinationsTab } from "@/screens/operations/DestinationsTab";
 import { PostgresTab } from "@/screens/operations/PostgresTab";
@@ -9,6 +10,7 @@ const TABS = [
   { label: "Backups", href: "/operations", Content: BackupsTab },
   { label: "PostgreSQL", href: "/operations/postgres", Content: PostgresTab },
   { label: "Alerts and telemetry", href: "/operations/destinations", Content: DestinationsTab },
+  { label: "Audit log", href: "/operations/audit", Content: AuditTab },
 ];
 
 export function OperationsScreen() {
@@ -16,7 +18,7 @@ export function OperationsScreen() {
   const Content = TABS.find((each) => each.href === (tab ? `/operations/${tab}` : "/operations"))?.Content;
   if (!Content) return <Redirect to="/operations" replace />;
   return (
-    <Page title="Operations" description="Backups, the managed PostgreSQL server, and where alerts and telemetry go.">
+    <Page title="Operations" description="Backups, the managed PostgreSQL server, telemetry, and who changed what.">
       <TabLinks label="Operations" tabs={TABS} />
       <Content />
     </Page>

@@ -80,9 +80,9 @@ def test_sql_terminals_strangers_the_export_and_a_restore(tmp_path: Path) -> Non
         client, _ = token_client(node, node, "shop", "data")
         query(client, "create table t (a text primary key)")
         for number in range(30):
-            query(client, f"insert into t values ('{SECRET}{number}')")
+            query(client, f"insert into t values ('{SECRET}{number}')")  # noqa: S608
         with pytest.raises(FreecloudError):
-            query(client, f"insert into t values ('{SECRET}0')")
+            query(client, f"insert into t values ('{SECRET}0')")  # noqa: S608
         statements = [(e["details"]["statement"], e["kind"], e["outcome"], e["count"]) for e in found(node, who="shop")]
         assert sorted(statements) == [
             ("CREATE TABLE", "change", "ok", 1),

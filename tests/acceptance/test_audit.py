@@ -47,7 +47,8 @@ def test_changes_are_named_and_outlive_their_node(tmp_path: Path) -> None:
         (site := tmp_path / "site").mkdir()
         (site / "index.html").write_text("hello")
         (site / "app.yaml").write_text("name: site\nruntime: static\n")
-        run(second, "deploy", str(site), "--node", f"http://{second.addresses['http']}", "--token", token)
+        remote = {"FREECLOUD_NODE": f"http://{second.addresses['http']}", "FREECLOUD_TOKEN": token}
+        run(replace(second, environment=second.environment | remote), "deploy", str(site))
         assert client.get("/v1/apps/site/releases")["releases"][0]["deployed_by"] == "token 'housemate'"
         client.call("PUT", "/v1/secrets/KEY", body={"value": SECRET})
         client.delete("/v1/apps/site")

@@ -210,6 +210,7 @@ COMMANDS = (
     "telemetry rm webhook",
     "alerts --all",
     "events",
+    "audit",
     "down",
     "up --detach",
     "nodes remove n2",
@@ -688,6 +689,7 @@ def _apps(ask: Asker, first: Daemon, folder: Path) -> None:
     assert ask("GET", "/v1/apps/web/removal")["effects"]["releases"]
     ask("DELETE", "/v1/apps/web")
     ask("GET", "/v1/events")
+    assert ask("GET", "/v1/audit")["entries"]
     ask("GET", "/v1/jobs")
     ask("GET", "/v1/daemon/can-stop")
     ask("GET", "/v1/volumes")

@@ -141,6 +141,7 @@ class ReleaseDetails(Release):
 
     current: bool  # Whether it is the app's current release
     made_by: Literal["deploy", "set"]  # set: by `apps set` or `apps unset`, from the stored source
+    deployed_by: NotRequired[str]  # Who made it, such as `token 'ci'`; absent if it is older than feature level 30
     commit: str | None  # Git commit of the source; null if unknown
     dirty: bool | None  # Whether the source differed from that commit; null if unknown
     commit_details: NotRequired[CommitDetails]  # Absent if unknown

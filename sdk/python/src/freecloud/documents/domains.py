@@ -20,15 +20,17 @@ class Certificate(TypedDict):
 
 
 class Domain(TypedDict):
-    """A domain name that serves an app, redirects, or receives Git webhooks."""
+    """A domain name that serves an app or the dashboard, redirects, or receives Git webhooks."""
 
     name: str  # Host name in lowercase ASCII, which may begin with `*.` and be followed by a path
-    app: str  # App name; empty for a redirect or for webhooks
+    app: str  # App name; empty for a redirect, for webhooks and for the dashboard
     source: DomainSource  # Where the name comes from
     url: str  # The app's URL under this name
     certificate: Certificate  # Its certificate
     redirect: NotRequired[str]  # The host, and perhaps the path, that it redirects to
     hooks: NotRequired[bool]  # Present if it receives Git webhooks
+    dashboard: NotRequired[bool]  # Present if it serves the dashboard and the API
+    inside: NotRequired[bool]  # With `dashboard`: whether only inside visitors reach it
     access: NotRequired[str]  # Who can now reach the app; only from adding a domain, if an ingress is open
     warnings: NotRequired[list[str]]  # Only from adding a domain, such as the apps that anyone can reach
     restart: NotRequired[str]  # Whether an app with `url_variable` restarts; only from adding a domain
@@ -38,5 +40,5 @@ class DomainRemoved(TypedDict):
     """A domain that was removed."""
 
     name: str  # Host name
-    app: str  # The app that it belonged to; empty for a redirect or for webhooks
+    app: str  # The app that it belonged to; empty if it had none
     restart: NotRequired[str]  # Whether an app with `url_variable` restarts

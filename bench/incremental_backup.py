@@ -43,7 +43,7 @@ SAMPLE_S = 0.1
 
 
 def measure(run: Run) -> None:
-    os.environ["PATH"] = restic.search_path()
+    os.environ["PATH"] += f"{os.pathsep}{restic.FOLDER}"
     for part in run.parts:
         size_mb = {"large": run.count, "small": run.count / 100}.get(part, run.count / 10)
         is_volume = part in ("volume", "small")
@@ -64,7 +64,7 @@ def _bucket(node: Daemon) -> Callable[[str, bytes], object]:
 
 def _volume(node: Daemon, folder: Path) -> Callable[[str, bytes], object]:
     with tempfile.TemporaryDirectory(dir=folder) as source:
-        deploy(node, Path(source), "photos")
+        deploy(node, Path(source), "photos")  # type: ignore[no-untyped-call]
     volume = next(node.home.rglob("found")).parent
     return lambda name, content: (volume / name).write_bytes(content)
 

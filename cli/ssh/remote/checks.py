@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import http.client
-import json
 import re
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
-from cli.ssh.remote.daemons import ASK_S, Daemon, Start
-from cli.ssh.remote.processes import Failure
+from cli.ssh.remote.daemons import ASK_S, Daemon
 
+STOP_CHECK_S = 30.0
 WORKING_MEMBER = ("serving", "streaming", "copying", "installing")
 
 OLD_OBSTACLES = re.compile(r"PostgreSQL (is unavailable|has a single|cannot fail|are waiting)|is fetching|no quorum")
@@ -64,17 +62,14 @@ def _why_no_ingress(address: str) -> str:
     return ""
 
 
-def stop_check(daemon: Daemon, start: Start) -> dict[str, list[str]]:
+def stop_check(daemon: Daemon) -> dict[str, list[str]]:
     """Return the obstacles to stopping a node now, and what its stop always costs."""
     status = daemon.get("/v1/status")
-    if "can_stop" not in status:
+    if "can_stop" not in status.get("tolerance", {}):  # a newer node lacks it only if untrusted or without a leader
         return {"obstacles": old_obstacles(status), "costs": []}
-    done = daemon.command(start["python"], start["environment"], "health", "--can-stop")
-    with suppress(ValueError, KeyError):
-        check = json.loads(done.stdout)
-        obstacles = [each["message"] for each in (*check.get("dangers", ()), *check["waiting_for"])]
-        return {"obstacles": obstacles, "costs": [each["message"] for each in check["costs"]]}
-    raise Failure("`freecloud health --can-stop` failed", why=done.stderr.strip().rpartition("\n")[2])
+    check = daemon.get("/v1/daemon/can-stop", STOP_CHECK_S)
+    obstacles = [each["message"] for each in (*check["dangers"], *check["waiting_for"])]
+    return {"obstacles": obstacles, "costs": [each["message"] for each in check["costs"]]}
 
 
 def old_obstacles(status: Mapping[str, Any]) -> list[str]:

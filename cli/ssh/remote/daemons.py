@@ -59,14 +59,14 @@ class Daemon:
                 return words_of(pid, "cmdline")[0]
         return ""
 
-    def get(self, path: str) -> Any:
+    def get(self, path: str, limit_s: float = ASK_S) -> Any:
         """Ask its API. This needs none of the installed code, which may be broken."""
-        connection = http.client.HTTPConnection("localhost", timeout=ASK_S)
+        connection = http.client.HTTPConnection("localhost", timeout=limit_s)
         try:
             folder = os.open(self.home / "run", os.O_PATH)  # the full path may be too long for a socket address
             try:
                 connection.sock = socket.socket(socket.AF_UNIX)
-                connection.sock.settimeout(ASK_S)
+                connection.sock.settimeout(limit_s)
                 connection.sock.connect(f"/proc/self/fd/{folder}/daemon.sock")
             finally:
                 os.close(folder)

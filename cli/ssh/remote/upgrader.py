@@ -125,7 +125,7 @@ class Upgrader(Agent):
         self.installation.unlock()
 
     def can_stop(self) -> Answer:
-        return stop_check(self._switch.daemon, self._switch.daemon.describe())
+        return stop_check(self._switch.daemon)
 
     def switch(self, name: str, advice: Mapping[str, str]) -> Answer:
         return {"notices": self._switch.forward(str(self.installation.releases / name / "bin" / "python"), advice)}

@@ -41,9 +41,10 @@ def remove(options: argparse.Namespace, place: Directory, name: str, progress: C
     writer = repository.Repository(place, key_for(options, stored, place.name), _restic(options), progress)
     with writer.writing():
         existed = place.has(name)
+        named = repository.snapshot_of(place.at(name)) if existed else ""  # the pointer may have been renamed
         place.delete(name)
         place.delete(catalog.flag_of(name))
-        if not writer.forget(lambda each: each == name) and not existed:
+        if not writer.forget(lambda each: each == name, named) and not existed:
             raise MissingError(f"{place.at(name).name} does not exist", hint="see `freecloud backup list`")
 
 

@@ -239,6 +239,17 @@ def test_retention_frees_space_and_spares_manual_backups_and_other_meshes(node, 
 
 
 @pytest.mark.nightly
+def test_a_scheduled_backup_that_was_renamed_stays_until_it_is_removed(node, tmp_path):
+    run(node, "backup", "schedule", "set", tmp_path, *NEVER, "--incremental", "--keep", "1")
+    kept = Path(run_schedule(node)["last_success"]["location"]).rename(tmp_path / "before the move.fcsnapshot")
+    run_schedule(node)
+    node.client.delete(PATH)
+    without_node(tmp_path, "verify", kept)
+    without_node(tmp_path, "remove", kept)
+    assert len(listed(tmp_path)) == len([*(tmp_path / FOLDER / "snapshots").iterdir()]) == 1
+
+
+@pytest.mark.nightly
 def test_a_failed_verification_opens_the_alert_and_stops_retention(node, tmp_path):
     store(node, "large", 20 * MB)
     create(node, tmp_path)

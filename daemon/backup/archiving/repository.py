@@ -102,6 +102,14 @@ def read_pointer(location: Location) -> Pointer:
     return Pointer(found["snapshot"], found["key"], found["size_bytes"], found["added_bytes"])
 
 
+def snapshot_of(location: Location) -> str:
+    """Return the id that a pointer names, or "" if it is damaged."""
+    try:
+        return read_pointer(location).snapshot
+    except DamagedError:
+        return ""
+
+
 def with_sizes(place: Directory, found: Sequence[catalog.Archive]) -> list[catalog.Archive]:
     """Give incremental backups the sizes in their pointers. One whose pointer is damaged counts as incomplete."""
 
@@ -168,11 +176,18 @@ class Repository:
         """Raise unless the indexes and all pack files that any snapshot needs are there."""
         self._restic.run("the repository is damaged", "check", "--no-lock", watch=self._lease.check)
 
-    def forget(self, is_chosen: Callable[[str], bool]) -> int:
-        """Delete the snapshots that have a chosen name and no pointer, free their space, and return their number."""
-        what, files, unwanted = "cannot free the space of old backups", self.place.files(), []
-        for each in json.loads("".join(self._restic.run(what, "snapshots", "--no-lock", "--tag", TAG))):
-            unwanted += [each["id"] for tag in each["tags"] if tag != TAG and is_chosen(tag) and tag not in files]
+    def forget(self, is_chosen: Callable[[str], bool], snapshot: str = "") -> int:
+        """Delete the snapshots that have a chosen name or this id, and no pointer. Return their number.
+
+        An owner may have renamed or copied a pointer, to keep its backup as one does with an archive.
+        """
+        what, files = "cannot free the space of old backups", self.place.files()
+        listed = json.loads("".join(self._restic.run(what, "snapshots", "--no-lock", "--tag", TAG)))
+        names = {each["id"]: set(each["tags"]) - {TAG} for each in listed}
+        renamed = {name for name in files if name.endswith(catalog.POINTER)}.difference(*names.values())
+        kept = {snapshot_of(self.place.at(name)) for name in renamed}
+        unused = (each for each in names if each not in kept and names[each].isdisjoint(files))
+        unwanted = [each for each in unused if each == snapshot or any(map(is_chosen, names[each]))]
         for start in range(0, len(unwanted), FORGOTTEN_AT_ONCE):
             self._progress("deleting old backups")
             self._restic.run(what, "forget", *unwanted[start : start + FORGOTTEN_AT_ONCE], watch=self._lease.check)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 import trio
@@ -25,13 +25,20 @@ from scheduler.postgres.health import Health
 from scheduler.postgres.recovery import Source, from_archive, is_hopeless, sources, why_not_needed
 
 
-async def prepare_recovery(node: PostgresNode, on: NodeId | None, *, accept_loss: bool) -> Work:
-    """Check that the server needs a recovery, and choose its data: the best that there is, or the best on one node."""
+async def prepare_recovery(
+    node: PostgresNode, on: NodeId | None, *, accept_loss: bool, check: Callable[[Source], None] = lambda source: None
+) -> Work:
+    """Check that the server needs a recovery, and choose its data: the best that there is, or the best on one node.
+
+    Args:
+        check: Raises if the user has not agreed to the choice.
+    """
     context, health = node.context, await node.watch.read()
     server = health.server
     if why := why_not_needed(health, has_choice=on is not None):
         raise RefusedError("a recovery is not needed", why=why, hint=STATUS_HINT, code="postgres.not-needed")
     source = await choose_source(node, health, on)
+    check(source)
     if not accept_loss:
         raise RefusedError(
             f"{health.problems()[0].summary}. A recovery would continue from {source.what}",

@@ -10,10 +10,10 @@ from daemon.api.services import Services
 from daemon.cluster.member_status import live_members
 from daemon.postgres.progress import until_confirmed, wait_for
 from daemon.postgres.recovery import choose_source, prepare_recovery
-from mesh.errors import DeadlineError, RefusedError
+from mesh.errors import ConflictError, DeadlineError, RefusedError
 from mesh.names import NodeId
 from scheduler.postgres.health import RECOVER, SEE_STATUS, Health
-from scheduler.postgres.recovery import why_not_needed
+from scheduler.postgres.recovery import Source, why_not_needed
 
 KEY = "postgres"
 
@@ -64,9 +64,15 @@ async def _add_recovery(services: Services, plan: Plan, health: Health) -> bool:
             f"PostgreSQL stays unavailable; when the new machine has joined, run {RECOVER}, or restore a backup"
         )
         return False
-    plan.lose(KEY, f"PostgreSQL continues from {source.what}: {source.loss}")
+    plan.lose(_key_of(source), f"PostgreSQL continues from {source.what}: {source.loss}")
+    plan.accept.add(KEY)  # the copies that it sets aside on other lost nodes
     plan.before_removal.append(Step(f"recover PostgreSQL from {source.what}", partial(_recover, services, plan)))
     return True
+
+
+def _key_of(source: Source) -> str:
+    """Name the data of a recovery, because consent to one copy does not cover an older one."""
+    return f"{KEY}:{'archive' if source.origin is Origin.ARCHIVE else source.member.id}"
 
 
 async def _quietly(text: str) -> None:
@@ -77,7 +83,15 @@ async def _recover(services: Services, plan: Plan) -> str:
     node = services.postgres.node
     if not needs_recovery(await node.watch.read(), plan.member.node_id):
         return ""
-    work = await prepare_recovery(node, None, accept_loss=True)
+
+    def check(source: Source) -> None:
+        if _key_of(source) not in plan.accept:
+            what, why = f"cannot replace {plan.member.name}", f"PostgreSQL would now continue from {source.what}"
+            raise ConflictError(
+                what, why=why, hint="repeat the command to see the new plan", code="member.plan-changed"
+            )
+
+    work = await prepare_recovery(node, None, accept_loss=True, check=check)
     return (await work(_quietly))[0]
 
 

@@ -3,17 +3,19 @@ import { Toaster } from "sonner";
 import { Router } from "wouter";
 
 import { Loading } from "@/components/states";
-import { preloadScreens } from "@/lib/onDemand";
+import { onDemand, preloadScreens } from "@/lib/onDemand";
 import { startConnection, stopConnection } from "@/live/connection";
 import { Routes } from "@/routes";
 import { useSession } from "@/session/session";
-import { SignInScreen } from "@/session/SignInScreen";
+import { SignInScreen, WelcomeScreen } from "@/session/SignInScreen";
 import { useFragmentLocation } from "@/shell/route";
 import { Shell } from "@/shell/Shell";
 import { useTheme } from "@/shell/theme";
 
 /** A page that stays open this long may meet a failover. A short visit downloads only the screens that it shows. */
 const PRELOAD_AFTER_MS = 30_000;
+
+const AppUserScreen = onDemand(async () => (await import("@/screens/account/AppUserScreen")).AppUserScreen);
 
 const TOAST_STYLE = {
   background: "var(--color-card)",
@@ -22,17 +24,21 @@ const TOAST_STYLE = {
 };
 
 export function App() {
-  const phase = useSession((session) => session.phase);
-  const tokenId = useSession((session) => session.tokenId);
   const theme = useTheme((state) => state.theme);
   return (
     <Router hook={useFragmentLocation} hrefs={(href) => `#${href}`}>
-      {phase === "starting" && <Loading />}
-      {phase === "signed-out" && <SignInScreen />}
-      {phase === "signed-in" && <Dashboard key={tokenId} />}
+      <Content />
       <Toaster theme={theme} toastOptions={{ style: TOAST_STYLE, className: "font-sans" }} />
     </Router>
   );
+}
+
+function Content() {
+  const { phase, tokenId, user, app, welcome } = useSession();
+  if (welcome) return <WelcomeScreen key={welcome} link={welcome} />;
+  if (phase === "starting") return <Loading />;
+  if (phase === "signed-out") return <SignInScreen />;
+  return user && app ? <AppUserScreen key={tokenId} user={user} name={app} /> : <Dashboard key={tokenId} />;
 }
 
 function Dashboard() {

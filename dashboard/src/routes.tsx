@@ -14,6 +14,7 @@ import { NodeScreen } from "@/screens/nodes/NodeScreen";
 import { NodesScreen } from "@/screens/nodes/NodesScreen";
 import { OverviewScreen } from "@/screens/overview/OverviewScreen";
 
+const AccountScreen = onDemand(async () => (await import("@/screens/account/AccountScreen")).AccountScreen);
 const CatalogScreen = onDemand(async () => (await import("@/screens/catalog/CatalogScreen")).CatalogScreen);
 const InstallScreen = onDemand(async () => (await import("@/screens/catalog/InstallScreen")).InstallScreen);
 const ProjectScreen = onDemand(async () => (await import("@/screens/projects/ProjectScreen")).ProjectScreen);
@@ -44,6 +45,7 @@ export function Routes() {
       <Route path="/sql/instances" component={InstancesScreen} />
       <Route path="/operations/:tab?" component={OperationsScreen} />
       <Route path="/credentials/:tab?" component={CredentialsScreen} />
+      <Route path="/account" component={AccountScreen} />
       <Route path="/" component={OverviewScreen} />
       <Route path="/nodes" component={NodesScreen} />
       <Route path="/nodes/:name" component={NodeScreen} />

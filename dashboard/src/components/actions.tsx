@@ -58,8 +58,8 @@ export const ActionButton = forwardRef<HTMLButtonElement, ActionButtonProps>(fun
 interface ActionDialogProps {
   title: ReactNode;
   description: ReactNode;
-  /** The CLI command that does the same. */
-  command: string;
+  /** The CLI command that does the same, if there is one. */
+  command?: string;
   submitLabel: string;
   destructive?: boolean;
   /** False while the form is incomplete. */
@@ -105,7 +105,7 @@ export function ActionDialog(props: ActionDialogProps) {
               {props.submitLabel}
             </Button>
           </DialogFooter>
-          <Command text={props.command} />
+          {props.command && <Command text={props.command} />}
         </div>
       </form>
     </Dialog>

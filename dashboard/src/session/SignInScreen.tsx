@@ -1,4 +1,4 @@
-import { type FormEvent, useState } from "react";
+import { type FormEvent, type ReactNode, useState } from "react";
 
 import { useAction } from "@/api/hooks";
 import { Command } from "@/components/Command";
@@ -6,6 +6,7 @@ import { ProblemAlert } from "@/components/states";
 import { Button } from "@/components/ui/button";
 import { Card } from "@/components/ui/card";
 import { Field, Input } from "@/components/ui/input";
+import { PasswordForm, WelcomeForm } from "@/session/PasswordForms";
 import { signInWithToken, startSession, useSession } from "@/session/session";
 import { Logo } from "@/shell/Logo";
 
@@ -19,27 +20,51 @@ export function SignInScreen() {
   const canRetry =
     problem && ![401, 403].includes(problem.problem.status) && !FINAL_CODES.includes(problem.problem.code);
   return (
+    <Frame title="Sign in to the dashboard">
+      <ProblemAlert error={problem ?? undefined} onRetry={canRetry ? () => void retry.run() : undefined} />
+      <PasswordForm />
+      <Or />
+      <div className="grid gap-2">
+        <p>Run this on a node to open a signed-in browser:</p>
+        <Command text="freecloud dashboard" />
+        <p className="text-[13px] text-muted-foreground">
+          Add <code className="font-mono">--print</code> to get a link for this browser instead. The link works once,
+          within a minute, and the sign-in lasts for 7&nbsp;days.
+        </p>
+      </div>
+      <Or />
+      <TokenForm />
+    </Frame>
+  );
+}
+
+export function WelcomeScreen({ link }: { link: string }) {
+  return (
+    <Frame title="Choose your password">
+      <WelcomeForm link={link} />
+    </Frame>
+  );
+}
+
+function Or() {
+  return (
+    <div className="flex items-center gap-3 text-xs text-muted-foreground">
+      <span className="h-px flex-1 bg-border" />
+      or
+      <span className="h-px flex-1 bg-border" />
+    </div>
+  );
+}
+
+function Frame({ title, children }: { title: string; children: ReactNode }) {
+  return (
     <main className="mx-auto flex min-h-dvh w-full max-w-md flex-col justify-center gap-6 px-4 py-10">
       <div className="flex justify-center">
         <Logo />
       </div>
       <Card className="grid gap-5 p-6">
-        <h1 className="text-lg font-semibold tracking-tight">Sign in to the dashboard</h1>
-        <ProblemAlert error={problem ?? undefined} onRetry={canRetry ? () => void retry.run() : undefined} />
-        <div className="grid gap-2">
-          <p>Run this on a node to open a signed-in browser:</p>
-          <Command text="freecloud dashboard" />
-          <p className="text-[13px] text-muted-foreground">
-            Add <code className="font-mono">--print</code> to get a link for this browser instead. The link works once,
-            within a minute, and the sign-in lasts for 7&nbsp;days.
-          </p>
-        </div>
-        <div className="flex items-center gap-3 text-xs text-muted-foreground">
-          <span className="h-px flex-1 bg-border" />
-          or
-          <span className="h-px flex-1 bg-border" />
-        </div>
-        <TokenForm />
+        <h1 className="text-lg font-semibold tracking-tight">{title}</h1>
+        {children}
       </Card>
       <p className="text-center text-[13px] wrap-anywhere text-muted-foreground">This is the node at {location.host}</p>
     </main>

@@ -2,7 +2,7 @@
 
 import { errorOfResponse, localError } from "@/api/errors";
 import { type BrowserKey, signNonce } from "@/session/keys";
-import type { AccessToken, SignInNonce, Token } from "@sdk/schema";
+import type { AccessToken, BrowserSignedIn, SignInNonce, Token, UserChanged } from "@sdk/schema";
 
 // A node waits up to 10 s for a leader when it stores a sign-in.
 const TIMEOUT_MS = 25_000;
@@ -11,6 +11,21 @@ const NONCE_TIMEOUT_MS = 8_000;
 export function redeemCode(code: string, publicKey: string): Promise<AccessToken> {
   const body = { code, public_key: publicKey, origin: location.origin };
   return send(location.origin, "POST", "/v1/sign-in/redeem", { body });
+}
+
+export interface Login {
+  name: string;
+  password: string;
+  code?: string;
+}
+
+export function redeemLogin(login: Login, publicKey: string, device?: string): Promise<BrowserSignedIn> {
+  const body = { ...login, device, public_key: publicKey, origin: location.origin };
+  return send(location.origin, "POST", "/v1/sign-in/browser", { body });
+}
+
+export function choosePassword(link: string, password: string): Promise<UserChanged> {
+  return send(location.origin, "POST", "/v1/sign-in/password", { body: { link, password } });
 }
 
 export async function requestAccess(origin: string, key: BrowserKey): Promise<AccessToken> {

@@ -4,9 +4,10 @@ import { toast } from "sonner";
 import { create } from "zustand";
 
 import { ApiError, asApiError, localError } from "@/api/errors";
+import { loadDevice, saveDevice } from "@/session/devices";
 import { type BrowserKey, createKeyPair } from "@/session/keys";
 import { deleteKey, loadKey, saveKey } from "@/session/keyStore";
-import { describeToken, redeemCode, requestAccess, revokeSignIn } from "@/session/requests";
+import { describeToken, type Login, redeemCode, redeemLogin, requestAccess, revokeSignIn } from "@/session/requests";
 import type { AccessToken, Token } from "@sdk/schema";
 
 export type Scope = Token["scopes"][number];
@@ -16,15 +17,32 @@ export interface Session {
   name: string;
   scopes: Scope[];
   tokenId: string | null;
+  /** The user who signed in with a password. */
+  user: string | null;
+  /** The user whose removal ends this sign-in: the same one, or the creator of its link or token. */
+  owner: string | null;
+  /** The only app that this sign-in may manage. */
+  app: string | null;
+  /** The code of the link with which a user is about to choose a password. */
+  welcome: string | null;
   /** Why the browser is signed out; null if it never signed in or the user signed out. */
   problem: ApiError | null;
 }
 
-const SIGNED_OUT: Session = { phase: "signed-out", name: "", scopes: [], tokenId: null, problem: null };
+const SIGNED_OUT: Omit<Session, "welcome"> = {
+  phase: "signed-out",
+  name: "",
+  scopes: [],
+  tokenId: null,
+  user: null,
+  owner: null,
+  app: null,
+  problem: null,
+};
 const RENEW_EARLY_MS = 180_000;
 const API_TOKEN = /^fct_[0-9a-f]+_[A-Za-z0-9-]+_[0-9a-f]{64}$/;
 
-export const useSession = create<Session>(() => ({ ...SIGNED_OUT, phase: "starting" }));
+export const useSession = create<Session>(() => ({ ...SIGNED_OUT, phase: "starting", welcome: null }));
 
 /** One sign-in. Responses that arrive after it was replaced or ended must not change the session. */
 interface Identity {
@@ -62,11 +80,34 @@ export function startSession(): Promise<void> {
     otherTabs.onmessage = (event) => void inTurn(() => followOtherTab(event.data));
     // Opening a link in a tab that shows the dashboard changes only the fragment.
     window.addEventListener("hashchange", () => {
-      if (location.hash.startsWith("#code=")) void startSession();
+      if (/^#(code|welcome)=/.test(location.hash)) void startSession();
     });
   }
-  const code = takeCode();
+  const welcome = takeCode("#welcome=");
+  if (welcome) useSession.setState({ welcome: welcome.replace(/%3A/i, ":") });
+  const code = takeCode("#code=");
   return inTurn(() => start(code));
+}
+
+/** Sign in as a user. Throws ApiError if the node refuses it. */
+export function signInWithPassword(login: Login): Promise<void> {
+  return inTurn(() =>
+    register(async (publicKey) => {
+      const { access, device } = await redeemLogin(login, publicKey, loadDevice(login.name));
+      saveDevice(login.name, device);
+      return access;
+    }),
+  );
+}
+
+/** Leave the form of a user's link, and sign in if it has set a password. */
+export async function closeWelcome(login?: Login): Promise<void> {
+  try {
+    if (login) await signInWithPassword(login);
+  } catch (error) {
+    notify("Your password is saved, but signing in failed", asApiError(error).message);
+  }
+  useSession.setState({ welcome: null });
 }
 
 /** Sign in with an API token, which stays in this tab's memory. Throws ApiError if the node refuses it. */
@@ -118,9 +159,9 @@ function inTurn(change: () => Promise<void>): Promise<void> {
 }
 
 /** Remove the code from the address bar and from this history entry. */
-function takeCode(): string | null {
-  if (!location.hash.startsWith("#code=")) return null;
-  const code = location.hash.slice("#code=".length);
+function takeCode(prefix: string): string | null {
+  if (!location.hash.startsWith(prefix)) return null;
+  const code = location.hash.slice(prefix.length);
   history.replaceState(null, "", `${location.pathname}#/`);
   window.dispatchEvent(new HashChangeEvent("hashchange"));
   return code;
@@ -130,7 +171,7 @@ async function start(code: string | null): Promise<void> {
   let refusal: ApiError | null = null;
   if (code !== null) {
     try {
-      return await redeem(code);
+      return await register((publicKey) => redeemCode(code, publicKey));
     } catch (error) {
       refusal = asApiError(error);
     }
@@ -141,9 +182,10 @@ async function start(code: string | null): Promise<void> {
   else notify(`The link was not accepted: ${refusal.message}`, "This browser's earlier sign-in is still in use.");
 }
 
-async function redeem(code: string): Promise<void> {
+/** Create a key, have the node accept it, and replace the browser's earlier sign-in. */
+async function register(grant: (publicKey: string) => Promise<AccessToken>): Promise<void> {
   const pair = await createKeyPair();
-  const granted = await redeemCode(code, pair.publicKey);
+  const granted = await grant(pair.publicKey);
   const key = { ...pair, id: granted.sign_in.id, homeNode: granted.node_id, temporary: granted.temporary };
   const previous = await loadKey();
   if (await saveKey(key)) otherTabs?.postMessage({ signedIn: key.id });
@@ -246,6 +288,9 @@ function show(record: Token): void {
     name: record.name,
     scopes: record.scopes,
     tokenId: record.id,
+    user: record.is_session ? (record.user ?? null) : null,
+    owner: record.user ?? null,
+    app: record.app ?? null,
     problem: null,
   });
 }

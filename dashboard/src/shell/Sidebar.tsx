@@ -11,6 +11,7 @@ import {
   Server,
   Settings2,
   Store,
+  UserRound,
   Wrench,
 } from "lucide-react";
 import { toast } from "sonner";
@@ -84,6 +85,8 @@ export function ConnectionStatus() {
 export function SessionMenu() {
   const name = useSession((session) => session.name);
   const scopes = useSession((session) => session.scopes);
+  const user = useSession((session) => session.user);
+  const [, navigate] = useLocation();
   const choice = useTheme((theme) => theme.choice);
   const leave = () => signOut().catch((error: unknown) => toast.error(asApiError(error).message, { duration: 20_000 }));
   return (
@@ -106,12 +109,18 @@ export function SessionMenu() {
         </DropdownMenuItem>
       ))}
       <DropdownMenuSeparator />
+      {user && (
+        <DropdownMenuItem onSelect={() => navigate("/account")}>
+          <UserRound aria-hidden />
+          Your account
+        </DropdownMenuItem>
+      )}
       <DropdownMenuItem onSelect={() => void leave()} className="items-start py-1.5">
         <LogOut className="mt-0.5" aria-hidden />
         <span>
           Sign out
           <span className="block max-w-56 truncate text-xs text-muted-foreground">
-            {name} · {scopes.join(", ")}
+            {user ?? name} · {scopes.join(", ")}
           </span>
         </span>
       </DropdownMenuItem>

@@ -115,6 +115,7 @@ function TokenRow({ token, onRevoke }: { token: Token; onRevoke: () => void }) {
       <TableCell className="py-2">
         <div className="flex flex-wrap items-center gap-x-2">
           <span className="font-medium wrap-anywhere">{token.name}</span>
+          {token.user && <span className="text-muted-foreground">of {token.user}</span>}
           {isOwn && <Badge tone="accent">This browser</Badge>}
         </div>
         <div className="font-mono text-xs wrap-anywhere text-muted-foreground">{token.id}</div>

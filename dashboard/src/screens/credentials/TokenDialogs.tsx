@@ -18,11 +18,11 @@ import type { Token } from "@sdk/schema";
 
 type Scope = Token["scopes"][number];
 
-const SCOPES: [Scope, string][] = [
+export const SCOPES: [Scope, string][] = [
   ["read", "View nodes, apps, logs, metrics and events."],
   ["deploy", "Deploy, scale and remove apps; set secrets and domains. Includes read."],
   ["data", "Read and change all files and databases. Includes read."],
-  ["admin", "Do everything, including managing nodes and tokens."],
+  ["admin", "Do everything, including managing nodes, users and tokens."],
 ];
 const LIFETIMES: Lifetime[] = ["1h", "1d", "7d", "30d", "90d", "365d"];
 const NAME_MAX = 63;

@@ -82,6 +82,7 @@ SUBJECTS: dict[str, Ask] = {
     "volume": _names("/v1/volumes", "volumes", "app"),
     "secret": _names("/v1/secrets", "secrets"),
     "vault entry": _names("/v1/vault?stale=1", "entries"),
+    "user": _names("/v1/users", "users", "name"),
     "API token": _names("/v1/tokens", "tokens", "id"),
     "access key": _names("/v1/s3/keys", "keys", "access_key_id"),
     "replica": _replicas,

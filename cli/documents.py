@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any, Literal, NotRequired, TypedDict
 
 from daemon.documents import (
+    accounts,
     alerts,
     apps,
     audit,
@@ -490,6 +491,12 @@ PRINTED: dict[str, Any] = {
     "auth login": logins.LoggedIn,
     "auth logout": logins.LoggedOut,
     "auth status": logins.LoginChecks,
+    "users add": accounts.UserLink,
+    "users list": accounts.Users,
+    "users remove": accounts.UserChanged,
+    "users reset": accounts.UserLink,
+    "users sessions": accounts.OwnAccount,
+    "users end-session": credentials.TokenRevoked,
     "auth tokens list": credentials.Tokens,
     "auth tokens create": credentials.NewToken,
     "auth tokens revoke": credentials.TokenRevoked,

@@ -52,6 +52,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "audit": ("cli.commands.audit", "show who changed what, and who signed in"),
     "jobs": ("cli.commands.jobs", "list background jobs and their progress"),
     "dashboard": ("cli.commands.dashboard", "open the web dashboard in your browser"),
+    "users": ("cli.commands.users", "manage the accounts that sign in to the mesh"),
     "auth": ("cli.commands.auth", "log in to hosting providers, and manage API tokens"),
     "vault": ("cli.providers.vault", "manage the encrypted credentials for hosting providers"),
     "doctor": ("cli.commands.doctor", "check this node for problems and suggest fixes"),
@@ -109,7 +110,7 @@ def _guarded(arguments: list[str]) -> int:
 def _explained(error: FreecloudError) -> FreecloudError:
     """Name the cause if the node is too old to have the routes that a command needs."""
     new_routes = (
-        r" at /v1/((vault|telemetry|remotes|s3|public|cdn|uploads|volumes|registries|images|projects|git|dns)\b"
+        r" at /v1/((vault|telemetry|remotes|s3|public|cdn|uploads|volumes|registries|images|projects|git|dns|users)\b"
         r"|audit\b|folders\b|catalog\b|installations\b|nodes/[^/]+/wake$|apps/[^/]+/(removal|follow|requests)$|ingress/keepalived$)"
     )
     if error.stable_code == "not-found" and re.search(new_routes, error.what):

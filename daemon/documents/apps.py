@@ -484,6 +484,7 @@ class RemovalEffects(TypedDict):
     postgres_database: NotRequired[str]  # Its database on the managed server, which stays; absent if it has none
     direct_database: NotRequired[str]  # Attached server whose own password it had, which stays valid; absent if none
     tokens: NotRequired[list[str]]  # Names of the tokens for this app, which are revoked; absent if it has none
+    users: NotRequired[list[str]]  # Users who are limited to this app, and are removed; absent if it has none
     processes: NotRequired[list[str]]  # Apps of its processes, which are removed with it; absent if it has none
     servers: NotRequired[dict[str, str]]  # The program of each app that `redis`, `mongodb` or `mysql` names; they stay
     buckets: list[str]  # Buckets for which the app's access key is revoked; their files stay

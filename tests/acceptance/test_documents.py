@@ -26,6 +26,7 @@ from scheduler.providers.credential import Credential
 from scheduler.providers.vault.encryption import create_header
 from storage.objects.multipart import multipart_etag
 from tests.e2e import cloudflare
+from tests.e2e.accounts import PASSWORD, code_of
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, cluster, wait_until
 from tests.e2e.engine import Engine, engine_in
 from tests.e2e.images import make_image
@@ -111,6 +112,10 @@ COMMANDS = (
     "vault reset --yes",
     "invite",
     "auth tokens create ci --scope read",
+    "users add ada --scope read",
+    "users list",
+    "users reset ada",
+    "users remove ada",
     "auth tokens list",
     "auth tokens revoke ci",
     "secrets set KEY",
@@ -219,6 +224,7 @@ COMMANDS = (
 
 RUN_ELSEWHERE = (
     *("join", "recover"),  # after `COMMANDS`, in the same test
+    *("users sessions", "users end-session"),  # they need a session; test_accounts.py
     "apps cp",  # test_project_habits.py
     "health --can-stop",  # test_stops_and_outages.py
     "demo",  # test_first_mesh.py
@@ -444,6 +450,7 @@ def test_every_answer_is_as_the_document_of_the_api_says(
     _members(ask, second)
     _credentials(ask)
     _sign_in(ask, first)
+    _accounts(ask, first)
     _apps(ask, first, tmp_path)
     _files(ask)
     _s3(ask, first)
@@ -637,6 +644,26 @@ def _sign_in(ask: Asker, node: Daemon) -> None:
     assert ask("GET", "/v1/session")["kind"] == "browser"
     ask("DELETE", "/v1/session")
     ask.token = owners_token
+
+
+def _accounts(ask: Asker, node: Daemon) -> None:
+    ask("POST", "/v1/users", {"name": "ada", "scope": "read"})
+    link = ask("POST", "/v1/users/ada/reset")["url"].partition("#welcome=")[2]
+    ask("POST", "/v1/sign-in/password", {"link": link, "password": PASSWORD})
+    login, browser = {"name": "ada", "password": PASSWORD}, SigningClient(node)
+    key = {"public_key": bytes(browser.key.verify_key).hex(), "origin": browser.origin}
+    other = ask("POST", "/v1/sign-in/browser", login | key)["access"]["sign_in"]["id"]
+    owners_token, ask.token = ask.token, ask("POST", "/v1/sign-in", login)["token"]
+    ask("GET", "/v1/account")
+    ask("DELETE", f"/v1/account/sessions/{other}")
+    totp = ask("GET", "/v1/account/totp-key")["key"]
+    ask("POST", "/v1/account/totp", {"password": PASSWORD, "key": totp, "code": code_of(totp)})
+    ask("POST", "/v1/account/totp/remove", {"password": PASSWORD})
+    ask("POST", "/v1/account/password", {"password": PASSWORD, "new_password": PASSWORD + "!"})
+    ask("POST", "/v1/sign-out")
+    ask.token = owners_token
+    assert ask("GET", "/v1/users")["users"]
+    ask("DELETE", "/v1/users/ada")
 
 
 def _apps(ask: Asker, first: Daemon, folder: Path) -> None:

@@ -46,6 +46,7 @@ ALSO_NEEDED = {
     "freecloud domains add": ["--app", "nothing"],
     "freecloud catalog install": ["gitea"],
     "freecloud auth tokens create": ["nothing", "--scope", "read"],
+    "freecloud users add": ["--scope", "read"],
     "freecloud registry login": ["--username", "ada"],
     "freecloud nodes add": ["--provider", "render"],
     "freecloud db attach": ["--database"],

@@ -12,6 +12,7 @@ from typing import Any, is_typeddict
 import cli.documents
 from daemon.api.schemas import components
 from daemon.documents import (
+    accounts,
     alerts,
     apps,
     audit,
@@ -105,6 +106,7 @@ SUBJECTS = (
     postgres_dumps,
     postgres_restore,
     credentials,
+    accounts,
     certificate,
     system,
     recovery,

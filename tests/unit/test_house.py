@@ -22,6 +22,7 @@ MACHINES = (
     "daemon/apps/projects/schedule.py",
     "daemon/apps/projects/decisions.py",
     "daemon/apps/ports/flows.py",
+    "daemon/accounts/guesses.py",
     "daemon/apps/images/retention.py",
     "daemon/apps/git/following.py",
     "daemon/apps/git/source.py",

@@ -10,9 +10,11 @@ import pytest
 from consensus.ledger.apply_table import APPLY
 from consensus.ledger.ledger_entries import (
     LEDGER,
+    NO_SECRET,
     AddInvite,
     Admit,
     Assign,
+    ChangeAccount,
     ChangeMember,
     CreateMesh,
     Done,
@@ -46,6 +48,7 @@ from consensus.ledger.records import (
     MeshRecord,
     Release,
     ReleaseState,
+    SecretRecord,
 )
 from mesh.errors import UpgradeNeeded
 from mesh.names import MeshId, NodeId, node_id_of
@@ -206,6 +209,24 @@ def test_an_api_token_lives_from_the_leaders_time_on_and_an_older_programs_as_it
     kind, _, (token, _) = msgpack.unpackb(LEDGER.encode(PutApiToken(older)))
     script.say(LEDGER.decode(msgpack.packb([kind, 1, [token]]), PutApiToken))
     assert script.state.tokens["b"] == older
+
+
+def test_a_reset_revokes_a_users_tokens_and_those_that_race_with_it_are_refused() -> None:
+    script = Script()
+    script.say(RotateKey(KeyGeneration("data", 1, NOW, (KeyShare("data", 1, script.founder.node_id, b"d"),), False)))
+    first, second = (SecretRecord("account:ada", 1, content, 0) for content in (b"first", b"second"))
+    session = ApiToken("s", "cli", b"h", ("read",), 0, 0, "ada", True)
+    token = replace(session, token_id="t", is_session=False)
+    assert code(script.say(ChangeAccount("ada", first.name, first, NO_SECRET, session=session, life_ms=HOUR))) == "done"
+    script.say(PutApiToken(token, HOUR, made_by="s"))
+    script.say(PutApiToken(replace(token, token_id="other", user=""), HOUR))
+    assert code(script.say(ChangeAccount("ada", first.name, second, b"an old mark", revoke_all=True))) == "conflict"
+    assert set(script.state.tokens) == {"s", "t", "other"}
+
+    script.say(ChangeAccount("ada", first.name, second, first.mark, revoke_all=True))
+    assert code(script.say(ChangeAccount("ada", first.name, first, first.mark, session=session))) == "conflict"
+    assert code(script.say(PutApiToken(token, HOUR, made_by="s"))) == "token"
+    assert (set(script.state.tokens), script.state.secrets[first.name]) == ({"other"}, second)
 
 
 def test_a_member_that_forgot_where_it_belongs_is_told_again_and_spends_no_use() -> None:

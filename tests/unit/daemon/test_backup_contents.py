@@ -50,7 +50,7 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
     ),
     App: ("name current previous_stable replicas state reason", {"changed_ms next_replica": DERIVED}),
     Release: ("app number bundle bundle_bytes manifest manifest_text created_ms", {"holders": NODES}),
-    ApiToken: ("token_id name secret_hash scopes created_ms expires_ms", {}),
+    ApiToken: ("token_id name secret_hash scopes created_ms expires_ms user", {"is_session": "users sign in again"}),
     SecretRecord: ("name ciphertext updated_ms", {"generation": DERIVED}),
     AppRuns: ("app released slots", {"runs": HISTORY, "attempted restart_index": DERIVED}),
     VaultSnapshot: ("retired header entries", {"version": DERIVED}),

@@ -77,7 +77,7 @@ def name_caller(call: Call, principal: Principal) -> None:
 def _describe(action: str, summary: str) -> tuple[AuditKind, str, bool]:
     """Return an action's kind, its summary without the remarks for API users, and whether it is about files."""
     kind: AuditKind = "data" if BULK.match(action) else "sign-in" if action.startswith(SIGN_IN) else "change"
-    short = SUMMARIES.get(action) or re.split(r",? and stream|, and get|[.;] ", summary)[0]
+    short = SUMMARIES.get(action) or re.split(r",? and stream|, (?:and get|which) |[.;] ", summary)[0]
     return "terminal" if action.endswith("/exec") else kind, short, bool(FILES.match(action))
 
 

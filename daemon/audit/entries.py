@@ -94,7 +94,7 @@ class Entry:
             if isinstance(answer.get(name), int):
                 self.details[name] = str(answer[name])
         if (outcome := answer.get("outcome")) not in GOOD_OUTCOMES and isinstance(outcome, str):
-            self.outcome, self.code = "failed", outcome
+            self.outcome, self.code = ("unknown", "") if outcome == "unknown" else ("failed", outcome)
 
     def fail(self, error: FreecloudError) -> None:
         self.code = error.stable_code

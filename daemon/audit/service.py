@@ -59,6 +59,8 @@ class AuditLog:
             self._core.tasks.start("audit of a deploy", partial(self._follow_job, entry), restarts=False)
             return
         self._running.pop(id(entry), None)
+        if "dry_run" in entry.details and not entry.id:
+            return
         if entry.id or self._folding.admit(entry, trio.current_time()):
             self._queue(entry)
 
@@ -105,7 +107,7 @@ class AuditLog:
         for key, (due_at, entry) in list(self._running.items()):
             if due_at <= now:
                 del self._running[key]
-                if self._folding.take_share(entry, trio.current_time()):
+                if "dry_run" not in entry.details and self._folding.take_share(entry, trio.current_time()):
                     self._queue(entry)
         if self._folding.ends_at <= now:
             for entry in self._folding.end_window():

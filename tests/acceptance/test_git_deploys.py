@@ -157,6 +157,8 @@ def test_a_private_repository_is_deployed_followed_and_rolled_back(mesh, node, s
     assert pushed(node, "shop", second, "deployed")["release"] == 2
     serves(node, "shop", "two")
     assert f'"Say two" by {AUTHOR}' in ok(node, "apps", "releases", "shop")
+    assert [each["deployed_by"] for each in releases(node, "shop")] == ["the followed repository", "the local owner"]
+    wait_until("the webhook is audited", lambda: node.client.get("/v1/audit", who="signed webhook")["entries"])
 
     assert "freecloud git resume shop" in node.run("apps", "rollback", "shop").err
     third = repository.commit({"index.html": "three"})

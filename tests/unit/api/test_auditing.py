@@ -83,6 +83,19 @@ async def test_every_changing_route_is_audited_without_its_secrets(tmp_path):
     }
 
 
+async def test_only_a_real_dry_run_is_left_out(tmp_path):
+    async def handler(call):
+        return {}
+
+    node = Node(tmp_path, handler)
+    for path in ("volumes/preview?dry_run=1", "volumes/real?dry_run=1&dry_run=0", "apps/invalid?dry_run=1"):
+        await node.owner.delete(f"/v1/{path}")
+    assert [(each["target"], each["outcome"]) for each in await node.entries()] == [
+        ("invalid", "failed"),
+        ("real", "ok"),
+    ]
+
+
 def test_no_change_hides_behind_get_or_a_stale_exemption():
     assert not [each.path for each in OPERATIONS if each.method == "GET" and (each.body or each.adds)]
     assert {action_of(each) for each in OPERATIONS if not each.adds} >= UNCHANGING

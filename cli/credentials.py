@@ -27,10 +27,8 @@ def token_for(node: str, unlock_s: float) -> str:
     Raises:
         UsageError: There is none, or its file cannot be read.
     """
-    if token := os.environ.get("FREECLOUD_TOKEN"):
-        return token.removeprefix("\ufeff").strip()  # "$(cat file)" keeps a byte order mark and a carriage return
-    if path := os.environ.get("FREECLOUD_TOKEN_FILE"):
-        return read_text(Path(path), TOKEN_FILE_BYTES_MAX).strip()
+    if (token := token_from_environment()) is not None:
+        return token
     if token := _from_keyring(node, unlock_s):
         return token
     raise UsageError(
@@ -38,6 +36,14 @@ def token_for(node: str, unlock_s: float) -> str:
         why=f"none was found for {node}",
         hint="run `freecloud auth tokens create` on that node, then set FREECLOUD_TOKEN or FREECLOUD_TOKEN_FILE",
     )
+
+
+def token_from_environment() -> str | None:
+    if token := os.environ.get("FREECLOUD_TOKEN"):
+        return token.removeprefix("\ufeff").strip()  # "$(cat file)" keeps a byte order mark and a carriage return
+    if path := os.environ.get("FREECLOUD_TOKEN_FILE"):
+        return read_text(Path(path), TOKEN_FILE_BYTES_MAX).strip()
+    return None
 
 
 def _from_keyring(node: str, unlock_s: float) -> str:

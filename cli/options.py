@@ -22,13 +22,21 @@ LOG_LINES_MAX = 10_000
 LINUX_ONLY = "the daemon runs on Linux only"
 USE_REMOTE = "start it on a Linux machine, then connect with --node URL and an API token in FREECLOUD_TOKEN"
 
+ONE_NODE = ("up", "join", "down", "service", "upgrade", "recover", "demo")
+"""The commands that act on one particular node. They take no `--mesh`, because that moves on to another node."""
+
 
 def common(parser: argparse.ArgumentParser, run: Run, example: str) -> None:
-    """Give a command its --json, --home and --node, its example, and what runs it."""
+    """Give a command its --json, --home, --node and --mesh, its example, and what runs it."""
     parser.add_argument("--json", action="store_true", help="print JSON (one object per line when streaming)")
     parser.add_argument("--home", metavar="DIR", help="state directory of the local daemon (env: FREECLOUD_HOME)")
     token = "the API token is read from FREECLOUD_TOKEN, FREECLOUD_TOKEN_FILE or the keyring"
     parser.add_argument("--node", metavar="URL", help=f"connect to a remote node (env: FREECLOUD_NODE); {token}")
+    if not set(parser.prog.split()[1:2]) & set(ONE_NODE):
+        summary = (
+            "use a mesh that `auth login --mesh URL` remembers (env: FREECLOUD_MESH); --home and --node come first"
+        )
+        parser.add_argument("--mesh", metavar="NAME", help=summary)
     parser.epilog = f"example:\n  {example}"
     parser.set_defaults(run=run)
 
@@ -128,6 +136,11 @@ def client_of(options: argparse.Namespace, *, tell_age: bool = True, unlock_s: f
     """
     from daemon.client import Client
 
+    on_stale = _StaleWarning() if tell_age else lambda seconds: None
+    if name := mesh_of(options):
+        from cli.meshes.selection import selected_client
+
+        return selected_client(name, on_stale)
     node, token = node_of(options), None
     socket_path = Path() if node else home_of(options) / "run" / "daemon.sock"  # a remote client needs no home
     if node:
@@ -136,7 +149,10 @@ def client_of(options: argparse.Namespace, *, tell_age: bool = True, unlock_s: f
         token = token_for(node, unlock_s)
     elif not is_linux() and not socket_path.exists():  # SSH can forward the socket of a Linux machine
         raise UnreachableError("no node to connect to", why=LINUX_ONLY, hint=USE_REMOTE, code="daemon.absent")
-    on_stale = _StaleWarning() if tell_age else lambda seconds: None
+    if getattr(options, "mesh", None):
+        from cli.meshes.selection import Overridden
+
+        return Overridden(options.mesh, overriding(options), socket_path, node, token, on_stale)
     return Client(socket_path, node=node, token=token, on_stale=on_stale)
 
 
@@ -144,7 +160,26 @@ def node_of(options: argparse.Namespace) -> str | None:
     """Return the URL of the remote node, or None for the daemon on this machine."""
     if options.node == "":
         raise UsageError("--node is empty", hint="give a node's URL, or omit the flag to use the local daemon")
+    if name := mesh_of(options):
+        from cli.meshes import store
+
+        return store.load(name).url
     return options.node or os.environ.get("FREECLOUD_NODE") or None
+
+
+def mesh_of(options: argparse.Namespace) -> str | None:
+    """Return the name of the remembered mesh that the user has selected, unless another target takes precedence."""
+    if not hasattr(options, "mesh"):
+        return None
+    if options.mesh == "":
+        raise UsageError("--mesh is empty", hint="give a name from `freecloud auth meshes`, or omit the flag")
+    return None if overriding(options) else options.mesh or os.environ.get("FREECLOUD_MESH") or None
+
+
+def overriding(options: argparse.Namespace) -> str:
+    """Return the flag or variable that takes precedence over a remembered mesh, or ""."""
+    flags = [f"--{name}" for name in ("node", "home") if getattr(options, name, None) is not None]
+    return next(iter(flags + [name for name in ("FREECLOUD_NODE", "FREECLOUD_HOME") if os.environ.get(name)]), "")
 
 
 def is_linux() -> bool:

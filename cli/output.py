@@ -45,6 +45,9 @@ PLAIN = {"—": "-", "–": "-", "…": "...", "’": "'", "“": '"', "”": '"
 """What our own sentences hold beyond ASCII, for a terminal that cannot show it."""
 
 
+_announcement = ""
+
+
 def _in_plain(error: UnicodeError) -> tuple[str, int]:
     """For a terminal whose encoding lacks a character: its plain likeness, or its number."""
     if not isinstance(error, UnicodeEncodeError):
@@ -186,6 +189,19 @@ def block(text: str) -> None:
     """Print several lines on stderr, without wrapping them. The caller escapes any name in them with `one_line`."""
     sys.stderr.write(clean(text) + "\n")
     sys.stderr.flush()
+
+
+def set_announcement(text: str) -> None:
+    """Set the note that precedes this command's first question or change."""
+    global _announcement
+    _announcement = text
+
+
+def announce() -> None:
+    """Print the announcement, unless that has been done or there is none."""
+    if _announcement:
+        note(_announcement)
+        set_announcement("")
 
 
 def warn(text: str) -> None:

@@ -33,6 +33,31 @@ LOOPBACK = ("127.0.0.1", "localhost", "::1")
 LOOK_THERE = "run `freecloud status` on that node to see its API address"
 TOKEN = re.compile(r"fct_[0-9a-f]+_[A-Za-z0-9-]+_([0-9a-f]{64})")
 
+UNPERFORMED = frozenset({"unavailable", "no-quorum", "unreachable", "postgres.unavailable", "sql.57P03"})
+"""The codes with which a node refuses a request that another node, or a later attempt, may perform."""
+
+RETRY_PAUSE_S = 0.5
+PROOF_BYTES_MAX = 4096
+PROOF_S = 10.0
+
+
+def is_proof(proof: object, secret: str, certificate: bytes) -> bool:
+    """Check that a proof was made for this certificate with the stored hash of a token's secret."""
+    key = hashlib.blake2b(secret.encode(), digest_size=32, person=b"freecloud-token").digest()
+    digest = hashlib.sha256(certificate).hexdigest()
+    expected = hmac.digest(key, f"freecloud certificate\n{digest}".encode(), "sha256").hex()
+    return isinstance(proof, str) and proof.isascii() and hmac.compare_digest(proof, expected)
+
+
+def unchecked_tls(sock: socket.socket) -> ssl.SSLSocket:
+    """Start TLS with a node. The caller must check the certificate before it sends a secret."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    # A node serves its pinned certificate only to clients that send no server name and no ALPN.
+    return context.wrap_socket(sock)
+
 
 class _UnixConnection(http.client.HTTPConnection):
     def __init__(self, path: Path, timeout: float) -> None:
@@ -54,12 +79,7 @@ class _PinnedConnection(http.client.HTTPConnection):
 
     def connect(self) -> None:
         super().connect()
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.minimum_version = ssl.TLSVersion.TLSv1_3
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE  # replaced by the pin, checked below
-        # A node serves its pinned certificate only to clients that send no server name and no ALPN.
-        wrapped = context.wrap_socket(self.sock)
+        wrapped = unchecked_tls(self.sock)
         certificate = wrapped.getpeercert(binary_form=True) or b""
         if not hmac.compare_digest(hashlib.sha256(certificate).digest(), self._pin):
             wrapped.close()
@@ -259,7 +279,7 @@ class Client:
             self._on_stale(float(age))
         if response.status >= 400:
             with _Closing(connection):
-                raise _error_of(response)
+                raise self._refusal(response)
         return _Closing(connection), response
 
     def _connection(self) -> http.client.HTTPConnection:
@@ -277,6 +297,9 @@ class Client:
                 raise UsageError("plain http:// is allowed only for localhost", hint="use https://")
             return http.client.HTTPConnection(host, port, timeout=CONNECT_TIMEOUT_S)
         return _PinnedConnection(host, port, pin, CONNECT_TIMEOUT_S)
+
+    def _refusal(self, response: http.client.HTTPResponse) -> FreecloudError:
+        return _error_of(response)
 
     def _unreachable(self, error: Exception) -> FreecloudError:
         if self._node is not None:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.backup import listing, location_flags, passphrase, schedule
-from cli.options import LINUX_ONLY, home_of, is_linux, verb, verbs
+from cli.options import LINUX_ONLY, home_of, is_linux, mesh_of, verb, verbs
 from daemon.base.sizes import format_size
 from mesh.errors import MissingError, UsageError
 
@@ -199,6 +199,8 @@ def _context(options: argparse.Namespace) -> Iterator[Context]:
     from daemon.client import Client
 
     command, hint = f"`freecloud backup {options.verb}`", "run it on a trusted node's machine, for example over SSH"
+    if name := options.mesh or mesh_of(options):
+        raise UsageError(f"{command} does not work with a remote node", why=f"mesh {name} is selected", hint=hint)
     if options.node or (os.environ.get("FREECLOUD_NODE") and not options.home):
         why = "FREECLOUD_NODE is set" if not options.node else ""
         raise UsageError(f"{command} does not work with a remote node", why=why, hint=hint)

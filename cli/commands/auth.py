@@ -1,4 +1,4 @@
-"""`freecloud auth`: logins at hosting providers, and API tokens for remote access to the mesh."""
+"""`freecloud auth`: logins at hosting providers and at meshes, and API tokens for remote access to the mesh."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     place = verbs(parser, "freecloud auth login")
     login.add_verbs(place)
+    verb(place, "meshes", "list the meshes that `auth login --mesh` remembers", list_meshes, "freecloud auth meshes")
     summary = "list, create or revoke API tokens"
     tokens = place.add_parser("tokens", help=summary, description=summary, allow_abbrev=False)
     inner = verbs(tokens, "freecloud auth tokens create ci --scope deploy")
@@ -34,6 +35,12 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         inner, "revoke", "revoke an API token or a browser sign-in", revoke_token, "freecloud auth tokens revoke ci"
     )
     about(revoke, "id", "API token", help="token ID or name (see `freecloud auth tokens list`)")
+
+
+def list_meshes(options: argparse.Namespace) -> int:
+    from cli.meshes.login import list_meshes
+
+    return list_meshes(options)
 
 
 def list_tokens(options: argparse.Namespace) -> int:

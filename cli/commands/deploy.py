@@ -125,7 +125,7 @@ def _deploy_app(
 
 
 def deploy_options(options: argparse.Namespace) -> DeployOptions:
-    flags = [("--home", options.home), ("--node", options.node)]
+    flags = [("--home", options.home), ("--node", options.node), ("--mesh", getattr(options, "mesh", None))]
     flags += [("--env-file", name) for name in options.env_file or ()]
     return DeployOptions(
         name=options.name or "",

@@ -20,7 +20,7 @@ from cli.db import local_backup
 from cli.db.postgres.dumps import CONVERT, PlainDump, as_dump, check_writable, warn_of_locale, warn_of_lost_locale
 from cli.db.restoring import is_built_in_dump, restore_from
 from cli.db.source_check import check_source
-from cli.options import LINUX_ONLY, home_of, is_linux
+from cli.options import LINUX_ONLY, home_of, is_linux, mesh_of
 from daemon.backup.archiving.postgres_api import managed_databases, upload
 from daemon.base.escaping import one_line
 from daemon.postgres.dump_script import CUSTOM
@@ -47,9 +47,10 @@ def session_of(options: argparse.Namespace) -> SqlSession:
     Raises:
         UsageError: Another node was named.
     """
-    if options.node:
+    if (name := options.mesh or mesh_of(options)) or options.node:
         hint = "run it on the node, or use psql or pg_dump with the URL that `freecloud db url --tcp` prints there"
-        raise UsageError(f"`freecloud db {options.verb}` does not support --node", hint=hint)
+        target = f"the remote mesh {name}" if name else "--node"
+        raise UsageError(f"`freecloud db {options.verb}` does not support {target}", hint=hint)
     if not is_linux():
         hint = "run it on a node, or use psql or pg_dump with the URL that `freecloud db url --tcp` prints there"
         raise UsageError(f"cannot run `freecloud db {options.verb}` on this system", why=LINUX_ONLY, hint=hint)

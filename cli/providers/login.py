@@ -19,22 +19,59 @@ if TYPE_CHECKING:
     from daemon.providers.vault import Vault
 
 NAMES = ", ".join(PROVIDERS)
+PROVIDER_FLAGS = ("token", "workspace", "no_rotate", "client_id", "no_browser")
+MESH_FLAGS = ("name", "user", "password_stdin", "code", "node_id")
 
 
 def add_verbs(place: Any) -> None:
-    parser = verb(place, "login", "log in to a hosting provider", log_in, "freecloud auth login --provider render")
+    parser = verb(
+        place, "login", "log in to a hosting provider, or to a mesh", log_in, "freecloud auth login --provider render"
+    )
     parser.add_argument("--provider", help=f"one of {NAMES} (default: ask)")
     add_token_flags(parser)
     summary = "id of your OAuth app at Railway, Vercel or Netlify (env: FREECLOUD_<PROVIDER>_CLIENT_ID)"
     parser.add_argument("--client-id", metavar="ID", help=summary)
     parser.add_argument("--no-browser", action="store_true", help="print the OAuth URL without opening it")
-    parser = verb(place, "logout", "log out of a hosting provider", log_out, "freecloud auth logout --provider render")
+    _add_mesh_flags(parser)
+    parser = verb(
+        place,
+        "logout",
+        "log out of a hosting provider, or of a mesh",
+        log_out,
+        "freecloud auth logout --provider render",
+    )
     parser.add_argument("--provider", help=f"one of {NAMES} (default: the only login, or ask)")
-    parser = verb(place, "status", "check each login with its provider", show_status, "freecloud auth status")
+    parser = verb(place, "status", "check the logins at providers, or at a mesh", show_status, "freecloud auth status")
     parser.add_argument("--provider", help="check only this provider")
 
 
+def _add_mesh_flags(parser: argparse.ArgumentParser) -> None:
+    group = parser.add_argument_group("with --mesh URL, or --mesh NAME to sign in again")
+    group.add_argument("--name", help="name to remember the mesh by (default: the URL's host)")
+    group.add_argument("--user", help="name of your account (default: ask)")
+    group.add_argument("--password-stdin", action="store_true", help="read the password from the first line of stdin")
+    group.add_argument("--code", help="code from the authenticator app (default: ask, if the account needs one)")
+    group.add_argument("--node-id", metavar="ID", help="id of the node at the URL, if no authority has certified it")
+
+
+def _for_mesh(options: argparse.Namespace, verb_name: str) -> int | None:
+    """Run the command for a mesh's account, if `--mesh` is given without `--provider`."""
+    if options.mesh is None or options.provider is not None:
+        return None
+    from cli.meshes import login
+
+    status: int = getattr(login, verb_name)(options)
+    return status
+
+
 def log_in(options: argparse.Namespace) -> int:
+    is_for_mesh = options.mesh is not None and options.provider is None
+    for name in PROVIDER_FLAGS if is_for_mesh else MESH_FLAGS:
+        if getattr(options, name):
+            needed = "--provider" if is_for_mesh else "--mesh URL, without --provider"
+            raise UsageError(f"--{name.replace('_', '-')} needs {needed}")
+    if (status := _for_mesh(options, "log_in")) is not None:
+        return status
     provider = _named(options)
     if options.client_id is not None and options.token is not None:
         raise UsageError("--client-id cannot be used with --token", hint="use --client-id for OAuth, or --token alone")
@@ -66,6 +103,8 @@ def log_in(options: argparse.Namespace) -> int:
 
 
 def log_out(options: argparse.Namespace) -> int:
+    if (status := _for_mesh(options, "log_out")) is not None:
+        return status
     provider, client = _named(options), client_of(options)
     stored = stored_kinds(client)
     if provider is None and not stored:
@@ -90,6 +129,8 @@ def log_out(options: argparse.Namespace) -> int:
 
 
 def show_status(options: argparse.Namespace) -> int:
+    if (status := _for_mesh(options, "show_status")) is not None:
+        return status
     provider, client = _named(options), client_of(options)
     stored = {name: kind for name, kind in stored_kinds(client).items() if provider is None or name == provider.name}
     result: LoginChecks = {"logins": []}

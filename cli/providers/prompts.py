@@ -20,6 +20,7 @@ def can_ask() -> bool:
 
 def ask(question: str) -> str:
     """Return one line of input, without surrounding spaces."""
+    output.announce()
     sys.stderr.write(f"{one_line(question)} ")
     sys.stderr.flush()
     line = sys.stdin.readline(ANSWER_CHARS_MAX)
@@ -31,6 +32,7 @@ def ask(question: str) -> str:
 
 def ask_secret(question: str) -> str:
     """Return one line of input exactly as typed, without showing it."""
+    output.announce()
     try:
         return getpass.getpass(f"{one_line(question)} ")
     except EOFError:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import io
 import json
 import socket
 from collections.abc import Iterator
@@ -13,9 +14,11 @@ from typing import Any
 import httpx
 import pytest
 
+from cli.main import main
 from daemon.client import Client
 from daemon.client_websocket import open_websocket
 from mesh.errors import FreecloudError
+from tests.e2e.accounts import PASSWORD, add_user
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.front import FRONT, deploy_app, wait_for_front
 from tests.e2e.pebble import Pebble, needs_pebble, pebble, wait_for_certificate
@@ -130,6 +133,26 @@ def test_the_name_is_only_for_https_and_only_an_admin_changes_it(ca: Pebble, mes
         assert deployer.refusal("POST", "/v1/domains", body=body).stable_code == code
     assert deployer.refusal("DELETE", f"/v1/domains/{CLOUD}").stable_code == "scope"
     assert "(the dashboard, inside only)" in node.run("domains", "list").out
+
+
+def test_the_cli_signs_in_at_the_name_and_finds_the_nodes_without_it(
+    ca: Pebble, mesh: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    records, resolve = {CLOUD: "127.0.0.1"}, socket.getaddrinfo
+    monkeypatch.setattr(socket, "getaddrinfo", lambda host, *rest: resolve(records.get(host, host), *rest))
+    monkeypatch.setattr("sys.stdin", io.StringIO(PASSWORD))
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.delenv("FREECLOUD_HOME", raising=False)
+    add_user(mesh.nodes[0], "ada", scope="read")
+    login = ["auth", "login", "--mesh", f"https://{CLOUD}:{ca.https_port}", "--user", "ada", "--password-stdin"]
+    assert main(login) == 5
+    assert "cannot trust" in capsys.readouterr().err
+    (tmp_path / "root.pem").write_text(ca.root)
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "root.pem"))
+    assert main(login) == 0, capsys.readouterr().err
+    records[CLOUD] = "127.0.0.3"  # where nothing listens
+    assert main(["apps", "list", "--mesh", CLOUD]) == 0, capsys.readouterr().err
+    assert "shop" in capsys.readouterr().out
 
 
 def test_a_sign_in_at_the_name_works_on_every_node_and_ends_with_the_domain(ca: Pebble, mesh: Cluster) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 import httpx
 
 from freecloud._addresses import Address, escape
+from freecloud._shared.client import UNPERFORMED
 from freecloud._shared.client_environment import traceparent
 from freecloud.errors import (
     FreecloudError,
@@ -24,9 +25,6 @@ from freecloud.errors import (
 CONNECT_S = 5.0
 OPERATION_S = 3600.0
 """The longest silence of an operation such as a build."""
-
-UNPERFORMED = frozenset({"unavailable", "no-quorum", "unreachable", "postgres.unavailable", "sql.57P03"})
-"""The codes with which a node refuses a request that another node, or a later attempt, may perform."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import hashlib
-import hmac
 import re
 import ssl
 from typing import Any
 
+from freecloud._shared.client import is_proof
 from freecloud.errors import TokenError
 
 _TOKEN = re.compile(r"fct_([0-9a-f]+)_([A-Za-z0-9-]+)_([0-9a-f]{64})")
@@ -26,14 +26,12 @@ class Token:
             raise TokenError("invalid API token", hint=hint)
         self.id, self.authorization = found[1], f"Bearer {text}"
         self.certificates = {found[3]}
-        self._key = hashlib.blake2b(found[2].encode(), digest_size=32, person=b"freecloud-token").digest()
+        self._secret = found[2]
 
     def accept_proof(self, certificate: bytes, proof: object) -> bool:
         """Trust a certificate from now on if the proof was made for it with this token's stored hash."""
-        digest = hashlib.sha256(certificate).hexdigest()
-        expected = hmac.digest(self._key, f"freecloud certificate\n{digest}".encode(), "sha256").hex()
-        if is_proven := isinstance(proof, str) and proof.isascii() and hmac.compare_digest(proof, expected):
-            self.certificates.add(digest)
+        if is_proven := is_proof(proof, self._secret, certificate):
+            self.certificates.add(hashlib.sha256(certificate).hexdigest())
         return is_proven
 
 

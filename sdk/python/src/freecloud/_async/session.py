@@ -15,6 +15,7 @@ from freecloud._addresses import Address
 from freecloud._async.responses import AsyncResponse
 from freecloud._request import Request, final_error
 from freecloud._runtime import async_run_blocking, async_sleep
+from freecloud._shared.client import PROOF_BYTES_MAX, PROOF_S, RETRY_PAUSE_S
 from freecloud._trust import Token, UnknownCertificate, pinned_context, unchecked_context
 from freecloud.errors import (
     FreecloudError,
@@ -27,10 +28,6 @@ from freecloud.errors import (
 )
 
 T = TypeVar("T")
-
-PROOF_BYTES_MAX = 4096
-PROOF_S = 10.0
-PAUSE_S = 0.5
 
 _KEEPALIVE = [(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)] + [
     (socket.IPPROTO_TCP, getattr(socket, name), value)
@@ -103,7 +100,7 @@ class AsyncSession:
             # A node that responds but cannot serve may be waiting for an election.
             if time.monotonic() >= deadline or not any(error.problem for error in failures.values()):
                 raise final_error(failures)
-            await async_sleep(PAUSE_S)
+            await async_sleep(RETRY_PAUSE_S)
 
     def avoid(self, address: Address) -> None:
         """Try this node last, because it has just failed."""

@@ -15,6 +15,7 @@ from freecloud import _output
 from freecloud._addresses import Address
 from freecloud._request import Request, final_error
 from freecloud._runtime import run_blocking, sleep
+from freecloud._shared.client import PROOF_BYTES_MAX, PROOF_S, RETRY_PAUSE_S
 from freecloud._sync.responses import Response
 from freecloud._trust import Token, UnknownCertificate, pinned_context, unchecked_context
 from freecloud.errors import (
@@ -28,10 +29,6 @@ from freecloud.errors import (
 )
 
 T = TypeVar("T")
-
-PROOF_BYTES_MAX = 4096
-PROOF_S = 10.0
-PAUSE_S = 0.5
 
 _KEEPALIVE = [(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)] + [
     (socket.IPPROTO_TCP, getattr(socket, name), value)
@@ -104,7 +101,7 @@ class Session:
             # A node that responds but cannot serve may be waiting for an election.
             if time.monotonic() >= deadline or not any(error.problem for error in failures.values()):
                 raise final_error(failures)
-            sleep(PAUSE_S)
+            sleep(RETRY_PAUSE_S)
 
     def avoid(self, address: Address) -> None:
         """Try this node last, because it has just failed."""

@@ -1,0 +1,1 @@
+"""Sign-ins at remote meshes, which the CLI remembers by name."""

@@ -1,0 +1,52 @@
+"""`freecloud auth login --mesh` at a node's own API, and the commands that then select the mesh."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from tests.e2e.accounts import PASSWORD
+from tests.e2e.cluster import Done, cluster, freecloud, wait_until
+
+TLS = ("--http", "0.0.0.0:0")
+
+
+def test_one_sign_in_outlives_its_node_and_is_used_only_when_selected(tmp_path: Path) -> None:
+    laptop = {"XDG_CONFIG_HOME": str(tmp_path / "config"), "XDG_DATA_HOME": str(tmp_path / "data")}
+
+    def run(*words: str, stdin: str = "", **variables: str) -> Done:
+        return freecloud(*words, stdin=stdin, extra=laptop | variables)
+
+    with cluster(tmp_path) as mesh:
+        first, second, third = mesh.start(3, *TLS)
+        link = first.client.post("/v1/users", {"name": "ada", "scope": "admin"})["url"].partition("#welcome=")[2]
+        first.client.post("/v1/sign-in/password", {"link": link, "password": PASSWORD})
+        url = f"https://127.0.0.1:{first.addresses['http'].rpartition(':')[2]}"
+        login = ("auth", "login", "--mesh", url, "--name", "home", "--user", "ada", "--password-stdin", "--node-id")
+        assert "cannot trust" in run(*login, second.status()["node"]["id"], stdin=PASSWORD).err
+        done = run(*login, first.status()["node"]["id"], "--json", stdin=PASSWORD + "\r\n")
+        assert done.status == 0, done.err
+        assert len(done.json["addresses"]) == 3
+        saved = tmp_path / "config" / "freecloud" / "meshes" / "home.json"
+        assert saved.stat().st_mode & 0o777 == 0o600
+        session = json.loads(saved.read_text())["token"].split("_")[1]
+
+        assert "no daemon is running" in run("status").err
+        local = run("status", "--json", FREECLOUD_MESH="home", FREECLOUD_HOME=str(third.home))
+        assert local.json["node"]["name"] == third.name
+
+        assert second.run("storage", "mb", "old").status == 0
+        first.kill_daemon()
+        wait_until("the others take writes", lambda: second.run("secrets", "set", "A", stdin="b").status == 0)
+        wait_until("also the third", lambda: third.run("secrets", "set", "A", stdin="b").status == 0)
+        done = run("storage", "rb", "old", "--mesh", "home")
+        assert done.status == 0, done.err
+        assert done.err.startswith(f"acting on mesh home ({url})")
+        assert json.loads(saved.read_text())["endpoints"][0]["url"] != url
+
+        assert run("auth", "logout", "--mesh", "home").status == 0
+        assert not saved.exists()
+        wait_until(
+            "the session is gone",
+            lambda: session not in [each["id"] for each in second.client.get("/v1/tokens")["tokens"]],
+        )

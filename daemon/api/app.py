@@ -55,6 +55,7 @@ if TYPE_CHECKING:
     from daemon.dashboard.live import LiveSockets
 
 AGE_HEADER = "Freecloud-No-Quorum-For"
+HSTS = [(b"strict-transport-security", b"max-age=15552000")]
 STARTING_S = 1.0
 """So long it is no news that a node has not found the leader. Who reads files waits longer than that for one."""
 
@@ -108,6 +109,8 @@ class Api:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         host = first_value(scope["headers"], b"host") if scope.get("client") else None
+        if self._auth.origins.is_at_domain(scope):
+            host, send = None, cors.with_headers(HSTS, send)  # no app's URL can have that host
         REACHED_AT.set((host or b"").decode("latin-1"))
         if scope["type"] == "websocket":
             await self._websocket(scope, receive, send)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import http.client
 import io
 import json
@@ -13,12 +15,15 @@ from typing import Any
 
 import httpx
 import pytest
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from playwright.sync_api import expect
 
 from cli.main import main
 from daemon.client import Client
 from daemon.client_websocket import open_websocket
 from mesh.errors import FreecloudError
 from tests.e2e.accounts import PASSWORD, add_user
+from tests.e2e.browser import chromium, chromium_path, sign_in_link
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.front import FRONT, deploy_app, wait_for_front
 from tests.e2e.pebble import Pebble, needs_pebble, pebble, wait_for_certificate
@@ -96,6 +101,8 @@ def test_the_page_the_api_streams_and_terminals_work_at_the_name(ca: Pebble, mes
     admin, origin = Visitor(ca, node, token), f"https://{CLOUD}:{ca.https_port}"
     page = admin.page()
     assert (page.status, page.headers.get_content_type(), page.headers["Set-Cookie"]) == (200, "text/html", None)
+    assert page.headers["Strict-Transport-Security"].startswith("max-age=")
+    assert node.client.post("/v1/users", {"name": f"user-{number}", "scope": "read"})["url"].startswith(f"{origin}/#")
     assert admin.call("GET", "/v1/status", headers={"Origin": origin})["node"]["name"] == node.name
     assert admin.post("/v1/sign-in-links")["url"].startswith(f"{origin}/#code=")
     with closing(admin.lines("GET", "/v1/events", query={"follow": 1}, timeout=30)) as events:
@@ -105,6 +112,7 @@ def test_the_page_the_api_streams_and_terminals_work_at_the_name(ca: Pebble, mes
     assert json.loads(terminal.receive())["type"] == "started"
     assert terminal.receive().startswith(b"\x01hello")
     terminal.close()
+    wait_until("the audit log has the address", lambda: OUTSIDE in node.run("audit", "--json").out)
 
     assert Visitor(ca, node, None, source=INSIDE).refusal("GET", "/v1/status").stable_code == "token"
     assert "machine" in str(admin.refusal("GET", "/v1/vault/key"))
@@ -153,6 +161,29 @@ def test_the_cli_signs_in_at_the_name_and_finds_the_nodes_without_it(
     records[CLOUD] = "127.0.0.3"  # where nothing listens
     assert main(["apps", "list", "--mesh", CLOUD]) == 0, capsys.readouterr().err
     assert "shop" in capsys.readouterr().out
+
+
+@pytest.mark.nightly
+@pytest.mark.skipif(chromium_path() is None, reason="needs Chromium")
+def test_chromium_is_live_at_the_name_and_a_sibling_app_cannot_call_it(ca: Pebble, mesh: Cluster) -> None:
+    node, sibling = mesh.nodes[0], "shop.example.test"
+    assert node.run("domains", "add", sibling, "--app", "shop").status == 0
+    served = [wait_until("a certificate", lambda name=name: ca.served(node, name)) for name in (CLOUD, sibling)]
+    keys = (each.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo) for each in served)
+    pins = ",".join(base64.b64encode(hashlib.sha256(key).digest()).decode() for key in keys)
+    origin = f"https://{CLOUD}:{ca.https_port}"
+    with chromium(flags=(f"--ignore-certificate-errors-spki-list={pins}",)) as browser:
+        profile = browser.new_context()
+        page, app = profile.new_page(), profile.new_page()
+        page.goto(f"{origin}/#{sign_in_link(node).partition('#')[2]}")
+        expect(page.locator("[data-connection=live]")).to_be_attached(timeout=30_000)
+        page.reload()
+        expect(page.locator("[data-connection=live]")).to_be_attached(timeout=30_000)
+        assert profile.cookies() == []
+        app.goto(f"https://{sibling}:{ca.https_port}/")
+        assert app.evaluate("indexedDB.databases()") == [] != page.evaluate("indexedDB.databases()")
+        call = "url => fetch(url, {method: 'POST'}).then(() => 'read', () => 'blocked')"
+        assert app.evaluate(call, f"{origin}/v1/sign-in/nonce") == "blocked"
 
 
 def test_a_sign_in_at_the_name_works_on_every_node_and_ends_with_the_domain(ca: Pebble, mesh: Cluster) -> None:

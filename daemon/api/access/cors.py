@@ -38,6 +38,11 @@ def allowing(origin: str, send: Send) -> Send:
         (b"access-control-expose-headers", b"*"),
         (b"vary", b"Origin"),
     ]
+    return with_headers(added, send)
+
+
+def with_headers(added: list[tuple[bytes, bytes]], send: Send) -> Send:
+    """Wrap `send` so that the response also has these headers."""
 
     async def send_with_headers(message: MutableMapping[str, Any]) -> None:
         if message["type"] == "http.response.start":

@@ -105,6 +105,16 @@ class Origins:
         is_proxied = f"https://{host.removesuffix(':443')}" in self._named
         return f"{'https' if is_proxied else request.scope['scheme']}://{host}"
 
+    def for_user_link(self, request: Request) -> str:
+        """Return the origin for a link that works at any node: a domain of the dashboard, if there is one."""
+        records = self._services.ledger.state.domains.records.values()
+        names = [
+            each.name for each in sorted(records, key=lambda each: (each.is_inside, each.index)) if each.is_dashboard
+        ]
+        if not names or self.is_at_domain(request.scope):
+            return self.for_link(request)
+        return self._services.domains.url(names[0], is_https_only=True).removesuffix("/")
+
     async def watch_members(self) -> None:
         """Note members' addresses as they arrive, because gossip forgets a node as soon as it is removed."""
         with self._services.gossip.watch() as events:

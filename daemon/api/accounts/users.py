@@ -92,6 +92,6 @@ def mesh_id(call: Call) -> str:
 def _link(call: Call, account: Account, code: str, now_ms: int) -> UserLink:
     return {
         "user": user_document(call.services, account, now_ms),
-        "url": f"{call.auth.origins.for_link(call.request)}/#welcome={code}",
+        "url": f"{call.auth.origins.for_user_link(call.request)}/#welcome={code}",
         "expires_at": when(account.link_expires_ms),
     }

@@ -20,7 +20,7 @@ class Connected(http.client.HTTPConnection):
     def __init__(self, sock: socket.socket, host: str, port: int) -> None:
         super().__init__(host, port)
         self.sock, self.auto_open = sock, 0
-        self.default_port = 443 if isinstance(sock, ssl.SSLSocket) else 80  # type: ignore[misc]
+        self.default_port = 443 if isinstance(sock, ssl.SSLSocket) else 80
 
     def connect(self) -> None:
         return None

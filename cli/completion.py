@@ -159,7 +159,7 @@ def _values(action: argparse.Action, given: Mapping[str, str]) -> list[str]:
     ask = SUBJECTS.get(getattr(action, "about", ""))
     if ask is None:
         return []
-    options = argparse.Namespace(home=given.get("home"), node=given.get("node"))
+    options = argparse.Namespace(home=given.get("home"), node=given.get("node"), mesh=given.get("mesh"))
     try:
         return [name for name in ask(client_of(options, unlock_s=ANSWER_S), given) if PLAIN_WORD.fullmatch(name)]
     except (FreecloudError, UsageError, KeyError, TypeError):

@@ -288,6 +288,29 @@ class Demo(TypedDict):
     failures: int  # how many of those failed
 
 
+class RememberedMesh(TypedDict):
+    """A mesh at which the CLI has signed in."""
+
+    name: str  # Name for `--mesh`
+    url: str  # URL that was given at sign-in
+    user: str  # Name of the account
+    expires_at: str  # Expiry time of the session (ISO 8601, UTC)
+    addresses: list[str]  # URLs of its nodes, in the order in which they are tried
+
+
+class RememberedMeshes(TypedDict):
+    """All meshes that the CLI remembers."""
+
+    meshes: list[RememberedMesh]  # Sorted by name
+
+
+class MeshForgotten(TypedDict):
+    """The result of signing out of a mesh."""
+
+    name: str  # Name that it had
+    session_ended: bool  # False if no node confirmed it, so that the session may stay valid until it expires
+
+
 PRINTED: dict[str, Any] = {
     "up": system.Ready,
     "down": system.StopLine,
@@ -491,6 +514,10 @@ PRINTED: dict[str, Any] = {
     "auth login": logins.LoggedIn,
     "auth logout": logins.LoggedOut,
     "auth status": logins.LoginChecks,
+    "auth login --mesh": RememberedMesh,
+    "auth logout --mesh": MeshForgotten,
+    "auth status --mesh": RememberedMesh,
+    "auth meshes": RememberedMeshes,
     "users add": accounts.UserLink,
     "users list": accounts.Users,
     "users remove": accounts.UserChanged,

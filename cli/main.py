@@ -53,7 +53,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "jobs": ("cli.commands.jobs", "list background jobs and their progress"),
     "dashboard": ("cli.commands.dashboard", "open the web dashboard in your browser"),
     "users": ("cli.commands.users", "manage the accounts that sign in to the mesh"),
-    "auth": ("cli.commands.auth", "log in to hosting providers, and manage API tokens"),
+    "auth": ("cli.commands.auth", "log in to a mesh or a provider, and manage API tokens"),
     "vault": ("cli.providers.vault", "manage the encrypted credentials for hosting providers"),
     "doctor": ("cli.commands.doctor", "check this node for problems and suggest fixes"),
     "recover": ("cli.commands.recover", "restore quorum after most voters are permanently lost"),

@@ -21,6 +21,7 @@ from mesh.errors import FreecloudError, ProtocolError, RefusedError, Unreachable
 from mesh.names import node_id_of
 
 if TYPE_CHECKING:
+    from cli.documents import RememberedMesh
     from daemon.documents.accounts import SignedIn
 
 SEE_ID = "`freecloud status --json` on that node shows it as node.id"
@@ -188,7 +189,7 @@ def list_meshes(options: argparse.Namespace) -> int:
     return 0
 
 
-def _document(mesh: Mesh) -> dict[str, object]:
+def _document(mesh: Mesh) -> RememberedMesh:
     addresses = [each.url for each in mesh.endpoints]
     return {
         "name": mesh.name,

@@ -169,7 +169,7 @@ def test_an_address_that_cannot_be_listened_at(address: str, says: str, tmp_path
 
 @pytest.mark.parametrize(("words", "parser"), LEAVES, ids=[spelt(words) for words, _ in LEAVES])
 def test_a_daemon_that_is_not_running(words: tuple[str, ...], parser: Parser, tmp_path: Path) -> None:
-    if words[0] in NEEDS_NO_DAEMON:
+    if words[0] in NEEDS_NO_DAEMON or words == ("auth", "meshes"):
         return
     home = tmp_path / "nowhere"
     done = run_forked(*words, *arguments_of(parser, tmp_path), home=home, stdin="value\n", extra=NO_PROVIDERS)

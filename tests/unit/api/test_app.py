@@ -10,6 +10,7 @@ from typing import Any, cast
 import pytest
 import trio
 
+from consensus.ledger.records import ApiToken
 from daemon.api.app import AGE_HEADER, OPENAPI_PATH, Api
 from daemon.api.services import Services
 from daemon.config.config import Config
@@ -31,7 +32,7 @@ async def test_only_who_has_a_token_is_told_that_there_is_no_leader(
     tmp_path: Path, age_s: float, started_s_ago: float, *, is_told: bool
 ) -> None:
     text, token_id, secret_hash = make_token(b"certificate")
-    token = SimpleNamespace(token_id=token_id, name="ci", secret_hash=secret_hash, scopes=("read",), expires_ms=HOUR)
+    token = ApiToken(token_id, "ci", secret_hash, ("read",), 0, HOUR)
     state = SimpleNamespace(mesh=object(), tokens={token_id: token})
     services = SimpleNamespace(
         config=Config(home=tmp_path, name="n1"),

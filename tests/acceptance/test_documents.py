@@ -225,6 +225,7 @@ COMMANDS = (
 RUN_ELSEWHERE = (
     *("join", "recover"),  # after `COMMANDS`, in the same test
     *("users sessions", "users end-session"),  # they need a session; test_accounts.py
+    *("auth login --mesh", "auth logout --mesh", "auth status --mesh", "auth meshes"),  # test_mesh_login.py
     "apps cp",  # test_project_habits.py
     "health --can-stop",  # test_stops_and_outages.py
     "demo",  # test_first_mesh.py

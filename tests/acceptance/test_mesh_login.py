@@ -7,6 +7,7 @@ from pathlib import Path
 
 from tests.e2e.accounts import PASSWORD
 from tests.e2e.cluster import Done, cluster, freecloud, wait_until
+from tests.tools.schema_check import misfits_printed
 
 TLS = ("--http", "0.0.0.0:0")
 
@@ -27,6 +28,11 @@ def test_one_sign_in_outlives_its_node_and_is_used_only_when_selected(tmp_path: 
         done = run(*login, first.status()["node"]["id"], "--json", stdin=PASSWORD + "\r\n")
         assert done.status == 0, done.err
         assert len(done.json["addresses"]) == 3
+        assert not misfits_printed("auth login --mesh", done.out)
+        assert not misfits_printed("auth meshes", run("auth", "meshes", "--json").out)
+        assert not misfits_printed("auth status --mesh", run("auth", "status", "--mesh", "home", "--json").out)
+        assert run("auth", "login", "--mesh", "home", "--password-stdin", stdin=PASSWORD).status == 0
+        assert first.client.get("/v1/users")["users"][0]["sessions"] == 1
         saved = tmp_path / "config" / "freecloud" / "meshes" / "home.json"
         assert saved.stat().st_mode & 0o777 == 0o600
         session = json.loads(saved.read_text())["token"].split("_")[1]
@@ -44,7 +50,9 @@ def test_one_sign_in_outlives_its_node_and_is_used_only_when_selected(tmp_path: 
         assert done.err.startswith(f"acting on mesh home ({url})")
         assert json.loads(saved.read_text())["endpoints"][0]["url"] != url
 
-        assert run("auth", "logout", "--mesh", "home").status == 0
+        done = run("auth", "logout", "--mesh", "home", "--json")
+        assert done.json["session_ended"], done.err
+        assert not misfits_printed("auth logout --mesh", done.out)
         assert not saved.exists()
         wait_until(
             "the session is gone",

@@ -36,7 +36,7 @@ def left_behind(
         "allowances": names(node for node, each in state.traffic.records.items() if each.allowance_bytes is not None),
         "acme_directories": listed({each.settings.directory for each in node_records(state)} - {""}),
         "invites": sum(len(each.used_by) < each.uses_max for each in invites),
-        "sign_ins": sum(map(is_browser, state.tokens)),
+        "sign_ins": sum(is_browser(key) or token.is_session for key, token in state.tokens.items()),
         "share_links": has_objects,
         "host_folders": ", ".join(
             sorted({f"{app.node}:{each.source}" for app in current_manifests(state).values() for each in app.folders})

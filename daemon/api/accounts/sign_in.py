@@ -96,7 +96,8 @@ async def check_password(call: Call, name: str, password: str, proven_client: st
     """Return the account that has this password. Failures count against `proven_client`, or else the address."""
     gate, client, proven = call.auth.gate, proven_client or _address(call), bool(proven_client)
     gate.guesses.check(client, name, trio.current_time(), proven=proven)
-    async with gate.turn(client, proven=proven):
+    # A user's devices and sessions share a rank, so that one user cannot fill the queue with many of them.
+    async with gate.turn(f"user {name}" if proven else client, proven=proven):
         gate.guesses.check(client, name, trio.current_time(), proven=proven)  # earlier turns may have failed
         account = await _read_current(call, name)
         if account is not None and call.audit is not None:  # an unknown name may be a password in the wrong field

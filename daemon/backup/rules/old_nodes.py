@@ -43,7 +43,7 @@ def _old_nodes(state: LedgerState) -> dict[str, Any]:
         "domain_suffixes": wildcard_suffixes(state),
         "had_https": any(record.settings.https_port for record in node_records(state)),
         "had_schedule": SCHEDULE in state.secrets,
-        "api_tokens": sum(not is_browser(token_id) for token_id in state.tokens),
+        "api_tokens": sum(not (is_browser(key) or token.is_session) for key, token in state.tokens.items()),
     }
 
 

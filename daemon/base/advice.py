@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+MISSING_COPIES = "missing-copies"
+"""The code of an alert. It is here because the SQL shards name it in their warnings."""
+
 
 class Symptom(str):
     """A status warning that says which absent nodes cause it, so that `status` can show it under them."""

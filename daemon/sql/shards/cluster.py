@@ -13,12 +13,11 @@ from consensus.fsm.encrypted_sqlite import translate_errors
 from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.leader_duties import GossipStatus
 from consensus.ledger.records import PART_TIME_LEVEL, Member, MemberStatus
-from daemon.base.advice import symptom
+from daemon.base.advice import MISSING_COPIES, symptom
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
 from daemon.cluster.rationing import is_rationed
 from daemon.cluster.stop_report import StopReport
-from daemon.monitoring.alerts.findings import MISSING_COPIES
 from daemon.sql.shards.calls import ShardCalls
 from mesh.errors import FreecloudError, RefusedError
 from mesh.names import NodeId

@@ -89,7 +89,7 @@ def test_the_command_reads_dockerfile_as_the_node_does(value: str) -> None:
     container, keys = parse(text).container, container_keys(text, {}, is_detected=False)
     assert container is not None
     assert (theirs := container.dockerfile) is not None
-    assert dockerfile_of(keys or {}) == (theirs.path, theirs.context, theirs.target, dict(theirs.args))
+    assert dockerfile_of(keys or {}) == (theirs.path, theirs.context, theirs.target, dict(theirs.args), theirs.text)
 
 
 def test_stored_settings_decide_what_is_built_unless_a_manifest_names_the_key() -> None:

@@ -15,6 +15,7 @@ import pytest
 import trio
 
 from consensus.layout.state import Offer
+from consensus.ledger.records import ApiToken
 from daemon.api.app import Api
 from daemon.api.services import Services
 from daemon.config.config import Config
@@ -78,9 +79,7 @@ class Client:
 async def api(folder: Path) -> AsyncIterator[Client]:
     files, ledger, keys = fake_files(folder)
     text, token_id, secret_hash = make_token(b"certificate")
-    ledger.state.tokens[token_id] = SimpleNamespace(
-        token_id=token_id, name="ci", secret_hash=secret_hash, scopes=("data",), expires_ms=HOUR
-    )
+    ledger.state.tokens[token_id] = ApiToken(token_id, "ci", secret_hash, ("data",), 0, HOUR)
     services = SimpleNamespace(
         config=Config(home=folder, name="n1"),
         addresses={"http": "127.0.0.1:6780"},

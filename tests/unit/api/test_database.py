@@ -15,6 +15,7 @@ import httpx
 import pytest
 import trio
 
+from consensus.ledger.records import ApiToken
 from daemon.api.app import Api
 from daemon.api.services import Services
 from daemon.api.sql.database import ARROW
@@ -46,9 +47,7 @@ class Asked:
 @asynccontextmanager
 async def api(folder: Path, *scopes: str) -> AsyncIterator[Asked]:
     text, token_id, secret_hash = make_token(b"certificate")
-    token = SimpleNamespace(
-        token_id=token_id, name="ci", secret_hash=secret_hash, scopes=scopes or ("data",), expires_ms=HOUR
-    )
+    token = ApiToken(token_id, "ci", secret_hash, scopes or ("data",), 0, HOUR)
     home = Home(folder)
     home.sql.mkdir()
     services = SimpleNamespace(

@@ -51,7 +51,7 @@ def list_tokens(options: argparse.Namespace) -> int:
     rows = [
         [
             token["id"],
-            token["name"],
+            token["name"] + (f" (user {token['user']})" if "user" in token else ""),
             f"app {token['app']}" if "app" in token else " ".join(token["scopes"]),
             token["created_at"],
             token["expires_at"],

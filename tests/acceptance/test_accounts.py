@@ -72,6 +72,7 @@ def test_a_user_signs_in_at_any_node_until_a_reset_or_a_removal(mesh: Cluster) -
     assert choose_password(first, url).status == 200
     token = sign_in(first, "ada").json["token"]
     assert first.run("users", "list").out.splitlines()[1].split()[:5] == ["ada", "admin", "active", "off", "1"]
+    assert "API client (user ada)" in first.run("auth", "tokens", "list").out
     assert first.run("users", "remove", "ada").status == 0
     assert request(first, "GET", "/v1/status", token=token).refusal == ENDED
     log = first.run("audit", "--json").out

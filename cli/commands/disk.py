@@ -23,7 +23,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     common(parser, show, "freecloud disk")
     summary = "delete the caches and images that no rollback needs"
     pruning = verb(place, "prune", summary, prune, "freecloud disk prune")
-    about(pruning, "--only", "node", metavar="NAME", help="delete only this node's caches")
+    about(pruning, "--only", "node", metavar="NAME", help="delete only this node's caches, and all unused images")
     for action in pruning._actions:
         action.default = argparse.SUPPRESS  # keeps the value of a flag in front of the subcommand
     pruning.add_argument("--all", action="store_true", help="also delete what a rollback to an older release may need")

@@ -269,6 +269,7 @@ NEVER_MET = {
     "ImageRelease",
     "Job",
     "Keepalived",
+    "LevelHold",
     "LockedPackage",
     "LostObject",
     "Observed",

@@ -11,7 +11,7 @@ from pathlib import Path
 from packaging.requirements import Requirement
 
 from tests.e2e.cluster import Daemon
-from tests.e2e.wheel import _pip
+from tests.e2e.wheel import pip
 from tests.tools.python_sdk import SDK
 
 WITH_TLS = ("--http", "0.0.0.0:0")
@@ -25,11 +25,11 @@ def install_sdk(folder: Path) -> Path:
     """
     source, environment = folder / "source", folder / "venv"
     shutil.copytree(SDK, source, ignore=shutil.ignore_patterns("__pycache__", "build", "*.egg-info"))
-    _pip("wheel", "--no-build-isolation", "--no-deps", "--no-index", "--wheel-dir", str(folder), str(source))
+    pip("wheel", "--no-build-isolation", "--no-deps", "--no-index", "--wheel-dir", str(folder), str(source))
     shutil.rmtree(source)
     venv.create(environment, symlinks=True)
     python, (wheel,) = environment / "bin" / "python", folder.glob("*.whl")
-    _pip("--python", str(python), "install", "--no-deps", "--no-index", str(wheel))
+    pip("--python", str(python), "install", "--no-deps", "--no-index", str(wheel))
     packages = packages_of(python)
     pending, copied = [*metadata.distributions(path=[str(packages)])], set()
     while pending:

@@ -18,7 +18,7 @@ PARSERS = {"scheduler/services/shim_server.py": "ShimServer _receive"}
 def parse(raw: bytes) -> None:
     for operation in ("find", "knock", "carry", "visit"):
         with suppress(ProtocolError):
-            _, app, port = _parse(raw[:REQUEST_BYTES_MAX], operation)
+            _, app, port, _ = _parse(raw[:REQUEST_BYTES_MAX], operation)
             assert app and port >= 0
     for cls in HEADERS:
         with suppress(ProtocolError, UpgradeNeeded):

@@ -17,8 +17,9 @@ from freecloud._async.session import AsyncSession
 from freecloud._async.streams import run_operation
 from freecloud._bodies import FileBody
 from freecloud._project import add_texts, detection_request, local_errors, locate
-from freecloud._request import OPERATION_S, UNPERFORMED, Request
+from freecloud._request import OPERATION_S, Request
 from freecloud._runtime import async_run_blocking
+from freecloud._shared.client import UNPERFORMED
 from freecloud._shared.container_manifest import container_keys
 from freecloud._shared.deploy_request import commit_fields
 from freecloud._shared.deployed_app import URL, foreign_origin, names_external_database, stored_variables

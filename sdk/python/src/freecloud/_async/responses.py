@@ -10,8 +10,8 @@ from typing import Any, Generic, Self, TypeVar
 import httpx
 
 from freecloud._addresses import Address
-from freecloud._request import UNPERFORMED, Request, reason
-from freecloud._shared.client import ANSWER_BYTES_MAX, LINE_BYTES_MAX
+from freecloud._request import Request, reason
+from freecloud._shared.client import ANSWER_BYTES_MAX, LINE_BYTES_MAX, UNPERFORMED
 from freecloud.errors import (
     FreecloudError,
     LimitError,

@@ -15,8 +15,9 @@ from freecloud import _output
 from freecloud._addresses import Address, route
 from freecloud._bodies import FileBody
 from freecloud._project import add_texts, detection_request, local_errors, locate
-from freecloud._request import OPERATION_S, UNPERFORMED, Request
+from freecloud._request import OPERATION_S, Request
 from freecloud._runtime import run_blocking
+from freecloud._shared.client import UNPERFORMED
 from freecloud._shared.container_manifest import container_keys
 from freecloud._shared.deploy_request import commit_fields
 from freecloud._shared.deployed_app import URL, foreign_origin, names_external_database, stored_variables

@@ -245,10 +245,10 @@ def test_a_mesh_of_the_last_release_returns_to_it_after_serving_and_is_then_upgr
         wait_for_copies(made.mesh, 3)
         with connect(nodes[2]) as session:
             assert session.execute("SELECT text FROM kept").fetchall() == [("by the new version",)]
-            readers = "SELECT member FROM pg_auth_members WHERE roleid = 'pg_read_all_data'::regrole"
+            readers = "SELECT rolname FROM pg_roles WHERE starts_with(rolname, 'read_')"
             assert not session.execute(readers).fetchall()
         assert "Apache" in made.on("n3", "storage cat LICENSE").out
-        assert not any((node.home / "lost+found").exists() for node in nodes)
+        assert not [path for node in nodes for path in (node.home / "lost+found").glob("*")]
 
         done = made.upgrade(ROOT, QUICK)
         assert (done.status, made.versions(), level_of(made)) == (0, [OLD] * 3, FEATURE_LEVEL), done

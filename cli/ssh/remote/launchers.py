@@ -15,6 +15,7 @@ from cli.ssh.remote.daemons import systemctl
 from cli.ssh.remote.node import write_private
 
 HEADER = "#!/bin/sh\n# Written by `freecloud"
+UPGRADED = f"{HEADER} upgrade`.\n"
 SCRIPT_BYTES_MAX = 8192
 
 _PYTHON = re.compile(r'^(Exec\w+=[-:+!]*)(?:"(?:\\.|[^"\\])*"|\S+)(?= (?:-P )?-m cli\.)', re.MULTILINE)
@@ -27,7 +28,7 @@ Edits = dict[str, tuple[str, str]]
 def launcher(python: str, previous: str = "") -> str:
     """Return a script that runs freecloud with this Python. It keeps a previous launcher's default state directory."""
     kept = [line for line in previous.splitlines(keepends=True) if "export FREECLOUD_HOME=" in line]
-    return f'{HEADER} upgrade`.\n{"".join(kept)}exec {shlex.quote(python)} -P -m cli.main "$@"\n'
+    return f'{UPGRADED}{"".join(kept)}exec {shlex.quote(python)} -P -m cli.main "$@"\n'
 
 
 def command_edits(known: Iterable[str], link: Path, python: str, releases: Path) -> tuple[Edits, list[str]]:

@@ -17,7 +17,7 @@ from typing import Any
 from cli.ssh.remote.checks import problems, working_parts
 from cli.ssh.remote.daemons import Daemon, Start, systemctl
 from cli.ssh.remote.installation import Installation
-from cli.ssh.remote.launchers import apply, command_edits, revert, unit_edits, without_checkouts
+from cli.ssh.remote.launchers import UPGRADED, apply, command_edits, revert, unit_edits, without_checkouts
 from cli.ssh.remote.node import SECRET_LOST, write_private
 from cli.ssh.remote.processes import Failure, cause, run
 
@@ -201,7 +201,7 @@ def prune(installation: Installation) -> None:
             (folder / "build").unlink(missing_ok=True)  # an interrupted deletion must not look like an installation
             shutil.rmtree(folder)
     first = installation.current  # from `nodes add --ssh`; its command stays, and leads to the new version
-    is_replaced = installation.command.is_file() and str(installation.releases) in installation.command.read_text()
+    is_replaced = installation.command.is_file() and installation.command.read_text().startswith(UPGRADED)
     is_ours = (first / "build").is_file() and (first / "lib").is_dir()
     if is_ours and is_replaced and not _is_needed(installation, first):
         (first / "build").write_text("pruned")

@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 from cli.meshes.store import Endpoint
 from daemon.client import CONNECT_TIMEOUT_S, LOOPBACK, PROOF_BYTES_MAX, PROOF_S, TOKEN, is_proof, unchecked_tls
 from mesh.errors import UnreachableError, UsageError
+from mesh.security.https_trust import client_context
 
 
 class Connected(http.client.HTTPConnection):
@@ -48,7 +49,7 @@ class Trust:
             return Connected(socket.create_connection((host, port), CONNECT_TIMEOUT_S), host, port)
         if endpoint.domain:
             with socket.create_connection((host, port), CONNECT_TIMEOUT_S) as plain:
-                verified = ssl.create_default_context().wrap_socket(plain, server_hostname=endpoint.domain)
+                verified = client_context().wrap_socket(plain, server_hostname=endpoint.domain)
             return Connected(verified, endpoint.domain, port)
         connection, certificate = connect_unchecked(host, port)
         if (pin := hashlib.sha256(certificate).hexdigest()) in self._pins:

@@ -44,7 +44,7 @@ class Senders:
 
         headers = {"content-length": f"{pieces * len(PIECE):05000}"} if announced else {}
         services = SimpleNamespace(config=SimpleNamespace(limits=LIMITS))
-        request = cast(Any, SimpleNamespace(stream=stream, headers=headers))
+        request = cast(Any, SimpleNamespace(stream=stream, headers=headers, scope={}))
         call = Call(cast(Any, services), who, request, self.bodies, cast(Any, None))
         assert await json_of(call, schema(())) == {}
 

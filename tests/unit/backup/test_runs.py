@@ -21,6 +21,7 @@ from daemon.backup.schedule.records import Record, Schedule, Success
 from daemon.backup.schedule.timing import NEVER_MS, finished
 from daemon.monitoring.alerts import rules
 from daemon.monitoring.alerts.findings import Observation
+from daemon.version import FEATURE_LEVEL
 from mesh.errors import FailedError
 
 KEY = ArchiveKey(bytes(16), 65536, 3, bytes(32))
@@ -65,6 +66,7 @@ def runs(tmp_path, monkeypatch):
     monkeypatch.setattr(sections, "load", lambda name: made)
     monkeypatch.setattr(operations, "mesh_id", lambda client: "aaaaaaaa1111")
     monkeypatch.setattr(operations, "mesh_level", lambda client: operations.LEVEL)
+    monkeypatch.setattr(operations, "archive_level", lambda client: FEATURE_LEVEL)
     monkeypatch.setattr(child, "time", SimpleNamespace(time=lambda: next(clock), monotonic=lambda: 0.0))
     return made
 

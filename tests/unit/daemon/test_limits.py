@@ -10,7 +10,7 @@ from consensus.replica.group_effects import GroupConfig
 from daemon.config.limits import LIMITS, OLD_NAMES, NodeLimits, limits_of
 from daemon.config.mesh_limits import for_handshakes, for_links
 from daemon.config.raft_limits import for_ledger
-from daemon.config.serving_limits import for_archives, for_ingress, for_replicas, hit_in_ingress
+from daemon.config.serving_limits import OBJECT_BYTES_MAX, for_archives, for_ingress, for_replicas, hit_in_ingress
 from daemon.local.events import EventLog
 from mesh.errors import UsageError
 from mesh.link.mux_events import MuxConfig
@@ -24,7 +24,11 @@ from scheduler.runtimes.runtime import NodeAppLimits
 @pytest.mark.parametrize(
     ("make", "default", "prefixes"),
     [
-        (for_ingress, IngressConfig(), ("http_", "websocket_", "ingress_", "connections", "reserved_")),
+        (
+            for_ingress,
+            IngressConfig(api_body_bytes_max=OBJECT_BYTES_MAX),
+            ("http_", "websocket_", "ingress_", "connections", "reserved_"),
+        ),
         (for_archives, Limits(), ("archive_",)),
         (for_replicas, NodeAppLimits(), ("app_",)),
         (for_handshakes, HandshakeLimits(), ("handshake",)),

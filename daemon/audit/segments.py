@@ -4,16 +4,22 @@ Only one run of one node adds entries to a segment, and only at its end. Every c
 original, and nodes merge their logs by comparing sizes. That needs no leader, so the log also works without a quorum.
 
 A name is `PART-STAMP-RANDOM.jsonl`. All nodes delete a part's segments in the order of their stamps.
+
+Entries name buckets and files, so each node encrypts its copies with a key of its own. The stream cipher keeps sizes
+and offsets. A file's name ends with a digest of that key, so that a node with a new identity ignores the old files.
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 import secrets
 import threading
 from collections.abc import Iterable
 from pathlib import Path
+
+from nacl.secret import SecretBox
 
 from daemon.audit.entries import ADMINS, ANONYMOUS, DATA, DENIED, OTHERS, SCHEMA
 from daemon.base.clock import wall_ms
@@ -36,8 +42,9 @@ NAME = re.compile(rf"({'|'.join(PART_BYTES)})-[0-9a-f]{{12}}-[0-9a-f]{{12}}\.jso
 class Segments:
     """The segments on this node. Its methods block, may be called from any thread, and raise OSError."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, folder: Path, key: bytes) -> None:
+        self._folder, self._box = folder, SecretBox(key)
+        self._suffix = f".{hashlib.blake2b(key=key, digest_size=4).hexdigest()}"
         self._lock = threading.Lock()
         self._sizes: dict[str, int] | None = None
         self._open: dict[str, str] = {}  # by part: the segment to which this run adds
@@ -49,9 +56,9 @@ class Segments:
     def read(self, name: str, offset: int = 0) -> bytes:
         """Return a segment from this offset on, or nothing if it has been deleted."""
         try:
-            with (self._folder / name).open("rb") as file:
+            with self._path(name).open("rb") as file:
                 file.seek(offset)
-                return file.read(SEGMENT_BYTES_MAX)
+                return self._cipher(name, offset, file.read(SEGMENT_BYTES_MAX))
         except FileNotFoundError:
             return b""
 
@@ -84,19 +91,28 @@ class Segments:
                 return offset + len(content)
             return size
 
+    def _path(self, name: str) -> Path:
+        return self._folder / f"{name}{self._suffix}"
+
+    def _cipher(self, name: str, offset: int, content: bytes) -> bytes:
+        """Encrypt or decrypt a piece of a segment with XSalsa20. An offset never gets other content."""
+        nonce = hashlib.blake2b(name.encode(), digest_size=SecretBox.NONCE_SIZE).digest()
+        return self._box.encrypt(bytes(offset) + content, nonce).ciphertext[SecretBox.MACBYTES + offset :]
+
     def _listed(self) -> dict[str, int]:
         if self._sizes is None:
             paths = self._folder.iterdir() if self._folder.exists() else ()
-            self._sizes = {path.name: path.stat().st_size for path in paths if NAME.fullmatch(path.name)}
+            own = (path for path in paths if path.suffix == self._suffix and NAME.fullmatch(path.stem))
+            self._sizes = {path.stem: path.stat().st_size for path in own}
         return self._sizes
 
     def _append(self, name: str, content: bytes) -> None:
         sizes, self._sizes = self._listed(), None  # after an error, only the disk knows them
         self._folder.mkdir(mode=0o700, exist_ok=True)
-        with (self._folder / name).open("ab") as file:
+        with self._path(name).open("ab") as file:
             if file.tell() != sizes.get(name, 0):
                 raise OSError(0, f"another program has changed {name}")
-            file.write(content)
+            file.write(self._cipher(name, file.tell(), content))
             file.flush()
             os.fsync(file.fileno())
         if name not in sizes:
@@ -120,7 +136,7 @@ class Segments:
     def _trim(self, part: str) -> None:
         sizes, kept = self._listed(), self._newest(part, PART_BYTES[part])
         for name in [name for name in sizes if name.startswith(part) and name not in kept]:
-            (self._folder / name).unlink(missing_ok=True)
+            self._path(name).unlink(missing_ok=True)
             del sizes[name]
 
 

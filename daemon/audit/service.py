@@ -36,7 +36,7 @@ class AuditLog:
     def __init__(self, core: NodeCore, exports: Exports, server: RpcServer) -> None:
         self._core = core
         self._exports = exports
-        self.segments = Segments(core.home.root / FOLDER)
+        self.segments = Segments(core.home.root / FOLDER, core.identity.derive_key("audit log"))
         self.copies = Copies(core, self.segments, server)
         self._folding = Folding()
         self._running: dict[int, tuple[float, Entry]] = {}  # by identity, each with the time to write it as started

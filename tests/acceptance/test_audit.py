@@ -12,9 +12,11 @@ from urllib.parse import unquote
 import httpx
 import pytest
 
+from daemon.audit.segments import Segments
 from daemon.client import Client, connect
 from daemon.client_websocket import open_websocket
 from mesh.errors import FreecloudError
+from mesh.security.identity import load_identity
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.otlp import OtlpDouble
 from tests.tools.backup_homes import run
@@ -69,8 +71,9 @@ def test_changes_are_named_and_outlive_their_node(tmp_path: Path) -> None:
             ("POST /v1/invites", "", "refused"),
         ]
         assert {(each["node"], each["address"]) for each in entries} == {(second.name, "127.0.0.1")}
-        stored = "".join(path.read_text() for path in (first.home / "audit").iterdir())
-        assert SECRET not in stored and token.split("_")[2] not in stored
+        segments = Segments(first.home / "audit", load_identity(first.home / "identity").derive_key("audit log"))
+        stored = b"".join(map(segments.read, segments.sizes())).decode()
+        assert second.name in stored and SECRET not in stored and token.split("_")[2] not in stored
 
 
 @pytest.mark.nightly

@@ -36,7 +36,7 @@ class Node:
             config=Config(home=home, name="n1"),
             home=Home(home),
             addresses={"http": "127.0.0.1:6780"},
-            identity=SimpleNamespace(node_id="n1"),
+            identity=SimpleNamespace(node_id="n1", derive_key=lambda purpose: bytes(32)),
             ledger=SimpleNamespace(leader="n1", state=state),
             refusals=Refusals(lambda kind, text: None),
             headroom=SimpleNamespace(check_addition=lambda: None),

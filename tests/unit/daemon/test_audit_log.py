@@ -12,6 +12,8 @@ from daemon.audit.segments import MIB, PART_BYTES, Segments
 from daemon.audit.statements import Statements
 from mesh.errors import UsageError
 
+KEY = bytes(range(32))
+
 
 def entry_of(part=ADMINS, at_ms=1000, **fields):
     entry = Entry(at_ms, part, "change", "token 'ci'", "", "0a1b2c3d", "192.0.2.1", "PUT /v1/x", "Put")
@@ -25,7 +27,7 @@ def line_of(at_ms, **fields):
 
 
 def test_a_full_part_loses_its_oldest_entries_and_displaces_no_other(tmp_path):
-    store = Segments(tmp_path)
+    store = Segments(tmp_path, KEY)
     store.add(ADMINS, [line_of(1, target="kept")])
     store.add(ANONYMOUS, [line_of(at_ms) for at_ms in range(2, 10_000)])
     assert MIB / 2 < sum(path.stat().st_size for path in tmp_path.glob("anonymous-*")) <= PART_BYTES[ANONYMOUS]
@@ -35,15 +37,15 @@ def test_a_full_part_loses_its_oldest_entries_and_displaces_no_other(tmp_path):
 
 
 def test_a_node_whose_clock_is_behind_keeps_its_new_entries(tmp_path, monkeypatch):
-    Segments(tmp_path).add(ANONYMOUS, [line_of(at_ms) for at_ms in range(2, 10_000)])
+    Segments(tmp_path, KEY).add(ANONYMOUS, [line_of(at_ms) for at_ms in range(2, 10_000)])
     monkeypatch.setattr(segments_module, "wall_ms", lambda: 1)
-    store = Segments(tmp_path)
+    store = Segments(tmp_path, KEY)
     store.add(ANONYMOUS, [line_of(1, target="late") for _ in range(1_000)])
     assert search(store, Filter(words=("late",)), 1)[0]
 
 
 def test_copies_merge_in_any_order_and_leave_no_gap(tmp_path):
-    source, copy = Segments(tmp_path / "a"), Segments(tmp_path / "b")
+    source, copy = Segments(tmp_path / "a", KEY), Segments(tmp_path / "b", KEY[::-1])
     (name,) = source.add(ADMINS, [line_of(1), line_of(2)])
     content = source.read(name)
     assert copy.merge(name, 100, content[100:]) == 0
@@ -56,7 +58,7 @@ def test_copies_merge_in_any_order_and_leave_no_gap(tmp_path):
 
 
 def test_search_pages_prefers_the_outcome_and_counts_damage(tmp_path):
-    store = Segments(tmp_path)
+    store = Segments(tmp_path, KEY)
     store.add(ADMINS, [line_of(1, outcome="started"), b"\0\0\n", line_of(3), line_of(4, who="user 'Zoë'")])
     store.add(OTHERS, [line_of(2), line_of(1, outcome="failed")])
     newest, _ = search(store, Filter(), 2)
@@ -109,3 +111,10 @@ def test_the_kind_of_statement(text, tags, statement, part):
     for tag in tags:
         statements.add_tag(tag)
     assert (entry.details, entry.part) == ({"statement": statement}, part)
+
+
+def test_the_files_show_no_name_and_are_ignored_under_another_key(tmp_path):
+    Segments(tmp_path, KEY).add(ADMINS, [line_of(1, target="holiday.jpg")])
+    assert [b"holiday" in path.read_bytes() for path in tmp_path.iterdir()] == [False]
+    assert search(Segments(tmp_path, KEY), Filter(), 9)[0][0]["target"] == "holiday.jpg"
+    assert not Segments(tmp_path, KEY[::-1]).sizes()

@@ -21,7 +21,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "up": ("cli.commands.up", "start this node, creating a new mesh on first use"),
     "down": ("cli.commands.down", "move this node's apps to other nodes and stop it"),
     "service": ("cli.service.commands", "run this node as a systemd service"),
-    "upgrade": ("cli.upgrade.commands", "upgrade the nodes one at a time, and return them if that fails"),
+    "upgrade": ("cli.upgrade.commands", "upgrade the nodes in turn, and undo that if it fails"),
     "invite": ("cli.commands.invite", "create a token that lets machines join the mesh"),
     "join": ("cli.commands.up", "join a mesh with an invite token and start this node"),
     "nodes": ("cli.commands.nodes", "manage the nodes of the mesh"),

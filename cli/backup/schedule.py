@@ -26,7 +26,8 @@ SET_S, LIST_S, POLL_S = 90.0, 45.0, 0.5
 CA_CHARS_MAX = 16 * 1024
 INCREMENTAL_LEVEL = 30
 
-SET_EXAMPLE = r"""freecloud backup schedule set /mnt/backups --every 24h \
+SET_EXAMPLE = r"""freecloud backup schedule set /mnt/backups --every 24h
+  freecloud backup schedule set /mnt/backups --every 24h \
     --incremental --keep-weekly 4 --keep-monthly 12
   freecloud backup schedule set s3://backups/home/ \
     --endpoint https://s3.example.com \

@@ -19,7 +19,9 @@ PAGE = 1_000
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     parser.add_argument("words", nargs="*", metavar="WORD", help="show only entries with all these words")
     parser.add_argument("--who", default="", metavar="NAME", help="show only this user or token, by name or id")
-    parser.add_argument("--kind", action="append", choices=KINDS, help="show only this kind; may be repeated")
+    parser.add_argument(
+        "--kind", action="append", choices=KINDS, metavar="KIND", help=f"one of {', '.join(KINDS)} (repeatable)"
+    )
     parser.add_argument("--since", default="", metavar="TIME", help="start at a time in UTC, or an age such as 2h")
     parser.add_argument("-n", "--limit", type=int, default=50, metavar="N", help="show the newest N (default: 50)")
     common(parser, run, "freecloud audit --since 2d")

@@ -33,7 +33,7 @@ LEAVES = [
     if not verbs_of(parser) or words in (("db", "shards"), ("db", "postgres"))
 ]
 
-NEEDS_NO_DAEMON = {"init", "up", "join", "service", "doctor", "demo", "version", "completion"}
+NEEDS_NO_DAEMON = {"init", "up", "join", "service", "doctor", "demo", "version", "completion", "upgrade"}
 """The only commands that do something without a daemon; each of them is tried by itself below or in another file."""
 
 READS_ARCHIVES = {("backup", "verify"), ("backup", "list"), ("backup", "extract"), ("backup", "remove")}

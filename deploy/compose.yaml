@@ -1,4 +1,4 @@
-# A three-node mesh on one machine. docs/guides/containers.md is the guide.
+# A three-node mesh on one machine. docs/guides/nodes-in-containers.md is the guide.
 #
 #   docker compose up --detach --wait
 #   docker compose exec node1 freecloud dashboard --print

@@ -1,4 +1,4 @@
-"""The identifying codes of SQL resource limits (docs/reference/limits.md), and the error hints that carry them.
+"""The codes of SQL resource limits (docs/reference/resource-limits.md), and the error hints that carry them.
 
 Clients depend on the SQLSTATE and sometimes on PostgreSQL's message, so the limit's code goes in the hint. The hint
 also arrives unchanged from the worker process for slow statements. Errors are counted by that code when they are sent

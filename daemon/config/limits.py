@@ -1,4 +1,4 @@
-"""The limits that an owner may set: `[limits]` in freecloud.toml, each with its default (docs/reference/limits.md)."""
+"""The settings under `[limits]` in freecloud.toml, with their defaults (docs/reference/resource-limits.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-# Set the image below, create the Secret freecloud-join, then run `kubectl apply -k`. docs/guides/containers.md is the guide.
+# Set the image below, create the Secret freecloud-join, then run `kubectl apply -k`. docs/guides/nodes-in-containers.md is the guide.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,9 +1,9 @@
-"""The examples of docs/guides/client.md."""
+"""The examples of docs/guides/sdks.md."""
 
 import re
 from pathlib import Path
 
-_SDKS, _OTHERS = (Path(__file__).parents[2] / "docs/guides/client.md").read_text().split("\n## Other languages\n")
+_SDKS, _OTHERS = (Path(__file__).parents[2] / "docs/guides/sdks.md").read_text().split("\n## Other languages\n")
 
 
 def sdk_examples(language: str) -> str:

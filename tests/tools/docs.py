@@ -32,7 +32,7 @@ def operations() -> str:
     rows = ["| Method | Path | Scope | Description | Response |", "|---|---|---|---|---|"]
     for op in OPERATIONS:
         query = "?" * bool(op.query["properties"]) + "&".join(op.query["properties"])
-        answer = f"[{op.answer.__name__}](documents.md#{op.answer.__name__.lower()})"
+        answer = f"[{op.answer.__name__}](response-schemas.md#{op.answer.__name__.lower()})"
         answer = "text" if op.media_type == "text/plain" else answer
         lines = "stream of " * (op.media_type == LINES)
         rows.append(f"| {op.method} | `{op.template}{query}` | {op.scope} | {op.summary} | {lines}{answer} |")
@@ -66,14 +66,14 @@ def abilities() -> str:
     return sql_page.abilities()
 
 
-DOCUMENTS = "docs/reference/documents.md"
+DOCUMENTS = "docs/reference/response-schemas.md"
 
 FUNCTIONS = "query/functions/index.tsv"
 
 GENERATED = {
     "docs/reference/cli.md": ("commands", commands),
     "docs/reference/api.md": ("operations", operations),
-    "docs/reference/methods.md": ("methods", methods),
+    "docs/reference/rpc-methods.md": ("methods", methods),
     "docs/reference/sql-compatibility.md": ("abilities", abilities),
     DOCUMENTS: ("documents", documents),
 }

@@ -1,4 +1,4 @@
-"""The generated part of docs/reference/documents.md: each document with its fields from the API's schemas.
+"""The generated part of docs/reference/response-schemas.md: each document with its fields from the API's schemas.
 
 It is also the record of what programs rely on: a field that stands there may not go away or change its type unseen.
 """

@@ -1,4 +1,4 @@
-"""Checks the settings, defaults, codes and metrics in docs/reference/limits.md, and that each limit has a test."""
+"""Checks the settings, defaults, codes and metrics in docs/reference/resource-limits.md, and their tests."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from daemon.config.limits import LIMITS, NodeLimits
 from daemon.documents.status import RefusalKind, Status
 
 ROOT = Path(__file__).resolve().parents[2]
-LINES = (ROOT / "docs/reference/limits.md").read_text().splitlines()
+LINES = (ROOT / "docs/reference/resource-limits.md").read_text().splitlines()
 ROWS = [
     [cell.strip() for cell in line.split("|")[1:-1]]
     for line in LINES

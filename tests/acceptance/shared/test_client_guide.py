@@ -1,4 +1,4 @@
-"""The examples of docs/guides/client.md, run as written against a real node."""
+"""The examples of docs/guides/sdks.md, run as written against a real node."""
 
 import json
 import os

@@ -21,7 +21,7 @@ from tests.e2e.file_clients import BUCKETS, Filer
 from tests.e2e.inserter import Inserter
 from tests.e2e.steady import MIXED, copy_with
 from tests.e2e.steady_client import Shot, SteadyClient
-from tests.old_versions import RELEASED, SECOND_RELEASE
+from tests.old_versions import RELEASED, SECOND_RELEASE, THIRD_RELEASE
 from tests.tools.deploy_homes import APP, check_pending_secrets, deploy_word
 
 pytestmark = [pytest.mark.nightly, pytest.mark.deadline(900)]
@@ -44,9 +44,9 @@ def wait_for_writes(inserters: Sequence[Inserter], filers: Sequence[Filer]) -> N
     wait_until("more uploads", lambda: sum(each.changes for each in filers) > changes + 10, limit_s=120)
 
 
-def check_progress(new: Sequence[Daemon], old: Sequence[Daemon], level: int) -> None:
+def check_progress(new: Sequence[Daemon], old: Sequence[Daemon], version: str, level: int) -> None:
     """Check what both versions of the command print about both versions of the daemon."""
-    waiting, former = [node.name for node in old], f"0.1.0 (level {level})"
+    waiting, former = [node.name for node in old], f"{version} (level {level})"
     expected = {"feature_level": level, "target_level": FEATURE_LEVEL, "waiting_for": waiting, "outdated": []}
     for node in new:
         wait_until("the upgrade is shown", lambda node=node: node.status()["upgrade"] == expected)
@@ -60,15 +60,20 @@ def check_progress(new: Sequence[Daemon], old: Sequence[Daemon], level: int) -> 
     warning = "runs an older daemon" if level == 12 else f"runs {former}"  # the first release reports no level
     assert f"the mesh is at feature level {level}" in done.out and warning in done.err, done
     listed = freecloud("nodes", "list", "-v", home=old[0].home).out
-    assert (listed.count("0.1.0"), listed.count(VERSION)) == (len(old), len(new)), listed
+    versions = Counter([version] * len(old) + [VERSION] * len(new))
+    assert {each: listed.count(each) for each in versions} == versions, listed
     for words in (("status",), ("nodes", "list"), ("nodes", "show", old[0].name)):
         for node in (new[0], old[0]):
             done = freecloud(*words, home=node.home, extra=old[0].environment)
             assert done.status == 0, done
 
 
-@pytest.mark.parametrize(("commit", "level"), [(RELEASED, 12), (SECOND_RELEASE, 21)], ids=["first", "second"])
-def test_a_rolling_upgrade_under_load_loses_nothing_and_shows_its_progress(mesh, tmp_path, commit, level):
+@pytest.mark.parametrize(
+    ("commit", "version", "level"),
+    [(RELEASED, "0.1.0", 12), (SECOND_RELEASE, "0.1.0", 21), (THIRD_RELEASE, "0.2.0", 29)],
+    ids=["first", "second", "third"],
+)
+def test_a_rolling_upgrade_under_load_loses_nothing_and_shows_its_progress(mesh, tmp_path, commit, version, level):
     use_released_version(mesh, tmp_path, commit)
     nodes = mesh.start(3)
     mesh.wait_voters()
@@ -91,7 +96,7 @@ def test_a_rolling_upgrade_under_load_loses_nothing_and_shows_its_progress(mesh,
                 wait_until("every node is alive", lambda: all(mesh.alive(each) == 3 for each in nodes))
                 wait_for_writes(inserters, filers)
                 if count < len(nodes):
-                    check_progress(nodes[:count], nodes[count:], level)
+                    check_progress(nodes[:count], nodes[count:], version, level)
                 else:
                     wait_until("the upgrade is over", lambda: all(each.status()["upgrade"] is None for each in nodes))
                     wait_for_writes(inserters, filers)
@@ -129,3 +134,26 @@ def test_values_become_pending_once_every_node_is_upgraded(mesh: Cluster, tmp_pa
     assert "stay pending" in deploy_word(second, tmp_path, "wrong")
     assert first.run("apps", "restart", APP).status == 0
     check_pending_secrets(first)
+
+
+def test_a_database_backup_of_the_first_release_is_restored(mesh: Cluster, tmp_path: Path) -> None:
+    """That release has no other kind of backup."""
+    use_released_version(mesh, tmp_path, RELEASED)
+    (old,) = mesh.start(1)
+    with connect(old) as connection:
+        connection.execute("CREATE TABLE kept (id serial PRIMARY KEY, name text UNIQUE, price numeric, notes jsonb)")
+        connection.execute("""INSERT INTO kept (name, price, notes) VALUES ('é\n"a"', 1.50, '[1]'), ('', NULL, NULL)""")
+        connection.execute("CREATE VIEW shown AS SELECT id, name, price::text, notes FROM kept")
+    backups = {"script": (), "folder": ("--csv",)}
+    for name, flags in backups.items():
+        done = old.run("db", "backup", str(tmp_path / name), *flags)
+        assert done.status == 0, done
+    upgrade(old)
+    for name in backups:
+        for words in (("query", "DROP TABLE kept CASCADE"), ("restore", str(tmp_path / name))):
+            done = old.run("db", *words)
+            assert done.status == 0, done
+        with connect(old) as connection:
+            rows = connection.execute("SELECT * FROM shown ORDER BY id").fetchall()
+            assert rows == [(1, 'é\n"a"', "1.50", [1]), (2, "", None, None)]
+            assert connection.execute("SELECT nextval('kept_id_seq') > 2").fetchone() == (True,)

@@ -9,7 +9,6 @@ from pathlib import Path
 from tests.e2e.cluster import Cluster, command_environment
 from tests.tools.docs import ROOT
 
-SOURCES = ROOT / "sdk" / "typescript"
 MODULES = ROOT / "dashboard" / "node_modules"
 DEPENDENCIES = ("yaml", "@noble/hashes")
 TLS = ("--http", "0.0.0.0:0")
@@ -34,15 +33,15 @@ def checked(*words: object, cwd: Path, timeout: float = 600, **options) -> str:
     return done.stdout
 
 
-def install(folder: Path) -> Path:
+def install(folder: Path, checkout: Path = ROOT) -> Path:
     """Install the `npm pack` tarball into a new project below `folder`, and return that. No registry is contacted."""
     build, project = folder / "sdk" / "typescript", folder / "project"
-    shutil.copytree(SOURCES, build, ignore=shutil.ignore_patterns("node_modules", "dist"))
+    shutil.copytree(checkout / "sdk" / "typescript", build, ignore=shutil.ignore_patterns("node_modules", "dist"))
     shutil.copy(ROOT / "LICENSE", folder)
     (build / "node_modules").symlink_to(MODULES)
     npm = ("npm", "--offline", "--no-update-notifier", "--cache", folder / "cache")
     if not (build / "src/schema.ts").exists():
-        (build / "openapi.json").write_text(checked(sys.executable, "-m", "tests.tools.openapi", cwd=ROOT))
+        (build / "openapi.json").write_text(checked(sys.executable, "-m", "tests.tools.openapi", cwd=checkout))
         checked(*npm, "run", "types", cwd=build)
     checked(*npm, "pack", "--pack-destination", folder, cwd=build)
     checked(*npm, "pack", "--ignore-scripts", *(MODULES / name for name in DEPENDENCIES), cwd=folder)

@@ -25,6 +25,9 @@ from scheduler.manifest.manifest import AppKind, Guard, Http, Manifest, decode_m
 SERVING = frozenset((MemberState.ALIVE, MemberState.SUSPECT))
 """States in which a node's replicas may be asked; one that is down, left or away is not."""
 
+RESTART_HOLD_S = 10.0
+"""After a node announces a restart, requests that no other replica can serve wait for it for this long."""
+
 
 class RoutingState(AppState, Protocol):
     """The part of the cluster state that routes are built from: apps, assignments, releases and stops."""
@@ -75,6 +78,7 @@ class RouteWatcher:
         self._gossip = gossip
         self._own_reports = own_reports
         self._publish = publish
+        self._restarts: dict[NodeId, float] = {}
         self._woken = trio.Event()
 
     def wake(self) -> None:
@@ -100,9 +104,11 @@ class RouteWatcher:
 
     def table(self) -> RouteTable:
         """The table of this moment."""
+        members = self._gossip.view()
+        self._note_restarts(members)
         nodes = {
             node_id: ReportedReplicas(member.record.replicas, member.state is MemberState.SUSPECT)
-            for node_id, member in self._gossip.view().items()
+            for node_id, member in members.items()
             if member.record is not None and member.state in SERVING
         }
         nodes[self._node_id] = ReportedReplicas(self._own_reports(), suspected=False)
@@ -128,10 +134,18 @@ class RouteWatcher:
         }
         guards = {name: self._route_guard(guard) for name, guard in guards_in_force(state).items()}
         build = partial(build_routes, assignments=state.assignments, nodes=nodes, sleepers=self._sleepers())
+        build = partial(build, restarts=self._restarts)
         with_url = {name: app for name, app in state.apps.items() if (name, app.current) not in services}
         table = build(with_url, workers=workers | services, public=public, scaling=scaling, http=http, guards=guards)
         with_port = build(state.apps, workers=workers, scaling=scaling) if services else table
         return replace(table, endpoints=_endpoints(with_port, state.apps, manifests))
+
+    def _note_restarts(self, members: Mapping[NodeId, MemberView]) -> None:
+        """Keep a restart's time after the node is alive again, because a daemon gossips before it serves its apps."""
+        self._restarts = {node_id: until for node_id, until in self._restarts.items() if node_id in members}
+        for node_id, member in members.items():
+            if member.state is MemberState.AWAY and node_id != self._node_id:
+                self._restarts[node_id] = member.since + RESTART_HOLD_S
 
     def _route_guard(self, guard: Guard) -> RouteGuard:
         digest = password_digest(self._read_password(guard.password)) if guard.password else b""

@@ -8,10 +8,11 @@ node gets no new requests, but may finish those in flight.
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import field
 from enum import Enum
 from functools import lru_cache, partial
+from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
 from consensus.ledger.records import App, Assignment
@@ -71,6 +72,7 @@ class AppRoute:
     http: Http | None = None  # None unless a release sets `sticky` or `http`
     starting: tuple[Target, ...] = ()  # replicas that run, and have not been healthy yet
     guard: RouteGuard | None = None
+    restart_until: float = -inf  # a replica's daemon is restarting, and requests wait for it until this time
 
     def __post_init__(self) -> None:
         if self.guard is not None and self.http is None:
@@ -124,6 +126,7 @@ def build_routes(
     scaling: Mapping[str, Scaling] | None = None,
     http: Mapping[str, Http] | None = None,
     guards: Mapping[str, RouteGuard] | None = None,
+    restarts: Mapping[NodeId, float] | None = None,
 ) -> RouteTable:
     """The table of this moment.
 
@@ -136,6 +139,7 @@ def build_routes(
         scaling: The autoscaled apps that serve HTTP.
         http: The apps that set `sticky` or `http`.
         guards: The apps that have access rules.
+        restarts: For each node that has announced a restart, the time until which requests wait for it.
     """
     reports = {
         (report.replica_id, report.assignment_index, node_id): report
@@ -147,7 +151,7 @@ def build_routes(
         if assignment.app in by_app and (assignment.app, assignment.release) not in workers:
             by_app[assignment.app].append(assignment)
     route = partial(_route, nodes=nodes, reports=reports, sleepers=sleepers, scaling=scaling or {})
-    route = partial(route, http=http or {}, guards=guards or {})
+    route = partial(route, http=http or {}, guards=guards or {}, restarts=restarts or {})
     return RouteTable(
         {name: route(name, placed, is_worker=(name, apps[name].current) in workers) for name, placed in by_app.items()},
         {
@@ -259,13 +263,14 @@ def _asked_by_host(sent: bytes, suffixes: tuple[str, ...]) -> AppMatch | None:
 
 def _route(
     name: str,
-    assignments: Iterable[Assignment],
+    assignments: Sequence[Assignment],
     nodes: Mapping[NodeId, ReportedReplicas],
     reports: Mapping[tuple[str, int, NodeId], ReplicaReport],
     sleepers: Container[NodeId],
     scaling: Mapping[str, Scaling],
     http: Mapping[str, Http],
     guards: Mapping[str, RouteGuard],
+    restarts: Mapping[NodeId, float],
     *,
     is_worker: bool = False,
 ) -> AppRoute:
@@ -303,6 +308,7 @@ def _route(
         http=http.get(name, Http() if name in guards else None),
         starting=tuple(starting),
         guard=guards.get(name),
+        restart_until=max((restarts.get(each.node, -inf) for each in assignments), default=-inf),
     )
 
 

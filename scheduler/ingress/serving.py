@@ -39,6 +39,9 @@ if TYPE_CHECKING:
 SENT_MAX = 3
 """So often is one request sent at most, whatever the reasons."""
 
+RESTART_POLL_S = 0.25
+"""The pause between attempts to reach a daemon that is restarting."""
+
 
 class ProxyRequest(IngressResponder):
     """Proxies one request, and tracks the replicas tried, the retries and the outcome."""
@@ -239,6 +242,8 @@ class ProxyRequest(IngressResponder):
             if self._must_queue(target):
                 target = await self._wait_for_place()
                 patience = trio.current_time() + self._context.config.hold_s
+            if target is None and await self._wait_for_restart():
+                continue
             route = self._route()
             if target is not None or route is None or not (route.coming or route.sleeping) or self._is_busy():
                 return target
@@ -252,6 +257,16 @@ class ProxyRequest(IngressResponder):
                 self._allow_search()
             elif not route.coming or not await self._context.wait_rerouted(patience):
                 return None
+
+    async def _wait_for_restart(self) -> bool:
+        """Wait a moment for a replica whose daemon is restarting. Return whether to look for a replica again."""
+        route, now = self._route(), trio.current_time()
+        if route is None or now >= route.restart_until or self._context.is_holding_max or self._is_busy():
+            return False
+        await self._context.wait_rerouted(min(route.restart_until, now + RESTART_POLL_S))
+        self._tried = []
+        self._allow_search()
+        return True
 
     def _is_busy(self) -> bool:
         """Check, after `_choose` found nothing, whether a replica was skipped because it is full."""

@@ -16,7 +16,7 @@ from gossip.members import MemberState
 from gossip.record import ReplicaHealth, ReplicaReport
 from gossip.view import MemberView
 from mesh.names import NodeId
-from scheduler.ingress.route_watcher import RouteWatcher
+from scheduler.ingress.route_watcher import RESTART_HOLD_S, RouteWatcher
 from scheduler.ingress.routes import RouteTable
 from scheduler.manifest.manifest import AppKind, Manifest, Network, encode_manifest
 from tests.unit.ingress.test_routes import APPS
@@ -89,6 +89,18 @@ async def test_the_table_is_derived_again_whenever_something_is_told() -> None:
         await trio.testing.wait_all_tasks_blocked()
         assert ready() == ["web-2"]
         nursery.cancel_scope.cancel()
+
+
+def test_the_route_remembers_a_restart_after_the_node_is_alive_again() -> None:
+    world = World()
+    world.assign("web-1", OTHER)
+    ledger: Any = SimpleNamespace(state=world.state)
+    watcher = RouteWatcher(ME, ledger, world, tuple, lambda table: None)
+    seen = []
+    for state in (MemberState.DOWN, MemberState.AWAY, MemberState.ALIVE):
+        world.see(OTHER, state, "web-1")
+        seen.append(watcher.table().apps["web"].restart_until)
+    assert seen == [-inf, RESTART_HOLD_S, RESTART_HOLD_S]
 
 
 def test_a_service_has_an_endpoint_and_no_http_route_even_if_it_is_public() -> None:

@@ -233,16 +233,21 @@ def test_a_restart_of_the_daemon_fails_no_get_and_repeats_no_post(
         senders = [sender(stack, host, method) for host in hosts for method in ("GET", "POST")]
         with repeating(*senders, lambda: gets.update([ask(ca, node)[0]])) as advance:
             advance()
+            answered_before = set(posts.copy())
             stop_daemon(node, how)
             assert is_caddy(ca, node)
+            first_after = next(numbers)
             start_daemon(node)
             advance()
     assert set(gets) == {200}
     arrived = Counter(text for host in hosts for text in ask(ca, node, "/posts", host=host)[1])
     assert set(arrived.values()) == {1}
     assert all(text in arrived for text, status in posts.items() if status == 200)
-    failed = [status for status in posts.values() if status != 200]
-    assert failed in ([[]] if how is signal.SIGTERM else [[], [502], [502, 502]]), "only those that a killed daemon had"
+    # A killed daemon's connections close one by one, so one client can lose a POST on each that Caddy kept open.
+    while_stopping = {f"{run} {number}" for number in range(first_after)} - answered_before
+    failed = {text: status for text, status in posts.items() if status != 200}
+    assert failed.keys() <= (while_stopping if how is signal.SIGKILL else set())
+    assert set(failed.values()) <= {502}
     assert wait_for_front(node)["pid"] == caddy
 
 

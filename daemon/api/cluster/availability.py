@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Collection, Mapping, Sequence
 from math import inf
 
@@ -14,6 +13,7 @@ from consensus.raft.quorum import is_quorum
 from daemon.api.cluster.stop_check import check_stop
 from daemon.api.services import Services
 from daemon.base.clock import wall_ms
+from daemon.base.tasks import failed_check
 from daemon.cluster.member_status import live_members, observed
 from daemon.cluster.own_record import INDEX_STEP
 from daemon.cluster.roles import BATTERY, count_absences, suggestion
@@ -23,8 +23,6 @@ from daemon.files.part_time import file_lag
 from mesh.names import NodeId
 from mesh.transports.address import is_url
 
-logger = logging.getLogger(__name__)
-
 POSITION_S = 120.0
 """A connected node that has not pulled the log from this one for so long follows another node."""
 
@@ -32,7 +30,7 @@ POSITION_S = 120.0
 def add_availability(services: Services, status: Status) -> None:
     members, live = services.ledger.state.active_members(), live_members(services)
     if services.ledger.leader is not None:
-        status["tolerance"] = _tolerance(services, members, live)
+        status["tolerance"] = _tolerance(services, members, live, _can_stop(services, status))
     part_time = sorted((member for member in members.values() if member.is_part_time), key=lambda each: each.name)
     if part_time:
         status["part_time"] = [_copy(services, member, member.node_id in live) for member in part_time]
@@ -57,7 +55,7 @@ def needed_nodes(
     return needed
 
 
-def _tolerance(services: Services, members: Mapping[NodeId, Member], live: set[NodeId]) -> Tolerance:
+def _tolerance(services: Services, members: Mapping[NodeId, Member], live: set[NodeId], can_stop: bool) -> Tolerance:
     groups = [services.ledger.configuration, *(each.group.configuration for each in services.groups.hosted.values())]
     relayed: dict[NodeId, list[NodeId]] = {}
     if sum(any(map(is_url, members[node].addresses)) for node in live) < 2:  # another gateway would take over
@@ -71,18 +69,18 @@ def _tolerance(services: Services, members: Mapping[NodeId, Member], live: set[N
         spare += [1] * bool(postgres.server.replicas)
     return {
         "can_lose": sorted(members[node].name for node in live - needed if members[node].trusted),
-        "can_stop": _can_stop(services),
+        "can_stop": can_stop,
         "needs": sorted(members[node].name for node in needed),
         "failures": max(0, min(spare)),
     }
 
 
-def _can_stop(services: Services) -> bool:
-    """Check from memory. A feature that fails must not take `status` with it, and reports the failure as a warning."""
+def _can_stop(services: Services, status: Status) -> bool:
+    """Check from memory. A feature that fails adds a warning, and must not take `status` with it."""
     try:
         return check_stop(services, StopReport(services))["can_stop"]
-    except Exception:
-        logger.debug("cannot check whether this node can stop", exc_info=True)
+    except Exception as error:
+        status["warnings"].append(failed_check("this node for a stop", error))
         return False
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, get_type_hints
 
+from daemon.api.cluster import availability
 from daemon.api.cluster.status import extend_by_features, feature_warnings
 from daemon.api.feature import Feature
 from daemon.api.operations import Call, LazyHandler
@@ -82,3 +83,12 @@ def test_a_feature_that_fails_to_extend_the_status_hides_no_other() -> None:
     (failure,) = status["warnings"]
     assert failure.startswith("cannot check the state of first: AttributeError")
     assert status["second"]
+
+
+def test_a_feature_that_fails_its_stop_check_gives_a_warning(monkeypatch) -> None:
+    monkeypatch.setattr(availability, "StopReport", lambda services: None)
+    monkeypatch.setattr(availability, "check_stop", lambda services, report: services.missing)
+    status: Any = {"warnings": []}
+    assert not availability._can_stop(SimpleNamespace(), status)
+    (failure,) = status["warnings"]
+    assert failure.startswith("cannot check the state of this node for a stop: AttributeError")

@@ -1,10 +1,10 @@
-"""A small part of the reference mesh keeps its data when all nodes lose power, and in a restored mesh."""
+"""The reference mesh keeps its data when all nodes lose power, and in a restored mesh."""
 
 import pytest
 
 from bench.meshes import scratch
 from tests.e2e.leftovers import processes_of
-from tests.e2e.reference import PATIENT, missing, reference_mesh
+from tests.e2e.reference import PATIENT, PROGRAMS, missing, reference_mesh
 from tests.e2e.reference.commands import run
 
 ONLY = ("radicale", "django", "compose")
@@ -40,11 +40,11 @@ def test_the_programs_survive_a_power_cut_and_a_restore():
 
 
 @pytest.mark.soak
-def test_the_programs_are_restored_from_an_incremental_backup():
-    only = ("gitea", "radicale", "compose")
-    if why := missing(only):
+@pytest.mark.deadline(3600)
+def test_all_programs_are_restored_from_an_incremental_backup():
+    if why := missing(PROGRAMS):
         pytest.skip(why)
-    with scratch() as folder, reference_mesh(folder, only=only, environment=PATIENT) as mesh:
+    with scratch() as folder, reference_mesh(folder, environment=PATIENT) as mesh:
         run(mesh.node, "backup", "schedule", "set", mesh.backups, "--cron", "0 3 29 2 *", "--incremental")
         mesh.write_all("before")
         mesh.back_up()
@@ -52,7 +52,7 @@ def test_the_programs_are_restored_from_an_incremental_backup():
         assert mesh.back_up().suffix == ".fcsnapshot"
         print(run(mesh.node, "backup", "list", mesh.backups).out)
 
-        mesh.restore(mesh.backups, count=1)
+        mesh.restore(mesh.backups)
         mesh.wait_until_all_answer()
         mesh.read_all("before")
         mesh.read_all("after")

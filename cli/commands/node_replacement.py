@@ -1,4 +1,4 @@
-"""`freecloud nodes replace`: continue without a node that is gone for good, and invite a machine in its place."""
+"""`freecloud nodes replace`: continue without a node that will not return, and invite a machine in its place."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ INVITE_MS_MAX = 30 * 86_400_000
 
 
 def add_replace_verb(place: Any) -> None:
-    parser = verb(place, "replace", "replace a node that is gone for good", run, "freecloud nodes replace pi")
+    parser = verb(place, "replace", "replace a node that will not return", run, "freecloud nodes replace pi")
     about(parser, "name", "node", help="node name or ID")
     parser.add_argument("--plan", action="store_true", help="only show what would be lost and done")
     parser.add_argument("--gone", action="store_true", help="replace it although it is part-time or was stopped")
@@ -45,7 +45,7 @@ def run(options: argparse.Namespace) -> int:
     if options.plan:
         return 0
     if plan["may_return"] and not options.gone:
-        why, hint = f"{plan['summary']}, so it may return", "if it is gone for good, add --gone"
+        why, hint = f"{plan['summary']}, so it may return", "if it will not return, add --gone"
         raise RefusedError("nothing was changed", why=why, hint=hint, code="member.may-return")
     if not options.yes:
         if not prompts.can_ask():
@@ -78,7 +78,7 @@ def replace_lost(
 
 def name_the_command(name: str, *, may_return: bool = False) -> None:
     command = f"freecloud nodes replace {name}" + " --gone" * may_return
-    output.note(f"{name} is still a member; if it is gone for good, run `{command}`")
+    output.note(f"{name} is still a member; if it will not return, run `{command}`")
 
 
 def _path(node: str) -> str:

@@ -33,7 +33,7 @@ def symptom(text: str, effect: str, nodes: Iterable[str], *alerts: tuple[str, st
 def advice_for_down_node(name: str, *, is_hosted: bool) -> str:
     start = "start it at its provider" if is_hosted else "start it with `freecloud up` on its machine"
     gone = f"freecloud nodes {'remove' if is_hosted else 'replace'} {name}"
-    return f"{start}; if it is running, see `freecloud nodes why {name}`; if it is gone for good, run `{gone}`"
+    return f"{start}; if it is running, see `freecloud nodes why {name}`; if it will not return, run `{gone}`"
 
 
 def advice_for_lost_quorum(missing: str, *, is_moved: bool = False, is_part_time: bool = False) -> str:

@@ -58,7 +58,7 @@ def add_hold(status: Status, home: Path | str) -> None:
         return
     status["hold"], status["node"]["feature_level"] = hold, hold["feature_level"]
     status["warnings"].append(
-        f"an upgrade is unfinished, so this node stays at feature level {hold['feature_level']}; unless it is still "
+        f"an upgrade is unfinished, so this node keeps its previous version's data formats; unless it is still "
         f"running, finish it on {hold['machine']} with `{hold['repeat']}`, or return to {hold['previous_version']} "
         f"with `{hold['undo']}`"
     )

@@ -31,7 +31,7 @@ class RecoveryPlan(TypedDict):
 
 
 class ReplacementPlan(TypedDict):
-    """What replacing a node that is gone for good would lose and do."""
+    """What replacing a node that will not return would lose and do."""
 
     name: str  # Node name
     id: str  # Node id

@@ -186,7 +186,7 @@ def trusted(room: NodeAllocation, wish: PlacementRequest) -> str | None:
 def pinned(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     if (node := wish.manifest.node) in ("", room.member.name):
         return None
-    return f"is not {node}, which {'has the folders of the app' if wish.manifest.folders else 'the app requires'}"
+    return f"is ruled out, because the app {'has its folders on' if wish.manifest.folders else 'is tied to'} {node}"
 
 
 def constraints(room: NodeAllocation, wish: PlacementRequest) -> str | None:

@@ -1,6 +1,6 @@
 """Chooses the node of an app that clients find by that node's address, such as a DNS server. No I/O.
 
-Without a fixed node, a reboot would move the app for good, and its clients would keep asking the old address.
+Without a fixed node, a reboot would move the app permanently, and its clients would keep asking the old address.
 """
 
 from __future__ import annotations

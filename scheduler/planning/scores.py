@@ -41,7 +41,7 @@ def few_replicas(room: NodeAllocation, wish: PlacementRequest) -> float:
 
 
 def has_bundle(room: NodeAllocation, wish: PlacementRequest) -> float:
-    """Rate having the source. That saves nothing for a container, and must not decide where volumes stay for good."""
+    """Rate having the source. That saves nothing for a container, and must not decide the lasting place of volumes."""
     if wish.manifest.container is not None or wish.manifest.volume_app:
         return 0.0
     return 1.0 if wish.bundle[:SHORT_NAME_LENGTH] in room.record.bundles else 0.0

@@ -34,8 +34,8 @@ RECOVER = "`freecloud db postgres recover`"
 
 def _start_or_replace(names: Sequence[str]) -> str:
     if len(names) == 1:
-        return f"start {names[0]}, or if it is gone for good, run `freecloud nodes replace {names[0]}`"
-    return f"start {' or '.join(names)}, or run `freecloud nodes replace NAME` for each that is gone for good"
+        return f"start {names[0]}, or if it will not return, run `freecloud nodes replace {names[0]}`"
+    return f"start {' or '.join(names)}, or run `freecloud nodes replace NAME` for each that will not return"
 
 
 @dataclass(frozen=True, slots=True)
@@ -274,7 +274,7 @@ class Health:
             first = "wait for it" if self._is_coming_up(primary) else f"start {name}"
             hint = f"{first}, or promote the standby without loss by `freecloud nodes drain {name}`"
             if primary.node not in self.reports:
-                hint += f"; if it is gone for good, run `freecloud nodes replace {name}`"
+                hint += f"; if it will not return, run `freecloud nodes replace {name}`"
         elif primary.node not in self.reports:
             hint = _start_or_replace([self.name(primary)])
         elif problem := self.report(primary).problem:

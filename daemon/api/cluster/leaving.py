@@ -224,7 +224,7 @@ def joint_refusal(member: Member, obstacles: Sequence[RefusedError], *, is_gone:
     if is_gone and first.stable_code != "member.quorum":
         flag = " --gone" * (member.is_part_time or is_stopping(member))
         replace = f"run `freecloud nodes replace {member.name}{flag}`, which shows what would be lost"
-        hints = [f"start {member.name}, or if it is gone for good, {replace}", *filter(_is_override, hints)]
+        hints = [f"start {member.name}, or if it will not return, {replace}", *filter(_is_override, hints)]
     overrides = [each for each in hints if _is_override(each)]
     hint = "; ".join([*dict.fromkeys(each for each in hints if each not in overrides), *overrides[-1:]])
     if len(obstacles) == 1:

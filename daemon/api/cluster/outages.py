@@ -109,4 +109,4 @@ def _describe(services: Services, outage: Outage, member: Member, *, is_stopped:
         return
     outage["summary"] = f"node {name} was stopped with `freecloud down`" if is_stopped else f"node {name} is away"
     replace = f"`freecloud nodes replace {name} --gone`"
-    outage["hint"] = f"start it with `freecloud up` on its machine; if it is gone for good, run {replace}"
+    outage["hint"] = f"start it with `freecloud up` on its machine; if it will not return, run {replace}"

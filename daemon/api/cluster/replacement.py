@@ -1,4 +1,4 @@
-"""The routes that replace a node which is gone for good. `daemon.api.replacement` has their code."""
+"""The routes that replace a node which will not return. `daemon.api.replacement` has their code."""
 
 from __future__ import annotations
 

@@ -64,7 +64,7 @@ async def replace_node(call: Call) -> Lines[Replacement]:
     member = await _lost_member(services, call.path("name"))
     what = f"cannot replace {member.name}"
     if (why := _why_it_may_return(services, member)) and not wanted.get("gone"):
-        hint = "if it is gone for good, add --gone"
+        hint = "if it will not return, add --gone"
         raise RefusedError(what, why=f"it {why}, so it may return", hint=hint, code="member.may-return")
     plan = await _plan(services, member, wanted.get("along_with") or ())
     if more := plan.accept.difference(wanted["accept"]):
@@ -81,7 +81,7 @@ async def _lost_member(services: Services, name: str) -> Member:
     try:
         await services.ledger.read_barrier(deadline=change_deadline(services))
     except (NoQuorumError, DeadlineError) as error:
-        hint = "start the other nodes; or if they are gone for good, run `freecloud recover`, which offers this plan"
+        hint = "start the other nodes; or if they will not return, run `freecloud recover`, which offers this plan"
         raise NoQuorumError(what, why="the mesh has no quorum", hint=hint) from error
     member = find_member(services, name)
     if member.replaced_by:

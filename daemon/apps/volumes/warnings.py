@@ -124,7 +124,7 @@ def _node_down(view: ClusterView, record: AppVolumes, gone: str, *, is_needed: b
         return VolumeWarning(NODE_DOWN, app, summary, hint, is_needed)
     if view.members[record.node].status is MemberStatus.REMOVED:
         return VolumeWarning(NODE_DOWN, app, summary, f"{recover} to continue on another node", is_needed)
-    replace_it = f"if it is gone for good, run `freecloud nodes replace {node}`"
+    replace_it = f"if it will not return, run `freecloud nodes replace {node}`"
     hint = f"start {node}, or {replace_it}; to continue only this app on another node, {recover}"
     return VolumeWarning(NODE_DOWN, app, summary, hint, is_needed, node)
 
@@ -164,7 +164,7 @@ def _set_aside(view: ClusterView, leftover: Leftover) -> str:
     node, volume = view.name_of(leftover.node), f"{leftover.app}/{leftover.name}"
     summary = f"{node} keeps a former folder of the volume {volume}, which may have writes that no snapshot has"
     if absence(view, leftover.node):
-        hint = f"it can be saved once {node} is back; if that is gone for good, run `freecloud nodes replace {node}`"
+        hint = f"it can be saved once {node} is back; if that will not return, run `freecloud nodes replace {node}`"
         return symptom(f"{summary}; {hint}", summary, [node])
     return (
         f"{summary}; save it with `freecloud volumes export {target}`, and delete it with "

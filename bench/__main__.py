@@ -21,7 +21,7 @@ def main() -> int:
         print(f"{name.ljust(14)} {CLAIMS[name].text.splitlines()[0]}", flush=True)
     if options.list:
         return 0
-    # Each in a process of its own: none inherits another's memory, priority or children.
+    # Each in a process of its own: none inherits another's memory or children.
     size = ["--full"] if options.full else []
     statuses = [subprocess.run([sys.executable, "-m", f"bench.{name}", *size], cwd=ROOT).returncode for name in names]
     return 1 if any(statuses) else 0

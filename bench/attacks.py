@@ -4,7 +4,7 @@ Two hundred addresses attack one port of a node with default limits (`tests.e2e.
 target app share one CPU; the daemon, a legitimate client and a second app share the other. That client has an ordinary
 address and uses the attacked port: the ingress, the API with a token, or a link between nodes. For the baseline, the
 same attack hits a node of another mesh on the attackers' CPU. A sample is a thousand requests, starting once the attack
-is under way. `bench.attack_timeouts` covers longer attacks.
+is under way.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import os
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -68,11 +68,6 @@ class Stage:
 
 
 def measure(run: Run) -> None:
-    stage_each(run, ATTACKS, compare)
-
-
-def stage_each(run: Run, attacks: Iterable[Attack], play: Callable[[Run, Stage], None]) -> None:
-    """Those of these attacks that are asked for, one after the other, on the same two nodes."""
     cores = sorted(os.sched_getaffinity(0))
     if len(cores) < 2:
         raise NotMeasuredError("one core is for the attackers, another for those who are attacked")
@@ -84,11 +79,11 @@ def stage_each(run: Run, attacks: Iterable[Attack], play: Callable[[Run, Stage],
         for thread in (0, *(int(task.name) for task in Path(f"/proc/{pid_of(node)}/task").iterdir())):
             os.sched_setaffinity(thread, {ours})
         node.deploy(OTHER_APP)
-        for attack in (each for each in attacks if each.kind in run.parts):
+        for attack in (each for each in ATTACKS if each.kind in run.parts):
             run.note(str(attack))
             try:
                 with node.honest_caller(attack.door, OTHER_APP) as ask:
-                    play(run, Stage(attack, node, other, theirs, ask))
+                    compare(run, Stage(attack, node, other, theirs, ask))
             except (AssertionError, OSError, FreecloudError, NotMeasuredError) as error:
                 run.figure(Figure(f"failures, {attack}", 1, "failure", str(error), target=1, counted=True))
 
@@ -125,7 +120,7 @@ def pid_of(node: AttackedNode) -> int:
 
 
 KINDS = tuple(dict.fromkeys(attack.kind for attack in ATTACKS))
-CLAIM = Claim("attacks", __doc__ or "", measure, smoke=3, full=5, realtime=False, parts=KINDS)
+CLAIM = Claim("attacks", __doc__ or "", measure, smoke=3, full=5, parts=KINDS)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -95,7 +95,7 @@ def _wake(run: Run, nodes: list[Daemon]) -> None:
     run.figure(Figure("wakes", wakes, "", f"for {VISITORS} requests", target=2, counted=True))
 
 
-CLAIM = Claim("autoscaling", __doc__ or "", measure, smoke=60, full=90, realtime=False)
+CLAIM = Claim("autoscaling", __doc__ or "", measure, smoke=60, full=90)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

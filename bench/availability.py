@@ -6,8 +6,6 @@ whose kept-alive connection was closed. Nothing else is retried.
 
 Each minute one node is killed with all its processes and restarted 20 seconds later; every second victim is the
 leader. Availability is the share of seconds in which no request that started then failed. There is no peer.
-
-`--only telemetry` measures the cost of exporting instead; see `bench.telemetry_cost`.
 """
 
 from __future__ import annotations
@@ -18,7 +16,6 @@ import time
 from bench.harness import Claim, Figure, Run, main
 from bench.k6.runner import Summary, api_token, k6, targets
 from bench.meshes import APP, deploy, mesh, resume, scratch
-from bench.telemetry_cost import measure_cost
 from tests.e2e.cluster import Cluster
 
 NODES = 5
@@ -27,11 +24,8 @@ ROUND_S, KILL_AT_S, DOWN_S = 60, 15, 20
 
 
 def measure(run: Run) -> None:
-    if "kills" in run.parts:
-        with scratch() as folder, mesh(folder, NODES) as ours:
-            _under_kills(run, ours)
-    if "telemetry" in run.parts:
-        measure_cost(run)
+    with scratch() as folder, mesh(folder, NODES) as ours:
+        _under_kills(run, ours)
 
 
 def _under_kills(run: Run, ours: Cluster) -> None:
@@ -76,7 +70,7 @@ def _report(run: Run, name: str, summary: Summary, seconds: int) -> None:
     run.figure(Figure(f"{name}: latency", summary.metrics["latency"]["max"], "ms", "slowest"))
 
 
-CLAIM = Claim("availability", __doc__ or "", measure, smoke=2, full=30, realtime=False, parts=("kills", "telemetry"))
+CLAIM = Claim("availability", __doc__ or "", measure, smoke=2, full=30)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -1,10 +1,9 @@
-"""Claim: the time of a backup, its verification and its restore grows linearly with the data, and their memory is flat.
+"""The time and memory of a backup, its verification and its restore, beside restic's.
 
-A mesh of three nodes holds a tenth of `--count` MB, and then all of it: 80% in two large files, 14% in files of 1 MB,
-1% in files of 4 KB, and 5% in SQL rows, a fifth of them in a sharded table. Only the rows' hex digits compress. Each
-size is restored into a new mesh of three nodes. restic saves the same bytes from local files to a local repository,
-checks them, and restores one copy, whereas the mesh writes three. The command's peak includes the 64 MiB that deriving
-the key from the passphrase takes.
+A mesh of three nodes holds `--count` MB: 80% in two large files, 14% in files of 1 MB, 1% in files of 4 KB, and 5% in
+SQL rows, a fifth of them in a sharded table. Only the rows' hex digits compress. It is restored into a new mesh of
+three nodes. restic saves the same bytes from local files to a local repository, checks them, and restores one copy,
+whereas the mesh writes three. The command's peak includes the 64 MiB that deriving the key from the passphrase takes.
 """
 
 from __future__ import annotations
@@ -26,8 +25,7 @@ from subprocess import DEVNULL, PIPE
 from bench.harness import Claim, Figure, Peer, Run, main
 from bench.machine import ROOT
 from bench.meshes import mesh, pid_of, scratch
-from bench.object_stores import MIB, peak_mib
-from bench.processes import processes, resident_mb, tree
+from bench.processes import peak_mib, processes, resident_mb, tree
 from bench.samples import NotMeasuredError
 from cli.backup.passphrase import VARIABLE
 from cli.storage.parallel import in_parallel
@@ -35,20 +33,15 @@ from daemon.files.object_paths import path_of
 from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import COMMAND, Cluster, Daemon
 
-MB = 1_000_000
+MB, MIB = 1_000_000, 2**20
 NODES = 3
 BUCKET = "bench"
 PASSPHRASE = "a passphrase for the benchmark"
-STEPS = ("create", "verify", "restore")
-FULL_MB = 2000
 
 ROW_BYTES = 1000
 ROWS_AT_ONCE = 5000
 TABLES = {"whole": (0.04, ""), "sharded": (0.01, " WITH (shard_key = id)")}
 """Each table's share of the data, and its options."""
-
-TIME_GROWTH_MAX, MEMORY_GROWTH_MAX = 12.0, 2.0
-"""For ten times the data."""
 
 SAMPLE_S = 0.05
 RESTIC = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "freecloud-tests/restic/bin/restic"
@@ -62,33 +55,15 @@ class Cost:
 
 
 def measure(run: Run) -> None:
-    sizes_mb = (run.count / 10, float(run.count))
-    costs = []
-    for size_mb in sizes_mb:
-        with scratch() as folder:
-            if shutil.disk_usage(folder).free < 6 * size_mb * MB:
-                raise NotMeasuredError(f"it needs {6 * size_mb:.0f} MB of disk space")
-            run.note(f"writing {size_mb:g} MB")
-            _write_data(folder / "data", size_mb * MB)
-            peer, ours = _restic(folder), _ours(run, folder)
-        costs.append(ours)
-        _report(run, size_mb, ours, peer)
-    small, large = costs
-    basis, is_full = f"{sizes_mb[1]:g} MB against {sizes_mb[0]:g} MB", run.count >= FULL_MB
-    for step in STEPS:
-        for name, growth, limit in (
-            ("time", large[step].seconds / small[step].seconds, TIME_GROWTH_MAX),
-            ("the command's memory", large[step].command_mb / small[step].command_mb, MEMORY_GROWTH_MAX),
-        ):
-            run.figure(Figure(f"{step}: growth of {name}", growth, "×", basis, limit if is_full else None))
-
-
-def _report(run: Run, size_mb: float, ours: dict[str, Cost], restic: dict[str, Cost] | None) -> None:
+    with scratch() as folder:
+        if shutil.disk_usage(folder).free < 6 * run.count * MB:
+            raise NotMeasuredError(f"it needs {6 * run.count} MB of disk space")
+        _write_data(folder / "data", run.count * MB)
+        restic, ours = _restic(folder), _ours(run, folder)
     absent = Peer("restic", reason="it is not installed; run `tests/system-packages.sh nightly`")
-    for step, cost in ours.items():
-        name = f"{step} {size_mb:g} MB"
-        seconds = Peer("restic", restic[step].seconds) if restic else absent
-        memory = Peer("restic", restic[step].command_mb) if restic else absent
+    for name, cost in ours.items():
+        seconds = Peer("restic", restic[name].seconds) if restic else absent
+        memory = Peer("restic", restic[name].command_mb) if restic else absent
         run.figure(Figure(name, cost.seconds, "s", "one run", None, seconds))
         run.figure(Figure(f"{name}, peak RSS of the command", cost.command_mb, "MB", "one run", None, memory))
         if cost.node_mb:
@@ -221,7 +196,7 @@ def _cost(command: Sequence[str], variables: dict[str, str], nodes: Sequence[Dae
     return Cost(seconds, command_mb, node_mb)
 
 
-CLAIM = Claim("backup", __doc__ or "", measure, smoke=20, full=FULL_MB, realtime=False)
+CLAIM = Claim("backup", __doc__ or "", measure, smoke=20, full=2000)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

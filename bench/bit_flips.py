@@ -83,7 +83,7 @@ def judge(node: Daemon, key: str, content: bytes) -> str:
     return "right" if given == content else "wrong"
 
 
-CLAIM = Claim("bit_flips", __doc__ or "", measure, smoke=3, full=100, realtime=False)
+CLAIM = Claim("bit_flips", __doc__ or "", measure, smoke=3, full=100)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

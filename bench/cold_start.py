@@ -62,9 +62,7 @@ def _wake(run: Run, world: FreeHosting, *, is_saved: bool) -> FirstPage:
     return first
 
 
-CLAIM = Claim(
-    "cold_start", __doc__ or "", measure, smoke=1, full=5, realtime=False, parts=("wake", "rebuild", "deploy")
-)
+CLAIM = Claim("cold_start", __doc__ or "", measure, smoke=1, full=5, parts=("wake", "rebuild", "deploy"))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -120,7 +120,7 @@ class Series:
         return played, points
 
 
-CLAIM = Claim("crash_points", __doc__ or "", measure, smoke=8, full=200, realtime=False, parts=tuple(MOMENTS))
+CLAIM = Claim("crash_points", __doc__ or "", measure, smoke=8, full=200, parts=tuple(MOMENTS))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

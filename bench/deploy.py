@@ -4,6 +4,7 @@ Three nodes, three replicas, so every node installs the dependencies. Cold: a ne
 machine's own runtime or with one that each node downloads from conda-forge. One changed line: the next deploy, with the
 same dependencies; it includes replacing the replicas one by one. whereami has no dependencies, and a target of 5 s. The
 peer is the least that it could take: one copy of the same program, installed and started by hand until it answers.
+The part `runtimes` adds the downloaded runtime to each chosen project.
 """
 
 from __future__ import annotations
@@ -82,7 +83,8 @@ def measure(run: Run) -> None:
         (cold, cached), (cold_by_hand, cached_by_hand) = zip(*deployed, strict=True), zip(*started, strict=True)
         run.medians(f"{name}, cold", cold, target=COLD_TARGET_S, peer=(BY_HAND, cold_by_hand))
         run.medians(f"{name}, one changed line", cached, target=CHANGE_TARGET_S, peer=(BY_HAND, cached_by_hand))
-        measure_downloaded(run, name, project)
+        if "runtimes" in run.parts:
+            measure_downloaded(run, name, project)
 
 
 def measure_downloaded(run: Run, name: str, project: Project) -> None:
@@ -183,7 +185,7 @@ def answers(port: int) -> bool:
         connection.close()
 
 
-CLAIM = Claim("deploy", __doc__ or "", measure, smoke=1, full=3, realtime=False, parts=("whereami", *PROJECTS))
+CLAIM = Claim("deploy", __doc__ or "", measure, smoke=3, full=3, parts=("whereami", *PROJECTS, "runtimes"))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

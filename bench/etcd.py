@@ -78,13 +78,6 @@ class Member:
         body = {"key": base64.b64encode(key.encode()).decode(), "value": base64.b64encode(value.encode()).decode()}
         return self.call("/v3/kv/put", body, timeout) is not None
 
-    def revision(self) -> int:
-        """It grows by one with each write."""
-        answer = self.call("/v3/maintenance/status", {})
-        if answer is None:
-            raise NotMeasuredError(f"etcd member {self.name} does not answer")
-        return int(answer["header"]["revision"])
-
     def leads(self) -> bool:
         answer = self.call("/v3/maintenance/status", {})
         return answer is not None and answer.get("leader") == answer["header"]["member_id"]
@@ -112,7 +105,7 @@ class EtcdCluster:
         with ExitStack() as on_failure:
             on_failure.push(self)
             for member in self.members:
-                self._start(member, self.members, "new")
+                self._start(member, "new")
             self.wait_for_leader()
             on_failure.pop_all()
         return self
@@ -142,46 +135,13 @@ class EtcdCluster:
             member.process = None
 
     def restart(self, member: Member) -> None:
-        self._start(member, self.members, "existing")
-
-    def join(self, name: str) -> float:
-        """One more member: announce it, start it, see it started in the others' list; how long that took.
-
-        etcd takes no members in its first seconds ("unhealthy cluster"); the time begins with the call it accepts.
-        """
-        member = self._member(name)
-        asked = self.members[0]
-        limit = time.monotonic() + READY_S
-        began = time.monotonic()
-        while asked.call("/v3/cluster/member/add", {"peerURLs": [member.peer_url]}) is None:
-            if time.monotonic() > limit:
-                raise NotMeasuredError("etcd did not admit a member")
-            time.sleep(POLL_S)
-            began = time.monotonic()
-        self._start(member, [*self.members, member], "existing")
-        self.members.append(member)
-        while time.monotonic() < limit:
-            listed = asked.call("/v3/cluster/member/list", {}) or {}
-            if any(row.get("name") == name for row in listed.get("members", [])):
-                return time.monotonic() - began
-            time.sleep(POLL_S)
-        raise NotMeasuredError("a new etcd member was not listed")
-
-    def leave(self, name: str) -> None:
-        """Take a member out and end it."""
-        member = next(member for member in self.members if member.name == name)
-        listed = self.members[0].call("/v3/cluster/member/list", {}) or {}
-        for row in listed.get("members", []):
-            if row.get("name") == member.name:
-                self.members[0].call("/v3/cluster/member/remove", {"ID": row["ID"]})
-        self.kill(member)
-        self.members.remove(member)
+        self._start(member, "existing")
 
     def _member(self, name: str) -> Member:
         host = self.hosts[len(self.members)] if self.hosts else None
         return Member(name, self.folder / name, free_port(), free_port(), "https" if self.secure else "http", host=host)
 
-    def _start(self, member: Member, among: list[Member], state: str) -> None:
+    def _start(self, member: Member, state: str) -> None:
         client = f"http://127.0.0.1:{member.client_port}"
         options = {
             "name": member.name,
@@ -190,7 +150,7 @@ class EtcdCluster:
             "advertise-client-urls": client,
             "listen-peer-urls": member.peer_url,
             "initial-advertise-peer-urls": member.peer_url,
-            "initial-cluster": ",".join(f"{other.name}={other.peer_url}" for other in among),
+            "initial-cluster": ",".join(f"{other.name}={other.peer_url}" for other in self.members),
             "initial-cluster-state": state,
             "log-level": "error",
         }

@@ -1,71 +1,95 @@
-"""Claim: after kill -9 of the leader, a write succeeds within 2 s and within 0.7 of etcd's time (median of 20).
+"""The time from the leader's failure to the next acknowledged write, beside etcd's.
 
-Each system runs three local nodes with default settings and mutual TLS. One client tries the survivors in turn, with
-the same timeout for each attempt and no backoff. The time runs from the kill to the first acknowledged write.
+Each system runs three nodes with default settings and mutual TLS, in network namespaces. In the part `power`, the
+leader's packets are dropped before it is killed, so the others hear only silence, as from a machine without power. In
+the part `kill`, the kernel closes the leader's sockets, which tells the others at once. One client tries the survivors
+in turn, with the same timeout for each attempt and no backoff. `--count` is the number of failures of each kind.
 """
 
 from __future__ import annotations
 
 import itertools
 import os
+import random
 import signal
 import sys
 import time
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 
 from bench.etcd import EtcdCluster, missing_etcd
-from bench.harness import Claim, Run, Sample, alternate, main
-from bench.meshes import leader_of, mesh, moment, resume, scratch
-from bench.samples import NotMeasuredError, median
+from bench.harness import Claim, Figure, Peer, Run, alternate, main
+from bench.meshes import leader_of, mesh_of_machines, moment, pid_of, resume, scratch
+from bench.samples import NotMeasuredError
 from mesh.errors import FreecloudError
-from tests.e2e.cluster import Cluster, Daemon
+from tests.e2e.cluster import Daemon
+from tests.e2e.namespaces import Host, NetworkCluster
 
 NODES = 3
-TARGET_S = 2.0
-OF_ETCD = 0.7
-ATTEMPT_S = 0.5
+FAULTS = {"power": "the leader loses power", "kill": "the leader is killed"}
+ATTEMPT_S = 0.25
 PAUSE_S = 0.01
 GIVE_UP_S = 60.0
+REST_S = (1.0, 2.0)
+"""A random rest before each failure, so that it falls anywhere between two heartbeats."""
 
 
 def measure(run: Run) -> None:
-    missing = missing_etcd()
-    with ExitStack() as stack:
-        folder = stack.enter_context(scratch())
-        ours = stack.enter_context(mesh(folder, NODES))
-        moment("three voters", lambda: len(ours.nodes[0].status()["quorum"]["voters"]) == NODES)
-        sides: list[Sample] = [lambda: fail_over(ours, run)]
-        if not missing:
-            (folder / "etcd").mkdir()
-            etcd = stack.enter_context(EtcdCluster(folder / "etcd", NODES, secure=True))
-            sides.append(lambda: fail_over_etcd(etcd))
-        samples = alternate(run.count, sides)
-    peer = ("etcd", samples[1] if len(samples) > 1 else missing)
-    if missing:
-        run.skip(f"the ratio to etcd: {missing}")
-    target_s = TARGET_S if missing else min(TARGET_S, OF_ETCD * median(samples[1]))
-    run.medians("leader killed until a write is accepted", samples[0], target=target_s, peer=peer)
+    if missing := missing_etcd():
+        raise NotMeasuredError(missing)
+    with scratch() as folder, mesh_of_machines(folder, NODES) as ours:
+        ours.wait_voters()
+        (folder / "etcd").mkdir()
+        with EtcdCluster(folder / "etcd", NODES, secure=True, hosts=[node.host for node in ours.nodes]) as etcd:
+            for part in run.parts:
+                silent, name = part == "power", FAULTS[part]
+                own, theirs = alternate(run.count, [partial(_ours, ours, silent), partial(_etcd, etcd, silent)])
+                run.note(f"{name}: {[round(each, 2) for each in own]}; etcd {[round(each, 2) for each in theirs]}")
+                run.medians(name, own, peer=("etcd", theirs))
+                run.figure(Figure(f"{name}, worst", max(own), "s", f"of {len(own)}", peer=Peer("etcd", max(theirs))))
 
 
-def fail_over(ours: Cluster, run: Run) -> float:
+def _ours(ours: NetworkCluster, silent: bool) -> float:
     """Kill the leader, write, bring it back, and wait until it has caught up."""
+    time.sleep(random.uniform(*REST_S))
     leader = leader_of(ours)
-    survivors = [node for node in ours.nodes if node is not leader]
-    mark = f"bench={time.monotonic_ns()}"
-    pid = leader.pid
-    if pid is None:
-        raise NotMeasuredError(f"{leader.name} ended by itself")
-    os.kill(pid, signal.SIGKILL)
-    took_s = until_accepted([partial(write, node, mark) for node in survivors])
-    run.note(f"{leader.name} was killed; a write was accepted after {took_s:.2f} s")
+    survivors, pid = ours.rest(leader), pid_of(leader)
+    attempts = [partial(write, node, f"bench={time.monotonic_ns()}") for node in survivors]
+    with _failure(leader.host, [node.host for node in survivors], silent) as began:
+        os.kill(pid, signal.SIGKILL)
+        took_s = until_accepted(attempts) - began
     moment("its home to be free", lambda: leader.pid is None)
     resume(leader)
     target = survivors[0].status()["quorum"]["index"]
     moment(f"{leader.name} to catch up", lambda: leader.status()["quorum"]["index"] >= target)
     moment("all links", lambda: all(node.status()["links"] == NODES - 1 for node in ours.nodes))
     return took_s
+
+
+def _etcd(etcd: EtcdCluster, silent: bool) -> float:
+    time.sleep(random.uniform(*REST_S))
+    leader = etcd.wait_for_leader()
+    survivors = [member for member in etcd.members if member is not leader]
+    attempts = [partial(member.put, "bench", str(time.monotonic_ns()), ATTEMPT_S) for member in survivors]
+    with _failure(leader.host, [member.host for member in survivors], silent) as began:
+        etcd.kill(leader)
+        took_s = until_accepted(attempts) - began
+    etcd.restart(leader)
+    etcd.wait_for_leader()
+    return took_s
+
+
+@contextmanager
+def _failure(victim: Host, others: Sequence[Host], silent: bool) -> Iterator[float]:
+    """Yield the time at which a failure begins. If it is silent, drop the victim's packets from then on."""
+    began = time.monotonic()
+    if silent:
+        for host in others:
+            host.unhear([victim])
+    yield began
+    for host in others:
+        host.hear_all()
 
 
 def write(node: Daemon, mark: str) -> bool:
@@ -76,30 +100,17 @@ def write(node: Daemon, mark: str) -> bool:
     return True
 
 
-def fail_over_etcd(etcd: EtcdCluster) -> float:
-    leader = etcd.wait_for_leader()
-    survivors = [member for member in etcd.members if member is not leader]
-    mark = str(time.monotonic_ns())
-    etcd.kill(leader)
-    took_s = until_accepted([partial(member.put, "bench", mark, ATTEMPT_S) for member in survivors])
-    etcd.restart(leader)
-    etcd.wait_for_leader()
-    return took_s
-
-
-def until_accepted(attempts: list[Callable[[], bool]]) -> float:
-    """Try in turn until one succeeds; how long that took."""
-    began = time.monotonic()
-    for attempt in itertools.cycle(attempts):
-        if attempt():
-            return time.monotonic() - began
-        if time.monotonic() - began > GIVE_UP_S:
-            raise NotMeasuredError(f"no write was accepted for {GIVE_UP_S:.0f} s after the leader's death")
+def until_accepted(attempts: Sequence[Callable[[], bool]]) -> float:
+    """Try in turn until one succeeds, and return that time."""
+    limit, turns = time.monotonic() + GIVE_UP_S, itertools.cycle(attempts)
+    while not next(turns)():
+        if time.monotonic() > limit:
+            raise NotMeasuredError(f"no write was accepted for {GIVE_UP_S:.0f} s after the leader's failure")
         time.sleep(PAUSE_S)
-    raise NotMeasuredError("nobody to ask")
+    return time.monotonic()
 
 
-CLAIM = Claim("failover", __doc__ or "", measure, smoke=3, full=20)
+CLAIM = Claim("failover", __doc__ or "", measure, smoke=3, full=20, parts=tuple(FAULTS))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

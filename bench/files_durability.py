@@ -57,7 +57,7 @@ def measure(run: Run) -> None:
         run.figure(Figure(what, count, "", basis))
 
 
-CLAIM = Claim("files_durability", __doc__ or "", measure, smoke=3, full=200, realtime=False)
+CLAIM = Claim("files_durability", __doc__ or "", measure, smoke=3, full=200)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

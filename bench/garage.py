@@ -11,9 +11,8 @@ from pathlib import Path
 from bench.etcd import free_port
 from bench.meshes import moment
 from bench.object_load import REGION, Connection, Load
-from bench.object_stores import Store
+from bench.object_stores import BUCKET, Store
 from bench.samples import NotMeasuredError
-from bench.seaweed import BUCKET
 from tests.e2e.garage import BINARY, CONFIG
 
 NODES = 3
@@ -27,19 +26,17 @@ def garage_cluster(folder: Path, key: str) -> Iterator[Store]:
     secret, ports = secrets.token_hex(32), [free_port() for _ in range(NODES)]
     configs = [_configure(folder / str(port), port, secret) for port in ports]
     with ExitStack() as stack:
-        pids = []
         for config in configs:
             quiet = subprocess.DEVNULL
             process = subprocess.Popen([BINARY, "-c", config, "server"], env={"RUST_LOG": "warn"}, stderr=quiet)
             stack.callback(process.wait)
             stack.callback(process.kill)
-            pids.append(process.pid)
         moment("Garage to start", lambda: all(_command(config, "status").returncode == 0 for config in configs))
         _form(configs, key)
         address = f"127.0.0.1:{ports[0]}"
         load = Load(address, "PUT", "", 0, key=key)
         moment("Garage to take an object", lambda: Connection(load).ask("PUT", f"/{BUCKET}/first", b"content") == 200)
-        yield Store(lambda: address, f"/{BUCKET}/", "", tuple(pids), key)
+        yield Store(lambda: address, f"/{BUCKET}/", key)
 
 
 def _configure(folder: Path, port: int, secret: str) -> Path:

@@ -15,9 +15,10 @@ from pathlib import Path
 
 from bench.harness import Claim, Figure, Run, main
 from bench.meshes import moment, scratch, unmeasured
-from bench.ring import ZONES, shares
 from bench.samples import NotMeasuredError
-from consensus.layout.change import Holder
+from consensus.layout.change import Holder, zone_limit
+from consensus.layout.shares import FINE, ShareBounds, exact_shares
+from consensus.layout.table import PARTITIONS
 from mesh.names import NodeId
 from tests.e2e.cluster import Cluster, Daemon
 from tests.e2e.groups import bucket_in
@@ -27,6 +28,8 @@ from tests.e2e.retrying_file_client import Customer, content_at
 STEPS = (1, 2, 3, 5)
 LEFT = 4
 GIB = 1 << 30
+COPIES = 3
+ZONES = ("home", "office", "cloud")
 DISKS = (2 * GIB, 4 * GIB, 8 * GIB)
 """In memory, which they take as they are filled."""
 
@@ -87,6 +90,14 @@ class Grown:
         return held if not status["moving"] and len(held) == len(self.nodes) else None
 
 
+def shares(members: Sequence[Holder]) -> dict[NodeId, float]:
+    """Return how many partitions each node holds in perfect balance."""
+    rooms = [ShareBounds(member.zone, member.weight, 0, 0, PARTITIONS) for member in members]
+    most = {member.zone: zone_limit(members, COPIES) * PARTITIONS for member in members}
+    exact = exact_shares(rooms, most, min(COPIES, len(members)) * PARTITIONS)
+    return {member.node_id: share / FINE for member, share in zip(members, exact, strict=True)}
+
+
 def measure(run: Run) -> None:
     with ExitStack() as stack, unmeasured():
         folder = stack.enter_context(scratch())
@@ -124,7 +135,7 @@ def missing(customer: Customer, nodes: Sequence[Daemon]) -> list[str]:
     ]
 
 
-CLAIM = Claim("growth", __doc__ or "", measure, smoke=2, full=20, realtime=False)
+CLAIM = Claim("growth", __doc__ or "", measure, smoke=2, full=20)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

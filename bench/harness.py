@@ -1,4 +1,4 @@
-"""The shared benchmark runner: it measures both systems in turn at equal priority, and reports medians and ratios.
+"""The shared benchmark runner: it measures both systems in turn, and reports medians and ratios.
 
 It reports no figure from too few samples. A figure measured while other processes kept the machine busy is an upper
 bound. If it still meets its target, the claim holds. Otherwise it is reported as undecided, which fails only a
@@ -20,7 +20,6 @@ from bench.machine import (
     STOLEN_MAX,
     Machine,
     Pressure,
-    become_realtime,
     compile_program,
     cpu_ticks,
     others_pressure,
@@ -95,7 +94,7 @@ class Report:
 
     claim: str
     machine: Machine
-    realtime: bool
+    count: int
     figures: list[Figure] = field(default_factory=list)
     not_measured: list[str] = field(default_factory=list)
     aborted: str | None = None  # why the run ended before its end
@@ -103,6 +102,7 @@ class Report:
     pressure_during: float | None = None
     pressure_after: float | None = None
     stolen: float = 0.0  # by the host, during
+    only: tuple[str, ...] = ()  # the chosen parts; all, if empty
 
     @property
     def busy(self) -> bool:
@@ -139,14 +139,13 @@ class Report:
         return lines
 
     def surroundings(self) -> str:
-        """Priority and pressure, in words."""
+        """Describe the other load on the machine."""
         pressures = (("before", self.pressure_before), ("during", self.pressure_during), ("after", self.pressure_after))
         parts = [f"{share:.0%} {when}" for when, share in pressures if share is not None]
-        priority = "real-time priority" if self.realtime else "ordinary priority"
         if not parts:
-            return f"{priority}; CPU pressure unknown: take the figures as upper bounds"
+            return "CPU pressure unknown: take the figures as upper bounds"
         busy = ": others kept the machine busy, the figures are upper bounds" if self.busy else ""
-        return f"{priority}; CPU pressure {', '.join(parts)}; {self.stolen:.1%} stolen by the host{busy}"
+        return f"CPU pressure {', '.join(parts)}; {self.stolen:.1%} stolen by the host{busy}"
 
     def document(self) -> dict[str, Any]:
         """For programs: the fields, and each figure's comparison and verdict in words."""
@@ -169,8 +168,6 @@ class Claim:
     Args:
         smoke: How many samples show that it works.
         full: How many the claim is made with.
-        realtime: Both sides may run at real-time priority. Not where apps run: a control group with a share of the
-            processor takes no real-time tasks.
         parts: What `--only` can choose from, where a full run takes long.
     """
 
@@ -179,7 +176,6 @@ class Claim:
     measure: Measure
     smoke: int
     full: int
-    realtime: bool = True
     parts: tuple[str, ...] = ()
 
 
@@ -241,15 +237,15 @@ def alternate(count: int, sides: Sequence[Callable[[], T]]) -> list[list[T]]:
     return taken
 
 
-def run(claim: Claim, count: int, *, realtime: bool = True, only: Sequence[str] = ()) -> Report:
+def run(claim: Claim, count: int, *, only: Sequence[str] = ()) -> Report:
     """Measure one claim, or only these parts of it."""
     compile_program()
     before = others_pressure()
-    report = Report(claim.name, this_machine(), realtime and claim.realtime and become_realtime())
+    report = Report(claim.name, this_machine(), count, only=tuple(only))
     report.pressure_before = before
     pressure, (stolen_before, all_before) = Pressure(), cpu_ticks()
     try:
-        claim.measure(Run(count, report, tuple(only) or claim.parts))
+        claim.measure(Run(count, report, report.only or claim.parts))
     except NotMeasuredError as error:
         report.aborted = str(error)
     report.pressure_during = pressure.share()
@@ -266,11 +262,10 @@ def main(claim: Claim, arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--full", action="store_true", help="use the full size that the claim refers to")
     if claim.parts:
         parser.add_argument("--only", action="append", choices=claim.parts, help="run only this part; repeatable")
-    parser.add_argument("--ordinary", action="store_true", help="run without real-time priority")
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write the report to FILE as JSON")
     options = parser.parse_args(arguments)
     count = options.count or (claim.full if options.full else claim.smoke)
-    report = run(claim, count, realtime=not options.ordinary, only=vars(options).get("only") or ())
+    report = run(claim, count, only=vars(options).get("only") or ())
     print("\n".join(report.lines()))
     if options.json:
         options.json.write_text(json.dumps(report.document(), indent=1) + "\n")

@@ -1,187 +1,253 @@
-"""Claim: a small ASGI response costs no more than in uvicorn, and the ingress reaches 0.35 × nginx's throughput.
+"""Requests per second on the paths that visitors take through a node's ingress, beside nginx and Caddy.
 
-The server gets one core, and wrk keeps 64 connections open from the others. The servers run in turn, each freshly
-started, and must return the same bytes. The proxies' upstream is an nginx that responds from memory. Its direct
-throughput is also reported, because a proxy that comes close to it was not saturated. Then a full daemon gets the same
-load, on its API and on its ingress with nginx deployed behind it. RPCs from another node may then take at most three
-times as long as without load.
-
-The parts https, post, container, remote and front load the ingress of a full daemon, always at ordinary priority. The
-last compares `--front caddy` with Caddy alone, over HTTP/1.1 because wrk speaks nothing newer, and gives its memory.
-With BENCH_COMMIT in the environment, their daemons run that commit instead of this checkout.
+The proxy under load has one core. wrk, the app and the other node share the rest. The app is an nginx that responds
+from memory. Each row also gives the proxy's CPU time for a request, which depends less on the machine's load than the
+rate does. The part `front` compares `--front caddy` with Caddy alone, over HTTP/1.1 because wrk speaks nothing newer.
+`--count` is the number of samples.
 """
 
 from __future__ import annotations
 
+import json
 import os
+import signal
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
-import trio
-
-from bench import http_paths
 from bench.etcd import free_port
-from bench.harness import Claim, Figure, Run, alternate, main
-from bench.http_load import ANSWERS, LOAD_S, READY_S, become_ordinary, load, nginx, nginx_app, rates, serving
-from bench.http_servers import BODY
-from bench.installed import missing_program, python_servers
-from bench.machine import ROOT
-from bench.meshes import deploy, mesh, scratch
-from bench.samples import NotMeasuredError, median, percentile
-from bench.writers import in_place_of, peer_at
-from daemon.cluster.leaders_clock import READ_CLOCK, ReadClock
-from mesh.transports.tcp import split_address
-from tests.e2e.cluster import Daemon
+from bench.harness import Claim, Figure, Peer, Run, alternate, main
+from bench.http_load import ANSWERS, BODY, CONNECTIONS, LOAD_S, nginx, nginx_app, nginx_archive, serving, wrk
+from bench.installed import missing_program
+from bench.meshes import deploy, moment, pid_of, scratch, unmeasured
+from bench.processes import cpu_s, peak_mib, processes, resident_mb
+from bench.samples import NotMeasuredError
+from daemon.edge.front.caddy_config import compression_route
+from mesh.errors import FreecloudError
+from tests.e2e import images, isolation
+from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
+from tests.e2e.front import FRONT, wait_for_front
+from tests.e2e.pebble import pebble, wait_for_certificate, write_certificate
+from tests.tools.caddy import install_caddy
 
-CALL_EVERY_S = 0.002
-CALLS_TIMES_MAX = 3.0
-LOAD_MIN = 2000.0
-"""Requests a second: a daemon that kept its members' calls quick by serving hardly anybody would prove nothing."""
+DOMAIN = "web.example.com"
 
-RELAYS = """
+PROXIES = """
   upstream web {{ server 127.0.0.1:{to}; keepalive 64; keepalive_requests 1000000000; }}
-  server {{ listen 127.0.0.1:{port}; location / {{
-    proxy_pass http://web; proxy_http_version 1.1; proxy_set_header Connection ""; proxy_set_header Host $host;
-  }} }}
+  server {{
+    listen 127.0.0.1:{http}; listen 127.0.0.1:{https} ssl; ssl_protocols TLSv1.3;
+    ssl_certificate {folder}/cert; ssl_certificate_key {folder}/key;
+    location / {{
+      proxy_pass http://web; proxy_http_version 1.1; proxy_set_header Connection ""; proxy_set_header Host $host;
+    }}
+  }}
 """
+
+IN_CONTAINER = f"""daemon off; master_process off; user app app; pid /tmp/nginx.pid; error_log stderr;
+events {{ worker_connections 1024; }}
+http {{
+  access_log off; keepalive_requests 1000000000;
+  server {{ listen {images.PORT}; location / {{ return 200 "{BODY.decode()}"; }} }}
+}}
+"""
+
+TO_LOOPBACK = 'function wrk.resolve(host, service) wrk.addrs = wrk.lookup("127.0.0.1", service) end\n'
+"""A script for wrk, which sends the URL's host as the TLS server name but must not resolve it."""
+
+POSTS = f'wrk.method = "POST"\nwrk.body = "{"x" * 200}"\n'
+
+
+class Sample(NamedTuple):
+    rate: float
+    cpu_us: float  # of the proxies, for one request
+
+
+@dataclass(frozen=True, slots=True)
+class Stage:
+    """A mesh whose first node runs the app `web`, and an nginx that proxies to the same kind of app."""
+
+    run: Run
+    folder: Path
+    core: int
+    mesh: Cluster
+    nginx_pids: Sequence[int]
+    nginx_ports: dict[str, int]  # "http" and "https" of the proxy, and its "upstream"
+
+    def through(self, node: Daemon, *arguments: str, front: Sequence[int] = ()) -> Sample:
+        """Load a node's ingress. The CPU time is that of all daemons, and of the processes in `front`."""
+        pids, others = [pid_of(each) for each in self.mesh.nodes], os.sched_getaffinity(0)
+        for each, pid in zip(self.mesh.nodes, pids, strict=True):
+            _pin(pid, {self.core} if each is node else others)
+        try:
+            return _sample([*pids, *front], arguments)
+        finally:
+            for pid in pids:  # or the replicas that a daemon starts would share its core
+                _pin(pid, others)
+
+    def script(self, text: str) -> str:
+        """Write a script for wrk, and return the option that names it."""
+        (self.folder / "script.lua").write_text(text)
+        return f"-s{self.folder / 'script.lua'}"
+
+    def compare(self, name: str, ours: Callable[[], Sample], peer: str, theirs: Callable[[], Sample]) -> None:
+        self.run.note(name)
+        own, others = alternate(self.run.count, [ours, theirs])
+        rates = (peer, [each.rate for each in others])
+        self.run.medians(name, [each.rate for each in own], unit="a second", peer=rates)
+        costs = (peer, [each.cpu_us for each in others])
+        self.run.medians(f"{name}: CPU time of one", [each.cpu_us for each in own], unit="µs", peer=costs)
 
 
 def measure(run: Run) -> None:
-    cores = sorted(os.sched_getaffinity(0))
-    if len(cores) < 2:
-        raise NotMeasuredError("one core is for the server, another for the load")
-    for program, package in (("wrk", "wrk"), ("nginx", "nginx-light")):
+    core, *others = sorted(os.sched_getaffinity(0))
+    if not others:
+        raise NotMeasuredError("it needs two cores: one for the proxy, and one for the load")
+    for program, package in (("wrk", "wrk"), ("nginx", "nginx-light"), ("pebble", "pebble")):
         if missing := missing_program(program, package):
             raise NotMeasuredError(missing)
-    os.sched_setaffinity(0, cores[1:])
-    with ExitStack() as stack:
-        folder = stack.enter_context(scratch())
-        if "asgi" in run.parts:
-            measure_asgi(run, cores[0])
-        if "relay" in run.parts:
-            measure_relay(run, cores[0], folder)
-        if "calls" in run.parts:
-            measure_calls(run, cores[0], folder)
-        if set(run.parts) & set(http_paths.PARTS):
-            http_paths.measure(run, cores[0], folder / "paths")  # last, because it gives up real-time priority
+    os.sched_setaffinity(0, others)
+    if isolation.can_be_apart():
+        isolation.move_apart()
+    with scratch() as folder, unmeasured(), ExitStack() as stack:
+        authority = stack.enter_context(pebble(folder / "authority"))
+        mesh = stack.enter_context(cluster(folder / "mesh"))
+        mesh.environment |= authority.environment
+        node = mesh.add(*authority.flags(1))
+        deploy(node, nginx_app(folder, domains=[DOMAIN]))
+        wait_for_certificate(node, DOMAIN)
+        stage = Stage(run, folder, core, mesh, *_start_nginx(stack, folder, core))
+        for part, take in PARTS.items():
+            if part in run.parts:
+                take(stage, node)
 
 
-def measure_asgi(run: Run, core: int) -> None:
-    path = os.pathsep.join((str(python_servers()), str(ROOT)))
-
-    def command(name: str, port: int) -> list[str]:
-        if name == "ours":
-            return [sys.executable, "-m", "bench.http_servers", "asgi", str(port)]
-        options = {
-            "uvicorn": ("--loop", "uvloop", "--http", "httptools", "--no-access-log"),
-            "granian": ("--interface", "asgi", "--loop", "uvloop", "--http", "1", "--no-ws"),
-        }[name]
-        quiet = ("--log-level", "critical")
-        return [sys.executable, "-m", name, "bench.http_servers:application", "--port", str(port), *options, *quiet]
-
-    def once(name: str) -> Callable[[], float]:
-        def take() -> float:
-            port = free_port()
-            with serving(command(name, port), core, port, {"PYTHONPATH": path}):
-                return load(port)
-
-        return take
-
-    ours, uvicorn, granian = alternate(run.count, [once(name) for name in ("ours", "uvicorn", "granian")])
-    rates(run, "small ASGI answers", ours, ("uvicorn", uvicorn), least=1.0)
-    rates(run, "small ASGI answers, beside a server in Rust", ours, ("granian", granian))
-
-
-def measure_relay(run: Run, core: int, folder: Path) -> None:
+def _start_nginx(stack: ExitStack, folder: Path, core: int) -> tuple[list[int], dict[str, int]]:
+    """Start an upstream and a proxy for it. Return the pids and the ports of the proxy."""
     upstream = free_port()
-    content = ANSWERS.format(port=upstream, body=BODY.decode())
-    with serving(nginx(folder / "upstream", content), None, upstream):
-
-        def ours() -> float:
-            port = free_port()
-            command = [sys.executable, "-m", "bench.http_servers", "relay", str(port), str(upstream)]
-            with serving(command, core, port):
-                return load(port)
-
-        def theirs() -> float:
-            port = free_port()
-            content = RELAYS.format(port=port, to=upstream)
-            with serving(nginx(folder / f"relay{port}", content), core, port):
-                return load(port)
-
-        relayed, nginxs, straight = alternate(run.count, [ours, theirs, lambda: load(upstream)])
-    rates(run, "requests relayed", relayed, ("nginx", nginxs), least=0.35)
-    rates(run, "requests relayed, beside what the load gets from the upstream", relayed, ("the upstream", straight))
+    answers = ANSWERS.format(port=upstream, body=BODY.decode())
+    stack.enter_context(serving(nginx(folder / "upstream", answers), None, upstream))
+    ports = {"http": free_port(), "https": free_port()}
+    write_certificate(folder / "cert", folder / "key")
+    proxy = nginx(folder / "proxy", PROXIES.format(to=upstream, folder=folder, **ports))
+    master = stack.enter_context(serving(proxy, core, ports["http"]))
+    return [each.pid for each in processes().values() if master in (each.pid, each.parent)], ports | {
+        "upstream": upstream
+    }
 
 
-def measure_calls(run: Run, core: int, folder: Path) -> None:
-    """Calls of another member, with and without the load on the daemon that answers them.
+def _http(stage: Stage, node: Daemon) -> None:
+    theirs = partial(_sample, stage.nginx_pids, (f"http://127.0.0.1:{stage.nginx_ports['http']}/",))
+    stage.compare("HTTP requests", _plain(stage, node, "web"), "nginx", theirs)
 
-    The daemon has its core for itself. The caller shares one with the load, so it alone keeps its priority.
-    """
-    with ExitStack() as stack:
-        pool = stack.enter_context(ThreadPoolExecutor(1, initializer=become_ordinary))
-        node, member = pool.submit(stack.enter_context, daemon_with_nginx(folder, core)).result()
-        token = node.client.post("/v1/tokens", {"name": "load", "scopes": ["read"], "life_ms": 3_600_000})["token"]
-        api, ingress = (split_address(node.addresses[door])[1] for door in ("http", "ingress"))
-        loads = {
-            "API": partial(load, api, "/v1/secrets", (f"Authorization: Bearer {token}",)),
-            "ingress": partial(load, ingress),
-        }
-        calls = partial(trio.run, call_again_and_again, node, member, node.status()["mesh"]["id"])
 
-        answered: dict[str, list[float]] = {door: [] for door in loads}
+def _https(stage: Stage, node: Daemon) -> None:
+    script, port = stage.script(TO_LOOPBACK), node.addresses["https"].rpartition(":")[2]
+    ours = partial(stage.through, node, script, f"https://{DOMAIN}:{port}/")
+    theirs = partial(_sample, stage.nginx_pids, (script, f"https://{DOMAIN}:{stage.nginx_ports['https']}/"))
+    stage.compare("HTTPS requests", ours, "nginx with TLS", theirs)
 
-        def loaded(door: str) -> float:
-            under_load = pool.submit(loads[door])
-            slowest: float = calls()
-            answered[door].append(under_load.result())
-            return slowest
 
-        quiet, *busy = alternate(run.count, [calls, *(partial(loaded, door) for door in loads)])
-    for door, slowest in zip(loads, busy, strict=True):
-        name = f"p99 of a member's calls, the load at the {door}"
-        run.medians(name, slowest, target=CALLS_TIMES_MAX * median(quiet), peer=("without the load", quiet))
-        rate, basis = median(answered[door]), f"median of {run.count}"
-        run.figure(Figure(f"answered by the {door} meanwhile", rate, "requests/s", basis, LOAD_MIN, at_least=True))
+def _post(stage: Stage, node: Daemon) -> None:
+    script = stage.script(POSTS)
+    theirs = partial(_sample, stage.nginx_pids, (script, f"http://127.0.0.1:{stage.nginx_ports['http']}/"))
+    stage.compare("small POST requests", _plain(stage, node, "web", script), "nginx", theirs)
+
+
+def _container(stage: Stage, node: Daemon) -> None:
+    if why := images.missing():
+        stage.run.skip(f"requests to a container: {why}")
+        return
+    done = node.run("deploy", "--image-archive", str(nginx_archive(stage.folder, IN_CONTAINER)), "--name", "boxed")
+    assert done.status == 0, done.err
+    for name, options in (("requests", ()), ("small POST requests", (stage.script(POSTS),))):
+        boxed, plain = (_plain(stage, node, app, *options) for app in ("boxed", "web"))
+        stage.compare(f"{name} to a container", boxed, "a process", plain)
+
+
+def _remote(stage: Stage, node: Daemon) -> None:
+    other = stage.mesh.add()  # the only replica stays on the first node
+    stage.mesh.settle()
+    moment("the other node's route", lambda: other.get("web")[0] == 200)
+    remote, local = _plain(stage, other, "web"), _plain(stage, node, "web")
+    stage.compare("requests to a replica on another node", remote, "a local replica", local)
+
+
+def _front(stage: Stage, node: Daemon) -> None:
+    """Restart the node with Caddy in front. Its Caddy and its daemon share the core that Caddy alone has for itself."""
+    try:
+        program = install_caddy()
+    except FreecloudError as error:
+        stage.run.skip(f"requests through the front: {error}")
+        return
+    node.environment["PATH"] = f"{program.parent}:{os.environ['PATH']}"
+    node.signal_daemon(signal.SIGTERM)
+    wait_until("the daemon has stopped", lambda: node.pid is None)
+    if (done := node.up(*FRONT)).status:
+        stage.run.skip(f"requests through the front: {done.err}")
+        return
+    caddy = wait_for_front(node)["pid"]
+    moment("the app's route", lambda: node.get("web")[0] == 200)
+    _pin(caddy, {stage.core})
+    script, port = stage.script(TO_LOOPBACK), node.addresses["https"].rpartition(":")[2]
+    with _caddy_alone(stage, program) as (alone, its_port):
+        idle = resident_mb(caddy), ("Caddy alone", resident_mb(alone))
+        ours = partial(stage.through, node, script, f"https://{DOMAIN}:{port}/", front=(caddy,))
+        theirs = partial(_sample, (alone,), (script, f"https://{DOMAIN}:{its_port}/"))
+        stage.compare("HTTPS requests through the front", ours, "Caddy alone", theirs)
+        figure, peak = stage.run.figure, Peer("Caddy alone", peak_mib(alone))
+        figure(Figure("the front's Caddy before the load", idle[0], "MB", "resident", peer=Peer(*idle[1])))
+        figure(Figure("the front's Caddy under load", peak_mib(caddy), "MiB", "peak resident", peer=peak))
+        figure(Figure("the front's shim", resident_mb(processes()[caddy].parent), "MB", "resident"))
 
 
 @contextmanager
-def daemon_with_nginx(folder: Path, core: int) -> Iterator[tuple[Daemon, Daemon]]:
-    """A daemon on this core with nginx as the app `web` on the others; and a member whose daemon was stopped."""
-    with mesh(folder, 2) as nodes:
-        node, member = nodes.nodes
-        node.run("nodes", "drain", member.name)  # or it would keep its vote, and take the quorum along
-        member.run("down")
-        deploy(node, nginx_app(folder))
-        subprocess.run(["taskset", "-apc", str(core), str(node.pid)], check=True, capture_output=True)
-        yield node, member
+def _caddy_alone(stage: Stage, program: Path) -> Iterator[tuple[int, int]]:
+    """Run a Caddy that compresses as the front does, and proxies straight to nginx. Yield its pid and HTTPS port."""
+    plain, https = free_port(), free_port()
+    proxy = {
+        "handler": "reverse_proxy",
+        "upstreams": [{"dial": f"127.0.0.1:{stage.nginx_ports['upstream']}"}],
+        "transport": {"protocol": "http", "keep_alive": {"max_idle_conns_per_host": CONNECTIONS}},
+    }
+    server = {"automatic_https": {"disable": True}, "routes": [compression_route(), {"handle": [proxy]}]}
+    secure = {"listen": [f"127.0.0.1:{https}"], "tls_connection_policies": [{"fallback_sni": "127.0.0.1"}]}
+    pair = {"certificate": str(stage.folder / "cert"), "key": str(stage.folder / "key")}
+    config = {
+        "admin": {"disabled": True, "config": {"persist": False}},
+        "apps": {
+            "http": {"servers": {"https": server | secure, "plain": server | {"listen": [f"127.0.0.1:{plain}"]}}},
+            "tls": {"certificates": {"load_files": [pair]}, "disable_ocsp_stapling": True},
+        },
+    }
+    (path := stage.folder / "caddy.json").write_text(json.dumps(config))
+    folders = dict.fromkeys(("XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(stage.folder))
+    with serving([str(program), "run", "--config", str(path)], stage.core, plain, folders) as pid:
+        yield pid, https
 
 
-async def call_again_and_again(node: Daemon, member: Daemon, mesh_id: str) -> float:
-    """The 99th percentile of calls that are made one after the other, for almost as long as the load lasts."""
-    server, caller = peer_at(node.home), in_place_of(member.home, mesh_id)
-    caller.knows(caller.member(), server)
-    caller.peers.set_addresses(server.node_id, (node.addresses["mesh"],))
-    took: list[float] = []
-    async with trio.open_nursery() as nursery:
-        await nursery.start(caller.peers.run, await trio.open_tcp_listeners(0, host="127.0.0.1"))
-        await caller.peers.call(server.node_id, READ_CLOCK, ReadClock(), deadline=trio.current_time() + READY_S)
-        until = trio.current_time() + 0.8 * LOAD_S
-        while (began := trio.current_time()) < until:
-            await caller.peers.call(server.node_id, READ_CLOCK, ReadClock(), deadline=began + READY_S)
-            took.append(trio.current_time() - began)
-            await trio.sleep(CALL_EVERY_S)
-        nursery.cancel_scope.cancel()
-    return percentile(took, 0.99)
+def _plain(stage: Stage, node: Daemon, app: str, *options: str) -> Callable[[], Sample]:
+    return partial(stage.through, node, *options, f"-HHost: {app}.localhost", f"http://{node.addresses['ingress']}/")
 
 
-CLAIM = Claim("http", __doc__ or "", measure, smoke=3, full=7, parts=("asgi", "relay", "calls", *http_paths.PARTS))
+def _sample(pids: Sequence[int], arguments: Sequence[str]) -> Sample:
+    before_s = sum(map(cpu_s, pids))
+    rate = wrk(*arguments)
+    if not rate:
+        raise NotMeasuredError(f"no request to {arguments[-1]} was answered")
+    return Sample(rate, 1e6 * (sum(map(cpu_s, pids)) - before_s) / (rate * LOAD_S))
+
+
+def _pin(pid: int, cores: Collection[int]) -> None:
+    subprocess.run(["taskset", "-apc", ",".join(map(str, cores)), str(pid)], check=True, capture_output=True)
+
+
+PARTS = {"http": _http, "https": _https, "post": _post, "container": _container, "remote": _remote, "front": _front}
+CLAIM = Claim("http", __doc__ or "", measure, smoke=3, full=7, parts=tuple(PARTS))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

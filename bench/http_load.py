@@ -8,17 +8,16 @@ import re
 import shutil
 import subprocess
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from bench.harness import Figure, Peer, Run
-from bench.http_servers import BODY
 from bench.machine import ROOT
 from bench.meshes import manifest_with
-from bench.samples import NotMeasuredError, median
+from bench.samples import NotMeasuredError
 from tests.e2e import images
 
+BODY = b"Hello, world!"
 CONNECTIONS = 64
 LOAD_S = 3
 READY_S = 20.0
@@ -39,17 +38,12 @@ http {{
 ANSWERS = 'server {{ listen 127.0.0.1:{port}; location / {{ return 200 "{body}"; }} }}'
 
 
-def become_ordinary() -> None:
-    """This thread, and what it starts: an app's control group takes no real-time tasks."""
-    os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
-
-
 def nginx_app(folder: Path, **settings: object) -> Path:
     """Write the manifest of the app `web`, a process of nginx that responds from memory."""
     config = NGINX.format(folder="$TMPDIR", sites=ANSWERS.format(port="$PORT", body=BODY.decode()))
     script = f"cat > $TMPDIR/conf <<END\nmaster_process off; {config}END\n"
     script += f"exec {shutil.which('nginx')} -e stderr -c $TMPDIR/conf"
-    changes = {"command": "sh start.sh", "replicas": 1, "resources": {"cpu": 1}, **settings}
+    changes = {"command": "sh start.sh", "replicas": 1, **settings}
     return manifest_with(folder, "web", changes, {"start.sh": script})
 
 
@@ -62,16 +56,6 @@ def nginx_archive(folder: Path, config_text: str) -> Path:
     config = {"Cmd": [str(program), "-c", "/etc/nginx.conf"]}
     images.make_image(folder / "image", files=files, config=config)
     return images.save_archive(folder / "image", folder / "image.tar", "localhost/web:latest")
-
-
-def rates(
-    run: Run, name: str, ours: Sequence[float], peer: tuple[str, Sequence[float]], *, least: float | None = None
-) -> None:
-    """A median of requests a second beside a peer's, and how much of it was promised."""
-    basis = f"median of {len(ours)}"
-    theirs = median(peer[1])
-    floor = None if least is None else least * theirs
-    run.figure(Figure(name, median(ours), "requests/s", basis, floor, Peer(peer[0], theirs), at_least=True))
 
 
 def nginx(folder: Path, sites: str) -> list[str]:
@@ -111,11 +95,6 @@ def wait_ready(process: subprocess.Popen[bytes], port: int) -> None:
         finally:
             asked.close()
     raise NotMeasuredError(f"{process.args!r} does not answer")
-
-
-def load(port: int, path: str = "/", fields: Sequence[str] = ("Host: web.localhost",)) -> float:
-    """Load a port of loopback with plain GET requests, and return their rate. Raises like `wrk`."""
-    return wrk(*(f"-H{field}" for field in fields), f"http://127.0.0.1:{port}{path}")
 
 
 def wrk(*arguments: str) -> float:

@@ -97,7 +97,7 @@ def _report(run: Run, name: str, summary: Summary) -> None:
 
 PARTS = {"ingress": _ingress, "query": _query, "registration": _registration}
 
-CLAIM = Claim("load", __doc__ or "", measure, smoke=5, full=20, realtime=False, parts=tuple(PARTS))
+CLAIM = Claim("load", __doc__ or "", measure, smoke=5, full=20, parts=tuple(PARTS))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -1,4 +1,4 @@
-"""Records the conditions of a measurement: commit, machine, date, priority and background load."""
+"""Records the conditions of a measurement: commit, machine, date and background load."""
 
 from __future__ import annotations
 
@@ -16,6 +16,9 @@ ROOT = Path(__file__).resolve().parent.parent
 PRESSURE = Path("/proc/pressure/cpu")
 PACKAGES = ("cli", "consensus", "daemon", "gossip", "mesh", "query", "scheduler", "storage")
 
+CODE = (".", ":!docs", ":!tests", ":!bench/figures", ":(exclude,glob)*.md")
+"""Git's pathspec for the measured code: everything but the docs, the tests and the writer of the figures' page."""
+
 QUIET_WINDOW_S = 2.0
 BUSY = 0.10
 """The share of time in which something was ready to run and had no processor, with nothing of ours running yet.
@@ -29,7 +32,7 @@ STOLEN_MAX = 0.03
 class Machine:
     """The machine, the code and the day."""
 
-    commit: str
+    commit: str  # ends with + if the measured code has uncommitted changes
     cpu: str
     cores: int
     memory_mib: int
@@ -146,23 +149,10 @@ def compile_program() -> None:
         compileall.compile_dir(ROOT / package, quiet=1)
 
 
-def become_realtime() -> bool:
-    """Ask for the lowest real-time priority (`chrt -r 1`) for this process and all it will start, on either side.
-
-    On a busy machine each wake-up of an ordinary task waits for a tick of milliseconds; this is what spares both
-    sides the same.
-    """
-    try:
-        os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))
-    except OSError:
-        return False
-    return True
-
-
 def _commit() -> str:
     try:
         commit = _git("rev-parse", "--short=10", "HEAD")
-        return commit + ("+" if _git("status", "--porcelain", "--untracked-files=no") else "")
+        return commit + ("+" if _git("status", "--porcelain", "--untracked-files=no", "--", *CODE) else "")
     except (OSError, subprocess.CalledProcessError):
         return "unknown"
 

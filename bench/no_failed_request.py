@@ -73,7 +73,7 @@ def load(run: Run, name: str, ours: Cluster, count: int, wishes: Sequence[Wish],
         return storm.outcome()
 
 
-CLAIM = Claim("no_failed_request", __doc__ or "", measure, smoke=1000, full=5000, realtime=False)
+CLAIM = Claim("no_failed_request", __doc__ or "", measure, smoke=1000, full=5000)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

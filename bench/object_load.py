@@ -37,7 +37,6 @@ class Load:
     clients: int = 1
     seconds: float = 1.0
     count: int = 0
-    token: str = ""
     key: str = ""  # ID:SECRET, to sign each request with Signature V4
 
 
@@ -80,8 +79,7 @@ class Connection:
         self._socket = socket.create_connection((host, int(port)), ANSWER_S)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._answers = self._socket.makefile("rb", PIECE_BYTES)
-        told = f"Host: {load.address}\r\n" + (f"Authorization: Bearer {load.token}\r\n" if load.token else "")
-        self._head = f"{{}} {{}} HTTP/1.1\r\n{told}{{}}Content-Length: {{}}\r\n\r\n"
+        self._head = f"{{}} {{}} HTTP/1.1\r\nHost: {load.address}\r\n{{}}Content-Length: {{}}\r\n\r\n"
         self._signer = Signer(load.address, load.key) if load.key else None
 
     def ask(self, method: str, path: str, body: bytes | bytearray = b"") -> int:

@@ -8,21 +8,20 @@ import subprocess
 import sys
 from collections.abc import Callable
 from dataclasses import asdict, dataclass
-from pathlib import Path
 
 from bench.machine import ROOT
 from bench.object_load import Connection, Done, Load, noise
 from bench.samples import NotMeasuredError
-from bench.seaweed import BUCKET
 from tests.e2e.cluster import Cluster, Daemon
 from tests.e2e.groups import leader_of_bucket
 
+BUCKET = "bench"
 KIB, MIB = 1024, 1024 * 1024
-SIZES = {"4 KiB": 4 * KIB, "1 MiB": MIB, "256 MiB": 256 * MIB}
+SIZES = {"4 KiB": 4 * KIB, "1 MiB": MIB}
 CLIENTS = (1, 16)
 
-LARGE_BYTES = 64 * MIB
-"""From this size on, GET reads one object again and again instead of 64."""
+READ_OBJECTS = 64
+"""GET reads these again and again, so a store may serve them from memory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,9 +30,7 @@ class Store:
 
     address: Callable[[], str]
     prefix: str
-    token: str
-    pids: tuple[int, ...]
-    key: str = ""
+    key: str  # ID:SECRET
 
 
 def follower_of(ours: Cluster) -> Daemon:
@@ -44,17 +41,15 @@ def follower_of(ours: Cluster) -> Daemon:
 def loading(method: str, store: Store, size_bytes: int, clients: int, seconds: float) -> Callable[[], Done]:
     """Return a function that runs one round."""
     prefix = f"{store.prefix}{size_bytes}-"
-    count = 0 if method == "PUT" else 1 if size_bytes >= LARGE_BYTES else 64
-    return lambda: by_clients(
-        Load(store.address(), method, prefix, size_bytes, clients, seconds, count, store.token, store.key)
-    )
+    count = 0 if method == "PUT" else READ_OBJECTS
+    return lambda: by_clients(Load(store.address(), method, prefix, size_bytes, clients, seconds, count, store.key))
 
 
 def fill(store: Store, size_bytes: int) -> None:
     """What GET asks for."""
-    load = Load(store.address(), "PUT", "", 0, token=store.token, key=store.key)
+    load = Load(store.address(), "PUT", "", 0, key=store.key)
     connection = Connection(load)
-    for number in range(1 if size_bytes >= LARGE_BYTES else 64):
+    for number in range(READ_OBJECTS):
         path = f"{store.prefix}{size_bytes}-{number}"
         if connection.ask("PUT", path, noise(size_bytes)) not in (200, 201):
             raise NotMeasuredError(f"{load.address} does not take {path}")
@@ -66,17 +61,9 @@ def by_clients(load: Load) -> Done:
     Raises:
         NotMeasuredError: One of them was refused.
     """
-    os.sync()  # else the system writes what SeaweedFS has left in memory while we wait for the same disk
+    os.sync()  # else the system writes what the peer has left in memory while we wait for the same disk
     command = [sys.executable, "-m", "bench.object_load"]
     done = subprocess.run(command, input=json.dumps(asdict(load)), cwd=ROOT, capture_output=True, text=True)
     if done.returncode:
         raise NotMeasuredError(f"the clients failed: {done.stderr.strip()[-600:]}")
     return Done(**json.loads(done.stdout))
-
-
-def peak_mib(pid: int) -> float:
-    """The most memory that a process has had."""
-    for line in Path(f"/proc/{pid}/status").read_text().splitlines():
-        if line.startswith("VmHWM:"):
-            return int(line.split()[1]) / 1024
-    return 0.0

@@ -48,7 +48,7 @@ def one_death(run: Run) -> float:
     return took_s
 
 
-CLAIM = Claim("orphans", __doc__ or "", measure, smoke=1, full=3, realtime=False)
+CLAIM = Claim("orphans", __doc__ or "", measure, smoke=1, full=3)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

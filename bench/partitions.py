@@ -169,7 +169,7 @@ CUTS = {
     for cut in (three_against_two, one_way, partial, flapping, brief, black_hole, stopped, stepped_clocks)
 }
 
-CLAIM = Claim("partitions", __doc__ or "", measure, smoke=1, full=3, realtime=False, parts=tuple(CUTS))
+CLAIM = Claim("partitions", __doc__ or "", measure, smoke=1, full=3, parts=tuple(CUTS))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

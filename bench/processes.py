@@ -125,3 +125,11 @@ def _memory_mib(pid: int, kind: str) -> float:
 def resident_mb(pid: int) -> float:
     """Return the RSS. The PSS would flatter a child, because here two of them share their libraries."""
     return int(re.findall(r"VmRSS:\s*(\d+)", (PROC / str(pid) / "status").read_text())[0]) * 1024 / 1e6
+
+
+def peak_mib(pid: int) -> float:
+    """The most memory that a process has had."""
+    for line in Path(f"/proc/{pid}/status").read_text().splitlines():
+        if line.startswith("VmHWM:"):
+            return int(line.split()[1]) / 1024
+    return 0.0

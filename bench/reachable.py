@@ -182,7 +182,7 @@ def measure_gaps(run: Run, mesh: LanMesh, ttl_s: int) -> None:
     run.figure(Figure("keepalived: gap", max(gaps), "s", f"longest of {len(gaps)}", FLOATING_TARGET_S))
 
 
-CLAIM = Claim("reachable", __doc__ or "", measure, smoke=5, full=60, realtime=False, parts=PROGRAMS)
+CLAIM = Claim("reachable", __doc__ or "", measure, smoke=5, full=60, parts=PROGRAMS)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

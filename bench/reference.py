@@ -12,8 +12,6 @@ the file system's journal, so the writes of the whole device are reported too; t
 
 A power cut kills every process of the nodes with SIGKILL, and keeps the page cache. The time runs from starting the
 nodes until all apps are healthy and each client has signed in and read back a mark that it wrote just before the cut.
-
-Page times come last, because they add a domain to every web program; see `bench.reference_pages`.
 """
 
 from __future__ import annotations
@@ -32,7 +30,6 @@ from bench.harness import Claim, Figure, Run, main
 from bench.idle import MB_A_MIB
 from bench.meshes import pid_of, scratch, unmeasured
 from bench.processes import PROC, Part, cpu_s, processes, pss_mib, resident_mb, tree
-from bench.reference_pages import measure_pages
 from bench.samples import NotMeasuredError
 from tests.e2e import isolation, postgres_clients
 from tests.e2e.cluster import TASK_FAILURES, Cluster
@@ -41,7 +38,6 @@ from tests.e2e.reference import PROGRAMS, ReferenceMesh, missing, reference_mesh
 TARGET_S = 120.0
 FULL_S = 900
 FULL_CUTS = 3
-PAGE_LOADS, FULL_PAGE_LOADS = 100, 300
 DAY_S = 24 * 3600
 SECTOR_BYTES = 512
 
@@ -78,7 +74,6 @@ def measure(run: Run) -> None:
         times = [_recovery_s(run, mesh, f"cut{number}") for number in range(FULL_CUTS if run.count >= FULL_S else 1)]
         name = "all nodes lose power, until everything answers"
         run.figure(Figure(name, max(times), "s", f"worst of {len(times)}", TARGET_S))
-        measure_pages(run, mesh, FULL_PAGE_LOADS if run.count >= FULL_S else PAGE_LOADS)
     if TASK_FAILURES:
         raise NotMeasuredError(f"a node's background task failed: {TASK_FAILURES[0]}")
 
@@ -166,7 +161,7 @@ def device_bytes(folder: Path) -> int | None:
     return int(counters.read_text().split()[6]) * SECTOR_BYTES if counters.exists() else None
 
 
-CLAIM = Claim("reference", __doc__ or "", measure, smoke=20, full=FULL_S, realtime=False, parts=PROGRAMS)
+CLAIM = Claim("reference", __doc__ or "", measure, smoke=20, full=FULL_S, parts=PROGRAMS)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -1,8 +1,8 @@
 """The full-size runs: `python -m bench.soak` writes one log per part to bench/results/, which git ignores.
 
 The tests run first, then the simulator, then every benchmark. Each part is a separate process, so that none inherits
-another's memory, priority or children. A part that fails is logged with its exit status, and the run continues.
-`--smoke` uses small sizes, and `--only NAME` selects parts. docs/reference/measurements.md summarizes the logs.
+another's memory or children. A part that fails is logged with its exit status, and the run continues.
+`--smoke` uses small sizes, and `--only NAME` selects parts.
 
 An interrupted run resumes: a part that has passed with the same code and command is skipped, unless `--again` is given.
 Remove `.soak/` to restart the parts that save their own progress (`--keep`).
@@ -139,7 +139,7 @@ def checkout_digest(root: Path) -> str:
     """Equal as long as the code and the interpreter are, committed or not."""
     total = hashlib.blake2b(sys.version.encode(), digest_size=16)
     for path in sorted(path for pattern in CODE for path in root.glob(pattern)):
-        if path.is_file() and "__pycache__" not in path.parts and path.parent != root / "bench" / "results":
+        if path.is_file() and "__pycache__" not in path.parts and not path.is_relative_to(root / "bench" / "results"):
             total.update(f"{path.relative_to(root)} {path.stat().st_size}\n".encode() + path.read_bytes())
     return total.hexdigest()
 

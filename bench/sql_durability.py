@@ -61,7 +61,7 @@ def measure_sharded(run: Run) -> None:
     run.figure(Figure("sharded: largest buffer", outcome.buffer_bytes_max / 1024, "KiB", basis))
 
 
-CLAIM = Claim("sql_durability", __doc__ or "", measure, smoke=4, full=200, realtime=False)
+CLAIM = Claim("sql_durability", __doc__ or "", measure, smoke=4, full=200)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -7,7 +7,6 @@ how often each SQLSTATE was returned.
 from __future__ import annotations
 
 import json
-import os
 import select
 import subprocess
 import sys
@@ -123,7 +122,6 @@ class Harm:
         self.over.wait()
         for connection in connections:
             connection.close()
-            os.sched_yield()  # at real-time priority this loop itself would keep the daemon off its processor for 40 ms
 
     def guess(self, conninfo: str) -> None:
         """One who tries passwords."""

@@ -1,10 +1,11 @@
-"""The nodes that the clients of `bench.sql` connect to, and the peak memory of all nodes."""
+"""The nodes that the clients of `bench.sql` connect to."""
 
 from __future__ import annotations
 
-from bench.harness import Figure, Run
+from collections.abc import Sequence
+
+from bench.harness import Run
 from bench.meshes import leader_of
-from tests.e2e.bulk import peaks_of
 from tests.e2e.cluster import Cluster
 
 PLACES = ("at the leader", "at a follower")
@@ -17,9 +18,8 @@ def urls_of(ours: Cluster) -> list[str]:
     return [node.run("db", "url").out.strip() for node in (leader, follower)]
 
 
-def report_peaks(run: Run, name: str, ours: Cluster) -> None:
-    """Report the most memory that each kind of process has used. A worker that has exited is left out."""
-    nodes = [peaks_of(node) for node in ours.nodes]
-    for process, field in (("daemon", "daemon"), ("SQL process", "sql"), ("worker", "worker")):
-        if peak_mib := max(getattr(node, field) for node in nodes):
-            run.figure(Figure(f"peak RSS of the {process}, {name}", peak_mib, "MiB", f"largest of {len(nodes)} nodes"))
+def report_places(run: Run, name: str, unit: str, samples: Sequence[Sequence[float]]) -> None:
+    """Report the samples of each of `PLACES` beside PostgreSQL's, which come last."""
+    *ours, theirs = samples
+    for place, values in zip(PLACES, ours, strict=True):
+        run.medians(f"{name}, {place}", values, unit=unit, peer=("PostgreSQL", theirs))

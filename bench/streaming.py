@@ -14,9 +14,9 @@ import time
 from collections.abc import Callable, Iterable
 from typing import TypeVar
 
-from bench.files import peak_mib
 from bench.harness import Claim, Figure, Run, main
 from bench.meshes import mesh, scratch, unmeasured
+from bench.processes import peak_mib
 
 MIB = 1 << 20
 BUCKET = "streams"
@@ -86,7 +86,7 @@ def timed(do: Callable[[], T]) -> tuple[T, float]:
     return do(), time.perf_counter() - began
 
 
-CLAIM = Claim("streaming", __doc__ or "", measure, smoke=1, full=10, realtime=False)
+CLAIM = Claim("streaming", __doc__ or "", measure, smoke=1, full=10)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

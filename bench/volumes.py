@@ -18,8 +18,8 @@ from itertools import pairwise
 from pathlib import Path
 
 from bench.harness import Claim, Figure, Run, main
-from bench.meshes import mesh, scratch
-from bench.processes import pss_mib
+from bench.meshes import mesh, pid_of, scratch
+from bench.processes import peak_mib, pss_mib
 from bench.samples import NotMeasuredError
 from scheduler.runtimes.procfs import read_file
 from scheduler.runtimes.shim_memory import descendants
@@ -53,11 +53,7 @@ def _measure_size(run: Run, nodes: Cluster, name: str) -> None:
         gaps, peaks = zip(*(_trial(nodes, command) for _ in range(run.count)), strict=True)
         run.medians(f"{label}, {name}", gaps, target=target, peer=("cp", copies) if command == "snapshot" else None)
         run.figure(Figure(f"{command} memory of the tools, {name}", max(peaks), "MiB", f"peak of {run.count}"))
-    run.figure(Figure(f"largest daemon, {name}", max(map(_peak_mib, nodes.nodes)), "MiB", "peak resident"))
-
-
-def _peak_mib(node: Daemon) -> float:
-    return int(read_file(f"/proc/{node.pid}/status").partition(b"VmHWM:")[2].split()[0]) / 1024
+    run.figure(Figure(f"largest daemon, {name}", max(map(peak_mib, map(pid_of, nodes.nodes))), "MiB", "peak resident"))
 
 
 def _trial(nodes: Cluster, command: str) -> tuple[float, float]:
@@ -115,7 +111,7 @@ def _copy_s(folder: Path) -> float:
     return took_s
 
 
-CLAIM = Claim("volumes", __doc__, measure, smoke=3, full=3, realtime=False, parts=tuple(SIZES_MB))
+CLAIM = Claim("volumes", __doc__, measure, smoke=3, full=3, parts=tuple(SIZES_MB))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -18,4 +18,4 @@ from __future__ import annotations
 from bench.endurance.run import measure
 from bench.harness import Claim
 
-CLAIM = Claim("endurance", __doc__ or "", measure, smoke=3, full=60, realtime=False, parts=("faults", "hosted"))
+CLAIM = Claim("endurance", __doc__ or "", measure, smoke=3, full=60, parts=("faults", "hosted"))

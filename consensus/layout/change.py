@@ -1,7 +1,7 @@
 """Computes the next partition table from the previous one and the members.
 
-The previous table is an input because a function of the members alone cannot be both balanced and stable;
-`bench/ring.py` compares the approaches.
+The previous table is an input because a function of the members alone cannot be both balanced and stable; see
+docs/design/performance.md#comparisons-behind-the-design.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Rendezvous hashing: a deterministic order of nodes for chunk copies that the layout does not place.
 
 Nodes are ranked by a hash of the node and the chunk, preferring distinct zones. That suffices for temporary handoff
-nodes. Permanent placement uses the layout in the cluster state, because hashing is less balanced and less stable, as
-`python -m bench.ring` measures.
+nodes. Permanent placement uses the layout in the cluster state, because hashing is less balanced and less stable.
 
 Source: Thaler and Ravishankar, "Using name-based mappings to increase hit rates" (1998).
 """

@@ -14,7 +14,7 @@ def test_a_power_cut_of_the_majority_and_a_full_disk_lose_nothing(tmp_path):
         pytest.skip(why)
     rounds = [Round((Fault(power_cut, "n2"), Fault(power_cut, "n3")), 5), Round((Fault(full_disk, "n3"),), 15)]
     claim = harness.Claim("endurance", "", lambda run: endure(run, rounds, tmp_path), smoke=1, full=1)
-    assert {each.name: each.value for each in harness.run(claim, 1, realtime=False).figures if each.counted} == {
+    assert {each.name: each.value for each in harness.run(claim, 1).figures if each.counted} == {
         "wrong reads": 0,
         "lost or wrong at the end": 0,
         "lost or wrong in the restored backup": 0,

@@ -10,11 +10,11 @@ from contextlib import contextmanager, suppress
 import httpx
 import pytest
 
-from bench.cockroach import CACHE
 from bench.etcd import free_port
 from bench.meshes import scratch
 from tests.acceptance.test_git_deploys import branch, handled, ok, serves
 from tests.e2e.cluster import cluster, wait_until
+from tests.e2e.containers import CACHE
 from tests.e2e.git_server import Repository
 
 GITEA = CACHE / "gitea" / "bin" / "gitea"

@@ -52,7 +52,6 @@ def voters_of(node: Daemon) -> dict[int, set[str]]:
 
 @pytest.mark.nightly
 def test_idle_groups_have_no_timer_and_no_open_file_and_get_other_leaders_when_a_node_dies(mesh: Cluster) -> None:
-    """Memory, processor and seconds are figures of `python -m bench.groups`."""
     nodes = founded(mesh, 3)
     assert {each["group"] for each in nodes[1].client.get("/v1/buckets")["buckets"]} == set(SLOTS)
     assert open_indexes(nodes[1])

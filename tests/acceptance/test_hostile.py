@@ -1,7 +1,6 @@
 """A hostile app cannot leave its sandbox, and its neighbour keeps working. Only the public interface is used.
 
-`tests/e2e/hostile_app` is deployed to a real daemon and reports its results through the ingress. `bench/neighbours.py`
-measures what its floods cost a neighbour.
+`tests/e2e/hostile_app` is deployed to a real daemon and reports its results through the ingress.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """A one-use token admits exactly one node, however many use it at once and whichever nodes are unreachable.
 
 tests/journeys/test_joining.py has the refused tokens, and test_authorization.py has non-members and removed nodes.
-`bench.join` measures how long a join takes.
 """
 
 from __future__ import annotations

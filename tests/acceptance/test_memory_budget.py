@@ -1,4 +1,4 @@
-"""A fresh trusted node stays within its memory budget. `bench/idle.py` measures it with apps and tables too."""
+"""A fresh trusted node stays within its memory budget. `bench/idle.py` measures it with an app and SQL too."""
 
 from __future__ import annotations
 

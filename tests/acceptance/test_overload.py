@@ -1,7 +1,4 @@
-"""What is slow, hangs, or was asked for far too much holds up nobody for long, and nothing by hand is needed after.
-
-The figures are those of `python -m bench.overload`.
-"""
+"""What is slow, hangs, or was asked for far too much holds up nobody for long, and nothing by hand is needed after."""
 
 from __future__ import annotations
 

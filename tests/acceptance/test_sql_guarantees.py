@@ -7,7 +7,7 @@ Related tests:
     real clients            tests/conformance/clients, shared/test_database.py
     durability              test_sql_durability.py, tests/sim
     histories               shared/test_sql_sessions.py, tests/unit/query/test_isolation.py
-    speed and memory        bench.sql, bench.sql_client_isolation, bench.sql_schema, bench.idle
+    speed and memory        bench.sql, bench.sql_client_isolation, bench.idle
     the wire protocol       shared/test_sql_sessions.py, tests/unit/query/test_conversations.py
     tokens, apps, SCRAM     test_authorization.py, test_app_databases.py, tests/unit/query/pgwire
 """

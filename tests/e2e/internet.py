@@ -23,8 +23,8 @@ import ssl
 import struct
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -33,7 +33,6 @@ from urllib.parse import urlsplit
 from tests.e2e import namespaces
 from tests.e2e.cluster import COMMAND, Cluster, Daemon
 from tests.e2e.edges import STUN_PORT, Authority, Edge, Proxy, Server, stun_server
-from tests.e2e.isolation import is_apart
 from tests.e2e.namespaces import Namespace
 
 KINDS = ("open", "no-udp", "cone", "symmetric", "proxy-only", "hosted")
@@ -308,37 +307,6 @@ def _tun(name: str) -> int:
     descriptor = os.open("/dev/net/tun", os.O_RDWR)
     fcntl.ioctl(descriptor, TUNSETIFF, struct.pack("16sH22x", name.encode(), IFF_TUN_NO_PI))
     return descriptor
-
-
-@contextmanager
-def delayed_ports(ports: Sequence[int], round_trip_ms: float) -> Iterator[None]:
-    """Delay the packets from and to these ports of this process's own network, also on open connections.
-
-    They are routed into one TUN device, and come back from another.
-    """
-    assert is_apart(), "this changes the routes of the network"
-
-    def ip(*commands: str) -> None:
-        subprocess.run(["ip", "-batch", "-"], input="\n".join(commands) + "\n", text=True, check=True)
-
-    selectors = [f"priority 10 iif lo {side} {port} table 10" for port in ports for side in ("sport", "dport")]
-    with ExitStack() as stack:
-        ends = []
-        for device in ("delayed", "arrived"):
-            ends.append(_tun(device))
-            stack.callback(os.close, ends[-1])
-            ip(f"link set {device} mtu 65535 txqueuelen 5000 up")
-            for setting in ("route_localnet", "accept_local"):
-                Path(f"/proc/sys/net/ipv4/conf/{device}/{setting}").write_text("1")
-        for device in ("all", "arrived"):
-            Path(f"/proc/sys/net/ipv4/conf/{device}/rp_filter").write_text("0")
-        program = [sys.executable, "-I", str(Path(__file__).with_name("delay_line.py")), str(round_trip_ms / 2000)]
-        stack.callback(stack.enter_context(subprocess.Popen([*program, *map(str, ends)], pass_fds=ends)).kill)
-        ip("route add default dev delayed table 10", "rule add priority 20 table local", "rule del priority 0")
-        stack.callback(ip, "rule add priority 0 table local", "rule del priority 20")
-        ip(*(f"rule add {selector}" for selector in selectors))
-        stack.callback(ip, *(f"rule del {selector}" for selector in selectors))
-        yield
 
 
 @contextmanager

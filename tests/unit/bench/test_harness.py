@@ -16,7 +16,7 @@ MET, OVER = Figure("took", 1.0, "s", "one", 2.0), Figure("took", 3.0, "s", "one"
 def test_a_figure_stands_beside_its_peer_also_where_neither_broke_a_promise() -> None:
     assert Figure("took", 1.0, "s", "one", 2.0, Peer("etcd", 4.0)).beside() == "0.25 × etcd (4 s)"
     assert (
-        Figure("lost", 0.0, "nodes", "of 20", 1.0, Peer("serf", 0.0), counted=True).beside() == "beside serf (0 nodes)"
+        Figure("lost", 0.0, "nodes", "of 20", 1.0, Peer("etcd", 0.0), counted=True).beside() == "beside etcd (0 nodes)"
     )
 
 
@@ -28,7 +28,7 @@ def test_a_run_that_is_aborted_after_a_good_figure_fails(
         raise NotMeasuredError("nobody leads")
 
     monkeypatch.setattr(machine, "QUIET_WINDOW_S", 0.0)
-    assert main(Claim("half", "", measure, smoke=1, full=2), ["--ordinary"]) == FAILED
+    assert main(Claim("half", "", measure, smoke=1, full=2), []) == FAILED
     assert "aborted: nobody leads" in capsys.readouterr().out
 
 
@@ -45,7 +45,7 @@ def test_a_run_that_is_aborted_after_a_good_figure_fails(
 def test_a_full_run_has_to_decide_everything(
     figures: list[Figure], left_out: list[str], pressure: float, small: int, full: int
 ) -> None:
-    report = Report("claim", machine.this_machine(), False, figures, left_out, pressure_before=pressure)
+    report = Report("claim", machine.this_machine(), 1, figures, left_out, pressure_before=pressure)
     assert (report.status(is_full=False), report.status(is_full=True)) == (small, full)
 
 
@@ -53,7 +53,7 @@ def test_a_host_that_takes_the_processors_away_makes_a_machine_busy(tmp_path: Pa
     (stat := tmp_path / "stat").write_text("cpu  50 0 10 15 1 0 4 20 0 0\ncpu0 1 1 1 1 1 1 1 1 0 0\n")
     assert machine.cpu_ticks(stat) == (20, 100)
     assert machine.cpu_ticks(tmp_path / "none") == (0, 0)
-    report = Report("claim", machine.this_machine(), False, [OVER], [], pressure_before=0.0, stolen=0.2)
+    report = Report("claim", machine.this_machine(), 1, [OVER], [], pressure_before=0.0, stolen=0.2)
     assert report.status(is_full=True) == UNDECIDED
 
 

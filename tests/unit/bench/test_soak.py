@@ -45,7 +45,7 @@ def test_a_part_is_skipped_only_if_it_has_passed_with_this_code_and_command(tmp_
 
 def test_docs_logs_and_bytecode_do_not_count_as_a_code_change(tmp_path: Path) -> None:
     before = checkout_digest(tmp_path)
-    ignored = ("docs/reference/measurements.md", "bench/results/join.log", "mesh/__pycache__/a.pyc")
+    ignored = ("docs/reference/measurements.md", "bench/results/figures/sql.json", "mesh/__pycache__/a.pyc")
     for name in (*ignored, "mesh/http/a.py"):
         (tmp_path / name).parent.mkdir(parents=True)
         (tmp_path / name).write_text("new")

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from bench.gossip_world import World
 from gossip.members import MemberState
+from tests.sim.gossip_world import World
 
 
 def accused_by_one_that_is_held_up(members: int) -> int:

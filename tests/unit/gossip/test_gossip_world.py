@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.gossip_world import World
+from tests.sim.gossip_world import World
 
 
 @pytest.mark.parametrize("plain", [False, True], ids=["ours", "plain"])

@@ -154,7 +154,8 @@ class Recording:
             self.name_target(parameters)
         elif (token := answer.get("sign_in")) is not None:
             entry.part = entries.ADMINS if "admin" in token["scopes"] else entries.OTHERS
-            entry.who, entry.token_id = f"browser {token['name']!r}", token["id"]
+            browser = Principal(f"browser {token['name']!r}", frozenset(), token["id"], user=token.get("user", ""))
+            entry.who, entry.user, entry.token_id = browser.full_name, browser.user, browser.token_id
             entry.details["scopes"] = ", ".join(token["scopes"])
 
     def __enter__(self) -> Recording:

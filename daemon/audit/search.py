@@ -25,12 +25,20 @@ class Filter:
     def matches(self, entry: AuditEntry) -> bool:
         if self.kinds and entry["kind"] not in self.kinds:
             return False
-        caller = f"{entry['who']} {entry['user'] or ''} {entry['token_id'] or ''}"
-        if self.who.casefold() not in caller.casefold():
+        if self.who and not _is_by(entry, self.who.casefold()):
             return False
+        caller = f"{entry['who']} {entry['user'] or ''} {entry['token_id'] or ''}"
         texts = (entry["address"], entry["node"], entry["action"], entry["summary"], entry["target"])
         text = " ".join((caller, *texts, *entry["details"].values())).casefold()
         return all(word.casefold() in text for word in self.words)
+
+
+def _is_by(entry: AuditEntry, name: str) -> bool:
+    """Match a whole name or id. A caller that has neither, such as the local owner, matches by whole words."""
+    who = entry["who"].casefold()
+    if name in (who, entry["user"], entry["token_id"]) or repr(name) in who:
+        return True
+    return not entry["user"] and not entry["token_id"] and f" {name} " in f" {who} "
 
 
 def search(segments: Segments, wanted: Filter, limit: int) -> tuple[list[AuditEntry], int]:

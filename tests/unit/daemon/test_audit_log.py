@@ -69,6 +69,22 @@ def test_search_pages_prefers_the_outcome_and_counts_damage(tmp_path):
     assert len(search(store, Filter(since_ms=3), 9)[0]) == 2
 
 
+@pytest.mark.parametrize(
+    ("who", "numbers"), [("ada", [3, 1]), ("adam", [2]), ("CI", [3]), ("0a", []), ("0a1b", [1]), ("owner", [4])]
+)
+def test_a_caller_is_found_by_a_whole_name_or_id(tmp_path, who, numbers):
+    callers = (
+        ("user 'ada'", "ada", "0a1b"),
+        ("user 'adam'", "adam", "0a2b"),
+        ("token 'ci' of user 'ada'", "ada", "0a3b"),
+        ("the local owner", "", ""),
+        ("token 'the owner of ci'", "", "0a5b"),
+    )
+    store = Segments(tmp_path, KEY)
+    store.add(ADMINS, [line_of(at, who=a, user=b, token_id=c) for at, (a, b, c) in enumerate(callers, 1)])
+    assert [int(each["id"][:12], 16) for each in search(store, Filter(who=who), 9)[0]] == numbers
+
+
 def test_a_flood_is_counted_in_a_bounded_number_of_entries():
     folding = Folding()
     listed = sum(folding.admit(entry_of(ANONYMOUS, address=str(number)), 0.0) for number in range(5_000))

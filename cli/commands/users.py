@@ -70,6 +70,9 @@ def remove_user(options: argparse.Namespace) -> int:
         output.result(answer)
     else:
         output.note(f"removed {answer['name']}, with all sessions and tokens")
+        output.note(
+            f"other changes, such as added users and S3 keys, stay; see `freecloud audit --who {answer['name']}`"
+        )
     return 0
 
 

@@ -70,6 +70,9 @@ def change_account(facts: Facts, entry: ChangeAccount, context: Context) -> Resu
         return result
     for token_id in revoked:
         del facts.tokens[token_id]
+    for invite in list(facts.invites.values()) if entry.revoke_all and entry.user else ():
+        if invite.user == entry.user:
+            facts.invites[invite.token_id] = replace(invite, voided=True)
     return result if entry.session is None else put_api_token(facts, PutApiToken(entry.session, entry.life_ms), context)
 
 

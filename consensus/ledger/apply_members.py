@@ -71,6 +71,8 @@ def add_invite(facts: Facts, entry: AddInvite, context: Context) -> Result:
         return refused("invite.issuer", "only a member invites, and in its own name")
     if not (issuer.trusted and issuer.may_invite):
         return refused("invite.issuer", f"{issuer.name} may not invite")
+    if entry.made_by and entry.made_by not in facts.tokens:
+        return refused("token", "the session or token that asked for this was revoked")
     if not 1 <= invite.uses_max <= INVITE_USES_MAX:
         return usage(f"an invite has 1 to {INVITE_USES_MAX} uses")
     expires_ms = context.time_ms + entry.life_ms if entry.life_ms else invite.expires_ms

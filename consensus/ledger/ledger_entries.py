@@ -67,6 +67,7 @@ class AddInvite:
 
     invite: Invite
     life_ms: int  # 0 from older versions: use the invite's own `expires_ms`
+    made_by: str = added(30, "")  # as in `PutApiToken`
 
 
 @LEDGER.message("ledger.void-invite")
@@ -325,7 +326,7 @@ class ChangeAccount:
     secret_name: str
     secret: SecretRecord | None  # None removes it
     expected_mark: bytes  # as in `PutSecret`
-    revoke_all: bool = False
+    revoke_all: bool = False  # also voids the user's invites
     revoked: tuple[str, ...] = ()
     session: ApiToken | None = None  # to be added
     life_ms: int = 0  # of that session

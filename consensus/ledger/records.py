@@ -98,6 +98,7 @@ class Invite:
     used_by: tuple[NodeId, ...]
     voided: bool
     replaces: str = added(30, "")  # the id of a removed member, whose name, zone and role the joiner takes
+    user: str = added(30, "")  # the account that created it; removing or resetting that account voids it
 
 
 @dataclass(frozen=True, slots=True)

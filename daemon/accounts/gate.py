@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from daemon.accounts.guesses import Guesses
+from daemon.accounts.guesses import Guesses, network_of
 from mesh.errors import ExhaustedError
 
 WAITING_MAX = 32
@@ -17,13 +17,13 @@ REST_S = 0.25
 
 
 class _Waiter:
-    def __init__(self, client: str, rank: int) -> None:
-        self.client, self.rank = client, rank
+    def __init__(self, network: str, rank: int) -> None:
+        self.network, self.rank = network, rank
         self.woken = trio.Event()
 
 
 class Gate:
-    """A bounded queue. Proven clients go first, then those with the fewest failures and waiting requests."""
+    """A bounded queue. Proven clients go first, then the networks with the fewest failures and requests."""
 
     def __init__(self) -> None:
         self.guesses = Guesses()
@@ -34,9 +34,9 @@ class Gate:
     @asynccontextmanager
     async def turn(self, client: str, *, proven: bool) -> AsyncIterator[None]:
         """Wait for a turn; raise ExhaustedError if better clients fill the queue, or after `WAIT_S_MAX`."""
-        load = self.guesses.failures_of(client, trio.current_time())
-        load += sum(each.client == client for each in self._waiting)
-        waiter = _Waiter(client, load if proven else load + 1)
+        network, load = network_of(client), self.guesses.failures_near(client, trio.current_time())
+        load += sum(each is not None and each.network == network for each in (self._holder, *self._waiting))
+        waiter = _Waiter(network, load if proven else load + 1)
         self._waiting.append(waiter)
         self._waiting.sort(key=lambda each: each.rank)
         if len(self._waiting) > WAITING_MAX:

@@ -7,6 +7,7 @@ that do not exist are counted like the others. A client is an address, or a devi
 from __future__ import annotations
 
 import hashlib
+from ipaddress import IPv6Address
 from math import ceil
 
 from mesh.errors import ExhaustedError
@@ -47,21 +48,24 @@ class Guesses:
 
     def __init__(self) -> None:
         self._pairs, self._names, self._clients, self._codes = _Counts(), _Counts(), _Counts(), _Counts()
+        self._networks = _Counts()
 
     def check(self, client: str, name: str, now: float, *, proven: bool) -> None:
         """Raise ExhaustedError while this client has to wait before it tries this name again."""
         count, last = self._pairs.get(f"{client} {name}", now)
-        total = max(self._names.get(name, now)[0], self.failures_of(client, now))
+        total = max(self._names.get(name, now)[0], self._clients.get(client, now)[0])
         is_suspect = count > 0 and total >= SUSPECT_AFTER and not proven
         _refuse_until(last + (PAUSE_S_MAX if is_suspect else _pause_s(count)), now)
 
-    def failures_of(self, client: str, now: float) -> int:
-        return self._clients.get(client, now)[0]
+    def failures_near(self, client: str, now: float) -> int:
+        """Count the failures of a client's network, which decide its place in the queue."""
+        return self._networks.get(network_of(client), now)[0]
 
     def failed(self, client: str, name: str, now: float) -> None:
         self._pairs.add(f"{client} {name}", now)
         self._names.add(name, now)
         self._clients.add(client, now)
+        self._networks.add(network_of(client), now)
 
     def passed(self, client: str, name: str) -> None:
         self._pairs.clear(f"{client} {name}")
@@ -74,6 +78,14 @@ class Guesses:
 
     def code_passed(self, password_hash: str) -> None:
         self._codes.clear(password_hash)
+
+
+def network_of(client: str) -> str:
+    """Return the /48 of an IPv6 client, because one subscriber may have that many addresses, or else the client."""
+    try:
+        return str(IPv6Address(int(IPv6Address(client)) >> 80 << 80))
+    except ValueError:
+        return client
 
 
 def _pause_s(count: int) -> float:

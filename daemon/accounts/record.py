@@ -28,6 +28,9 @@ class Account:
     totp_step: int = 0  # the time step of the last accepted code; that one and all earlier ones are refused
     device_key: str = field(default="", repr=False)
     signed_in_ms: int = 0
+    epoch: str = ""  # random, and replaced by each reset
+    link_maker: str = ""  # the user who created the link; "" if no other user did
+    link_maker_epoch: str = ""
 
     def encode(self) -> bytes:
         return json.dumps(asdict(self)).encode()
@@ -36,14 +39,23 @@ class Account:
     def decode(content: bytes) -> Account:
         return Account(**json.loads(content))
 
-    def with_link(self, mesh_id: str, now_ms: int) -> tuple[Account, str]:
+    def with_link(self, mesh_id: str, now_ms: int, maker: Account | None = None) -> tuple[Account, str]:
         """Drop all credentials. Return the account and the code of a link that sets a new password."""
         code = f"{self.name}:{secrets.token_hex(24)}"
-        cleared = Account(self.name, self.scope, self.created_ms, signed_in_ms=self.signed_in_ms)
+        cleared = Account(
+            self.name, self.scope, self.created_ms, signed_in_ms=self.signed_in_ms, epoch=secrets.token_hex(8)
+        )
+        if maker is not None and maker.name != self.name:
+            cleared = replace(cleared, link_maker=maker.name, link_maker_epoch=maker.epoch)
         return replace(cleared, link_hash=_link_hash(mesh_id, code), link_expires_ms=now_ms + LINK_LIFE_MS), code
 
-    def accepts_link(self, code: str, mesh_id: str, now_ms: int) -> bool:
-        return hmac.compare_digest(self.link_hash, _link_hash(mesh_id, code)) and now_ms < self.link_expires_ms
+    def has_link(self, now_ms: int, maker: Account | None = None) -> bool:
+        """Check that the link has not expired, and that the user who created it was not removed or reset since."""
+        has_maker = not self.link_maker or (maker is not None and maker.epoch == self.link_maker_epoch)
+        return has_maker and now_ms < self.link_expires_ms
+
+    def accepts_link(self, code: str, mesh_id: str, now_ms: int, maker: Account | None = None) -> bool:
+        return hmac.compare_digest(self.link_hash, _link_hash(mesh_id, code)) and self.has_link(now_ms, maker)
 
     def with_password(self, password_hash: str) -> Account:
         device_key = secrets.token_hex(32)

@@ -38,6 +38,10 @@ def read(core: NodeCore, name: str) -> Account | None:
     return None if content is None else Account.decode(content)
 
 
+def link_maker(core: NodeCore, account: Account) -> Account | None:
+    return read(core, account.link_maker) if account.link_maker else None
+
+
 def limited_to(core: NodeCore, app: str) -> list[str]:
     """Return the names of the users who are limited to this app."""
     return [name for name in names(core) if (account := read(core, name)) and account.scope == APP_SCOPE + app]

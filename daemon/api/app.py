@@ -202,6 +202,8 @@ class Api:
             self._services.headroom.check_addition()
         if operation.is_job:
             held.enter_context(self._services.jobs.running("request", f"{operation.method} {scope['path']}", 1))
+        if principal.token_id:
+            request = Request(scope, partial(self._receive_while_valid, principal, request.receive))
         answer = await operation.handler(self._call(principal, request))
         if recording is not None:
             recording.follow(answer, scope["path_params"])
@@ -214,6 +216,12 @@ class Api:
         answer.allow = partial(self._auth.check_still, principal)
         answer.failed = partial(self._note_failure, scope)
         return answer
+
+    async def _receive_while_valid(self, principal: Principal, receive: Receive) -> Any:
+        """Receive a piece of a request's body. A slow body must not outlast its token."""
+        message = await receive()
+        await self._auth.check_still(principal)
+        return message
 
     async def _websocket(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve events or an app session, after the same checks as for a request; a foreign Origin is refused."""

@@ -52,8 +52,7 @@ async def create_link(call: Call) -> SignInLink:
         wanted = ["admin"]
     if not wanted or not set(wanted) <= set(SCOPES):
         raise UsageError("a sign-in needs one or more valid scopes", why=f"valid scopes: {', '.join(SCOPES)}")
-    made_by = call.principal.token_id if call.principal.user else ""
-    code = call.auth.sign_ins.create_code(tuple(sorted(set(wanted))), boottime(), made_by)
+    code = call.auth.sign_ins.create_code(tuple(sorted(set(wanted))), boottime(), call.principal.made_by)
     return {
         "url": f"{call.auth.origins.for_link(call.request)}/#code={code}",
         "scopes": [scope for scope in SCOPES if scope in wanted],

@@ -23,6 +23,8 @@ LINES = "application/x-ndjson"
 CONTENT = "application/octet-stream"
 """Bytes as somebody has put them; the answer itself names their type."""
 
+CHECK_TOKEN_EVERY_S = 2.0
+
 D = TypeVar("D")
 """A type of `daemon.documents`."""
 
@@ -55,8 +57,8 @@ class Lines(Response, Generic[D]):
     It is cancelled when the client disconnects. An error after the first byte becomes a last line {"problem": …}. Pass
     it as a lambda, so that mypy checks its documents against D; mypy does not check a `functools.partial`.
 
-    `allow` is called before each line and raises if the client is no longer authorized, because a stream can outlast
-    its token. `failed` is called with the error that ended the stream.
+    `allow` is called before each line, and at intervals, and raises if the client is no longer authorized, because a
+    stream can outlast its token. `failed` is called with the error that ended the stream.
     """
 
     media_type = LINES
@@ -70,10 +72,27 @@ class Lines(Response, Generic[D]):
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
+        producing, sending = trio.CancelScope(), 0
+        refusal: FreecloudError | None = None
 
         async def tell(value: D | BrokenOff) -> None:
+            nonlocal sending
             line = _encoded(value) + b"\n"
-            await send({"type": "http.response.body", "body": line, "more_body": True})
+            sending += 1
+            try:
+                await send({"type": "http.response.body", "body": line, "more_body": True})
+            finally:
+                sending -= 1
+
+        async def until_refused(allow: Allow) -> None:
+            nonlocal refusal
+            while refusal is None or sending:  # nothing can follow a line that was cut short
+                await trio.sleep(CHECK_TOKEN_EVERY_S)
+                try:
+                    await allow()
+                except FreecloudError as error:
+                    refusal = error
+            producing.cancel()
 
         async def emit(value: D) -> None:
             if self.allow is not None:
@@ -87,9 +106,14 @@ class Lines(Response, Generic[D]):
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(until_gone)
+            if self.allow is not None:
+                nursery.start_soon(until_refused, self.allow)
             with suppress(PeerGone):  # who left needs no answer
                 try:
-                    await self.produce(emit)
+                    with producing:
+                        await self.produce(emit)
+                    if refusal is not None and producing.cancelled_caught:
+                        raise refusal
                 except (FreecloudError, BaseExceptionGroup) as failure:
                     error = failure if isinstance(failure, FreecloudError) else _told(failure)
                     if self.failed is not None:

@@ -51,6 +51,11 @@ class Principal:
         user = f"user {self.user!r}"
         return self.name if not self.user or self.name == user else f"{self.name} of {user}"
 
+    @property
+    def made_by(self) -> str:
+        """The id of its token if that is a user's, for the credentials that must end with that user."""
+        return self.token_id if self.user else ""
+
     def require(self, scope: str) -> None:
         """Raises RefusedError unless the principal has this scope."""
         if scope not in self.scopes and self.app:
@@ -123,16 +128,18 @@ def hash_secret(secret: str) -> bytes:
 
 
 def prove_certificate(certificate: bytes, token_id: str, tokens: Mapping[str, ApiToken]) -> str:
-    """Bind a node's certificate to the stored hash of a token, which only trusted nodes and the token's holder know.
+    return prove(f"freecloud certificate\n{hashlib.sha256(certificate).hexdigest()}", token_id, tokens)
+
+
+def prove(statement: str, token_id: str, tokens: Mapping[str, ApiToken]) -> str:
+    """Bind a statement to the stored hash of a token, which only trusted nodes and the token's holder know.
 
     An unknown id gets a stable answer under another key, so that the answer does not reveal which ids exist. So does
     a browser's sign-in, whose hash is that of a public key.
     """
     token = None if is_browser(token_id) else tokens.get(token_id)
     key = hmac.digest(_UNKNOWN_TOKEN_KEY, token_id.encode(), "sha256") if token is None else token.secret_hash
-    return hmac.digest(
-        key, b"freecloud certificate\n" + hashlib.sha256(certificate).hexdigest().encode(), "sha256"
-    ).hex()
+    return hmac.digest(key, statement.encode(), "sha256").hex()
 
 
 def principal_of_token(header: str, tokens: Mapping[str, ApiToken], now_ms: int) -> Principal:

@@ -10,12 +10,13 @@ from pathlib import Path
 import pytest
 
 from bench.meshes import scratch
+from daemon.accounts.guesses import SUSPECT_AFTER
 from daemon.api.accounts.users import USERS_MAX
 from daemon.client import Client
 from daemon.client_websocket import open_websocket
 from mesh.errors import FreecloudError
 from tests.e2e.accounts import PASSWORD, add_user, choose_password, code_of, sign_in
-from tests.e2e.cluster import Cluster, cluster, freecloud
+from tests.e2e.cluster import WAIT_S, Cluster, cluster, freecloud, wait_until
 from tests.e2e.signing_client import SigningClient, origin_of, request
 from tests.tools.schema_check import misfits_printed
 
@@ -80,6 +81,32 @@ def test_a_user_signs_in_at_any_node_until_a_reset_or_a_removal(mesh: Cluster) -
     assert not any(secret in log for secret in (PASSWORD, key, token, url.partition("ada:")[2]))
 
 
+def test_a_removed_admin_cannot_return_by_an_invite_a_link_or_an_open_request(mesh: Cluster) -> None:
+    first, second = mesh.nodes
+    add_user(first, "leaver", scope="admin")
+    token = sign_in(second, "leaver").json["token"]
+    client = Client(Path(), node=origin_of(second), token=token)
+    invite = client.post("/v1/invites", {"uses": 1, "life_ms": 3_600_000})["token"]
+    used, unused = (client.post("/v1/users", {"name": name, "scope": "read"})["url"] for name in ("stays", "spare"))
+    assert choose_password(first, used).status == 200
+    assert SigningClient(second).redeem(client.post("/v1/sign-in-links")["url"].partition("#code=")[2]).status == 200
+    assert "of user 'leaver'" in second.client.get("/v1/audit", who="leaver", kind="sign-in")["entries"][0]["who"]
+
+    def slow_body() -> Iterator[bytes]:
+        yield b'{"value": '
+        wait_until("the request has begun", lambda: second.client.get("/v1/audit", search="LATE")["entries"])
+        first.client.delete("/v1/users/leaver")
+        mesh.wait_applied()
+        yield b'"x"}'
+
+    assert request(second, "PUT", "/v1/secrets/LATE", slow_body(), token=token).refusal == ENDED
+    assert choose_password(first, unused).refusal == (403, "auth.link")
+    states = {user["name"]: user["state"] for user in first.client.get("/v1/users")["users"]}
+    assert (states["stays"], states["spare"]) == ("active", "link-expired")
+    with scratch() as folder, cluster(folder) as other:
+        assert "revoked" in other.new_node("n9").join(invite).err
+
+
 @pytest.mark.nightly
 def test_a_user_for_one_app_reaches_only_it_and_a_removal_ends_a_terminal(mesh: Cluster, tmp_path: Path) -> None:
     first, second = mesh.nodes
@@ -95,8 +122,15 @@ def test_a_user_for_one_app_reaches_only_it_and_a_removal_ends_a_terminal(mesh: 
     with closing(open_websocket(Client(Path(), node=origin_of(second), token=boss), "/v1/apps/web/exec")) as terminal:
         terminal.send(json.dumps({"command": ["cat"]}))
         assert json.loads(terminal.receive())["type"] == "started"
+        body = {"command": ["sh", "-c", "echo begun; sleep 3600"]}
+        silent = Client(Path(), node=origin_of(second), token=boss).lines(
+            "POST", "/v1/apps/web/exec", body=body, timeout=WAIT_S
+        )
+        next(line for line in silent if "begun" in str(line))
         first.client.delete("/v1/users/boss")
         assert json.loads(terminal.receive())["problem"]["code"] == "token"
+        with pytest.raises(FreecloudError, match="API token"):
+            next(silent)
     assert "removed user limited" in first.run("apps", "remove", "web").out
     assert sign_in(second, "limited").refusal == WRONG
 
@@ -104,8 +138,10 @@ def test_a_user_for_one_app_reaches_only_it_and_a_removal_ends_a_terminal(mesh: 
 @pytest.mark.nightly
 def test_a_new_password_ends_the_other_sessions_and_signing_out_ends_this_one(mesh: Cluster) -> None:
     node = mesh.nodes[0]
-    add_user(node, "eve", scope="read")
+    add_user(node, "eve", scope="admin")
     token, other = (sign_in(node, "eve").json["token"] for _ in range(2))
+    browser, link = SigningClient(node), request(node, "POST", "/v1/sign-in-links", {}, token=other).json["url"]
+    assert browser.redeem(link.partition("#code=")[2]).status == 200
     remote = {"FREECLOUD_TOKEN": token}
     flags = ("--json", "--node", origin_of(node))
     spare = sign_in(node, "eve").json["token"].split("_")[1]
@@ -116,7 +152,7 @@ def test_a_new_password_ends_the_other_sessions_and_signing_out_ends_this_one(me
     wanted = {"password": "not the password", "new_password": "crème brûlée à deux"}
     assert request(node, "POST", "/v1/account/password", wanted, token=token).refusal == WRONG
     assert request(node, "POST", "/v1/account/password", wanted | {"password": PASSWORD}, token=token).status == 200
-    assert request(node, "GET", "/v1/status", token=other).refusal == ENDED
+    assert [request(node, "GET", "/v1/status", token=each).refusal for each in (other, browser.token)] == [ENDED] * 2
     assert sign_in(node, "eve", "cre\u0300me bru\u0302le\u0301e a\u0300 deux").status == 200
     assert request(node, "POST", "/v1/sign-out", token=token).status == 200
     assert request(node, "GET", "/v1/status", token=token).refusal == ENDED
@@ -138,6 +174,14 @@ def test_guesses_are_throttled_alike_for_all_names_and_the_owner_still_gets_in(m
         assert sign_in(node, "owner", source="127.0.0.4").status == 200
         assert node.status()["node"]
         assert set(Counter(each.result().refusal for each in flood)) == {WRONG, (429, "auth.throttled")}
+
+
+@pytest.mark.nightly
+def test_invalid_links_count_as_failures_of_their_address(mesh: Cluster) -> None:
+    node, wrong = mesh.nodes[1], {"link": "nobody:0", "password": PASSWORD}
+    for _ in range(SUSPECT_AFTER):
+        assert request(node, "POST", "/v1/sign-in/password", wrong, source="127.0.0.5").refusal == (403, "auth.link")
+    assert [sign_in(node, "y", source="127.0.0.5").refusal for _ in range(2)] == [WRONG, (429, "auth.throttled")]
 
 
 @pytest.mark.nightly

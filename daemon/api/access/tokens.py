@@ -58,7 +58,7 @@ async def create_token(call: Call) -> NewToken:
         raise UsageError("a token's lifetime must be more than 0 and at most ten years")
     text, token_id, secret_hash = make_token(call.services.identity.certificate)
     token = ApiToken(token_id, wanted["name"], secret_hash, scopes, 0, 0, call.principal.user)
-    entry = PutApiToken(token, wanted["life_ms"], made_by=call.principal.token_id if token.user else "")
+    entry = PutApiToken(token, wanted["life_ms"], made_by=call.principal.made_by)
     await call.services.ledger.propose(entry, deadline=change_deadline(call.services))
     return {"id": token_id, "token": text}
 

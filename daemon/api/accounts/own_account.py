@@ -92,7 +92,8 @@ async def _change(
     call: Call, checked: Account, edit: Callable[[Account], Account], *, ends_sessions: bool = False
 ) -> UserChanged:
     def decide(current: Account | None) -> store.Change:
-        sessions = [each.token_id for each in store.tokens_of(call.services, checked.name) if each.is_session]
+        own = store.tokens_of(call.services, checked.name)
+        sessions = [each.token_id for each in own if each.is_session or is_browser(each.token_id)]
         others = tuple(each for each in sessions if each != call.principal.token_id)
         return store.Change(edit(unchanged(checked, current)), revoked=others if ends_sessions else ())
 

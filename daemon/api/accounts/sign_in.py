@@ -25,6 +25,9 @@ from mesh.security.handshake_limits import source_of
 
 CATCH_UP_S = 3.0
 LOOKUP_S = 0.02
+LINKS = ":link"
+"""The name under which invalid links are counted. No user can have it."""
+
 SESSION_LIFE_MS = 30 * 24 * 3600 * 1000
 SESSIONS_MAX = 16
 """For one user. A further sign-in ends the oldest session."""
@@ -122,14 +125,18 @@ async def choose_password(call: Call) -> UserChanged:
     passwords.check_new(fields["password"], name)
     now_ms = await call.services.leaders_clock.now_ms()
 
+    def accepts(account: Account) -> bool:
+        return account.accepts_link(link, mesh_id(call), now_ms, store.link_maker(call.services, account))
+
     def linked(account: Account | None) -> Account:
-        if account is None or not account.accepts_link(link, mesh_id(call), now_ms):
-            why = "it was already used, has expired, or is incomplete"
+        if account is None or not accepts(account):
+            gate.guesses.failed(_address(call), LINKS, trio.current_time())  # or a flood of links would keep its rank
+            why = "it was already used, has expired, is incomplete, or its creator was removed or reset"
             hint = "ask an admin for a new one, from `freecloud users reset`"
             raise RefusedError("this link is not valid", why=why, hint=hint, code="auth.link")
         return account
 
-    proven = await _is_proven(call, name, lambda account: account.accepts_link(link, mesh_id(call), now_ms))
+    proven = await _is_proven(call, name, accepts)
     async with gate.turn(link if proven else _address(call), proven=proven):
         linked(await _read_current(call, name))
         hashed = await passwords.hash_password(fields["password"])

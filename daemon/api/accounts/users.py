@@ -11,7 +11,7 @@ from daemon.api.operations import Call
 from daemon.base.clock import when
 from daemon.cluster.core import NodeCore
 from daemon.documents.accounts import User, UserChanged, UserLink, Users
-from daemon.web.auth import APP_SCOPE, SCOPES
+from daemon.web.auth import APP_SCOPE, SCOPES, check_alive
 from mesh.errors import ConflictError, ExhaustedError, UsageError
 
 USERS_MAX = 50
@@ -24,7 +24,7 @@ async def list_users(call: Call) -> Users:
 
 
 def user_document(core: NodeCore, account: Account, now_ms: int) -> User:
-    has_link = now_ms < account.link_expires_ms
+    has_link = account.has_link(now_ms, store.link_maker(core, account))
     document: User = {
         "name": account.name,
         "scope": next((scope for scope in SCOPES if scope == account.scope), "deploy"),
@@ -48,19 +48,21 @@ async def add_user(call: Call) -> UserLink:
         (scope,) = await scopes_for_app(call, wanted["app"], ())
     elif scope not in SCOPES:
         raise UsageError(f"invalid scope {scope[:40]!r}", why=f"valid scopes: {', '.join(SCOPES)}")
-    now_ms = await call.services.leaders_clock.now_ms()
-    account, code = Account(name, scope, now_ms).with_link(mesh_id(call), now_ms)
+    now_ms, code = await call.services.leaders_clock.now_ms(), ""
 
     def add(known: Account | None) -> store.Change:
+        nonlocal code
         if known is not None:
             raise ConflictError(
                 f"user {name!r} exists already", hint=f"for a new link, run `freecloud users reset {name}`"
             )
         if len(store.names(call.services)) >= USERS_MAX:
             raise ExhaustedError("cannot add another user", why=f"the limit is {USERS_MAX}", code="limit.users")
+        account, code = _with_link(call, Account(name, scope, now_ms), now_ms)
         return store.Change(account, revoke_all=True)
 
-    return _link(call, await store.change(call.services, name, add), code, now_ms)
+    account = await store.change(call.services, name, add)
+    return _link(call, account, code, now_ms)
 
 
 async def reset_user(call: Call) -> UserLink:
@@ -71,11 +73,19 @@ async def reset_user(call: Call) -> UserLink:
         nonlocal code
         if known is None:
             raise store.no_such_user(name)
-        account, code = known.with_link(mesh_id(call), now_ms)
+        account, code = _with_link(call, known, now_ms)
         return store.Change(account, revoke_all=True)
 
     account = await store.change(call.services, name, reset)
     return _link(call, account, code, now_ms)
+
+
+def _with_link(call: Call, account: Account, now_ms: int) -> tuple[Account, str]:
+    """Give an account a link that ends with the calling user. This node may only now have learned of a removal."""
+    if not call.principal.user:
+        return account.with_link(mesh_id(call), now_ms)
+    check_alive(call.principal.token_id, call.auth.records(), now_ms)
+    return account.with_link(mesh_id(call), now_ms, store.read(call.services, call.principal.user))
 
 
 async def remove_user(call: Call) -> UserChanged:

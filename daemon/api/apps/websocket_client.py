@@ -12,7 +12,7 @@ import trio
 from daemon.api.services import Services
 from daemon.audit.entries import Entry
 from daemon.cluster.remote_errors import by_name
-from daemon.web.answers import Allow
+from daemon.web.answers import CHECK_TOKEN_EVERY_S, Allow
 from daemon.web.problems import problem
 from daemon.web.validation import parse
 from mesh.errors import FreecloudError, UsageError
@@ -21,7 +21,6 @@ from mesh.http.messages import PeerGone
 from mesh.rpc.failures import leaves_of, sole_error
 
 FIRST_MESSAGE_S_MAX = 10.0
-CHECK_TOKEN_EVERY_S = 2.0
 TEXT_BYTES_MAX = 256 * 1024
 
 

@@ -116,19 +116,18 @@ async def why_node(call: Call) -> NodeStory:
 async def create_invite(call: Call) -> Invite:
     wanted = await json_of(call, INVITE)
     labels = tuple(sorted(labels_of(wanted.get("labels") or []).items()))
-    return await issue_invite(
-        call.services, wanted["uses"], wanted["life_ms"], labels, trusted=not wanted.get("untrusted")
-    )
+    return await issue_invite(call, wanted["uses"], wanted["life_ms"], labels, trusted=not wanted.get("untrusted"))
 
 
 async def issue_invite(
-    services: Services, uses: int, life_ms: int, labels: Labels, *, trusted: bool, replaces: str = ""
+    call: Call, uses: int, life_ms: int, labels: Labels, *, trusted: bool, replaces: str = ""
 ) -> Invite:
+    services, caller = call.services, call.principal
     # A full disk does not refuse an invite: the entry is small, and such a mesh needs another machine.
     services.headroom.check_ledger()
     check_invite(uses=uses, life_ms=life_ms)
     token, invite = make_invite(services, services.gossip, uses=uses, labels=labels, trusted=trusted)
-    entry = AddInvite(replace(invite, replaces=replaces), life_ms=life_ms)
+    entry = AddInvite(replace(invite, replaces=replaces, user=caller.user), life_ms, caller.made_by)
     committed = await services.ledger.propose(entry, deadline=change_deadline(services))
     decoded = decode_token(token)
     addresses = [*(address for pin in decoded.pins for address in pin.addresses), *decoded.gateways]

@@ -206,11 +206,12 @@ async def _carry_out(call: Call, plan: Plan, life_ms: int, emit: Emit[Replacemen
             nursery.start_soon(repeat)
             line["completed"] += filter(None, [await step.run()])
             nursery.cancel_scope.cancel()
-    await _invite(call.services, plan, life_ms, line)
+    await _invite(call, plan, life_ms, line)
     await emit({**line, "text": f"{member.name} is ready to be replaced", "done": True, "afterwards": plan.afterwards})
 
 
-async def _invite(services: Services, plan: Plan, life_ms: int, line: Replacement) -> None:
+async def _invite(call: Call, plan: Plan, life_ms: int, line: Replacement) -> None:
+    services = call.services
     member, state, flags = plan.member, services.ledger.state, []
     if plan.keeps_name:
         with trio.move_on_after(CHANGE_S):  # the lost node may have held the level back
@@ -221,6 +222,6 @@ async def _invite(services: Services, plan: Plan, life_ms: int, line: Replacemen
         flags = ["--zone", member.zone] * bool(member.zone) + ["--part-time"] * member.is_part_time
     replaces = member.node_id if plan.keeps_name else ""
     line["invite"] = invite = await issue_invite(
-        services, 1, life_ms, member.labels, trusted=member.trusted, replaces=replaces
+        call, 1, life_ms, member.labels, trusted=member.trusted, replaces=replaces
     )
     line["command"] = shlex.join(["freecloud", "join", invite["token"], *flags])

@@ -222,11 +222,16 @@ def test_a_reset_revokes_a_users_tokens_and_those_that_race_with_it_are_refused(
     script.say(PutApiToken(replace(token, token_id="other", user=""), HOUR))
     assert code(script.say(ChangeAccount("ada", first.name, second, b"an old mark", revoke_all=True))) == "conflict"
     assert set(script.state.tokens) == {"s", "t", "other"}
+    script.invite(token_id="owner's")
+    script.say(AddInvite(replace(script.new_invite(token_id="ada's"), user="ada"), HOUR, made_by="s"))
 
     script.say(ChangeAccount("ada", first.name, second, first.mark, revoke_all=True))
     assert code(script.say(ChangeAccount("ada", first.name, first, first.mark, session=session))) == "conflict"
     assert code(script.say(PutApiToken(token, HOUR, made_by="s"))) == "token"
     assert (set(script.state.tokens), script.state.secrets[first.name]) == ({"other"}, second)
+    assert code(script.say(AddInvite(replace(script.new_invite(), user="ada"), HOUR, made_by="s"))) == "token"
+    assert code(script.say(Admit("ada's", member(2), ()))) == "invite.voided"
+    assert code(script.say(Admit("owner's", member(2), ()))) == "done"
 
 
 def test_a_member_that_forgot_where_it_belongs_is_told_again_and_spends_no_use() -> None:

@@ -1,6 +1,7 @@
 """The throttle and the queue of password checks, links, and one-time codes."""
 
 import base64
+from contextlib import suppress
 
 import pytest
 import trio
@@ -71,6 +72,35 @@ async def test_a_flood_waits_in_a_bounded_queue_behind_other_clients() -> None:
     assert served[1] == "device"
     assert "new address" in served[:4]
     assert (len(served), set(refused)) == (gate.WAITING_MAX + 1, {"flood"})
+
+
+@pytest.mark.autojump
+async def test_a_flood_from_the_addresses_of_one_network_waits_behind_a_new_device() -> None:
+    queue, served = Gate(), []
+
+    async def attempt(client: str) -> None:
+        with suppress(ExhaustedError):
+            async with queue.turn(client, proven=False):
+                served.append(client)
+
+    async with trio.open_nursery() as nursery:
+        for number in range(500):
+            nursery.start_soon(attempt, f"2001:db8:1:{number:x}::")
+        await trio.sleep(0.001)
+        nursery.start_soon(attempt, "2001:db8:2::")
+    assert "2001:db8:2::" in served[:4]
+    queue.guesses.failed("2001:db8:1:1::", "ada", 0)
+    assert [queue.guesses.failures_near(each, 0) for each in ("2001:db8:1:2::", "2001:db8:2::")] == [1, 0]
+
+
+def test_a_link_ends_when_its_creator_is_removed_or_reset() -> None:
+    ada = Account("ada", "admin", 0).with_link("mesh", 0)[0]
+    bob, code = Account("bob", "admin", 0).with_link("mesh", 0, ada)
+    assert bob.accepts_link(code, "mesh", 0, ada.with_password("hash"))
+    assert not bob.accepts_link(code, "mesh", 0, None)
+    ada, own = ada.with_link("mesh", 0, ada)
+    assert not bob.accepts_link(code, "mesh", 0, ada)
+    assert ada.accepts_link(own, "mesh", 0)
 
 
 def test_a_link_expires_and_a_device_is_forgotten_with_the_password() -> None:

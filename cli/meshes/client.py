@@ -38,6 +38,7 @@ class MeshClient(Client):
     Args:
         token: The session's, or one that the environment gives.
         certificate: A node's certificate that the user has confirmed.
+        signs_in: The token only serves to recognize the nodes, and is not sent.
         learns: Whether to list the nodes before the first request, if that is due.
         on_change: Called before a request that may change something.
     """
@@ -48,12 +49,13 @@ class MeshClient(Client):
         token: str | None,
         *,
         certificate: bytes = b"",
+        signs_in: bool = False,
         learns: bool = True,
         on_stale: Callable[[float], None] = lambda seconds: None,
         on_change: Callable[[], None] = lambda: None,
     ) -> None:
-        super().__init__(Path(), node=mesh.url, token=token, on_stale=on_stale)
-        self._mesh, self._trust, self._on_change = mesh, Trust(token, certificate), on_change
+        super().__init__(Path(), node=mesh.url, token=None if signs_in else token, on_stale=on_stale)
+        self._mesh, self._trust, self._on_change = mesh, Trust(token, certificate, signs_in=signs_in), on_change
         self._is_due = learns and not 0 <= time.time() - mesh.learned_at < LEARN_EVERY_S
 
     def learn_nodes(self) -> None:

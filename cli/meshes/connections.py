@@ -5,13 +5,15 @@ from __future__ import annotations
 import hashlib
 import http.client
 import json
+import secrets
 import socket
 import ssl
+from typing import Any
 from urllib.parse import urlsplit
 
 from cli.meshes.store import Endpoint
-from daemon.client import CONNECT_TIMEOUT_S, LOOPBACK, PROOF_BYTES_MAX, PROOF_S, TOKEN, is_proof, unchecked_tls
-from mesh.errors import UnreachableError, UsageError
+from daemon.client import CONNECT_TIMEOUT_S, LOOPBACK, PROOF_BYTES_MAX, PROOF_S, TOKEN, is_proof, proves, unchecked_tls
+from mesh.errors import RefusedError, UnreachableError, UsageError
 from mesh.security.https_trust import client_context
 
 
@@ -28,19 +30,24 @@ class Connected(http.client.HTTPConnection):
 
 
 class Trust:
-    """The pinned certificates that may receive a token: the one that it names, and those that prove to know it."""
+    """Decides which servers may receive a token: the node that it pins, and those that prove to know it.
 
-    def __init__(self, token: str | None, certificate: bytes = b"") -> None:
+    Args:
+        signs_in: The token will not be sent, and may have ended. A domain then only has to answer as the API does.
+    """
+
+    def __init__(self, token: str | None, certificate: bytes = b"", *, signs_in: bool = False) -> None:
         found = TOKEN.fullmatch(token or "")
         if token and not found:
             raise UsageError("invalid API token", hint="API tokens start with fct_")
-        self._token = token or ""
+        _, self._token_id, self._secret, _ = token.split("_") if token else ("", "0", "", "")
+        self._signs_in = signs_in
         self._pins = {found[1]} if found else set()
         if certificate:
             self._pins.add(hashlib.sha256(certificate).hexdigest())
 
     def connect(self, endpoint: Endpoint) -> Connected:
-        """Raises OSError, HTTPException or UnreachableError."""
+        """Raises OSError, HTTPException, UnreachableError, or RefusedError if the session has ended."""
         parts = urlsplit(endpoint.url)
         host, port = parts.hostname or "", parts.port or 443
         if parts.scheme != "https":
@@ -48,9 +55,14 @@ class Trust:
                 raise UsageError("plain http:// is allowed only for localhost", hint="use https://")
             return Connected(socket.create_connection((host, port), CONNECT_TIMEOUT_S), host, port)
         if endpoint.domain:
-            with socket.create_connection((host, port), CONNECT_TIMEOUT_S) as plain:
-                verified = client_context().wrap_socket(plain, server_hostname=endpoint.domain)
-            return Connected(verified, endpoint.domain, port)
+            connection = connect_verified(host, port, endpoint.domain)
+            try:
+                self._check_domain(connection, endpoint)
+            except BaseException:
+                connection.close()
+                raise
+            # A proxy may close each connection after one response.
+            return connection if connection.sock is not None else connect_verified(host, port, endpoint.domain)
         connection, certificate = connect_unchecked(host, port)
         if (pin := hashlib.sha256(certificate).hexdigest()) in self._pins:
             return connection
@@ -68,16 +80,34 @@ class Trust:
         raise UnreachableError(f"cannot trust {endpoint.url}", why=why)
 
     def _is_proven(self, connection: Connected, certificate: bytes) -> bool:
-        if not self._token:
-            return False
-        _, token_id, secret, _ = self._token.split("_")
+        return bool(self._secret) and is_proof(self._ask(connection, {}).get("proof"), self._secret, certificate)
+
+    def _check_domain(self, connection: Connected, endpoint: Endpoint) -> None:
+        """Check that the mesh still serves its API at a name. An app that got the name has a valid certificate too."""
+        challenge = f"{endpoint.domain} {secrets.token_hex(16)}"
+        answer = self._ask(connection, {"Freecloud-Challenge": challenge})
+        if "proof" not in answer:
+            is_refusal = str(answer.get("code")).startswith(("dashboard.", "host"))
+            why = f"{answer.get('title')} ({answer.get('hint') or answer.get('detail')})" if is_refusal else ""
+            raise UnreachableError(f"cannot use {endpoint.url}", why=why or "it does not serve the dashboard")
+        if not self._signs_in and not proves(answer["proof"], self._secret, f"freecloud name\n{challenge}"):
+            raise RefusedError(f"the server at {endpoint.url} does not know this API token", code="token")
+
+    def _ask(self, connection: Connected, headers: dict[str, str]) -> dict[str, Any]:
+        """Request a proof. Return the response's JSON object, or an empty one."""
         connection.sock.settimeout(PROOF_S)
-        connection.request("GET", f"/v1/certificate-proofs/{token_id}")
+        connection.request("GET", f"/v1/certificate-proofs/{self._token_id}", headers=headers)
         try:
             answer = json.loads(connection.getresponse().read(PROOF_BYTES_MAX))
         except (ValueError, RecursionError):
-            return False
-        return isinstance(answer, dict) and is_proof(answer.get("proof"), secret, certificate)
+            return {}
+        return answer if isinstance(answer, dict) else {}
+
+
+def connect_verified(host: str, port: int, domain: str) -> Connected:
+    """Return a connection whose certificate an authority has issued for this domain."""
+    with socket.create_connection((host, port), CONNECT_TIMEOUT_S) as plain:
+        return Connected(client_context().wrap_socket(plain, server_hostname=domain), domain, port)
 
 
 def connect_unchecked(host: str, port: int) -> tuple[Connected, bytes]:

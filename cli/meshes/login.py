@@ -13,7 +13,7 @@ from cli import output
 from cli.meshes import store
 from cli.meshes.addresses import normal_url
 from cli.meshes.client import MeshClient
-from cli.meshes.connections import Trust, connect_unchecked
+from cli.meshes.connections import connect_unchecked, connect_verified
 from cli.meshes.store import Endpoint, Mesh
 from cli.options import overriding
 from cli.providers import prompts
@@ -32,7 +32,9 @@ def log_in(options: argparse.Namespace) -> int:
     fields = {"name": options.user or mesh.user or _ask("User:", "--user"), "client": "cli", "label": _label()}
     fields["password"] = _password(options)
     fields |= {key: value for key, value in (("code", options.code), ("device", mesh.device)) if value}
-    answer = _sign_in(MeshClient(mesh, mesh.token or None, certificate=certificate, learns=False), fields)
+    answer = _sign_in(
+        MeshClient(mesh, mesh.token or None, certificate=certificate, signs_in=True, learns=False), fields
+    )
     mesh.user, mesh.token, mesh.expires_at = answer["user"], answer["token"], answer["expires_at"]
     mesh.device = answer["device"]
     store.save(mesh)
@@ -82,7 +84,7 @@ def _verify(url: str, node_id: str | None) -> tuple[Endpoint, bytes]:
     try:
         if node_id is None:
             try:
-                Trust(None).connect(Endpoint(url, host)).close()
+                connect_verified(host, port, host).close()
                 return Endpoint(url, host), b""
             except ssl.SSLError as error:
                 distrust = getattr(error, "verify_message", "") or "the TLS handshake failed"

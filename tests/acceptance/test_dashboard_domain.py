@@ -22,7 +22,7 @@ from cli.main import main
 from daemon.client import Client
 from daemon.client_websocket import open_websocket
 from mesh.errors import FreecloudError
-from tests.e2e.accounts import PASSWORD, add_user
+from tests.e2e.accounts import PASSWORD, add_user, choose_password
 from tests.e2e.browser import chromium, chromium_path, sign_in_link
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.front import FRONT, deploy_app, wait_for_front
@@ -105,6 +105,10 @@ def test_the_page_the_api_streams_and_terminals_work_at_the_name(ca: Pebble, mes
     assert node.client.post("/v1/users", {"name": f"user-{number}", "scope": "read"})["url"].startswith(f"{origin}/#")
     assert admin.call("GET", "/v1/status", headers={"Origin": origin})["node"]["name"] == node.name
     assert admin.post("/v1/sign-in-links")["url"].startswith(f"{origin}/#code=")
+    assert node.run("storage", "upload", __file__).status == 0
+    link = admin.post("/v1/shares", {"bucket": "files", "key": Path(__file__).name, "life_ms": 60_000})["url"]
+    assert link.startswith(f"{origin}/")
+    assert b"".join(Visitor(ca, node, None).content("GET", link.removeprefix(origin))) == Path(__file__).read_bytes()
     with closing(admin.lines("GET", "/v1/events", query={"follow": 1}, timeout=30)) as events:
         assert next(events)["kind"]
     terminal = open_websocket(admin, "/v1/apps/shop/exec")
@@ -158,9 +162,48 @@ def test_the_cli_signs_in_at_the_name_and_finds_the_nodes_without_it(
     (tmp_path / "root.pem").write_text(ca.root)
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "root.pem"))
     assert main(login) == 0, capsys.readouterr().err
+    assert mesh.nodes[0].run("users", "reset", "ada").status == 0
+    assert main(["apps", "list", "--mesh", CLOUD]) == 4
+    assert "has ended" in capsys.readouterr().err
+    assert choose_password(mesh.nodes[0], mesh.nodes[0].client.post("/v1/users/ada/reset")["url"]).status == 200
+    monkeypatch.setattr("sys.stdin", io.StringIO(PASSWORD))
+    assert main(["auth", "login", "--mesh", CLOUD, "--password-stdin"]) == 0, capsys.readouterr().err
     records[CLOUD] = "127.0.0.3"  # where nothing listens
     assert main(["apps", "list", "--mesh", CLOUD]) == 0, capsys.readouterr().err
     assert "shop" in capsys.readouterr().out
+
+
+def test_an_app_that_gets_the_name_gets_neither_the_token_nor_the_password(
+    ca: Pebble, mesh: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    node, name, resolve = mesh.nodes[0], "former.example.test", socket.getaddrinfo
+    monkeypatch.setattr(socket, "getaddrinfo", lambda host, *rest: resolve(host.replace(name, "127.0.0.1"), *rest))
+    monkeypatch.setattr("sys.stdin", io.StringIO(f"{PASSWORD}\n" * 2))
+    (tmp_path / "root.pem").write_text(ca.root)
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "root.pem"))
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.delenv("FREECLOUD_HOME", raising=False)
+    add_user(node, "bob", scope="read")
+    visitor = Visitor(ca, node, None, name)
+
+    def serve(*use: str) -> None:
+        assert node.run("domains", "add", name, *use).status == 0
+        wait_for_certificate(node, name)
+        wait_until("the certificate is presented", lambda: ca.served(node, name))
+        kind = "application/json" if "--app" in use else "text/html"
+        wait_until("the name is served", lambda: visitor.page().headers["Content-Type"].startswith(kind))
+
+    serve("--dashboard")
+    login = ["auth", "login", "--user", "bob", "--password-stdin", "--mesh"]
+    assert main([*login, f"https://{name}:{ca.https_port}"]) == 0, capsys.readouterr().err
+    assert node.run("domains", "remove", name).status == 0
+    serve("--app", "shop")
+    for words in (["apps", "list", "--json", "--mesh", name], [*login, name]):
+        assert main(words) == 5
+        assert "does not serve the dashboard" in capsys.readouterr().err
+    assert b"".join(visitor.content("GET", "/posts")) == b"[]"
+    relayed = {"Freecloud-Challenge": f"{name} 00"}
+    assert Visitor(ca, node, None).refusal("GET", "/v1/certificate-proofs/0", headers=relayed).stable_code == "host"
 
 
 @pytest.mark.nightly

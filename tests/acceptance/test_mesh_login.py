@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import os
 from pathlib import Path
 
-from tests.e2e.accounts import PASSWORD
+from tests.e2e.accounts import PASSWORD, add_user, code_of, sign_in
 from tests.e2e.cluster import Done, cluster, freecloud, wait_until
+from tests.e2e.signing_client import origin_of, request
+from tests.e2e.terminal import in_terminal
 from tests.tools.schema_check import misfits_printed
 
 TLS = ("--http", "0.0.0.0:0")
@@ -49,6 +52,10 @@ def test_one_sign_in_outlives_its_node_and_is_used_only_when_selected(tmp_path: 
         assert done.status == 0, done.err
         assert done.err.startswith(f"acting on mesh home ({url})")
         assert json.loads(saved.read_text())["endpoints"][0]["url"] != url
+        (photo := tmp_path / "photo").write_bytes(content := os.urandom(3 << 20))
+        done = run("storage", "upload", str(photo), "--mesh", "home")
+        assert done.status == 0, done.err
+        assert b"".join(third.client.content("GET", "/v1/buckets/files/photo")) == content
 
         done = run("auth", "logout", "--mesh", "home", "--json")
         assert done.json["session_ended"], done.err
@@ -58,3 +65,19 @@ def test_one_sign_in_outlives_its_node_and_is_used_only_when_selected(tmp_path: 
             "the session is gone",
             lambda: session not in [each["id"] for each in second.client.get("/v1/tokens")["tokens"]],
         )
+
+
+def test_the_code_is_asked_for_in_a_terminal(tmp_path: Path) -> None:
+    laptop = {"XDG_CONFIG_HOME": str(tmp_path / "config")}
+    with cluster(tmp_path) as mesh:
+        (node,) = mesh.start(1)
+        add_user(node, "ada", scope="read")
+        token = sign_in(node, "ada").json["token"]
+        key = request(node, "GET", "/v1/account/totp-key", token=token).json["key"]
+        wanted = {"password": PASSWORD, "key": key, "code": code_of(key)}
+        assert request(node, "POST", "/v1/account/totp", wanted, token=token).status == 200
+        login = ("auth", "login", "--mesh", origin_of(node), "--user", "ada", "--password-stdin")
+        assert "needs --code" in freecloud(*login, stdin=PASSWORD, extra=laptop).err
+        shown = in_terminal(*login, environment=laptop, typed=f"{PASSWORD}\n{code_of(key, 1)}\n")
+        assert shown.status == 0, shown.raw
+        assert "Code from the authenticator app:" in shown.raw

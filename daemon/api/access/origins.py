@@ -115,6 +115,17 @@ class Origins:
             return self.for_link(request)
         return self._services.domains.url(names[0], is_https_only=True).removesuffix("/")
 
+    def for_share_link(self, request: Request) -> str:
+        """Return the origin for a link that is passed on: the dashboard's domain, if the request came there."""
+        host = request.headers.get("host", "").lower()
+        own = api_origin(self._services.config, self._services.addresses, host)
+        domain = self.domain_of(f"https://{host}") if self.is_at_domain(request.scope) else None
+        return own if domain is None or (domain.is_inside and not is_local(own)) else f"https://{host}"
+
+    def serves(self, name: str) -> bool:
+        """Check whether a host name is one of this node's, or a domain of the dashboard."""
+        return self._is_ours(name) or self.domain_of(f"https://{name}") is not None
+
     async def watch_members(self) -> None:
         """Note members' addresses as they arrive, because gossip forgets a node as soon as it is removed."""
         with self._services.gossip.watch() as events:

@@ -10,7 +10,6 @@ from daemon.api.body import json_of
 from daemon.api.files.objects import contents
 from daemon.api.operations import Call, Operation
 from daemon.base.clock import when
-from daemon.config.api_urls import api_origin
 from daemon.documents.files import Share, StoredObject
 from daemon.web.answers import CONTENT, Content
 from daemon.web.auth import LINK
@@ -46,8 +45,7 @@ async def make_share(call: Call) -> Share:
     else:
         query = f"version={quote(version)}&proof={call.services.versions.share(bucket, key, version, until_ms)}"
     path = f"{LINKS}{quote(bucket)}/{_in_path(key)}?until={until_ms}&{query}"
-    origin = api_origin(call.services.config, call.services.addresses, call.headers.get("host", ""))
-    return {"url": origin + path, "expires_at": when(until_ms)}
+    return {"url": call.auth.origins.for_share_link(call.request) + path, "expires_at": when(until_ms)}
 
 
 def _in_path(key: str) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import importlib
 import sys
+from types import SimpleNamespace
 
 LINUX_ONLY = {
     "errno": "EUCLEAN",
@@ -31,6 +32,8 @@ def pretend(system: str) -> None:
     """Remove from this process what the system lacks."""
     for module in PORTABLE:
         importlib.import_module(module)
+    for module, used in (("shutil", "sys"), ("subprocess", "signal")):  # `which` and `kill` choose when they are called
+        vars(sys.modules[module])[used] = SimpleNamespace(**vars(sys.modules[used]))
     for lacking in {"macos": [LINUX_ONLY], "windows": [LINUX_ONLY, POSIX_ONLY]}[system]:
         for module, names in lacking.items():
             for name in names.split():

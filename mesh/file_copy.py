@@ -81,6 +81,8 @@ def unpack(source: IO[bytes], destination: str, *, only: str = "", adopts_owner:
     with tarfile.open(fileobj=source, mode="r|", bufsize=PIECE_BYTES, encoding="utf-8", tarinfo=_Header) as archive:
         while (member := archive.next()) is not None:
             archive.members.clear()  # type: ignore[attr-defined]
+            if archive.offset - member.offset_data > member.size + tarfile.BLOCKSIZE:  # skipping that may never end
+                raise CopyError(f"the archive has two different sizes for {member.name[:200]!r}")
             path = place_of(member.name)
             if member.isdir():
                 _make_folder(path, member, adopts_owner)
@@ -158,7 +160,7 @@ def cause_of(error: BaseException) -> str:
     return str(error) if isinstance(error, (CopyError, OSError)) else f"the tar archive is not valid: {error}"
 
 
-FAILURES = (CopyError, OSError, tarfile.TarError, OverflowError, ValueError)
+FAILURES = (CopyError, OSError, tarfile.TarError, OverflowError, ValueError, IndexError, RecursionError)
 
 
 def serve(action: str, path: str, *, is_container: bool = False) -> int:

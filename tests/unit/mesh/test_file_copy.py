@@ -70,3 +70,12 @@ def test_a_copy_that_breaks_off_leaves_the_old_file(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         unpack(archive_of(f"{tmp_path}/new"), f"{tmp_path}/missing/")
     assert (files_in(tmp_path), (tmp_path / "old").read_text()) == (["new", "old"], "old")
+
+
+def test_an_entry_that_claims_to_be_empty_and_endless_is_refused(tmp_path: Path) -> None:
+    empty, endless = tarfile.TarInfo("a"), tarfile.TarInfo("a")
+    empty.pax_headers, endless.size = {"GNU.sparse.realsize": "0"}, 2**50
+    headers = empty.tobuf(tarfile.PAX_FORMAT)[: -tarfile.BLOCKSIZE] + endless.tobuf(tarfile.GNU_FORMAT)
+    with pytest.raises(CopyError, match="two different sizes for 'a'"):
+        unpack(io.BytesIO(headers), str(tmp_path))
+    assert not list(tmp_path.iterdir())

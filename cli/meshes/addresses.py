@@ -24,7 +24,7 @@ def normal_url(text: str) -> str:
         raise UsageError("a mesh's URL cannot contain a password, a token or a link's code", hint=hint)
     try:
         parts = urlsplit(text.strip())
-        host = (parts.hostname or "").removesuffix(".").encode("idna").decode()
+        host = (parts.hostname or "").encode("idna").decode().removesuffix(".")
         port = parts.port or (443 if parts.scheme == "https" else DEFAULT_PORT)
     except ValueError as error:
         raise UsageError(f"invalid mesh URL {text[:300]!r}", why=str(error), hint=hint) from error

@@ -70,7 +70,7 @@ def load(name: str) -> Mesh:
             raise ValueError("it has no address")
         user, token, device, expires_at = (_text(stored, key) for key in ("user", "token", "device", "expires_at"))
         return Mesh(name, _text(stored, "url"), endpoints, user, token, device, expires_at, float(stored["learned_at"]))
-    except (ValueError, KeyError, TypeError) as error:
+    except (ValueError, KeyError, TypeError, OverflowError, RecursionError) as error:
         hint = "delete it, and sign in again with `freecloud auth login --mesh URL`"
         raise DamagedError(f"cannot read {path}", why="it is not a saved sign-in", hint=hint) from error
 

@@ -49,12 +49,12 @@ def read_source(path: Path, scratch: Path) -> Source:
         raise UsageError(what, why="there is no such file or folder", hint=EXPECTED)
     try:
         return _read_wheel(_pack(path, scratch) if path.is_dir() else path)
-    except (zipfile.BadZipFile, zlib.error, EOFError) as error:
+    except (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError) as error:  # the last is for encrypted entries
         raise UsageError(what, why=f"it is damaged or not a wheel ({error})", hint=EXPECTED) from error
     except (LookupError, FileNotFoundError) as error:
         missing = getattr(error, "filename", None) or error.args[0]
         raise UsageError(what, why=f"it is incomplete or not freecloud ({missing})", hint=EXPECTED) from error
-    except ValueError as error:
+    except (ValueError, OSError) as error:
         raise UsageError(what, why=str(error), hint=EXPECTED) from error
 
 
@@ -77,6 +77,8 @@ def _read_wheel(path: Path) -> Source:
         names = sorted(name for name in wheel.namelist() if not name.endswith("/"))
         if (size := sum(entry.file_size for entry in wheel.infolist())) > UNPACKED_BYTES_MAX:
             raise ValueError(f"it unpacks to {size >> 20} MiB, and the limit is {UNPACKED_BYTES_MAX >> 20} MiB")
+        if any(entry.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED) for entry in wheel.infolist()):
+            raise zipfile.BadZipFile("unknown compression")
         info = next((name for name in names if re.fullmatch(r"freecloud-[^/]+\.dist-info/METADATA", name)), None)
         if info is None:
             raise ValueError("it is not a wheel of freecloud")

@@ -37,8 +37,8 @@ def read_hold(home: Path | str) -> LevelHold | None:
             "repeat": str(stored["repeat"]),
             "undo": str(stored["undo"]),
         }
-    except (FileNotFoundError, ValueError, LookupError, TypeError):  # the command replaces the file atomically
-        return None
+    except (FileNotFoundError, ValueError, LookupError, TypeError, OverflowError, RecursionError):
+        return None  # the command replaces the file atomically
 
 
 def forget_foreign_hold(home: Path) -> None:

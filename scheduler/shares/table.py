@@ -38,7 +38,7 @@ def read_shares(home: Path) -> list[Share]:
             raise ValueError("a path is not absolute")
     except FileNotFoundError:
         return []
-    except (OSError, ValueError, TypeError, KeyError, AttributeError) as error:
+    except (OSError, ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
         hint = "delete it, and run `freecloud shares add` for each folder"
         raise DamagedError(f"cannot read {path}", why=str(error), hint=hint) from error
     return shares

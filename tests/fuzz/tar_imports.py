@@ -1,8 +1,9 @@
-"""The tar files of `volumes import` and of `docker save`."""
+"""The tar files of `volumes import`, `apps cp` and `docker save`."""
 
 from __future__ import annotations
 
 import bz2
+import errno
 import gzip
 import io
 import lzma
@@ -15,6 +16,7 @@ from unittest.mock import patch
 
 from cli.project.image_archive import Archive, first_tag
 from daemon.apps.images.archives import Unpacker
+from mesh import file_copy
 from mesh.errors import FreecloudError
 from scheduler.images.archive import IMAGES_MAX, list_images
 from scheduler.volumes.tools.worker import archives
@@ -74,6 +76,38 @@ def volume(raw: bytes) -> None:
         with suppress(WorkerError):
             archives.unpack(io.BytesIO(raw), str(into), 8192)
         assert list(Path(folder).iterdir()) == [into]
+
+
+FOLDER = _entry("d", tarfile.DIRTYPE)
+COPIES = (
+    *VOLUMES,
+    FOLDER + FOLDER + FILE + FILE + _entry("d/up", tarfile.SYMTYPE, link="../..") + _entry("d/up", tarfile.DIRTYPE),
+    *(FOLDER + _entry("d"), _entry("a") + END, _entry("a", mtime="1")[: 2 * BLOCK] * 2),
+    *(_entry("a") + _entry("b"), _entry("a/b")),
+)
+COPY_PARSERS = {"mesh/file_copy.py": "pack serve cause_of _is_in_image _own _replacing"}
+
+
+def _copy_to_a_small_disk(source, file, piece_bytes: int) -> None:
+    """Stand in for a disk that is soon full, because a sparse entry can have any size."""
+    file.write(source.read(piece_bytes))
+    if source.read(1):
+        raise OSError(errno.ENOSPC, "the disk is full")
+
+
+def copy(raw: bytes) -> None:
+    """Unpack into a folder and to a new path, and check that nothing appears beside them."""
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        patch("os.fsync", lambda file: None),
+        patch("shutil.copyfileobj", _copy_to_a_small_disk),
+    ):
+        (into := Path(folder, "a/b/folder")).mkdir(parents=True)
+        for destination in (into, new := into.with_name("new")):
+            with suppress(*file_copy.FAILURES):
+                file_copy.unpack(io.BytesIO(raw), str(destination), adopts_owner=destination == into)
+        assert {*into.parent.iterdir()} - {new} == {into}
+        assert all([*each.parent.iterdir()] == [each] for each in into.parents[:2])
 
 
 NAMED = b'{"mediaType":"a.index.v1","annotations":{"org.opencontainers.image.ref.name":"a:1"}}'

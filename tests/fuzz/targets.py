@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from types import ModuleType
 
 from consensus.log.log_records import STORED, GroupLog, StoredEntries, StoredHardState
 from consensus.log.segments import (
@@ -50,29 +51,39 @@ from storage.chunks import packed_records
 from storage.chunks.chunk_index import NewChunk
 from storage.chunks.packed_segments import PackedSegments
 from tests.fuzz import (
+    app_output,
     archives,
+    audit_entries,
     backup_archives,
+    catalog_entries,
     cdn_settings,
     compose,
     csv_files,
     destination_input,
     destinations,
+    detection,
     discovery,
     dishonest_member,
+    dns_queries,
     env_files,
+    flags,
     hosted,
     instance_urls,
     links,
+    manifest_keys,
     messages,
     plpgsql,
+    postgres_files,
     provider_logins,
     remote_backends,
+    routed_paths,
     s3_cors,
     s3_forms,
     s3_requests,
     s3_xml,
     services,
     shard_parameters,
+    state_files,
     tar_imports,
     traces,
     transfers,
@@ -120,6 +131,11 @@ class Target:
         if self.reshape is not None and rng.random() < 0.5 and (other := self.reshape(raw, rng)) != raw:
             return other
         return changed(raw, known, self.words, rng)
+
+
+def target_of(name: str, module: ModuleType, share: float, **more) -> Target:
+    """Make the target of a module that has `parse`, `EXAMPLES`, `WORDS` and `PARSERS`."""
+    return Target(name, module.parse, module.EXAMPLES, module.WORDS, module.PARSERS, share, **more)
 
 
 # --- gossip -----------------------------------------------------------------------------------------------------------
@@ -738,10 +754,8 @@ TARGETS = (
         0.1,
         swollen_bytes=8192,
     ),
-    Target("csv", csv_files.parse, csv_files.EXAMPLES, csv_files.WORDS, csv_files.PARSERS, 0.05, swollen_bytes=2048),
-    Target(
-        "backups", backup_archives.parse, backup_archives.EXAMPLES, backup_archives.WORDS, backup_archives.PARSERS, 0.1
-    ),
+    target_of("csv", csv_files, 0.05, swollen_bytes=2048),
+    target_of("backups", backup_archives, 0.1),
     Target(
         "volumes",
         tar_imports.volume,
@@ -760,6 +774,34 @@ TARGETS = (
         0.05,
         tar_imports.reshape,
     ),
-    Target("services", services.parse, services.EXAMPLES, services.WORDS, services.PARSERS, 0.1),
+    target_of("services", services, 0.1),
     Target("answers", wire.answers, wire.ANSWERS, wire.WORDS, {"query/pgwire/client_protocol.py": ""}),
+    Target(
+        "copies",
+        tar_imports.copy,
+        tar_imports.COPIES,
+        tar_imports.WORDS,
+        tar_imports.COPY_PARSERS,
+        0.01,
+        tar_imports.reshape,
+    ),
+    Target(
+        "manifest-keys",
+        manifest_keys.parse,
+        manifest_keys.EXAMPLES,
+        YAML,
+        manifest_keys.PARSERS,
+        0.02,
+        compose.reshape,
+        4096,
+    ),
+    target_of("detection", detection, 0.02, reshape=detection.reshape, swollen_bytes=8192),
+    target_of("catalog", catalog_entries, 0.02, reshape=compose.reshape, swollen_bytes=4096),
+    target_of("flags", flags, 0.1, swollen_bytes=4096),
+    target_of("dns", dns_queries, 0.1),
+    target_of("postgres-files", postgres_files, 0.1),
+    target_of("app-output", app_output, 0.05, swollen_bytes=16 * 1024),
+    target_of("paths", routed_paths, 0.1, swollen_bytes=8192),
+    target_of("state-files", state_files, 0.03, swollen_bytes=8192),
+    target_of("audit", audit_entries, 0.1, swollen_bytes=16 * 1024),
 )

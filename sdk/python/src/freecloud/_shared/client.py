@@ -25,7 +25,10 @@ PROOF_S = 10.0
 
 def is_proof(proof: object, secret: str, certificate: bytes) -> bool:
     """Check that a proof was made for this certificate with the stored hash of a token's secret."""
+    return proves(proof, secret, f"freecloud certificate\n{hashlib.sha256(certificate).hexdigest()}")
+
+
+def proves(proof: object, secret: str, statement: str) -> bool:
     key = hashlib.blake2b(secret.encode(), digest_size=32, person=b"freecloud-token").digest()
-    digest = hashlib.sha256(certificate).hexdigest()
-    expected = hmac.digest(key, f"freecloud certificate\n{digest}".encode(), "sha256").hex()
+    expected = hmac.digest(key, statement.encode(), "sha256").hex()
     return isinstance(proof, str) and proof.isascii() and hmac.compare_digest(proof, expected)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from cli import output
-from cli.options import client_of, common, node_of
+from cli.options import client_of, common, mesh_of, node_of
 from mesh.errors import FreecloudError, Kind, UpgradeNeeded
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ def run(options: argparse.Namespace) -> int:
         output.result(link)
         return 0
     origin = link["url"].partition("/#")[0]
-    if origin.startswith("https:"):
+    if origin.startswith("https:") and not _is_verified_domain(options, origin):
         _explain_certificate(client)
     if not options.print:
         from cli.browser import has_browser, open_privately
@@ -62,6 +62,14 @@ def _create_link(client: Client, scopes: list[str] | None) -> SignInLink:
             raise UpgradeNeeded("the node's version has no dashboard", hint=hint) from error
         raise
     return link
+
+
+def _is_verified_domain(options: argparse.Namespace, origin: str) -> bool:
+    """Check whether a link is at the domain of a remembered mesh, which has a certificate from an authority."""
+    from cli.meshes import store
+
+    endpoints = store.load(name).endpoints if (name := mesh_of(options)) else []
+    return any(each.domain == urlsplit(origin).hostname for each in endpoints)
 
 
 def _explain_certificate(client: Client) -> None:

@@ -73,6 +73,16 @@ def test_a_write_is_repeated_only_if_it_was_not_performed(method, first, code):
     assert (found, asked) == (code, [first, "answer"] if code == "answer" else [first])
 
 
+@pytest.mark.parametrize(("host", "warns"), [("cloud.example.com", False), ("10.0.0.2:6780", True)])
+def test_a_sign_in_link_at_the_domain_has_no_warning_about_the_nodes_certificate(host, warns, monkeypatch, capsys):
+    url = "https://cloud.example.com:443"
+    store.save(Mesh("home", url, [Endpoint(url, "cloud.example.com")], token=TOKEN))
+    answer = {"url": f"https://{host}/#code=1", "expires_in_s": 60, "source": "self-signed", "fingerprint": "00"}
+    monkeypatch.setattr(MeshClient, "call", lambda *request, **options: answer)
+    assert main(["dashboard", "--print", "--mesh", "home"]) == 0
+    assert ("self-signed" in capsys.readouterr().err) == warns
+
+
 def node(name, http, mesh, *, trusted=True):
     addresses = {"http": http, "mesh": f"{mesh}:6700", "ingress": http and "0.0.0.0:80"}
     return {"id": name, "self": name == "a", "trusted": trusted, "addresses": addresses}

@@ -10,3 +10,4 @@ generated_secrets: [ADMIN_PASSWORD]
 database: {engine: postgres}
 resources: {memory: 384Mi, memory_reserved: auto}
 health: {path: /healthcheck, timeout: 5s}
+rollout: {deadline: 3m}  # it loads many modules, which is slow on a busy machine

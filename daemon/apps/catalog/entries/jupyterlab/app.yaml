@@ -8,3 +8,4 @@ volumes:
 # The limits include the notebooks' kernels and pip's temporary files.
 resources: {memory: 2Gi, memory_reserved: auto, disk: 2Gi}
 health: {path: /api, timeout: 5s}
+rollout: {deadline: 3m}  # it loads many modules, which is slow on a busy machine

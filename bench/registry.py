@@ -30,6 +30,7 @@ from bench import (
     sql_postgres,
     streaming,
     volumes,
+    year,
 )
 from bench.harness import Claim
 
@@ -61,6 +62,7 @@ _MODULES = (
     reachable,
     reference,
     endurance,
+    year,
 )
 
 CLAIMS: dict[str, Claim] = {module.CLAIM.name: module.CLAIM for module in _MODULES}

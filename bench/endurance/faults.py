@@ -12,8 +12,9 @@ from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 
 from bench.endurance.machines import Mesh, kill_machine, signal_machine
-from tests.e2e.cluster import forget, wait_until
+from tests.e2e.cluster import Daemon, forget, wait_until
 from tests.e2e.internet import Node
+from tests.e2e.mounts import PowerDisk
 
 SECONDS = (5, 15, 30, 45)
 DOUBLE_EVERY = 4
@@ -41,14 +42,18 @@ def power_cut(mesh: Mesh, node: Node) -> Iterator[None]:
     with partition(mesh, node):
         kill_machine(node)
         if disk := mesh.disks.get(node.name):
-            disk.cut()
-            disk.restore()
-            # A real power cut changes the kernel's boot id, which makes the node ignore these unsynced notes.
-            for note in ("saved.json", "work/notes.json"):
-                for path in node.home.glob(f"volumes/*/.state/*/{note}"):
-                    path.unlink()
+            drop_unsynced(disk, node)
         yield
     mesh.restart(node)
+
+
+def drop_unsynced(disk: PowerDisk, node: Daemon) -> None:
+    disk.cut()
+    disk.restore()
+    # A real power cut changes the kernel's boot id, which makes the node ignore these unsynced notes.
+    for note in ("saved.json", "work/notes.json"):
+        for path in node.home.glob(f"volumes/*/.state/*/{note}"):
+            path.unlink()
 
 
 @contextmanager

@@ -3,10 +3,9 @@
 import pytest
 
 from bench.meshes import scratch
-from daemon.apps.catalog.shipped import shipped_entry
 from tests.e2e.reference import PATIENT, missing, reference_mesh
 from tests.e2e.reference.commands import run
-from tests.e2e.reference.programs import installed, password_of
+from tests.e2e.reference.programs import export_older, installed, password_of
 
 pytestmark = [pytest.mark.nightly, pytest.mark.deadline(1200)]
 
@@ -19,14 +18,9 @@ def mesh():
         yield made
 
 
-def install_older(mesh, entry, version, pin_file, folder):
+def install_older(mesh, entry, folder):
     """Install an entry with an older version pinned, and return the catalog's version."""
-    current = shipped_entry(entry).record.version
-    run(mesh.node, "catalog", "show", entry, "--export", folder)
-    for file, text in (("entry.yaml", 'version: "{}"'), (pin_file, entry + "=={}")):
-        before = (folder / file).read_text()
-        assert text.format(current) in before
-        (folder / file).write_text(before.replace(text.format(current), text.format(version)))
+    current = export_older(mesh.node, entry, folder)
     mesh.install(entry, "--from", folder, "--set", "ADMIN_USER=ada")
     return current
 
@@ -54,7 +48,7 @@ def test_radicale_keeps_its_events(mesh, tmp_path):
     def version():
         return run(mesh.node, "apps", "exec", "radicale", "--", "radicale", "--version").out.strip()
 
-    current = install_older(mesh, "radicale", "3.8.3", "requirements.txt", tmp_path / "entry")
+    current = install_older(mesh, "radicale", tmp_path / "entry")
     assert version() == "3.8.3"
     mesh.write("radicale", "before")
 
@@ -66,7 +60,7 @@ def test_radicale_keeps_its_events(mesh, tmp_path):
 
 
 def test_gitea_keeps_its_repositories_and_a_rollback_returns_its_code_volume_and_database(mesh, tmp_path):
-    current = install_older(mesh, "gitea", "1.25.4", "app.yaml", tmp_path / "entry")
+    current = install_older(mesh, "gitea", tmp_path / "entry")
     assert gitea_version(mesh) == "1.25.4"
     mesh.install("second", "gitea")
     assert password_of("second", mesh.node) != password_of("gitea", mesh.node)

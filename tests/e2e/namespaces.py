@@ -159,7 +159,7 @@ class Host:
     def __init__(self, hub: Namespace, number: int) -> None:
         self.address = f"{SUBNET}{number}"
         self.namespace = Namespace()
-        cable = f"cable{number}"
+        self.cable = cable = f"cable{number}"
         hub.run("ip", "link", "add", cable, "type", "veth", "peer", "name", "eth0", "netns", str(self.namespace.pid))
         hub.run("ip", "link", "set", cable, "master", "bridge", "up")
         self.namespace.run("ip", "link", "set", "lo", "up")
@@ -223,6 +223,10 @@ class Network:
         host = Host(self._hub, len(self.hosts) + 1)
         self.hosts.append(host)
         return host
+
+    def set_cable(self, host: Host, *, plugged: bool) -> None:
+        """Change the switch's end of a cable. The machine keeps its addresses and routes, and sees no carrier."""
+        self._hub.run("ip", "link", "set", host.cable, "up" if plugged else "down")
 
     def close(self) -> None:
         for host in self.hosts:

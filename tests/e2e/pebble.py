@@ -98,7 +98,8 @@ class Pebble:
             return x509.load_der_x509_certificate(connection.getpeercert(binary_form=True) or b"")
 
     def start(self, stack: ExitStack, lifetime_s: int, dns_server: str = "") -> None:
-        write_certificate(self.bundle, self._folder / "server.key")
+        if not self.bundle.exists():  # after a restart, the nodes still trust it
+            write_certificate(self.bundle, self._folder / "server.key")
         config = {
             "listenAddress": f"{HOST}:{self._acme}",
             "managementListenAddress": f"{HOST}:{self._management}",

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.e2e.cluster import Daemon, Done, wait_until
+from tests.e2e.cluster import WAIT_S, Daemon, Done, wait_until
 from tests.e2e.namespaces import Host
 
 SSHD = Path("/usr/sbin/sshd")
@@ -49,8 +49,17 @@ class Machine:
         os.chown(self.home, UID, UID)
         self._write_accounts()
         self._write_configuration()
-        command = [*host.prefix, "unshare", "--mount", "sh", "-c", BOOT, "sh", str(folder), str(SSHD)]
-        self.server = subprocess.Popen(command, stdin=subprocess.DEVNULL)
+        self._start()
+
+    def boot(self) -> None:
+        """Start sshd again with new mounts, after the machine's processes have been killed."""
+        self.server.wait(WAIT_S)
+        self.log.unlink()
+        self._start()
+        self.wait_until_listening()
+
+    def wait_until_listening(self) -> None:
+        wait_until("sshd listens", lambda: "Server listening" in self.log.read_text())
 
     def node(self, user: str) -> Daemon:
         """Return the node in this user's default state directory, as seen from outside the machine."""
@@ -78,6 +87,10 @@ class Machine:
 
     def logins(self) -> int:
         return self.log.read_text().count("Accepted ")
+
+    def _start(self) -> None:
+        command = [*self.host.prefix, "unshare", "--mount", "sh", "-c", BOOT, "sh", str(self.folder), str(SSHD)]
+        self.server = subprocess.Popen(command, stdin=subprocess.DEVNULL)
 
     def _write_accounts(self) -> None:
         hashed = subprocess.check_output(["openssl", "passwd", "-6", "-stdin"], input=PASSWORD, text=True).strip()
@@ -109,7 +122,7 @@ def machine(folder: Path, host: Host) -> Iterator[Machine]:
     """Start the machine's sshd, and end it and the machine's nodes afterwards."""
     made = Machine(folder, host)
     try:
-        wait_until("sshd listens", lambda: "Server listening" in made.log.read_text())
+        made.wait_until_listening()
         yield made
     finally:
         for user in ("root", USER):

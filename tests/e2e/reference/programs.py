@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from types import ModuleType
 
+from daemon.apps.catalog.shipped import shipped_entry
 from tests.e2e.catalog import client_of
 from tests.e2e.cluster import Daemon
 from tests.e2e.reference import compose_project, django_project
@@ -18,6 +19,9 @@ ON_REQUEST = ("mongodb", "mysql")
 """The entries that a mesh has only if `only` names them."""
 
 PROGRAMS = (*(name for name in ENTRIES if name not in ON_REQUEST), *PROJECTS)
+
+OLDER = {"gitea": ("1.25.4", "app.yaml"), "radicale": ("3.8.3", "requirements.txt")}
+"""An earlier version of some entries, and the file that pins it."""
 
 
 @dataclass(frozen=True)
@@ -42,6 +46,17 @@ def install_entry(name: str, node: Daemon, *words: object) -> Program:
     """Run `catalog install` with these arguments, under the given name."""
     run(node, "catalog", "install", *words, "--name", name, "--yes")
     return installed(name, node)
+
+
+def export_older(node: Daemon, entry: str, folder: Path) -> str:
+    """Write an entry to a folder with its version from `OLDER`, and return the catalog's version."""
+    current, (version, pin_file) = shipped_entry(entry).record.version, OLDER[entry]
+    run(node, "catalog", "show", entry, "--export", folder)
+    for file, text in (("entry.yaml", 'version: "{}"'), (pin_file, entry + "=={}")):
+        before = (folder / file).read_text()
+        assert text.format(current) in before
+        (folder / file).write_text(before.replace(text.format(current), text.format(version)))
+    return current
 
 
 def installed(name: str, node: Daemon) -> Program:

@@ -39,7 +39,9 @@ def quantity(value: float, unit: str) -> str:
         digits = f"{value:,.0f}"
     else:
         digits = f"{value:.{2 - math.floor(math.log10(abs(value)))}f}"
-    return digits + {"": "", "%": "%", "a second": "/s"}.get(unit, f" {unit}")
+    if unit == "a second":
+        return f"{digits}/s"
+    return f"{digits}{unit}" if unit[:1] in ("", "%") else f"{digits} {unit}"
 
 
 def conditions(results: Results) -> str:

@@ -14,7 +14,9 @@ import pytest
 from daemon.client import Client
 from daemon.config.home import Home
 from mesh.security.invite import decode_token
+from tests.e2e import accounts, secret_search
 from tests.e2e.cluster import Cluster, Daemon, cluster, freecloud, wait_until
+from tests.e2e.signing_client import Reply, request, signed_in
 
 APP = """\
 name: keeper
@@ -86,6 +88,73 @@ def test_no_secret_is_found_where_it_is_not_used(mesh: Cluster, tmp_path: Path) 
         assert not any(needle in log for needles in hidden.values() for needle in needles)
 
 
+def test_no_credential_of_an_account_is_in_an_error_a_log_or_a_file(mesh: Cluster) -> None:
+    first, second = mesh.start(2)
+    url = first.run("users", "add", "ada", "--scope", "admin").out.strip()
+    assert accounts.choose_password(second, url).status == 200
+    session = accounts.sign_in(second, "ada").json
+    token, password, changed, mistyped = session["token"], accounts.PASSWORD, "quartz lantern 41", "corrcet horse 77"
+    key = request(second, "GET", "/v1/account/totp-key", token=token).json["key"]
+    for path, body in (
+        ("totp", {"password": password, "key": key, "code": accounts.code_of(key)}),
+        ("password", {"password": password, "new_password": changed}),
+    ):
+        assert request(second, "POST", f"/v1/account/{path}", body, token=token).status == 200
+    later = accounts.sign_in(first, "ada", changed, code=accounts.code_of(key, 1), device=session["device"]).json
+    unused = first.client.post("/v1/users", {"name": "bob", "scope": "read"})["url"]
+    secrets = {
+        "the first password": password,
+        "the changed password": changed,
+        "a mistyped password": mistyped,
+        "the used link": url.rpartition(":")[2],
+        "the unused link": unused.rpartition(":")[2],
+        "the authenticator's key": key,
+        "the first session": token.split("_")[2],
+        "the second session": later["token"].split("_")[2],
+        "the device": later["device"].partition(".")[2],
+        "a browser's access token": signed_in(second).token[-32:],
+    }
+    hidden = {name: text.encode() for name, text in secrets.items()} | {"the key's bytes": base64.b32decode(key)}
+
+    refusals = [
+        accounts.choose_password(first, url),
+        accounts.choose_password(first, unused + "0"),
+        accounts.choose_password(first, unused, changed * 1000),
+        accounts.sign_in(first, "ada", mistyped),
+        accounts.sign_in(first, "ada", changed),
+        accounts.sign_in(first, changed, "ada"),
+        *mistakes_of(second, token, changed, mistyped, key),
+    ]
+    assert [each for each in refusals if not 400 <= each.status < 500] == []
+    assert secret_search.found_in((repr(each).encode() for each in refusals), hidden) == set()
+
+    listed = request(first, "GET", "/v1/account", token=later["token"])
+    assert len(listed.json["sessions"]) == 2
+    wait_until("the last refusal is in the audit log", lambda: "Stop requiring codes" in first.run("audit").out)
+    said = [node.run(*words, "--json") for node in mesh.nodes for words in ACCOUNT_READS]
+    assert all(done.out for done in said), said
+    assert secret_search.found_in([listed.content, *((done.out + done.err).encode() for done in said)], hidden) == set()
+    for node in mesh.nodes:
+        public = {"the node's address": node.addresses["http"].encode()}
+        assert secret_search.found_in(secret_search.files_in(node.home), hidden | public) == set(public)
+
+
+def mistakes_of(node: Daemon, token: str, password: str, mistyped: str, key: str) -> Iterator[Reply]:
+    """Send a signed-in user's secrets in requests that are malformed or wrong."""
+    for path, body in (
+        ("/v1/sign-in", f'{{"name": "ada", "password": "{password}"'),
+        ("/v1/sign-in", {"name": "ada", "password": [password]}),
+        ("/v1/sign-in", {"name": "ada", "pasword": password}),
+        ("/v1/sign-in/browser", {"name": "ada", "password": password, "public_key": "", "origin": ""}),
+        ("/v1/account/password", {"password": mistyped, "new_password": password}),
+        ("/v1/account/totp", {"password": password, "key": key + "=", "code": "123456"}),
+        ("/v1/account/totp", {"password": password, "key": key, "code": key}),
+        ("/v1/account/totp/remove", {"password": mistyped}),
+    ):
+        yield request(node, "POST", path, body, token=token)
+    yield request(node, "POST", "/v1/sign-out", token=token.replace("fct_", "fct_0"))
+
+
 def test_what_a_daemon_knows_is_in_no_core_file(mesh: Cluster, tmp_path: Path) -> None:
     """Its memory holds the mesh's keys in clear. A service manager allows core files, and Ctrl-\\ writes one."""
     node = Daemon("n1", tmp_path, prefix=("sh", "-c", 'ulimit -S -c unlimited; exec "$@"', "sh"))
@@ -107,6 +176,14 @@ READS = (
     ("events",),
     ("jobs",),
     ("doctor",),
+)
+ACCOUNT_READS = (
+    ("audit", "--limit", "500"),
+    ("users", "list"),
+    ("auth", "tokens", "list"),
+    ("secrets", "list"),
+    ("events",),
+    ("status",),
 )
 
 

@@ -30,6 +30,7 @@ from mesh.errors import (
 )
 from mesh.loop.clock import boottime
 
+AGAIN = f"sign in again with your password, or {NEW_LINK}"
 PREFIX = "/v1/sign-in/"
 """Starts the paths that need no token."""
 
@@ -206,7 +207,7 @@ async def access_token(call: Call, record_id: str, nonce: str = "") -> AccessTok
         raise _ended()
     if now_ms >= record.expires_ms:
         why = f"it was valid until {when(record.expires_ms)}"
-        raise RefusedError("this browser's sign-in has expired", why=why, hint=NEW_LINK, code="sign-in.ended")
+        raise RefusedError("this browser's sign-in has expired", why=why, hint=AGAIN, code="sign-in.ended")
     return {
         "access_token": call.auth.sign_ins.create_access_token(record_id, boottime(), nonce),
         "expires_in_s": ACCESS_LIFE_S,
@@ -217,7 +218,7 @@ async def access_token(call: Call, record_id: str, nonce: str = "") -> AccessTok
 
 
 def _ended() -> RefusedError:
-    return RefusedError("this browser's sign-in was revoked or has expired", hint=NEW_LINK, code="sign-in.ended")
+    return RefusedError("this browser's sign-in was revoked or has expired", hint=AGAIN, code="sign-in.ended")
 
 
 OPERATIONS = (

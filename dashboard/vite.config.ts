@@ -52,6 +52,7 @@ export default defineConfig(({ command }) => ({
             { name: "core", tags: ["$initial"], priority: 2 },
             { name: "codemirror", test: /node_modules\/@(codemirror|lezer)\//, priority: 1 },
             { name: "xterm", test: /node_modules\/@xterm\/.*js$/, priority: 1 },
+            { name: "qrcode", test: /node_modules\/qrcode\.react\//, priority: 1 },
           ],
         },
       },

@@ -11,63 +11,78 @@ from tests.e2e.signing_client import origin_of, request
 HTML = "<img src=x onerror=alert(1)>"
 
 
-def _check(page, name):
+def check_phone(page, name):
     check_screen(page, name)
     page.set_viewport_size(PHONE)
 
 
-def _submit_login(page, name):
+def submit_login(page, name):
     page.get_by_label("User name").fill(name)
     page.get_by_label("Password", exact=True).fill(PASSWORD)
     page.get_by_role("button", name="Sign in", exact=True).click()
 
 
-def _choose_password(page):
+def choose_password(page):
     page.get_by_label("New password").fill(PASSWORD)
     page.get_by_label("Repeat it").fill(PASSWORD)
     page.get_by_role("button", name="Save and sign in").click()
 
 
-def test_a_user_is_added_signs_in_with_a_code_and_is_removed(page, mesh, browser):
-    page.set_viewport_size(PHONE)
-    visit(page, "/credentials/users")
+def add_user(page, name, scope):
     page.get_by_role("button", name="Add user").click()
     dialog = page.get_by_role("dialog")
-    dialog.get_by_label("Name").fill("Grace")
-    dialog.get_by_label("Scope").select_option("deploy")
+    dialog.get_by_label("Name").fill(name)
+    dialog.get_by_label("Scope").select_option(scope)
     dialog.get_by_role("button", name="Add user").click()
     link = page.locator("[data-copy=link]").inner_text()
     page.get_by_role("button", name="Done").click()
+    return link
+
+
+def open_account(page):
+    page.get_by_role("button", name="Theme and sign-in").click()
+    page.get_by_role("menuitem", name="Your account").click()
+
+
+def turn_on_codes(page, screen):
+    page.get_by_role("button", name="Set up codes").click()
+    key = page.locator("[data-copy=key]").inner_text()
+    expect(page.get_by_role("img", name="QR code")).to_be_visible()
+    check_phone(page, screen)
+    page.get_by_label("Code", exact=True).fill(code_of(key))
+    page.get_by_label("Current password").fill(PASSWORD)
+    page.get_by_role("button", name="Turn on").click()
+    expect(page.get_by_role("button", name="Turn off codes")).to_be_visible()
+    return key
+
+
+def test_a_user_is_added_signs_in_with_a_code_and_is_removed(page, mesh, browser):
+    page.set_viewport_size(PHONE)
+    visit(page, "/credentials/users")
+    link = add_user(page, "Grace", "deploy")
     expect(page.get_by_role("list", name="Users")).to_contain_text("grace")
-    _check(page, "users")
+    check_phone(page, "users")
 
     with new_page(browser) as phone:
         phone.goto(link)
         expect(phone.get_by_label("User name")).to_have_value("grace")
         assert "welcome" not in phone.url
-        _check(phone, "welcome")
-        _choose_password(phone)
+        check_phone(phone, "welcome")
+        choose_password(phone)
         expect(phone.locator("[data-connection=live]")).to_be_attached()
         token = accounts.sign_in(mesh.nodes[0], "grace", label=HTML).json["token"]
-        phone.get_by_role("button", name="Theme and sign-in").click()
-        phone.get_by_role("menuitem", name="Your account").click()
+        open_account(phone)
         expect(phone.get_by_role("list", name="Sessions")).to_contain_text(HTML)
-        _check(phone, "account")
+        check_phone(phone, "account")
         phone.get_by_role("button", name=f"End {HTML}").click()
         expect(phone.get_by_role("list", name="Sessions")).not_to_contain_text(HTML)
         assert request(mesh.nodes[0], "GET", "/v1/status", token=token).status == 401
 
-        phone.get_by_role("button", name="Set up codes").click()
-        key = phone.locator("[data-copy=key]").inner_text()
-        _check(phone, "account-codes")
-        phone.get_by_label("Code", exact=True).fill(code_of(key))
-        phone.get_by_label("Current password").fill(PASSWORD)
-        phone.get_by_role("button", name="Turn on").click()
-        expect(phone.get_by_role("button", name="Turn off codes")).to_be_visible()
+        key = turn_on_codes(phone, "account-codes")
         phone.get_by_role("button", name="Sign out").click()
-        _submit_login(phone, "grace")
+        submit_login(phone, "grace")
         phone.get_by_label("Code", exact=True).fill(code_of(key, 1))
-        _check(phone, "sign-in-code")
+        check_phone(phone, "sign-in-code")
         phone.get_by_role("button", name="Sign in", exact=True).click()
         expect(phone.locator("[data-connection=live]")).to_be_attached()
         phone.reload()
@@ -75,7 +90,7 @@ def test_a_user_is_added_signs_in_with_a_code_and_is_removed(page, mesh, browser
         assert phone.context.cookies() == []
 
         page.get_by_role("button", name="Remove grace").click()
-        dialog.get_by_role("button", name="Remove").click()
+        page.get_by_role("dialog").get_by_role("button", name="Remove").click()
         expect(phone.get_by_role("heading", name="Sign in to the dashboard")).to_be_visible()
 
 
@@ -84,10 +99,10 @@ def test_an_admin_who_resets_the_own_account_chooses_a_new_password(blank_page, 
     page, node = blank_page, mesh.nodes[1]
     accounts.add_user(node, "root", scope="admin")
     page.goto(f"{origin_of(node)}/#/credentials/users")
-    _submit_login(page, "root")
+    submit_login(page, "root")
     page.get_by_role("button", name="Reset root").click()
     page.get_by_role("dialog").get_by_role("button", name="Reset").click()
-    _choose_password(page)
+    choose_password(page)
     expect(page.get_by_role("heading", name="Overview")).to_be_visible()
 
 
@@ -98,9 +113,9 @@ def test_a_user_for_one_app_gets_a_page_for_that_app(blank_page, mesh, tmp_path)
     assert node.run("deploy", str(tmp_path)).status == 0
     accounts.add_user(node, "keeper", app="lone")
     page.goto(origin_of(node))
-    _submit_login(page, "keeper")
+    submit_login(page, "keeper")
     expect(page.get_by_text("0 of 0 replicas")).to_be_visible()
     expect(page.get_by_role("list", name="Sessions")).to_contain_text("This browser")
-    _check(page, "app-user")
+    check_phone(page, "app-user")
     node.client.delete("/v1/apps/lone")
     expect(page.get_by_role("heading", name="Sign in to the dashboard")).to_be_visible()

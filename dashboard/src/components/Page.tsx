@@ -1,5 +1,5 @@
 import { ChevronRight } from "lucide-react";
-import { type ReactNode, useEffect, useRef } from "react";
+import { type ReactNode, useEffect } from "react";
 import { Link, useLocation } from "wouter";
 
 import { cn } from "@/lib/cn";
@@ -45,15 +45,11 @@ export function Page({ title, parent, badge, description, actions, children }: P
   );
 }
 
-/** Tabs that are routes, so that each has a link and the back button works. */
+/** Tabs that are routes, so that each has a link and the back button works. They wrap, so a phone hides none. */
 export function TabLinks({ label, tabs }: { label: string; tabs: { label: ReactNode; href: string }[] }) {
   const [location] = useLocation();
-  const nav = useRef<HTMLElement>(null);
-  useEffect(() => {
-    nav.current?.querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "nearest" });
-  }, [location]);
   return (
-    <nav ref={nav} aria-label={label} className="flex gap-1 overflow-x-auto shadow-[inset_0_-1px_var(--color-border)]">
+    <nav aria-label={label} className="flex flex-wrap gap-x-1 shadow-[inset_0_-1px_var(--color-border)]">
       {tabs.map(({ label, href }) => (
         <Link
           key={href}

@@ -3,6 +3,7 @@ import { useState } from "react";
 import { api, call } from "@/api/client";
 import { ActionDialog } from "@/components/actions";
 import { CopyBox } from "@/components/Command";
+import { QrCode } from "@/screens/account/QrCode";
 import { CodeField, NewPasswordFields, PasswordField } from "@/session/PasswordForms";
 import type { TotpKey } from "@sdk/schema";
 
@@ -43,11 +44,12 @@ export function EnableCodesDialog({ totp, onClose }: Props & { totp: TotpKey }) 
   return (
     <ActionDialog
       title="Set up an authenticator app"
-      description="Add this key to the app as a time-based one, then enter the code that it shows."
+      description="Scan the QR code with the app, or type in the key. Then enter the code that the app shows."
       submitLabel="Turn on"
       perform={perform}
       onClose={onClose}
     >
+      <QrCode text={totp.uri} />
       <CopyBox text={totp.key} name="key" />
       <a href={totp.uri} className="link underline">
         Open in an authenticator app on this device

@@ -1,5 +1,6 @@
 import { Globe, Plus, RotateCw, Trash2 } from "lucide-react";
 import { useState } from "react";
+import { toast } from "sonner";
 
 import { api, call } from "@/api/client";
 import { ActionButton, ActionDialog } from "@/components/actions";
@@ -13,7 +14,7 @@ import { command } from "@/lib/command";
 import { useLive } from "@/live/topics";
 import type { App, Certificate, Domain } from "@sdk/schema";
 
-type OpenDialog = { kind: "add" } | { kind: "remove" | "retry"; name: string };
+export type OpenDialog = { kind: "add" } | { kind: "remove" | "retry"; name: string };
 
 export function DomainsTab({ app }: { app: App }) {
   const domains = useLive("domains", { app: app.name });
@@ -77,7 +78,7 @@ const CERTIFICATES: Record<Certificate["state"], [string, Tone]> = {
 };
 const SOURCES = { manifest: "Listed in app.yaml", suffix: "From the domain suffix" };
 
-function DomainRow({ domain, onOpen }: { domain: Domain; onOpen: (dialog: OpenDialog) => void }) {
+export function DomainRow({ domain, onOpen }: { domain: Domain; onOpen: (dialog: OpenDialog) => void }) {
   const { name, source, certificate } = domain;
   const { state, error, hint, expires_at, next_attempt_at } = certificate;
   const [label, tone] = CERTIFICATES[state];
@@ -94,8 +95,9 @@ function DomainRow({ domain, onOpen }: { domain: Domain; onOpen: (dialog: OpenDi
           )}
           {domain.redirect && <span className="text-[13px] text-muted-foreground">Redirects to {domain.redirect}</span>}
           <Badge dot tone={tone}>
-            {label}
+            {domain.dashboard && state === "off" ? "No certificate" : label}
           </Badge>
+          {domain.inside && <Badge>Inside only</Badge>}
         </div>
         {error && <p className="text-[13px] text-danger">{error}</p>}
         {hint && (
@@ -130,7 +132,7 @@ function DomainRow({ domain, onOpen }: { domain: Domain; onOpen: (dialog: OpenDi
         )}
         {source === "command" ? (
           <ActionButton
-            scope="deploy"
+            scope={domain.dashboard ? "admin" : "deploy"}
             variant="outline"
             size="sm"
             aria-label={`Remove ${name}`}
@@ -159,7 +161,7 @@ function AddDialog({ app, target, onClose }: { app: string; target: string | und
       command={command("domains", "add", name || "DOMAIN", ...(redirect ? ["--redirect", redirect] : ["--app", app]))}
       submitLabel="Add domain"
       canSubmit={name !== ""}
-      perform={async () => `${(await call(api.POST("/v1/domains", { body }))).name} was added`}
+      perform={async () => reportAdded(await call(api.POST("/v1/domains", { body })))}
       onClose={onClose}
     >
       <Field label="Domain" hint="Without https://. It may have a path or a wildcard: example.com/api, *.example.com.">
@@ -181,11 +183,18 @@ function AddDialog({ app, target, onClose }: { app: string; target: string | und
   );
 }
 
-function RemoveDialog({ name, onClose }: { name: string; onClose: () => void }) {
+/** Confirm a new domain. A confirmation with warnings stays until it is closed. */
+export function reportAdded({ name, warnings }: Domain): void {
+  const title = `${name} was added`;
+  if (!warnings?.length) return void toast.success(title);
+  toast.warning(title, { description: <Sentence text={warnings.join("; ")} />, duration: Infinity, closeButton: true });
+}
+
+export function RemoveDialog({ name, note = "", onClose }: { name: string; note?: string; onClose: () => void }) {
   return (
     <ActionDialog
       title={`Remove ${name}?`}
-      description="The nodes stop answering under this name."
+      description={`The nodes stop answering under this name. ${note}`}
       command={command("domains", "remove", name)}
       submitLabel="Remove domain"
       destructive
@@ -198,7 +207,7 @@ function RemoveDialog({ name, onClose }: { name: string; onClose: () => void }) 
   );
 }
 
-function RetryDialog({ name, onClose }: { name: string; onClose: () => void }) {
+export function RetryDialog({ name, onClose }: { name: string; onClose: () => void }) {
   return (
     <ActionDialog
       title={`Retry the certificate for ${name}?`}

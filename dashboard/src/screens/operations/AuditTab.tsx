@@ -141,7 +141,11 @@ function AuditRow({ entry }: { entry: AuditEntry }) {
           <bdi className="font-medium">{target}</bdi>
           {count > 1 && `, ${count.toLocaleString("en-US")} times`}
         </span>
-        <Badge tone={TONES[outcome]}>{code ? `${outcome} (${code})` : outcome}</Badge>
+        {code === "auth.code-needed" ? (
+          <Badge title={code}>asked for a code</Badge>
+        ) : (
+          <Badge tone={TONES[outcome]}>{code ? `${outcome} (${code})` : outcome}</Badge>
+        )}
       </p>
       {details.length > 0 && <p className="mt-0.5 font-mono text-xs">{details.join("; ")}</p>}
       <p className="mt-0.5 text-muted-foreground">

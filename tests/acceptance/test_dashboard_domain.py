@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import base64
-import hashlib
 import http.client
 import io
 import json
@@ -15,7 +13,6 @@ from typing import Any
 
 import httpx
 import pytest
-from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from playwright.sync_api import expect
 
 from cli.main import main
@@ -23,7 +20,7 @@ from daemon.client import Client
 from daemon.client_websocket import open_websocket
 from mesh.errors import FreecloudError
 from tests.e2e.accounts import PASSWORD, add_user, choose_password
-from tests.e2e.browser import chromium, chromium_path, sign_in_link
+from tests.e2e.browser import chromium, chromium_path, sign_in_link, trusting
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.front import FRONT, deploy_app, wait_for_front
 from tests.e2e.pebble import Pebble, needs_pebble, pebble, wait_for_certificate
@@ -212,10 +209,8 @@ def test_chromium_is_live_at_the_name_and_a_sibling_app_cannot_call_it(ca: Pebbl
     node, sibling = mesh.nodes[0], "shop.example.test"
     assert node.run("domains", "add", sibling, "--app", "shop").status == 0
     served = [wait_until("a certificate", lambda name=name: ca.served(node, name)) for name in (CLOUD, sibling)]
-    keys = (each.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo) for each in served)
-    pins = ",".join(base64.b64encode(hashlib.sha256(key).digest()).decode() for key in keys)
     origin = f"https://{CLOUD}:{ca.https_port}"
-    with chromium(flags=(f"--ignore-certificate-errors-spki-list={pins}",)) as browser:
+    with chromium(flags=(trusting(*served),)) as browser:
         profile = browser.new_context()
         page, app = profile.new_page(), profile.new_page()
         page.goto(f"{origin}/#{sign_in_link(node).partition('#')[2]}")

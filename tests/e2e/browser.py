@@ -1,11 +1,16 @@
 """Drive the dashboard in Chromium through Playwright."""
 
+import base64
+import hashlib
 import os
+import shlex
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from tests.e2e.cluster import WAIT_S, Daemon
@@ -36,18 +41,40 @@ def chromium_path() -> str | None:
     return shutil.which("chromium") or shutil.which("chromium-browser")
 
 
+def with_records(folder: Path, name: str, addresses: Iterable[str]) -> Path:
+    """Write a script that starts Chromium with its own /etc/hosts, where a name has several addresses. Needs root."""
+    hosts, script = folder / "hosts", folder / "chromium"
+    hosts.write_text("".join(f"{address} {name}\n" for address in addresses))
+    # Chromium's own resolver would use only the first address.
+    start = f'mount --bind "$0" /etc/hosts && exec {chromium_path()} "$@" --disable-features=AsyncDns'
+    script.write_text(f'#!/bin/sh\nexec {shlex.join(["unshare", "--mount", "sh", "-c", start, str(hosts)])} "$@"\n')
+    script.chmod(0o755)
+    return script
+
+
+def trusting(*certificates: x509.Certificate) -> str:
+    """Return the flag with which Chromium accepts these certificates, and no others that it cannot verify."""
+    keys = (each.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo) for each in certificates)
+    pins = ",".join(base64.b64encode(hashlib.sha256(key).digest()).decode() for key in keys)
+    return f"--ignore-certificate-errors-spki-list={pins}"
+
+
 @contextmanager
-def chromium(*hosts: str, flags: tuple[str, ...] = (), quic_origin: str = "") -> Iterator[Browser]:
+def chromium(
+    *hosts: str, flags: tuple[str, ...] = (), quic_origin: str = "", program: Path | None = None
+) -> Iterator[Browser]:
     """Start Chromium. `hosts` are further addresses that it may reach, in a network that the test has made.
 
-    It uses HTTP/3 only for `quic_origin`, a HOST:PORT.
+    It uses HTTP/3 only for `quic_origin`, a HOST:PORT. `program` is a script of `with_records`.
     """
     quic = f"--origin-to-force-quic-on={quic_origin}" if quic_origin else "--disable-quic"
     allowed = ", ".join(f"EXCLUDE {host}" for host in (*HOSTS, *hosts))
     rules = f"--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, {allowed}"
     expect.set_options(timeout=WAIT_S * 1000)
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=chromium_path(), args=(*FLAGS, *flags, quic, rules))
+        browser = playwright.chromium.launch(
+            executable_path=program or chromium_path(), args=(*FLAGS, *flags, quic, rules)
+        )
         try:
             yield browser
         finally:

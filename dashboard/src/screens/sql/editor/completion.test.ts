@@ -1,4 +1,5 @@
 import { CompletionContext, type CompletionSource } from "@codemirror/autocomplete";
+import { ensureSyntaxTree } from "@codemirror/language";
 import { EditorState } from "@codemirror/state";
 import { expect, test } from "vitest";
 
@@ -14,7 +15,9 @@ const TABLES = [
 /** Return the texts that can be inserted where `text` has a bar. */
 async function offered(text: string) {
   const at = text.indexOf("|");
-  const state = EditorState.create({ doc: text.replace("|", ""), extensions: sqlLanguage(TABLES) });
+  const created = EditorState.create({ doc: text.replace("|", ""), extensions: sqlLanguage(TABLES) });
+  ensureSyntaxTree(created, created.doc.length, 30_000); // a new state parses for only 20 ms
+  const { state } = created.update();
   const sources = state.languageDataAt<CompletionSource>("autocomplete", at);
   const results = await Promise.all(sources.map(async (source) => source(new CompletionContext(state, at, false))));
   return results.flatMap((result) => result?.options ?? []).map((option) => option.apply ?? option.label);

@@ -22,7 +22,7 @@ export function ChangePasswordDialog({ onClose }: Props) {
   return (
     <ActionDialog
       title="Change your password"
-      description="Your other sessions end. Your API tokens keep working."
+      description="Your other sessions and browsers are signed out. Your API tokens keep working."
       submitLabel="Change password"
       canSubmit={password !== "" && password === repeated}
       perform={perform}

@@ -48,7 +48,7 @@ _NOT_REPEATABLE = re.compile(
     re.IGNORECASE,
 )
 _COMMENT = re.compile(r"(?m)^[ \t]*+(#|//|--|/?\*).*")
-_SQL_FILE = re.compile(r"([\w.-]+\.sql)[\"'`]")
+_SQL_FILE = re.compile(r"(?<![\w.-])([\w.-]+\.sql)[\"'`]")
 _IMPORT = re.compile(r"""(?:from|import|require\()\s*["'](\.[\w./-]+)["']""")
 _SUFFIXES = ("", ".ts", ".js", ".mjs", ".cjs", ".mts", "/index.ts", "/index.js")
 

@@ -194,7 +194,7 @@ def _migrates_at_start(project: Project, folders: list[str], server: list[Step],
         block
         for path, text in sources.items()
         if path not in tools and not _NOT_AT_START.search(path.lower())
-        for block in re.split(r"\n\n+(?=\S)", text)  # at the top level
+        for block in re.split(r"(?<!\n)\n\n++(?=\S)", text)  # at the top level
     )
     creating = (block for block in blocks if MIGRATOR.search(block) or _CREATES_TABLES.search(block))
     return any(_may_run_at_start(block, sources) for block in creating)

@@ -7,6 +7,7 @@ import json
 import pytest
 
 from daemon.apps.detection.advice import manifest_warnings
+from daemon.apps.detection.detect import detect
 from daemon.apps.detection.findings import AppFindings, apply_findings
 from daemon.apps.detection.project import RULES, Draft, Project
 from daemon.deploys.steps.inferred_migration import without_foreign_migration
@@ -349,3 +350,13 @@ def test_only_a_saved_manifest_states_the_kind_and_the_port_that_were_observed(f
         draft.choose("kind", "auto", "")
         apply_findings(draft, findings, is_saved=is_saved)
         assert {key: draft.text(key) for key in draft.choices} == {"command": "node bot.js", **expected}
+
+
+@pytest.mark.deadline(60)
+@pytest.mark.parametrize("filler", ["\n", "a"])
+def test_a_long_run_of_one_character_does_not_stall_detection(filler: str) -> None:
+    """A pattern that starts again at each of these characters takes minutes."""
+    package = '{"dependencies": {"pg": "*"}, "scripts": {"start": "node server.js", "migrate": "node migrate.js"}}'
+    code = "connect(process.env.DATABASE_URL)\n" + filler * 250_000
+    texts = {"package.json": package, "server.js": code, "migrate.js": code}
+    assert "release_command" not in detect("shop", texts, texts)["manifest"]

@@ -51,7 +51,8 @@ def archived_until(server, session):
 
 
 def chunks_on(node):
-    return {path for path in (node.home / "chunks").glob("*/**/*") if path.is_file()}
+    """Return a node's chunk files, without those that are still being written."""
+    return {path for path in (node.home / "chunks").glob("*/**/*") if path.is_file() and path.suffix != ".new"}
 
 
 def rows_on(node):

@@ -51,6 +51,8 @@ def search(segments: Segments, wanted: Filter, limit: int) -> tuple[list[AuditEn
                 continue
             try:
                 entry: AuditEntry = json.loads(line)
+                if not isinstance(entry["id"], str):
+                    raise TypeError("the id is not a text")
                 # A long request is written twice, and its outcome replaces "started".
                 if wanted.matches(entry) and (entry["outcome"] != "started" or entry["id"] not in found):
                     found[entry["id"]] = entry

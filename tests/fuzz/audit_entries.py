@@ -25,7 +25,8 @@ def _line(entry: Entry) -> bytes:
     return json.dumps(entry.document("n1"), separators=(",", ":")).encode() + b"\n"
 
 
-EXAMPLES = (*(json.dumps(each).encode() for each in REQUESTS), _line(_entry()) * 2)
+LINE = _line(_entry())
+EXAMPLES = (*(json.dumps(each).encode() for each in REQUESTS), LINE * 2, LINE.replace(b'"user"', b'"id"'))
 WORDS = (b'"', b"[", b"]", b"{}", b"null", b"1", b"\n", b"\\ud800", b"\\u001b", b"\\u202e", b"/*", b"--", b"://", b"@")
 PARSERS = {"daemon/audit/entries.py": "Entry.note_answer Entry.fail Entry.end"}
 

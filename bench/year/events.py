@@ -83,6 +83,10 @@ class Home:
         volumes = self.mesh.node.client.get("/v1/volumes")["volumes"]
         return [(owners[volume["app"]], volume) for volume in volumes if volume["node"] in names]
 
+    def programs_on(self, node: Daemon) -> list[Program]:
+        apps = {each: self.mesh.programs[each.name].apps[0] for each in self.programs}
+        return [each for each, app in apps.items() if node.name in self.mesh.replicas(app).values()]
+
     def cut_power(self, *nodes: Daemon) -> float:
         """Return the time of the cut."""
         volumes, began = self.volumes_on(*nodes), time.time()
@@ -93,10 +97,9 @@ class Home:
     def victim(self) -> Daemon:
         """Return the node with the most kinds of programs, after giving it the address and PostgreSQL's primary."""
         mesh = self.mesh
-        hosts = {each: set(mesh.replicas(mesh.programs[each.name].apps[0]).values()) for each in self.programs}
 
         def weight(node: Daemon) -> tuple[bool, int, int]:
-            kinds = Counter(program.kind for program, nodes in hosts.items() if node.name in nodes)
+            kinds = Counter(program.kind for program in self.programs_on(node))
             return bool(self.volumes_on(node)), len(kinds), kinds.total()
 
         node = max(mesh.cluster.nodes, key=weight)
@@ -113,8 +116,8 @@ class Home:
             "the leader": mesh.cluster.leader() is node,
             "the primary": wait_for_copies(mesh.cluster, NODES)[0] is node,
         }
-        held = [role for role, has in roles.items() if has]
-        return f"{node.name} with {', '.join([*held, f'{len(self.volumes_on(node))} volumes'])}"
+        held = [role for role, has in roles.items() if has] + [program.name for program in self.programs_on(node)]
+        return f"{node.name} with {', '.join(held) or 'only replicas'}"
 
 
 def renewal(home: Home) -> None:

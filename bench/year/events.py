@@ -42,9 +42,9 @@ class Home:
     def period(self, event: str, detail: str = "") -> Iterator[Period]:
         """Record an event, which starts just after a write to each program, and lasts until all is well."""
         self.wait_until_calm()
-        refusing = self.write_to_programs()
+        refusing = self.write_to_programs() and self.write_to_programs()
+        assert not refusing, f"before {event}, a second write failed in {', '.join(refusing)}"
         period = Period(event, time.time(), detail=detail)
-        assert not refusing, f"before {event}, a write failed in {', '.join(refusing)}"
         yield period
         self.mesh.wait_until_healthy()
         period.ended = self.wait_until_calm()

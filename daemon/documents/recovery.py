@@ -31,7 +31,7 @@ class RecoveryPlan(TypedDict):
 
 
 class ReplacementPlan(TypedDict):
-    """What replacing a node that will not return would lose and do."""
+    """The losses and steps of replacing a node that will not return."""
 
     name: str  # Node name
     id: str  # Node id

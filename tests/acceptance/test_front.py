@@ -7,6 +7,7 @@ import gzip
 import hashlib
 import itertools
 import os
+import select
 import signal
 import socket
 import ssl
@@ -15,6 +16,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
+from http.client import IncompleteRead
 from pathlib import Path
 
 import pytest
@@ -23,6 +25,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from playwright.sync_api import expect
 
 from daemon.client_websocket import WebSocket
+from mesh.loop.linux_calls import process_descriptor
 from tests.e2e.browser import chromium, chromium_path
 from tests.e2e.canaries import found_on_disk
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
@@ -91,8 +94,12 @@ def one_node(folder: Path, environment: dict[str, str], **authority: int) -> Ite
 
 
 def stop_daemon(node: Daemon, how: signal.Signals = signal.SIGTERM) -> None:
-    node.signal_daemon(how)
-    wait_until("the daemon is gone", lambda: node.pid is None)
+    """Wait until all its threads have ended, because it releases its lock before its sockets."""
+    with os.fdopen(process_descriptor(node.pid), "rb") as process:
+        ended = select.poll()
+        ended.register(process, select.POLLIN)
+        node.signal_daemon(how)
+        wait_until("the daemon is gone", lambda: ended.poll(0))
 
 
 def start_daemon(node: Daemon, *flags: str) -> None:
@@ -211,43 +218,45 @@ def test_a_restart_of_the_daemon_fails_no_get_and_repeats_no_post(
 ) -> None:
     caddy, run, numbers = wait_for_front(node)["pid"], node.pid, itertools.count()
     hosts = (SHOP, "admin.localhost")
-    gets: Counter[int] = Counter()
-    posts: dict[str, int] = {}
+    outcomes: dict[int, tuple[str, int | str]] = {}
 
-    def sender(stack: ExitStack, host: str, method: str) -> Callable[[], None]:
-        connection = stack.enter_context(closing(connect(ca, node)))
+    def sender(stack: ExitStack, host: str, method: str, *, keeps_alive: bool = True) -> Callable[[], None]:
+        kept = []
+        stack.callback(lambda: kept and kept.pop().close())
 
         def send() -> None:
-            body = f"{run} {next(numbers)}" if method == "POST" else None
-            connection.request(method, "/", body, {"Host": host})
-            response = connection.getresponse()
-            response.read()
-            if body is None:
-                gets.update([response.status])
+            connection, number = kept.pop() if kept else connect(ca, node), next(numbers)
+            try:
+                connection.request(method, "/", f"{run} {number}" if method == "POST" else None, {"Host": host})
+                response = connection.getresponse()
+                response.read()
+                outcomes[number] = method, response.status
+            except (ConnectionError, IncompleteRead):  # the app writes the head and the body separately
+                outcomes[number] = method, "cut off"
+            if keeps_alive and outcomes[number][1] != "cut off":
+                kept.append(connection)
             else:
-                posts[body] = response.status
+                connection.close()
 
         return send
 
     with ExitStack() as stack:
         senders = [sender(stack, host, method) for host in hosts for method in ("GET", "POST")]
-        with repeating(*senders, lambda: gets.update([ask(ca, node)[0]])) as advance:
+        with repeating(*senders, sender(stack, SHOP, "GET", keeps_alive=False)) as advance:
             advance()
-            answered_before = set(posts.copy())
+            answered_before = set(outcomes.copy())
             stop_daemon(node, how)
             assert is_caddy(ca, node)
-            first_after = next(numbers)
+            while_stopping = set(range(next(numbers))) - answered_before
             start_daemon(node)
             advance()
-    assert set(gets) == {200}
     arrived = Counter(text for host in hosts for text in ask(ca, node, "/posts", host=host)[1])
     assert set(arrived.values()) == {1}
-    assert all(text in arrived for text, status in posts.items() if status == 200)
+    assert all(f"{run} {number}" in arrived for number, outcome in outcomes.items() if outcome == ("POST", 200))
     # A killed daemon's connections close one by one, so one client can lose a POST on each that Caddy kept open.
-    while_stopping = {f"{run} {number}" for number in range(first_after)} - answered_before
-    failed = {text: status for text, status in posts.items() if status != 200}
-    assert failed.keys() <= (while_stopping if how is signal.SIGKILL else set())
-    assert set(failed.values()) <= {502}
+    failed = {number: outcome for number, outcome in outcomes.items() if outcome[1] != 200}
+    assert failed.keys() <= (while_stopping if how is signal.SIGKILL else set()), failed
+    assert set(failed.values()) <= {("POST", 502), ("POST", "cut off"), ("GET", "cut off")}
     assert wait_for_front(node)["pid"] == caddy
 
 

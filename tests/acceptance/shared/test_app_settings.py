@@ -31,10 +31,12 @@ def values(document: dict) -> dict[str, str | None]:
 
 
 def test_settings_are_shown_changed_kept_and_listed(app: App, mesh: Cluster, tmp_path: Path) -> None:
-    app.manifest("first", database=True)
+    # Two nodes store a source. The third lacks it unless it runs the replica, or has it from another test.
+    (tmp_path / "src" / "unique.txt").write_text(str(tmp_path))
+    app.manifest("first", database=True, node=app.one.name)
     for words in (["init"], ["add", "."], ["commit", "-m", "first"]):
         git(tmp_path, *words)
-    worked(app.deploy("first", database=True))
+    worked(app.deploy("first", database=True, node=app.one.name))
     mesh.wait_applied()
     lacking = next(node for node in mesh.nodes if node.name not in app.show()["holders"])
     done = app.apps("set", "env.COLOUR=deep blue", "http.timeout=2m", node=lacking)

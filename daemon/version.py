@@ -1,6 +1,6 @@
 """The freecloud version, and the feature level that tells peers which formats this version supports."""
 
-VERSION = "0.2.0"
+VERSION = "0.3.0"
 
 FEATURE_LEVEL = 30
 """Rises once for each release, with the first change that the previous release cannot read or would apply differently.

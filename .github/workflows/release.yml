@@ -1,4 +1,4 @@
-# Publishes the wheel, the SDKs and the image for a tag such as v0.2.0. CONTRIBUTING.md lists the variables and secrets.
+# Publishes the wheel, the SDKs and the image for a tag such as v0.3.0. CONTRIBUTING.md lists the variables and secrets.
 name: Release
 
 on:

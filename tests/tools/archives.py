@@ -2,14 +2,15 @@
 
 The archive has every kind of entry. All its addresses are on loopback, and its credentials work only with test doubles.
 `tests/acceptance/test_old_archives.py` restores every archive; an existing one is never made again.
+From level 30 on, a tar file beside it has two incremental backups, of which the newer one has the same data.
 """
 
 from __future__ import annotations
 
 import json
-import re
 import subprocess
 import sys
+import tarfile
 import tempfile
 from pathlib import Path
 
@@ -18,7 +19,7 @@ from tests.e2e.cluster import Daemon
 from tests.e2e.pebble import wait_for_certificate
 from tests.e2e.sql import ask
 from tests.old_versions import ROOT, unpack
-from tests.tools import backup_homes, homes
+from tests.tools import backup_homes, homes, owner_homes
 from tests.tools.backup_homes import PASSPHRASE, run
 from tests.tools.deploy_homes import PENDING_LEVEL, use_pending_secrets
 from tests.tools.git_homes import GIT_LEVEL, use_git, with_git
@@ -88,6 +89,10 @@ def read_entries(archive: Path) -> list[tuple[str, str, bytes]]:
         return [(each.section, each.kind, json.dumps(each.header).encode() + each.body.read()) for each in entries]
 
 
+def repository_of(archive: Path) -> Path:
+    return archive.with_suffix(".incremental.tar")
+
+
 def make(commit: str) -> Path:
     named = subprocess.run(["git", "rev-parse", commit], cwd=ROOT, capture_output=True, text=True, check=True)
     with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as temporary:
@@ -97,8 +102,7 @@ def make(commit: str) -> Path:
         node.environment["FREECLOUD_BACKUP_PASSPHRASE"] = PASSPHRASE
         node.home.mkdir(mode=0o711)
         with_restic(node)
-        (found,) = re.findall(r"^FEATURE_LEVEL = (\d+)", (folder / "program/daemon/version.py").read_text(), re.M)
-        level, archive = int(found), folder / "mesh.fcbackup"
+        level, archive = homes.level_of_program(folder / "program"), folder / "mesh.fcbackup"
         with (
             homes.with_providers(node, level, "level", folder),
             homes.with_authority(node, level, folder),
@@ -119,6 +123,12 @@ def make(commit: str) -> Path:
                 use_images(node, folder)
             if level >= GIT_LEVEL:
                 use_git(node, git)
+            if level >= owner_homes.OWNER_LEVEL:
+                (disk := folder / "disk").mkdir()
+                run(node, "backup", "create", str(disk), "--incremental")
+                owner_homes.use_all(node, folder)
+                owner_homes.use_database(node)
+                run(node, "backup", "create", str(disk), "--incremental")
             run(node, "backup", "create", str(archive))
         for _, kind, text in read_entries(archive):
             assert temporary.encode() not in text and bytes(ROOT) not in text, f"a {kind} has a path of this machine"
@@ -126,6 +136,9 @@ def make(commit: str) -> Path:
         fixture = ARCHIVES / f"level-{level}-{named.stdout[:10]}.fcbackup"
         with fixture.open("xb") as file:
             file.write(archive.read_bytes())
+        if level >= owner_homes.OWNER_LEVEL:
+            with tarfile.open(repository_of(fixture), "x") as packed:
+                packed.add(disk, ".")
     return fixture
 
 

@@ -45,6 +45,7 @@ from tests.old_versions import ROOT, unpack
 from tests.providers.double import cloud
 from tests.providers.render import RenderDouble
 from tests.providers.vercel import VercelDouble
+from tests.tools import owner_homes
 from tests.tools.backup_homes import BACKUP_LEVEL, use_backups
 from tests.tools.deploy_homes import PENDING_LEVEL, use_pending_secrets
 from tests.tools.git_homes import GIT_LEVEL, use_git, with_git
@@ -58,7 +59,7 @@ from tests.tools.volume_homes import VOLUMES_LEVEL, use_volumes, with_restic, wi
 HOMES = ROOT / "tests" / "acceptance" / "homes"
 
 KEPT = ("api.json", "boot", "bundles", "chunks", "drained", "log", "mesh", "metrics", "parts", "ports.json", "rekey")
-KEPT += ("shards", "snapshots", "network.json", "volumes")
+KEPT += ("shards", "snapshots", "network.json", "volumes", "audit", "shares.json")
 """All that a later start reads, but for the key and what belongs to one machine: its place, and what ran there."""
 
 FILES_LEVEL, VERSIONS_LEVEL, SQL_LEVEL, APPS_LEVEL, DASHBOARD_LEVEL, HOSTED_LEVEL = 2, 4, 7, 13, 14, 15
@@ -224,6 +225,11 @@ def claim(home: Path) -> None:
 def level_of(fixture: Path) -> int:
     """The feature level of the program that wrote it."""
     return int(fixture.name.split("-")[1])
+
+
+def level_of_program(program: Path) -> int:
+    (level,) = re.findall(r"^FEATURE_LEVEL = (\d+)", (program / "daemon/version.py").read_text(), re.M)
+    return int(level)
 
 
 def has_sql(fixture: Path) -> bool:
@@ -463,28 +469,30 @@ def make(commit: str, kind: str = "level") -> Path:
         folder.chmod(0o711)
         node = Daemon("n1", folder / "n1", environment=unpack(folder / "program", commit))
         change_program(folder / "program")
-        (level,) = re.findall(r"^FEATURE_LEVEL = (\d+)", (folder / "program/daemon/version.py").read_text(), re.M)
+        level = level_of_program(folder / "program")
         give_key(node.home)
         with_restic(node)
-        if int(level) >= DASHBOARD_LEVEL and kind == "level":
+        if level >= DASHBOARD_LEVEL and kind == "level":
             node.environment["FREECLOUD_NAMES"] = API_NAME
-        if int(level) >= HOSTED_LEVEL and kind == "level":
+        if level >= HOSTED_LEVEL and kind == "level":
             node.environment["FREECLOUD_WEBRTC"] = "none"
         if kind == "guest":
-            live_as_guest(node, int(level), folder)
+            live_as_guest(node, level, folder)
         else:
             with (
-                with_providers(node, int(level), kind, folder),
-                with_authority(node, int(level), folder),
-                with_mirror(node, int(level)),
+                with_providers(node, level, kind, folder),
+                with_authority(node, level, folder),
+                with_mirror(node, level),
                 with_git(node, folder) as git,
                 ExitStack() as sessions,
                 running(node),
             ):
-                fill(node, kind, int(level), folder)
-                if int(level) >= GIT_LEVEL and kind == "level":
+                fill(node, kind, level, folder)
+                if level >= GIT_LEVEL and kind == "level":
                     use_git(node, git)
-                if int(level) >= SHARDS_LEVEL and kind == "level":
+                if level >= owner_homes.OWNER_LEVEL and kind == "level":
+                    owner_homes.use_all(node, folder)
+                if level >= SHARDS_LEVEL and kind == "level":
                     leave_changes_in_buffer(node, sessions)
         if list(node.home.glob("parts/files/*.state")):
             closing = [sys.executable, "-c", CLOSE_INDEX, str(node.home)]

@@ -7,7 +7,6 @@ service. The archive holds no private key.
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 import sys
 import tarfile
@@ -68,7 +67,7 @@ def make(commit: str) -> Path:
         S3Double() as bucket,
     ):
         mesh.environment = unpack(mesh.folder / "program", commit)
-        (level,) = re.findall(r"^FEATURE_LEVEL = (\d+)", (mesh.folder / "program/daemon/version.py").read_text(), re.M)
+        level = homes.level_of_program(mesh.folder / "program")
         homes.give_key(mesh.folder / NAME, NAME)
         home = fill(mesh, bucket).home
         command = [sys.executable, "-c", homes.CLOSE_INDEX + CLOSE_TABLES, str(home)]

@@ -7,7 +7,6 @@ ports, so run this where those are free. An existing fixture is never replaced.
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 import sys
 import tarfile
@@ -134,8 +133,7 @@ def make(commit: str) -> Path:
     with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as temporary, cluster(Path(temporary)) as mesh:
         mesh.environment = unpack(mesh.folder / "program", commit)
         give_keys(mesh.folder, full_id)
-        (level,) = re.findall(r"^FEATURE_LEVEL = (\d+)", (mesh.folder / "program/daemon/version.py").read_text(), re.M)
-        fill_and_stop(mesh, int(level))
+        fill_and_stop(mesh, homes.level_of_program(mesh.folder / "program"))
         pack(mesh, fixture_of(full_id))
     return fixture_of(full_id)
 

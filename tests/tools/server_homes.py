@@ -2,7 +2,7 @@
 
 They are a three-node mesh with running apps, containers, volumes and PostgreSQL's data directories; its backup archive;
 and the list of the PostgreSQL packages that the mesh has pinned. This needs root, x86-64, gcc, the container tools,
-`make restic postgres`, and the default loopback ports. Existing fixtures are never replaced.
+Knot, `make restic postgres`, and the default loopback ports. Existing fixtures are never replaced.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.images import Entry, make_image, save_archive
 from tests.e2e.managed_postgres import connect, wait_for_copies
 from tests.old_versions import ROOT, unpack
-from tests.tools import archives, homes, mesh_homes, postgres_mirror, restic
+from tests.tools import archives, homes, mesh_homes, owner_homes, postgres_mirror, restic
 from tests.tools.backup_homes import PASSPHRASE, run
 from tests.tools.volume_homes import without_scratch
 
@@ -136,7 +136,7 @@ def deploy_apps(node: Daemon, folder: Path) -> None:
     run(node, "deploy", "--image-archive", str(saved), "--name", "boxed")
 
 
-def fill(mesh: Cluster) -> None:
+def fill(mesh: Cluster, level: int) -> None:
     first, *_ = mesh.start(len(mesh_homes.NAMES))
     wait_until("every node offers storage", lambda: all(mesh_homes.holders(node) == 3 for node in mesh.nodes))
     deploy_apps(first, mesh.folder)
@@ -146,6 +146,10 @@ def fill(mesh: Cluster) -> None:
     with connect(first, DATABASE) as session:
         for statement in STATEMENTS:
             session.execute(statement)
+    if level >= owner_homes.OWNER_LEVEL:
+        owner_homes.use_all(first, mesh.folder)
+        owner_homes.use_database(first)
+        owner_homes.use_schedule(first)
     wait_for_copies(mesh, 3)
     wait_until("every chunk has three copies", lambda: not first.run("storage", "check", "--json").json["short"])
     run(first, "backup", "create", str(mesh.folder / "mesh.fcbackup"))
@@ -191,7 +195,7 @@ def make(commit: str) -> Path:
         mesh.environment["PATH"] = restic.search_path()
         homes.change_program(folder / "program")
         mesh_homes.give_keys(folder, full_id)
-        fill(mesh)
+        fill(mesh, homes.level_of_program(folder / "program"))
         mesh.stop()
         mesh_homes.checkpoint(mesh)
         pack(folder, full_id)

@@ -96,10 +96,11 @@ def check_key(place: Directory, key: ArchiveKey) -> bool:
 
 def read_pointer(location: Location) -> Pointer:
     found = _read(location)
-    sizes = [found.get("size_bytes"), found.get("added_bytes")]
-    if not _ID.fullmatch(str(found.get("snapshot"))) or any(type(each) is not int for each in sizes):
+    snapshot, sizes = found.get("snapshot"), [found.get("size_bytes"), found.get("added_bytes")]
+    has_sizes = all(type(each) is int and 0 <= each < 1 << 63 for each in sizes)
+    if not (isinstance(snapshot, str) and _ID.fullmatch(snapshot) and has_sizes):
         raise encryption.damaged(f"{location.name} names no snapshot")
-    return Pointer(found["snapshot"], found["key"], found["size_bytes"], found["added_bytes"])
+    return Pointer(snapshot, found["key"], found["size_bytes"], found["added_bytes"])
 
 
 def snapshot_of(location: Location) -> str:

@@ -68,7 +68,7 @@ def parse(line: str) -> dict[str, Any]:
     """Return the JSON object in a line of restic's output, or an empty one if the line is plain text."""
     try:
         message = json.loads(line)
-    except ValueError:
+    except (ValueError, RecursionError):
         return {}
     return message if isinstance(message, dict) else {}
 

@@ -63,13 +63,14 @@ def _why_no_ingress(address: str) -> str:
 
 
 def stop_check(daemon: Daemon) -> dict[str, list[str]]:
-    """Return the obstacles to stopping a node now, and what its stop always costs."""
+    """Return the obstacles to stopping a node now, and what a restart of its daemon costs. Its apps keep running."""
     status = daemon.get("/v1/status")
     if "can_stop" not in status.get("tolerance", {}):  # a newer node lacks it only if untrusted or without a leader
         return {"obstacles": old_obstacles(status), "costs": []}
     check = daemon.get("/v1/daemon/can-stop", STOP_CHECK_S)
     obstacles = [each["message"] for each in (*check["dangers"], *check["waiting_for"])]
-    return {"obstacles": obstacles, "costs": [each["message"] for each in check["costs"]]}
+    costs = [each["message"] for each in check["costs"] if each["kind"] not in ("volume", "replica")]
+    return {"obstacles": obstacles, "costs": costs}
 
 
 def old_obstacles(status: Mapping[str, Any]) -> list[str]:

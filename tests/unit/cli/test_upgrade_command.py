@@ -7,12 +7,13 @@ import subprocess
 import sys
 import zipfile
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from cli.service import unit
 from cli.ssh.remote import launchers, switch
-from cli.ssh.remote.checks import old_obstacles
+from cli.ssh.remote.checks import old_obstacles, stop_check
 from cli.upgrade.source import HOLD_MODULE, normal_forms, read_source
 from daemon.cluster import level_hold
 from daemon.version import FEATURE_LEVEL
@@ -124,3 +125,10 @@ def test_a_node_of_the_last_release_is_judged_by_its_status(
         "warnings": [warning],
     }
     assert [obstacle in each for each in old_obstacles(status)] == [True] * bool(obstacle)
+
+
+def test_the_costs_of_an_upgrade_leave_out_the_apps_which_keep_running() -> None:
+    costs = [{"kind": kind, "message": kind} for kind in ("volume", "replica", "quorum")]
+    daemon = Mock()
+    daemon.get.side_effect = [{"tolerance": {"can_stop": True}}, {"dangers": [], "waiting_for": [], "costs": costs}]
+    assert stop_check(daemon) == {"obstacles": [], "costs": ["quorum"]}

@@ -30,6 +30,7 @@ from tests.e2e.reference.commands import run
 from tests.e2e.reference.lan import WILDCARD, LanMesh
 from tests.e2e.reference.mesh import ANSWER_S, NODES, ReferenceMesh, installed_mesh
 from tests.e2e.reference.programs import OLDER, export_older
+from tests.e2e.shutdown import AS_SERVICE, shutting_down
 from tests.e2e.upgrades import PATH, install, this_build
 
 MANIFESTS = (MANIFEST, *sorted(Path(__file__).with_name("site").glob("*.yaml")))
@@ -118,9 +119,10 @@ class HomeMesh(LanMesh):
 
     def shut_down(self, node: Daemon) -> None:
         """Do what systemd does with the units of freecloud and keepalived, and unmount the disk."""
-        node.signal_daemon(signal.SIGTERM)
-        self.keepers[node.name].stop()
-        wait_until(f"{node.name} exits", lambda: node.pid is None, 90)
+        with shutting_down(self.boxes[node.name].folder / "local-bin"):
+            node.signal_daemon(signal.SIGTERM)
+            self.keepers[node.name].stop()
+            wait_until(f"{node.name} exits", lambda: node.pid is None, 90)
         assert stop_apps(Home(node.home)), f"the apps of {node.name} did not stop"
         self._sync(node)
         self.cut_power(node)
@@ -191,6 +193,7 @@ class HomeMesh(LanMesh):
             sshd.machine(self._folder / node.host.address, node.host)
         )
         node.home, node.prefix, node.environment["PATH"] = disk.folder / "home", box.inside, PATH
+        node.environment |= AS_SERVICE
         node.command = (str(install(self.wheel, box.folder / "pipx", box.folder / "local-bin/freecloud")),)
         self._running.callback(self._end_processes, node)
         self._running.callback(node.destroy)

@@ -41,7 +41,6 @@ class NodeHooks:
             not wait. `down` prints them.
         check_stop: Adds what a stop of this node would interrupt or endanger now. It does not wait; `status` calls it.
         probe_stop: Like `check_stop`, but it asks other nodes. It is called first, and only if the mesh has a leader.
-        pinned_apps: Names the apps whose replicas a drain may be unable to move, so that `down` does not wait for them.
         hand_over: Waits, for a bounded time, until other nodes have taken over. This node is draining by then.
         before_stop: Saves what stays on this node, and returns warnings. The mesh has a leader and another live node.
         drain_warnings: Returns the warnings of the request that starts a drain.
@@ -60,7 +59,6 @@ class NodeHooks:
     stop_warnings: Callable[[Services], list[str]] | None = None
     check_stop: Callable[[Services, StopReport], None] | None = None
     probe_stop: Callable[[Services, StopReport], Awaitable[None]] | None = None
-    pinned_apps: Callable[[Services], set[str]] | None = None
     hand_over: Callable[[Services, Progress], Awaitable[None]] | None = None
     before_stop: Callable[[Services, Progress], Awaitable[list[str]]] | None = None
     drain_warnings: Callable[[Services, Member], Awaitable[list[str]]] | None = None

@@ -102,6 +102,8 @@ class Shutdown:
         self._note = note
         self.servers: list[HttpServer] = []
         """The API and S3 servers."""
+        self.undo_drain: Callable[[], Awaitable[None]] | None = None
+        """Set if the node was drained only for a shutdown of its machine, and so must be missed if it stays away."""
 
     async def run(self, reason: ShutdownReason) -> None:
         """Stop the apps unless the daemon only restarts, notify the other nodes, and finish open responses."""
@@ -117,6 +119,8 @@ class Shutdown:
             elif reason is ShutdownReason.TEMPORARY:
                 self._gossip.announce_away(wall_ms() + RESTART_MS)
                 await self._gossip.wait_for_broadcast(deadline_in(ANNOUNCE_S))
+                if self.undo_drain is not None:  # only now, because a node that is away gets no replicas
+                    await self.undo_drain()
                 await self._hand_over()
         if self._leave_front is not None:
             await self._leave_front(reason is ShutdownReason.TEMPORARY)

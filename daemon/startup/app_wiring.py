@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from daemon.api.app import Api
+from daemon.api.cluster import system
 from daemon.api.services import Services
 from daemon.apps.autoscaling.service import AutoscalingService
 from daemon.apps.dns.service import DnsService
@@ -180,6 +181,11 @@ class AppServices:
             leave_front=self._front.leave if self._front else None,
             note=mesh.events.add,
         )
+
+    async def move_apps(self, timeout_s: float) -> None:
+        """Hand the apps that can move to other nodes, because systemd kills the daemon after this time."""
+        if self._runs_apps and await system.move_apps(self._api.services, timeout_s):
+            self.shutdown.undo_drain = partial(system.undo_drain, self._api.services, system.SHORT_WAIT_S)
 
     async def start_apps(self, nursery: trio.Nursery) -> None:
         """Start the local replicas, the ingress that routes requests to them, and the scheduler's loops."""

@@ -9,6 +9,7 @@ import gc
 import importlib
 import os
 import random
+import signal
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -50,6 +51,7 @@ from daemon.config.mesh_limits import for_handshakes, for_links
 from daemon.config.raft_limits import for_ledger
 from daemon.local.events import EventLog
 from daemon.local.log import Journal
+from daemon.local.machine_shutdown import shutdown_timeout_s
 from daemon.local.ready import Ready, say
 from daemon.local.refusals import Refusals
 from daemon.monitoring.events.ledger_events import LedgerEvents
@@ -60,6 +62,7 @@ from daemon.version import FEATURE_LEVEL, VERSION
 from gossip.encryption import GossipKey, KeyRing
 from gossip.service import Gossip, GossipConfig
 from mesh.errors import FencedError, FreecloudError
+from mesh.faults import Isolation
 from mesh.link.hello import Hello
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
@@ -100,6 +103,7 @@ class Node:
         self._stop = trio.Event()
         self._shutdown_reason = ShutdownReason.PERMANENT
         self._failure: FreecloudError | None = None
+        self._serving: AppServices | None = None
         self.identity = identity_of(home, config.passphrase)
 
     async def run(self, learned: dict[NodeId, str]) -> None:
@@ -124,7 +128,7 @@ class Node:
             self._follow_addresses()
             if not self._registration.may_have_clone:
                 await nursery.start(self._gossip.run, self._listeners.gossip)
-            serving = await self._prepare_serving()
+            serving = self._serving = await self._prepare_serving()
             if self._registration.may_have_clone:
                 nursery.start_soon(self._start_once_registered, serving, nursery)
             else:
@@ -461,10 +465,15 @@ class Node:
 
     async def _watch_signals(self) -> None:
         with trio.open_signal_receiver(*stop_signals()) as signals:
-            async for _ in signals:
+            async for number in signals:
+                timeout_s = await shutdown_timeout_s() if number == signal.SIGTERM else 0.0
+                if timeout_s > 0 and self._serving is not None and not self._stop.is_set():
+                    with Isolation("moving apps to other nodes"):
+                        await self._serving.move_apps(timeout_s)
                 if self._failure is None or isinstance(self._failure, AddressChanged):
                     self._failure, self._shutdown_reason = None, ShutdownReason.TEMPORARY
                 if not self._stop.is_set():
                     assignments = self._ledger.state.assignments.values()
-                    say(signal_notice(sum(one.node == self.identity.node_id for one in assignments)))
+                    replicas = sum(one.node == self.identity.node_id for one in assignments)
+                    say("stopping" if timeout_s else signal_notice(replicas))
                 self._request_stop()

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import random
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import field
 from math import inf
@@ -53,6 +53,8 @@ BARRIER_S_MAX = 5.0
 PRUNE_EVERY_S = 3600.0
 SHUTDOWN_DRAIN_S = 5.0
 """The time for open requests to finish when the daemon stops."""
+
+SHUTTING_DOWN = "this node is shutting down"
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,8 +125,7 @@ class Runner:
             assert ledger is not None, "a runner needs a ledger or another source of assignments"
             source = LedgerAssignments(config.node_id, ledger, url_of)
         self._me, self._source, self._drain_s = config.node_id, source, config.drain_s
-        self._ledger, self._folders = ledger, folders
-        self._on_change = on_change
+        self._ledger, self._folders, self._on_change = ledger, folders, on_change
         self._entitlement = ExclusiveLease()
         self._between_ticks = Sleep(allow_slack=True)
         self._replicas: dict[str, Replica] = {}
@@ -132,6 +133,7 @@ class Runner:
         self._gone = trio.Event()  # set whenever a replica's life has ended
         self._word_wanted = trio.Event()  # set when what runs here needs to hear from the leader again
         self._stopping: str | None = None
+        self._suspended: set[str] = set()  # apps
         self._started = 0
         key = config.build_name_key
         self._around = ReplicaContext(
@@ -230,9 +232,22 @@ class Runner:
         )
 
     async def wait_drained(self) -> None:
-        """Wait until no replica has an open request. Only a replica that has lost its assignment is sure to."""
-        for replica_id in tuple(self._replicas):
+        """Wait until the replicas that have lost their assignment have no open request."""
+        for replica_id in self._replicas.keys() - self._assigned().keys():
             await self._around.wait_idle(replica_id)
+
+    async def suspend(self, apps: Collection[str]) -> None:
+        """Stop the replicas of these apps, and start none until `resume`. Their assignments stay in the ledger."""
+        self._suspended.update(apps)
+        replicas = [replica for replica in self._replicas.values() if replica.plan.app in apps]
+        for replica in replicas:
+            replica.retire(SHUTTING_DOWN, leave_s=0.0, drain_s=self._drain_s)
+        for replica in replicas:
+            await replica.ended.wait()
+
+    def resume(self) -> None:
+        self._suspended.clear()
+        self._wake()
 
     async def stop_all(self, *, deadline: float) -> None:
         """Stop every replica and run of this node, and start none: `down`. Their assignments stay in the ledger.
@@ -241,7 +256,7 @@ class Runner:
             deadline: For reporting the results of runs. It is extended by the time that processes take to exit.
         """
         report_s = max(0.0, deadline - trio.current_time())
-        self._stopping = "this node is shutting down"
+        self._stopping = SHUTTING_DOWN
         self._early.cancel_all()
         for replica in self._replicas.values():
             replica.retire(self._stopping, leave_s=0.0, drain_s=SHUTDOWN_DRAIN_S)
@@ -267,7 +282,7 @@ class Runner:
             if replica_id in assigned and assigned[replica_id].index > replica.plan.assignment_index:
                 replica.hurry()  # its app was removed and deployed again
         self._refused.clear()
-        for assignment in () if self._stopping else plan.start:
+        for assignment in () if self._stopping else (each for each in plan.start if each.app not in self._suspended):
             with Isolation(f"a replica of {assignment.app}") as isolation:
                 try:
                     self._begin(nursery, self._source.plan_for(assignment), None)
@@ -333,9 +348,12 @@ class Runner:
         del self._replicas[replica.plan.replica_id]
         replica.ended.set()
         self._around.builder.forget_replica(replica.plan.replica_id)
+        self._wake()
+        self._on_change()
+
+    def _wake(self) -> None:
         self._gone.set()
         self._gone = trio.Event()
-        self._on_change()
 
     async def _wait(self, changes: trio.MemoryReceiveChannel[Any], gone: trio.Event) -> None:
         """Until the ledger changed, or a replica's end made room for its successor."""

@@ -17,12 +17,12 @@ from math import inf
 from consensus.ledger.ledger_entries import Assign, Entry, Unassign
 from consensus.ledger.records import App, Assignment, ReleaseState
 from consensus.ledger.volume_records import AppVolumes
-from consensus.ledger.voters import is_stopping
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from scheduler.manifest.folder_spec import any_writable
 from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.planning import in_place, sharing, volumes
+from scheduler.planning.departures import waits_for_leader
 from scheduler.planning.eviction import RETRY_S, Evictor
 from scheduler.planning.filters import STAYING, PlacementRequest, refusal
 from scheduler.planning.findings import amendment
@@ -212,10 +212,12 @@ class _AppPlan:
             self._give_up_gone(step)
 
     def _leave_stopping_node(self) -> bool:
-        """Stop the replicas of an app whose only node shuts down. Return whether there were any."""
+        """Stop the replicas of an app whose only node waits for that. Return whether there were any."""
         members = [(each, self._view.members.get(each.assignment.node)) for each in self._replicas]
         leaving = [
-            each for each, member in members if member and member.name == self._manifest.node and is_stopping(member)
+            each
+            for each, member in members
+            if member and member.name == self._manifest.node and waits_for_leader(member)
         ]
         for replica in leaving:
             self._draft.unassign(replica.assignment, f"{self._manifest.node} is shutting down, and the app stays there")

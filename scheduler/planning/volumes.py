@@ -28,6 +28,7 @@ from mesh.names import NodeId
 from scheduler.manifest.container_spec import Container
 from scheduler.manifest.manifest import Manifest, Resources, show_duration, show_size
 from scheduler.planning import sharing
+from scheduler.planning.departures import waits_for_leader
 from scheduler.planning.filters import PlacementRequest, containers, refusal
 from scheduler.planning.model import ClusterView, Condition, Plan, Reason, Replica, shares_lease, stage_of
 from scheduler.planning.placement import ClusterAllocation, Placed, Unplaced, place
@@ -61,7 +62,7 @@ def _has_wrong_lease(view: ClusterView, assignment: Assignment) -> bool:
 def removal_reason(view: ClusterView, record: AppVolumes, replica: Replica, replicas: Sequence[Replica]) -> str:
     """Return why a replica of an app that has or mounts these volumes must be unassigned now, or ""."""
     node, home = replica.assignment.node, view.members[record.node]
-    if node == record.node and is_stopping(home):
+    if node == record.node and waits_for_leader(home):
         return f"{home.name} is shutting down, and keeps the volumes"
     if node in homes_of(record) and replica is current_on(view, node, replicas):
         return ""

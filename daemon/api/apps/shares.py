@@ -47,11 +47,7 @@ def status_warnings(services: Services) -> list[str]:
 
 
 def node_hooks(services: Services) -> NodeHooks:
-    return NodeHooks(pinned_apps=_pinned_apps, drain_warnings=_drain_warnings, removal_notices=_left_on)
-
-
-def _pinned_apps(services: Services) -> set[str]:
-    return {name for name, each in current_manifests(services.ledger.state).items() if each.node}
+    return NodeHooks(drain_warnings=_drain_warnings, removal_notices=_left_on)
 
 
 async def _drain_warnings(services: Services, member: Member) -> list[str]:

@@ -52,7 +52,9 @@ def _check_app(services: Services, report: StopReport, name: str, placed: list[R
         return
     elif not others:
         has = "its only replica is" if len(own) == 1 else "all its replicas are"
-        report.cost("replica", f"{name} is interrupted, because {has} on this node")
+        can_move = not manifest.node and len(report.present) > 1
+        unless = ", unless `freecloud down` or a reboot under systemd moves it first" * can_move
+        report.cost("replica", f"{name} is interrupted, because {has} on this node{unless}")
     elif any(map(_is_starting, running)):
         report.wait("replica", f"{name} is healthy only on this node, and another replica is starting")
     elif running:

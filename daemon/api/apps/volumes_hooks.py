@@ -8,7 +8,7 @@ from consensus.ledger.records import Member
 from consensus.ledger.volume_records import AppVolumes, Reason
 from daemon.api.feature import NodeHooks, Progress, Recovery
 from daemon.api.services import Services
-from daemon.apps.volumes.mounts import borrowers_in, borrowers_of, running_users
+from daemon.apps.volumes.mounts import borrowers_of, running_users
 from daemon.apps.volumes.warnings import absence, current_view, drain_obstacle, is_up, specs_of, worst_loss
 from daemon.cluster.stop_report import StopReport
 from daemon.deploys.steps.snapshots import take_snapshot
@@ -25,13 +25,6 @@ def _is_scheduled(services: Services, record: AppVolumes) -> bool:
     view = current_view(services)
     specs, mounted = specs_of(view, record.app), set[str]().union(*borrowers_of(view, record.app).values())
     return any(specs[each.name].snapshot_s if each.name in specs else each.name in mounted for each in record.volumes)
-
-
-def apps_with_volumes(services: Services) -> set[str]:
-    """Return the apps that have existing volumes, or mount them."""
-    view = current_view(services)
-    borrowers = borrowers_in(view)
-    return {name for owner in view.volumes for name in (owner, *borrowers.get(owner, ()))}
 
 
 async def drain_progress(services: Services, member: Member, left: NodeLeaving) -> bool:
@@ -110,11 +103,11 @@ def _own_records(services: Services) -> list[AppVolumes]:
 
 
 async def snapshot_before_stop(services: Services, show: Progress) -> list[str]:
-    """Save this node's volumes once their apps have exited, so that a recovery loses nothing. Return warnings."""
+    """Stop the apps of this node's volumes and save those, so that a recovery loses nothing. Return warnings."""
     records, warnings = [each for each in _own_records(services) if _is_scheduled(services, each)], []
     if not records:
         return []
-    apps, state = {record.app for record in records}, services.ledger.state
+    apps = {record.app for record in records}
     users = apps.union(*(borrowers_of(current_view(services), app) for app in apps))
 
     async def save(record: AppVolumes) -> None:
@@ -125,11 +118,7 @@ async def snapshot_before_stop(services: Services, show: Progress) -> list[str]:
 
     await show("waiting for the apps with volumes to exit")
     with trio.move_on_after(EXIT_S):
-        while any(
-            each.plan.app in users and each.plan.replica_id not in state.assignments
-            for each in services.runner.replicas()
-        ):
-            await services.change_signal.wait_after(services.change_signal.count)
+        await services.runner.suspend(users)
     await show(f"taking a snapshot of the volumes of {', '.join(sorted(apps))}")
     async with trio.open_nursery() as nursery:
         for record in records:
@@ -161,7 +150,6 @@ def check_stop(services: Services, report: StopReport) -> None:
 NODE_HOOKS = NodeHooks(
     check_stop=check_stop,
     stop_warnings=stop_warnings,
-    pinned_apps=apps_with_volumes,
     before_stop=snapshot_before_stop,
     drain_progress=drain_progress,
     part_time_progress=part_time_progress,

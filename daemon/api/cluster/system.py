@@ -6,21 +6,23 @@ import trio
 
 from consensus.ledger.ledger_entries import ChangeMember
 from consensus.ledger.records import UNTIL_RESTARTED, MemberStatus
-from consensus.ledger.voters import is_stopping
 from daemon.api.body import json_of
 from daemon.api.cluster.stopping import keeps_votes, stop_warnings, wait_for_voter_handover
 from daemon.api.feature import node_hooks
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.api.views import job_document
+from daemon.apps.volumes.warnings import current_view
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import CHANGE_S, change_deadline
 from daemon.cluster.member_status import observed
 from daemon.cluster.rejoin import forget_drained, note_drained
 from daemon.documents.system import Jobs, StopLine
+from daemon.local.ready import say
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
 from mesh.errors import DeadlineError, FreecloudError
+from scheduler.planning.departures import is_tied, movable_replicas
 
 STOP = schema((), drain="boolean")
 
@@ -33,6 +35,15 @@ VOTERS_S = 5.0
 UNDO_DRAIN_S = 5.0
 PROPOSAL_MARGIN_S = 1.0
 """The margin after a proposal's deadline, which the ledger no longer enforces once the node is stopping."""
+
+REST_OF_STOP_S = 40.0
+"""The part of systemd's stop timeout that is kept for the steps after the move of the apps; see `Shutdown`."""
+
+QUORUM_S = 4.0
+"""A machine that shuts down waits this long for a leader. It outlasts an election."""
+
+OPEN_REQUESTS_S = 5.0
+POLL_S = 0.25
 
 
 async def stop(call: Call) -> Lines[StopLine]:
@@ -53,7 +64,8 @@ async def _stop(services: Services, drain: bool, emit: Emit[StopLine]) -> None:
         await emit(last)
     except BaseException:
         if not services.is_ending():  # if something else is stopping the node, its next boot undoes the drain
-            await _undo_drain(services)
+            services.runner.resume()
+            await undo_drain(services)
         raise
     services.stop()
 
@@ -101,6 +113,38 @@ async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> l
     return warnings
 
 
+async def move_apps(services: Services, timeout_s: float) -> bool:
+    """Drain this node because its machine shuts down, and wait only while replicas can move.
+
+    Args:
+        timeout_s: The time until the daemon is killed.
+
+    Returns:
+        Whether this call may have begun a drain, which the caller must undo.
+    """
+    me, limit_s, has_begun = services.identity.node_id, min(DRAIN_TIMEOUT_S, timeout_s - REST_OF_STOP_S), False
+    if limit_s <= 0 or not keeps_votes(services) or not movable_replicas(current_view(services), me):
+        return False
+    say(f"the machine is shutting down; moving apps to other nodes for at most {limit_s:.0f} s")
+    with trio.move_on_after(limit_s) as scope:
+        try:
+            await services.ledger.read_barrier(deadline=deadline_in(QUORUM_S))
+            if has_begun := services.ledger.state.members[me].status is MemberStatus.ACTIVE:
+                await trio.to_thread.run_sync(note_drained, services.home)
+                await _set_draining(services, True, deadline_in(QUORUM_S))
+            while movable_replicas(current_view(services), me):
+                await trio.sleep(POLL_S)
+                await services.ledger.read_barrier(deadline=deadline_in(QUORUM_S))  # the others may be stopping too
+        except (FreecloudError, OSError) as error:
+            say(f"cannot move the apps: {error}")
+        else:
+            with trio.move_on_after(OPEN_REQUESTS_S):
+                await services.runner.wait_drained()
+    if scope.cancelled_caught:
+        say(f"not all apps have moved after {limit_s:.0f} s")
+    return has_begun
+
+
 async def _set_draining(services: Services, on: bool, deadline: float) -> None:
     """Propose the change, shielded from cancellation, so that the entry that undoes it cannot overtake it."""
     away_until_ms = UNTIL_RESTARTED if on and keeps_votes(services) else 0
@@ -111,12 +155,12 @@ async def _set_draining(services: Services, on: bool, deadline: float) -> None:
         raise DeadlineError("the node stopped before the change was confirmed")
 
 
-async def _undo_drain(services: Services) -> None:
+async def undo_drain(services: Services, limit_s: float = UNDO_DRAIN_S) -> None:
     """Return this node to service, unless the user had drained it before `down`."""
     if not services.home.drained.exists():
         return
     try:
-        await _set_draining(services, False, change_deadline(services, UNDO_DRAIN_S))
+        await _set_draining(services, False, change_deadline(services, limit_s))
     except FreecloudError as error:
         services.events.add(
             "node.drained",
@@ -127,15 +171,13 @@ async def _undo_drain(services: Services) -> None:
 
 
 async def _wait_for_replicas(services: Services, deadline: float, emit: Emit[StopLine]) -> None:
-    """Wait until no replica is assigned here or the deadline passes, and report how many are left."""
+    """Wait until only replicas that are tied to this node are left or the deadline passes, and report the others."""
     me = services.identity.node_id
     last = -1
     while trio.current_time() < deadline:
         seen = services.change_signal.count
-        state = services.ledger.state
-        # After `nodes drain`, the leader keeps a replica here until its volumes have moved, which may be never.
-        staying = () if is_stopping(state.members[me]) else _pinned_apps(services)
-        left = sum(each.node == me and each.app not in staying for each in state.assignments.values())
+        view = current_view(services)
+        left = sum(each.node == me and not is_tied(view, each) for each in view.assignments.values())
         if left == 0:
             await _wait_for_requests(services, emit)
             return
@@ -144,10 +186,6 @@ async def _wait_for_replicas(services: Services, deadline: float, emit: Emit[Sto
             await emit(_line(f"{left} replica{'s' * (left != 1)} still on this node"))
         with trio.move_on_at(deadline):
             await services.change_signal.wait_after(seen)
-
-
-def _pinned_apps(services: Services) -> set[str]:
-    return {app for hooks in node_hooks(services) if hooks.pinned_apps for app in hooks.pinned_apps(services)}
 
 
 async def _wait_for_requests(services: Services, emit: Emit[StopLine]) -> None:

@@ -108,7 +108,7 @@ async def test_who_leaves_before_the_node_has_stopped_leaves_it_as_it_was(
         groups=SimpleNamespace(wait_for_handovers=never_done),
         is_ending=lambda: is_ending,
         config=SimpleNamespace(limits=NodeLimits()),
-        runner=SimpleNamespace(wait_drained=trio.lowlevel.checkpoint),
+        runner=SimpleNamespace(wait_drained=trio.lowlevel.checkpoint, resume=lambda: None),
     )
     view.is_indirect = False
 
@@ -152,7 +152,7 @@ async def test_all_features_hand_over_before_any_saves_its_data(tmp_path: Path) 
         started_at=trio.current_time(),
         groups=SimpleNamespace(wait_for_handovers=AsyncMock(), groups_needing=lambda node_id, living: []),
         config=SimpleNamespace(limits=NodeLimits()),
-        runner=SimpleNamespace(wait_drained=trio.lowlevel.checkpoint),
+        runner=SimpleNamespace(wait_drained=trio.lowlevel.checkpoint, resume=lambda: None),
         is_ending=lambda: False,
         stop=lambda: None,
     )

@@ -181,6 +181,28 @@ def test_a_user_service_has_limits_and_returns_after_a_boot_without_the_memory_c
     assert node.show("NRestarts") == "0"
 
 
+def test_a_shutdown_moves_an_app_to_another_node_first(vm: Machine) -> None:
+    node, peer = Node(vm, "/var/lib/freecloud"), Node(vm, "/var/lib/peer", unit="peer")
+    node.sh("freecloud service install")
+    node.deploy()
+    ports = " ".join(f"--{name} 127.0.0.1:0" for name in ("listen", "http", "ingress", "sql", "s3"))
+    peer.sh(f"freecloud join {node.sh('freecloud invite')} --name peer --detach {ports}")
+    peer.sh("freecloud service install --unit peer")
+    # The peer stands for another machine, so it must stop last.
+    vm.sh("mkdir /etc/systemd/system/peer.service.d")
+    vm.sh("printf '[Unit]\\nBefore=freecloud.service' >/etc/systemd/system/peer.service.d/last.conf")
+    vm.sh("systemctl daemon-reload")
+    node.sh("freecloud health --can-stop --wait")
+
+    vm.power_off()
+    vm.boot()
+    journal = vm.sh("journalctl --no-pager --boot=-1 --identifier=freecloud")
+    assert "moving apps to other nodes for at most 90 s" in journal
+    assert "cannot move the apps" not in journal and "not all apps have moved" not in journal
+    assert vm.sh(f"grep -r 'stopped gracefully' {peer.home}/logs")
+    assert node.answer()
+
+
 @pytest.mark.parametrize("delegate", ["no", "yes"])
 def test_a_unit_written_by_hand(vm: Machine, delegate: str) -> None:
     node = Node(vm, "/var/lib/freecloud", unit="mine")

@@ -1,4 +1,4 @@
-"""A double of systemd during a shutdown."""
+"""A double of systemd during a shutdown. tests/acceptance/test_systemd.py shuts a real one down."""
 
 from __future__ import annotations
 

@@ -21,6 +21,9 @@ SECOND_RELEASE = "a037972864d20ee45ed888a8648d00dddac160d7"
 THIRD_RELEASE = "354acc73ade5f16da3532b186a085c57570ffb23"
 """Version 0.2.0, at feature level 29."""
 
+FOURTH_RELEASE = "aafe687d86652969dd06d27042c6ba6c3a92bcc6"
+"""The commit of version 0.3.0, at feature level 30, that wrote its fixtures."""
+
 BEFORE_FILES = "cffb4766023f9848d8ee2846c6631d62030aabc1"
 """The last program that knows nothing of buckets."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
@@ -17,7 +18,8 @@ from daemon.files.remotes.login import login_in
 from daemon.providers.vault import open_with_passphrase
 from tests.acceptance.test_old_homes import REMOTE_ENTRY, check_app_with_bucket, check_s3_objects, check_website
 from tests.e2e.bank_clients import connect
-from tests.e2e.cluster import Daemon, cluster
+from tests.e2e.cluster import Daemon, cluster, freecloud
+from tests.e2e.sample_app import worked
 from tests.providers.double import NO_PROVIDERS
 from tests.tools import (
     archives,
@@ -26,6 +28,7 @@ from tests.tools import (
     git_homes,
     homes,
     image_homes,
+    owner_homes,
     package_homes,
     s3_homes,
     sql_homes,
@@ -34,9 +37,13 @@ from tests.tools import (
 from tests.tools.backup_homes import APP, run
 from tests.tools.postgres_homes import POSTGRES_LEVEL, check_data, check_records
 from tests.tools.postgres_mirror import mirror_environment
+from tests.tools.restic import require_restic
 from tests.tools.schema_check import misfits_printed
 
+pytestmark = pytest.mark.deadline(900)
+
 FIXTURES = sorted(archives.ARCHIVES.glob("*.fcbackup"))
+WITH_REPOSITORY = [each for each in FIXTURES if homes.level_of(each) >= owner_homes.OWNER_LEVEL]
 
 
 @pytest.fixture
@@ -68,9 +75,12 @@ def check_settings(node: Daemon, fixture: Path) -> None:
         ("/v1/remotes", "remotes", "cap_bytes", s3_homes.REMOTE_CAP_BYTES),
         ("/v1/telemetry", "destinations", "origin", homes.CLOSED_ORIGIN),
         ("/v1/sites", "sites", "site_id", archives.SITE["site_id"]),
-        ("/v1/domains", "domains", "name", homes.SITE_DOMAIN),
     ):
         assert [each[field] for each in node.client.get(path)[key]] == [expected]
+    domains = {homes.SITE_DOMAIN}
+    if homes.level_of(fixture) >= owner_homes.OWNER_LEVEL:
+        domains |= {owner_homes.ROUTE, *owner_homes.DOMAINS}
+    assert {each["name"] for each in node.client.get("/v1/domains")["domains"]} == domains
     token = json.loads(read_object(node, archives.TOKEN_OBJECT))
     tokens = [json.loads(text) for _, kind, text in archives.read_entries(fixture) if kind == "token"]
     (stored,) = [each for each in tokens if each["id"] == token["id"]]
@@ -120,10 +130,10 @@ def check_apps(node: Daemon) -> None:
     assert [job["name"] for job in node.client.get(f"/v1/apps/{APP}")["cron"]] == ["yearly"]
 
 
-@pytest.mark.nightly_except("^level-21-66b1")
-@pytest.mark.parametrize("fixture", FIXTURES, ids=lambda fixture: fixture.stem)
-def test_an_archive_is_restored_with_all_its_contents(node: Daemon, fixture: Path) -> None:
-    printed = run(node, "backup", "restore", str(fixture), "--json")
+def restore_and_check(node: Daemon, source: Path, fixture: Path) -> None:
+    """Restore a backup that has the contents of the archive `fixture`."""
+    words = "backup", "restore", str(source), "--json"
+    printed = worked(freecloud(*words, home=node.home, extra=node.environment, timeout=600))
     assert not misfits_printed("backup restore", printed)
     warnings = "\n".join(json.loads(printed)["warnings"])
     assert "the shard eu is no longer pinned to n1" in warnings
@@ -144,4 +154,40 @@ def test_an_archive_is_restored_with_all_its_contents(node: Daemon, fixture: Pat
     if homes.level_of(fixture) >= image_homes.CONTAINERS_LEVEL:
         image_homes.check_images(node)
     if homes.level_of(fixture) >= git_homes.GIT_LEVEL:
-        git_homes.check_git(node)
+        git_homes.check_git(node, with_key=homes.level_of(fixture) < homes.KEYLESS_LEVEL)
+    if homes.level_of(fixture) >= owner_homes.OWNER_LEVEL:
+        owner_homes.check_database(node)
+        owner_homes.check_all(node, is_restored=True)
+
+
+@pytest.mark.nightly_except("^level-21-66b1")
+@pytest.mark.parametrize("fixture", FIXTURES, ids=lambda fixture: fixture.stem)
+def test_an_archive_is_restored_with_all_its_contents(node: Daemon, fixture: Path) -> None:
+    restore_and_check(node, fixture, fixture)
+
+
+@pytest.fixture
+def repository(fixture: Path, tmp_path: Path) -> Path:
+    require_restic()
+    (folder := tmp_path / "disk").mkdir()
+    subprocess.run(["tar", "x", "--no-same-owner", "-f", archives.repository_of(fixture), "-C", folder], check=True)
+    return folder
+
+
+@pytest.mark.parametrize("fixture", WITH_REPOSITORY, ids=lambda fixture: fixture.stem)
+def test_each_incremental_backup_is_read_without_a_node(repository: Path, fixture: Path, tmp_path: Path) -> None:
+    def backup(*words: str) -> str:
+        passphrase = {"FREECLOUD_BACKUP_PASSPHRASE": backup_homes.PASSPHRASE}
+        return worked(freecloud("backup", *words, home=tmp_path / "absent", extra=passphrase))
+
+    older, newer = (each["location"] for each in json.loads(backup("list", str(repository), "--json"))["archives"])
+    assert backup("extract", older, "--file", "letter.txt", "-o", "-") == "dear heron"
+    backup("verify", newer)
+    backup("extract", newer, "--volume", f"{owner_homes.PROGRAM}/data", "-o", str(tmp_path / "data"))
+    assert (tmp_path / "data" / "notes").read_text() == "before after "
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("fixture", WITH_REPOSITORY, ids=lambda fixture: fixture.stem)
+def test_a_repository_is_restored_with_all_its_contents(node: Daemon, repository: Path, fixture: Path) -> None:
+    restore_and_check(node, repository, fixture)

@@ -81,6 +81,7 @@ from tests.tools import (
     git_homes,
     homes,
     image_homes,
+    owner_homes,
     package_homes,
     postgres_homes,
     s3_homes,
@@ -159,6 +160,10 @@ def has_packages(fixture: Path) -> bool:
 
 def has_backups(fixture: Path) -> bool:
     return fixture.name.startswith("level-") and level_of(fixture) >= backup_homes.BACKUP_LEVEL
+
+
+def has_accounts(fixture: Path) -> bool:
+    return fixture.name.startswith("level-") and level_of(fixture) >= owner_homes.OWNER_LEVEL
 
 
 def has_dashboard(fixture: Path) -> bool:
@@ -374,18 +379,21 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
     apps += [package_homes.APP] * has_packages(fixture) + [volume_homes.APP] * has_volumes(fixture)
     apps += [image_homes.APP] * has_images(fixture)
     apps += [git_homes.APP] * (has_sql(fixture) and level_of(fixture) >= git_homes.GIT_LEVEL)
+    apps += owner_homes.APPS * has_accounts(fixture)
     if has_postgres(fixture):
         apps.append(postgres_homes.APP)
         postgres_homes.check_state(state)
     assert sorted(state.apps) == sorted([*apps, *[backup_homes.APP] * has_backups(fixture), "whereami"])
     if has_site(fixture):
         assert state.domains.records[homes.SITE_DOMAIN].app == "site"
-        assert list(Certificates(ledger, secrets).issued()) == [homes.SITE_DOMAIN]
+        has_keys = level_of(fixture) < homes.KEYLESS_LEVEL
+        assert list(Certificates(ledger, secrets).issued()) == [homes.SITE_DOMAIN] * has_keys
+        assert has_keys or not any(b"PRIVATE KEY" in secrets.plain(name) for name in state.secrets)
         assert state.runs.of("site").release_run(1) is not None
     if has_dashboard(fixture):
         assert homes.recorded_requests(home.root) >= 1  # a daemon deletes history that is two days old
         # It has expired by now, so no daemon would accept it.
-        (sign_in,) = (each for each in state.tokens.values() if each.name != git_homes.APP)
+        (sign_in,) = (each for each in state.tokens.values() if each.name != git_homes.APP and not each.user)
         assert sign_in.secret_hash == key_hash(bytes(homes.BROWSER_KEY.verify_key), me.node_id, homes.BROWSER_ORIGIN)
     if has_hosted_node(fixture):
         assert sorted(each.provider for each in state.hosted.values()) == ["manual"] + ["render"] * has_providers(
@@ -475,6 +483,7 @@ def test_the_index_of_chunks_is_used_as_it_is_and_says_what_a_scan_finds(home: H
     assert len(found[0]) >= 3
 
 
+@pytest.mark.deadline(900)
 @pytest.mark.nightly_except(f"^level-{max(RELEASED_LEVELS)}-")  # the releases have meshes of their own
 @pytest.mark.parametrize("fixture", FIXTURES, ids=short)
 def test_a_daemon_starts_on_it_and_has_everything(
@@ -521,7 +530,7 @@ def test_a_daemon_starts_on_it_and_has_everything(
     if has_images(fixture):
         image_homes.check_images(node)
     if has_sql(fixture) and level >= git_homes.GIT_LEVEL:
-        git_homes.check_git(node)
+        git_homes.check_git(node, with_key=level < homes.KEYLESS_LEVEL)
     if has_postgres(fixture):
         assert managed_databases(node.client) == {postgres_homes.APP: postgres_homes.APP}
     if remote is not None:
@@ -529,6 +538,8 @@ def test_a_daemon_starts_on_it_and_has_everything(
         check_website(node)
         check_app_with_bucket(node)
         check_remote(node, remote)
+    if has_accounts(fixture):
+        owner_homes.check_all(node, is_restored=False)
     assert not list(home.lost_and_found.iterdir())
 
 

@@ -57,12 +57,13 @@ ACCESS = (
 )
 
 
-def fill(node: Daemon, folder: Path) -> None:
+def fill(node: Daemon, folder: Path, level: int) -> None:
     run(node, "auth", "login", "--provider", "vercel", "--token", homes.TOKENS["vercel"])
     run(node, "secrets", "set", "SHARED", stdin=SECRETS["SHARED"])
     node.client.post(f"/v1/apps/{backup_homes.APP}/secrets", {"values": {"OWN": SECRETS["OWN"]}})
     backup_homes.deploy_releases(node, folder, APP_KEYS)
-    wait_for_certificate(node, homes.SITE_DOMAIN)
+    if level < homes.KEYLESS_LEVEL:
+        wait_for_certificate(node, homes.SITE_DOMAIN)
     node.client.call("PUT", "/v1/sites/vercel/shop", body=SITE)
     node.client.post("/v1/nodes", {"provider": "manual", "url": homes.HOSTED_URL, "name": "box"})
     run(node, "telemetry", "add", "webhook", "--no-test", "--url", homes.CLOSED_ORIGIN)
@@ -110,7 +111,7 @@ def make(commit: str) -> Path:
             with_git(node, folder) as git,
             homes.running(node),
         ):
-            fill(node, folder)
+            fill(node, folder, level)
             if level >= PENDING_LEVEL:
                 use_pending_secrets(node, folder)
             if level >= PACKAGES_LEVEL:
@@ -122,7 +123,7 @@ def make(commit: str) -> Path:
             if level >= CONTAINERS_LEVEL:
                 use_images(node, folder)
             if level >= GIT_LEVEL:
-                use_git(node, git)
+                use_git(node, git, with_key=level < homes.KEYLESS_LEVEL)
             if level >= owner_homes.OWNER_LEVEL:
                 (disk := folder / "disk").mkdir()
                 run(node, "backup", "create", str(disk), "--incremental")

@@ -25,12 +25,13 @@ def with_git(node: Daemon, folder: Path) -> Iterator[GitServer]:
         yield server
 
 
-def use_git(node: Daemon, server: GitServer) -> None:
+def use_git(node: Daemon, server: GitServer, *, with_key: bool) -> None:
     """Following is paused, because the server is gone afterwards. The app is stopped, to leave room for the others."""
     repository = server.repository(f"private/{APP}")
     repository.commit({"index.html": "from git"}, SUBJECT)
     assert node.run("git", "login", server.url, stdin=TOKEN).status == 0
-    run(node, "git", "key", SSH_URL)
+    if with_key:
+        run(node, "git", "key", SSH_URL)
     run(node, "deploy", repository.url, "--follow", "--every", "1h")
     wait_until("the result is recorded", lambda: _branch(node)["last"]["state"] == "deployed")
     run(node, "git", "pause", APP)
@@ -38,12 +39,12 @@ def use_git(node: Daemon, server: GitServer) -> None:
     run(node, "auth", "tokens", "create", "--app", APP, "--expires", "3650d")
 
 
-def check_git(node: Daemon) -> None:
+def check_git(node: Daemon, *, with_key: bool) -> None:
     app, branch = node.client.get(f"/v1/apps/{APP}"), _branch(node)
     assert app["commit_details"] == {"author": AUTHOR, "subject": SUBJECT, "repository": branch["url"]}
     assert (branch["branch"], branch["poll_s"], branch["paused"]) == ("main", 3600, "on request")
     assert branch["last"]["commit"] == app["commit"]
-    assert [each["kind"] for each in node.client.get("/v1/git")["credentials"]] == ["token", "key"]
+    assert [each["kind"] for each in node.client.get("/v1/git")["credentials"]] == ["token"] + ["key"] * with_key
     assert APP in [each.get("app") for each in node.client.get("/v1/tokens")["tokens"]]
 
 

@@ -64,6 +64,9 @@ KEPT += ("shards", "snapshots", "network.json", "volumes", "audit", "shares.json
 
 FILES_LEVEL, VERSIONS_LEVEL, SQL_LEVEL, APPS_LEVEL, DASHBOARD_LEVEL, HOSTED_LEVEL = 2, 4, 7, 13, 14, 15
 
+KEYLESS_LEVEL = 30
+"""From this level on, fixtures have no certificate and no deploy key, because those come with private keys."""
+
 HOSTED_URL = "https://127.0.0.1:9"
 
 PROVIDERS_LEVEL = 16
@@ -260,7 +263,8 @@ def fill(node: Daemon, kind: str, level: int, folder: Path, others: Sequence[Dae
             (site / "app.yaml").write_text(SITE["app.yaml"] + "public: true\nuntrusted: hosted\n")
         do("deploy", str(site), "--env-file", str(site / ".env"))
         do("apps", "restart", "site")
-        wait_for_certificate(node, SITE_DOMAIN)
+        if level < KEYLESS_LEVEL:
+            wait_for_certificate(node, SITE_DOMAIN)
     if level >= DASHBOARD_LEVEL and kind == "level":
         use_dashboard(node)
     if level >= TELEMETRY_LEVEL and kind == "level":
@@ -446,9 +450,9 @@ def live_as_guest(node: Daemon, level: int, folder: Path) -> None:
 
 
 def with_authority(node: Daemon, level: int, folder: Path) -> ExitStack:
-    """Start a local certificate authority and turn on HTTPS for the node, if its version has that."""
+    """Start a local certificate authority and turn on HTTPS for the node, if its fixture has certificates."""
     stack = ExitStack()
-    if level >= APPS_LEVEL:
+    if APPS_LEVEL <= level < KEYLESS_LEVEL:
         ca = stack.enter_context(pebble(folder / "ca"))
         node.environment |= ca.environment
         node.environment |= {"FREECLOUD_INGRESS": str(ca.http_port), "FREECLOUD_HTTPS": str(ca.https_port)}
@@ -489,7 +493,7 @@ def make(commit: str, kind: str = "level") -> Path:
             ):
                 fill(node, kind, level, folder)
                 if level >= GIT_LEVEL and kind == "level":
-                    use_git(node, git)
+                    use_git(node, git, with_key=level < KEYLESS_LEVEL)
                 if level >= owner_homes.OWNER_LEVEL and kind == "level":
                     owner_homes.use_all(node, folder)
                 if level >= SHARDS_LEVEL and kind == "level":

@@ -35,17 +35,18 @@ APP, SHARE = "wiki", "/usr/share/common-licenses"
 """Every Debian system has this folder."""
 
 HOST, APP_PASSWORD = "wiki.example.com", "open, heron"
+ROUTE = f"{HOST}/shared"
 MANIFEST = f"""\
 name: {APP}
 command: exec python -m http.server --bind 127.0.0.1 $PORT
 folders: {{shared: "{SHARE}:ro"}}
 http: {{allow: [127.0.0.1/32], password: WIKI_PASSWORD, keep_path: true}}
-domains: [{HOST}/shared]
+domains: [{ROUTE}]
 processes: {{clock: sleep infinity}}
 """
 DOMAINS = {
     "www.example.com": (("--redirect", HOST), {"redirect": HOST}),
-    "*.old.example.com": (("--redirect", f"{HOST}/shared"), {"redirect": f"{HOST}/shared"}),
+    "*.old.example.com": (("--redirect", ROUTE), {"redirect": ROUTE}),
     "hooks.example.com": (("--hooks",), {"hooks": True}),
     "admin.example.com": (("--dashboard", "--inside"), {"dashboard": True, "inside": True}),
 }
@@ -69,6 +70,8 @@ def use_all(node: Daemon, folder: Path) -> None:
 
 
 def check_all(node: Daemon, *, is_restored: bool) -> None:
+    if is_restored:
+        run(node, "shares", "add", SHARE)  # a backup does not have the list of shares
     check_routes(node)
     check_catalog(node, has_checkpoint=not is_restored)
     check_accounts(node)
@@ -97,6 +100,8 @@ def check_accounts(node: Daemon) -> None:
 
 def check_dns(node: Daemon, *, is_paused: bool) -> None:
     """Check that the stored login publishes the stored address in an empty zone."""
+    if knot.KNOTD is None:
+        pytest.skip("needs Debian's knot package")
     (name,) = node.client.get("/v1/dns")["names"]
     assert (name["name"], name["ttl_s"], name["state"] == "paused") == (DNS_NAME, DNS_TTL_S, is_paused)
     with knot.knot(*NAME_SERVER) as server:
@@ -104,13 +109,8 @@ def check_dns(node: Daemon, *, is_paused: bool) -> None:
         wait_until("the address is published", lambda: server.values(DNS_NAME) == {DNS_ADDRESS})
 
 
-def share_folder(node: Daemon) -> None:
-    """Share the app's folder, which a backup does not record."""
-    run(node, "shares", "add", SHARE)
-
-
 def use_routes(node: Daemon, folder: Path) -> None:
-    share_folder(node)
+    run(node, "shares", "add", SHARE)
     run(node, "secrets", "set", "WIKI_PASSWORD", stdin=APP_PASSWORD)
     (app := folder / APP).mkdir()
     (app / "app.yaml").write_text(MANIFEST)

@@ -35,9 +35,7 @@ REQUESTED_BY_CLIENTS = {"PUT /v1/vault/entries/{name}"}
 SQL_KINDS = {"roles", "database", "statements", "grant", "rows", "refresh", "check", "foreign_key", "end", "pins"}
 STEPS = [kind for each in FEATURES if each.backup for kind in import_module(each.backup).RULES.steps]
 KINDS = {*STEPS, *SQL_KINDS, "bucket", "object", "delete-marker", "bundle", "volume", "postgres_dump"}
-KINDS |= {"image", "image-blob"}
-UNRELEASED_KINDS = {"audit_segment"}
-"""The next release adds an archive that has these."""
+KINDS |= {"image", "image-blob", "left_behind"}
 
 
 def file_of(module: ModuleType) -> str:
@@ -129,4 +127,4 @@ def test_the_script_that_writes_a_homes_unfinished_restore_runs_on_this_version(
 
 def test_the_archives_have_every_kind_of_entry() -> None:
     stored = {kind for path in archives.ARCHIVES.glob("*.fcbackup") for _, kind, _ in archives.read_entries(path)}
-    assert stored == KINDS - UNRELEASED_KINDS, "commit, and run `python -m tests.tools.archives HEAD`"
+    assert stored == KINDS, "commit, and run `python -m tests.tools.archives HEAD`"

@@ -121,9 +121,10 @@ def test_a_file_is_its_first_whole_version(tmp_path):
     assert tree(tmp_path) == {"a": b"new"}
 
 
-def test_a_drill_keeps_only_kinds_that_do_nothing_by_themselves():
+@pytest.mark.parametrize("fixture", [next(ARCHIVES.glob("level-29-*")), FIXTURES[-1]], ids=["certificates", "newest"])
+def test_a_drill_keeps_only_kinds_that_do_nothing_by_themselves(fixture):
     warnings = []
-    with FIXTURES[-1].open("rb") as source:
+    with fixture.open("rb") as source:
         entries = drill.isolated(
             Reader(source, lambda: PASSPHRASE).entries(), Context(None, Path(), str, warnings.append)
         )
@@ -139,9 +140,9 @@ def test_a_drill_keeps_only_kinds_that_do_nothing_by_themselves():
         "image-blob",
         "old_nodes",
     }
-    assert {each.kind for each in kept} - {"left_behind"} == inert
+    assert {each.kind for each in kept} - {"left_behind", "audit_segment"} == inert
     secrets = {each.header["name"].partition(":")[0] for each in kept if each.kind == "secret"}
-    assert {"SHARED", "env"} <= secrets and secrets.isdisjoint({"acme", "tls", "telemetry"})
+    assert {"SHARED", "env"} <= secrets and secrets.isdisjoint({"acme", "tls", "dns", "telemetry"})
     assert [json.loads(each.header["settings"])["cdn"] for each in kept if each.kind == "bucket_settings"] == [None]
     assert "--no-apps left out the remotes: far" in warnings
 

@@ -17,6 +17,7 @@ from scheduler.postgres.observations import (
     Observations,
     Symptom,
 )
+from scheduler.postgres.wal import end_of_commits
 
 PRIMARY_SILENT_S = 3.5
 """The timeout for a primary whose node does not answer. `daemon.postgres.isolation` stops such a primary sooner."""
@@ -72,7 +73,7 @@ def change_primary(seen: Observations) -> ChangeChain | None:
     is_gone |= seen.is_full(primary) and report.state is State.STOPPED  # a clean stop needs room
     if server.is_cut_off:
         # A hand-over must also keep the commits that did not wait for a replica, unless the primary is gone.
-        if change := _promote(seen, needs_all_wal=bool(server.successor) and not is_gone):
+        if change := _promote(seen, needs_all_commits=bool(server.successor) and not is_gone):
             return change
         can_go_on = report.state is State.STOPPED and seen.lasts(Symptom.CUT_OFF, primary, CUT_OFF_S)
         return _resume(seen, "no replica could be promoted") if can_go_on else None
@@ -83,7 +84,7 @@ def change_primary(seen: Observations) -> ChangeChain | None:
     return None
 
 
-def _promote(seen: Observations, *, needs_all_wal: bool) -> ChangeChain | None:
+def _promote(seen: Observations, *, needs_all_commits: bool) -> ChangeChain | None:
     server = seen.server
     ends = {each: end for each in server.chain if (end := seen.current_report(each).wal_end) != UNKNOWN_END}
     asked = [each for each in server.replicas if each in ends]
@@ -91,8 +92,11 @@ def _promote(seen: Observations, *, needs_all_wal: bool) -> ChangeChain | None:
     if len(asked) < len(server.replicas):
         is_preferred = any(each.id == server.successor for each in ready)
         ready = ready if is_preferred or seen.lasts(Symptom.CUT_OFF, server.primary, CUT_OFF_S / 2) else []
-    elif not ready and not needs_all_wal:
-        ready = [each for each in asked if ends[each] == max(ends[other] for other in asked)]
+    elif not ready:
+        furthest = max((ends[each] for each in asked), default=UNKNOWN_END)
+        timeline, position = ends.get(server.primary, UNKNOWN_END)
+        if not needs_all_commits or (server.primary in ends and furthest >= (timeline, end_of_commits(position))):
+            ready = [each for each in asked if ends[each] == furthest]
     if not ready:
         return None
     best = min(ready, key=lambda each: (bool(seen.departure(each)), each.id != server.successor, seen.is_full(each)))

@@ -23,6 +23,7 @@ RECORD = struct.Struct("=I4xQ")
 """A record's length, and the position of the record before it."""
 
 RECORD_BYTES_MIN = 24
+CHECKPOINT_BYTES = 120
 
 
 def end_of_segment(name: str, read: Callable[[int], bytes]) -> int:
@@ -41,6 +42,16 @@ def end_of_segment(name: str, read: Callable[[int], bytes]) -> int:
             break
         at += _aligned(length)
     return address + min(at, PAGE_BYTES)
+
+
+def end_of_commits(end: int) -> int:
+    """Return a position that follows every commit of a primary that was shut down cleanly with this end of its WAL.
+
+    An archiving primary ends its segment with up to 8 MB of padding, and writes its last checkpoint to the next one. A
+    replica is at the start of that segment as soon as it has replayed the record before the padding.
+    """
+    start = end - FIRST_PAGE_HEADER_BYTES - CHECKPOINT_BYTES
+    return start if start > 0 and start % SEGMENT_BYTES == 0 else end
 
 
 def _aligned(length: int) -> int:

@@ -10,6 +10,7 @@ import psycopg
 import pytest
 
 from daemon.config.home import Home
+from daemon.postgres.data_directory import CONTROL_STATE, SHUT_DOWN
 from scheduler.postgres.settings import WAL_KEEP_KB
 from tests.acceptance.postgres.test_operations import printed
 from tests.e2e.cluster import wait_until
@@ -69,6 +70,31 @@ def test_sigterm_hands_over_with_the_commits_that_waited_for_no_replica(mesh):
         assert wait_for_copies(mesh, 3) == [standby, spare, primary]
     with superuser_on(primary, "postgres") as session:
         wait_until("its slots are dropped", lambda: not session.execute("TABLE pg_replication_slots").fetchall())
+
+
+@pytest.mark.nightly
+def test_a_hand_over_goes_on_if_the_padding_of_the_last_segment_does_not_arrive(mesh):
+    primary, *replicas = wait_for_copies(mesh, 3)
+    (control,) = Home(primary.home).postgres.glob("*/work/data/global/pg_control")
+    senders = senders_of(primary).values()
+    receivers = [pid for node in replicas for pid, title in processes_of(node).items() if "walreceiver" in title]
+    with superuser_on(primary, "first") as session:
+        session.execute("SELECT pg_switch_wal()")
+    with connect(primary) as session:
+        session.execute("CREATE TABLE padded AS SELECT 1 AS id")
+        send_signal(receivers, signal.SIGSTOP)
+        session.execute("SET synchronous_commit = local; INSERT INTO padded VALUES (2)")
+    primary.signal_daemon(signal.SIGTERM)
+    wait_until("the last checkpoint", lambda: CONTROL_STATE.unpack_from(control.read_bytes()) == (SHUT_DOWN,))
+    send_signal(senders, signal.SIGSTOP)  # the replicas get only what is on its way
+    send_signal(receivers, signal.SIGCONT)
+    wait_until("the daemon ends", lambda: primary.pid is None)
+    status = replicas[0].client.get(PATH)
+    assert primary.up().status == 0
+    assert (status["members"][0]["node"], status["reason"]) == (replicas[0].name, f"{primary.name} is stopping")
+    assert wait_for_copies(mesh, 3) == [*replicas, primary]
+    with connect(primary) as session:
+        assert session.execute("TABLE padded").fetchall() == [(1,), (2,)]
 
 
 def test_a_crashed_primary_is_rewound_and_the_replica_that_is_furthest_takes_over(mesh):

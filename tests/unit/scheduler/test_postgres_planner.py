@@ -10,6 +10,7 @@ import pytest
 from consensus.ledger.ledger_replication import after_step
 from consensus.ledger.postgres_records import LEVEL, STAR_LEVEL, Member, Origin, Server, Step
 from mesh.errors import UsageError
+from scheduler.postgres.archive import SEGMENT_BYTES
 from scheduler.postgres.model import NOBODY, Host, Report, Standing, State, duty_of
 from scheduler.postgres.planner import Planner
 from scheduler.postgres.settings import (
@@ -164,6 +165,21 @@ def ending(position, timeline=1, **changes):
 )
 def test_the_steps_of_a_star(members, nodes, reports, server, expected):
     assert first_step(members, nodes, reports, server=server) == expected
+
+
+@pytest.mark.parametrize(
+    ("primary", "replicas", "expected"),
+    [
+        (160, (ending(SEGMENT_BYTES), ending(SEGMENT_BYTES)), (Step.PROMOTE, "c", 0)),
+        (160, (ending(SEGMENT_BYTES), ending(9)), (Step.PROMOTE, "b", 0)),
+        (160, (ending(SEGMENT_BYTES - 8), ending(9)), (Step.RESUME, "a", 3)),
+        (160, (ending(SEGMENT_BYTES), HUNG), (Step.RESUME, "a", 3)),
+        (200, (ending(SEGMENT_BYTES), ending(SEGMENT_BYTES)), (Step.RESUME, "a", 3)),
+    ],
+)
+def test_a_hand_over_needs_every_commit_but_not_the_padding_and_the_last_checkpoint(primary, replicas, expected):
+    reports = {"a": ending(SEGMENT_BYTES + primary, **STOPPED), "b": replicas[0], "c": replicas[1]}
+    assert first_step("abc", "abc", reports, server=HANDED_OVER) == expected
 
 
 @pytest.mark.parametrize(("given_up", "second"), [(CUT_OFF, 4), (HANDING_OVER, 33)])

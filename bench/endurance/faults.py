@@ -101,8 +101,10 @@ def full_disk(mesh: Mesh, node: Node) -> Iterator[None]:
                 if error.errno != errno.ENOSPC:
                     raise
                 size //= 2
-    yield
-    filler.unlink()
+    try:
+        yield
+    finally:
+        filler.unlink()
 
 
 @dataclass(frozen=True, slots=True)

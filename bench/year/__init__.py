@@ -16,7 +16,8 @@ of apps, which first gets the floating address and PostgreSQL's primary. `--coun
 
 At the end every acknowledged write is read, in the mesh and in its last incremental backup, restored on three other
 machines. One write to each store follows that backup, and the checker must miss it there. The figures, requests and
-logs are saved in `.soak/year/` after each event. There is no peer.
+logs are saved in `.soak/year/` after each event. If an event fails, the run goes on, and ends as aborted. There is no
+peer.
 """
 
 from __future__ import annotations

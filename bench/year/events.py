@@ -27,6 +27,8 @@ from tests.e2e.upgrades import NEXT, next_build, ssh_config
 
 QUIET_S, REBOOT_S, CALM_S = 60.0, 45.0, 5.0
 """A rebooting machine is off for the second. An event ends when all requests have been served for the third."""
+SNAPSHOT_S = 60.0
+"""The time for a snapshot that is due. A volume's window is no longer than its interval and this."""
 
 
 class Home:
@@ -49,6 +51,14 @@ class Home:
         self.mesh.wait_until_healthy()
         period.ended = self.wait_until_calm()
         self.periods.append(period)
+
+    def recover(self) -> None:
+        """Start the machines that a failed event has left off, and wait until all is well."""
+        if stopped := [node for node in self.mesh.cluster.nodes if node.pid is None]:
+            self.cut_power(*stopped)  # their apps may still run
+            self.mesh.power_on(*stopped)
+        self.mesh.wait_until_healthy()
+        self.wait_until_calm()
 
     def wait_until_calm(self) -> float:
         """Wait until each client has had a few answers in a row, and return the time of the first of those."""
@@ -133,11 +143,12 @@ def renewal(home: Home) -> None:
             connection.connect((node.host.address, 443))
             return ssl.cert_time_to_seconds(connection.getpeercert()["notAfter"]) > time.time() + FIRST_LIFETIME_S
 
-    wait_until("no renewal is under way", lambda: due_in_s() > 45, FIRST_LIFETIME_S, poll_s=1.0)
-    mesh.ca.issue_for(LIFETIME_S)
-    home.names.trust.load_verify_locations(cadata=mesh.ca.root)
-    time.sleep(max(0.0, due_in_s() - 40))
-    with home.period("renewal"):
+    with home.period("renewal") as period:
+        wait_until("no renewal is under way", lambda: due_in_s() > 45, FIRST_LIFETIME_S, poll_s=1.0)
+        mesh.ca.issue_for(LIFETIME_S)
+        home.names.trust.load_verify_locations(cadata=mesh.ca.root)
+        time.sleep(max(0.0, due_in_s() - 40))
+        period.began = time.time()
         wait_until("all nodes have the new certificate", lambda: all(map(is_renewed, mesh.cluster.nodes)), ANSWER_S, 1)
 
 
@@ -212,12 +223,18 @@ def dead_server(home: Home) -> None:
         home.stay_away(period, died_at)
         for name, volume in home.volumes_on(node):
             saved_at = timestamp(volume["saved_at"]) if volume["saved_at"] else 0.0
-            home.windows.insert(0, Window(name, AFTER_SNAPSHOT, saved_at, died_at))
+            promised_at = died_at - volume["snapshot_every_s"] - SNAPSHOT_S
+            home.windows.insert(0, Window(name, AFTER_SNAPSHOT, max(saved_at, promised_at), died_at))
         done = run(mesh.node, "nodes", "replace", node.name, "--yes")
         (token,) = re.findall(r"^freecloud join (\S+)$", done.out + done.err, re.MULTILINE)
         mesh.replace(node, ("join", token))
     if makes_backups:
         mesh.schedule_backups()
+
+
+def backup(home: Home) -> None:
+    with home.period("backup"):
+        assert home.mesh.back_up().suffix == ".fcsnapshot"
 
 
 def timestamp(text: str) -> float:

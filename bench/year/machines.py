@@ -150,8 +150,10 @@ class HomeMesh(LanMesh):
     @contextmanager
     def unplugged(self, node: Daemon) -> Iterator[None]:
         self._wires.set_cable(node.host, plugged=False)
-        yield
-        self._wires.set_cable(node.host, plugged=True)
+        try:
+            yield
+        finally:
+            self._wires.set_cable(node.host, plugged=True)
 
     def replace(self, old: Daemon, join: Sequence[str]) -> None:
         """Run the `join` command of a dead node's replacement on a new machine."""

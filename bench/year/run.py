@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import signal
 import time
+import traceback
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 
 from bench.harness import Figure, Run
@@ -18,7 +20,7 @@ from bench.meshes import scratch, unmeasured
 from bench.samples import NotMeasuredError
 from bench.year import losses, outages
 from bench.year.clients import Names, Store, connect
-from bench.year.events import EVENTS, Home, timestamp
+from bench.year.events import EVENTS, Home, backup, timestamp
 from bench.year.machines import FIRST_LIFETIME_S, LIFETIME_S, home_mesh, missing
 from bench.year.outages import MINUTE_S, YEAR, YEAR_S, Period, Request
 from tests.e2e import isolation
@@ -47,11 +49,12 @@ def measure(run: Run, chosen: Collection[str] = EVENTS) -> None:
         year = Year(run, Home(mesh, names, connect(mesh, names), run.count), evidence)
         try:
             year.live([name for name in EVENTS if name in chosen])
-            year.check()
+            year.attempt("the check of the writes", year.check_writes)
+            year.attempt("the check of the backup", year.check_backup)
         finally:
             year.save()
-    if TASK_FAILURES:
-        raise NotMeasuredError(f"a node's background task failed: {TASK_FAILURES[0]}")
+    if failures := year.failures + [f"a node's background task failed: {each}" for each in TASK_FAILURES[:1]]:
+        raise NotMeasuredError("\n".join(failures))
 
 
 class Year:
@@ -59,39 +62,53 @@ class Year:
         self._run, self._home, self._evidence = run, home, evidence
         self._stores = [client for client in home.clients if isinstance(client, Store)]
         self._reported = 0
+        self.failures: list[str] = []
+        """A run that has any is not published."""
+
+    def attempt(self, name: str, step: Callable[[], object]) -> bool:
+        """Run a step, and record its failure, so that the later steps still run."""
+        self._run.note(f"{time.strftime('%X')} {name}")
+        try:
+            step()
+        except Exception as error:
+            self._run.note(traceback.format_exc())
+            self.failures.append(f"{name} failed: {type(error).__name__}: {error}")
+            return False
+        return True
 
     def live(self, events: list[str]) -> None:
-        """Run the events and a last backup under load."""
+        """Run the events and a last backup under load. Leave out the rest if the mesh does not recover from one."""
         home = self._home
         with ExitStack() as stack:
             for client in home.clients:
                 stack.enter_context(client)
-            for name in events:
-                self._run.note(f"{time.strftime('%X')} {name}")
-                EVENTS[name](home)
+            for name, event in (*((name, EVENTS[name]) for name in events), ("backup", backup)):
+                has_ended = self.attempt(name, partial(event, home))
                 self._report_periods()
-            with home.period("backup"):
-                assert home.mesh.back_up().suffix == ".fcsnapshot"
-            self._report_periods()
+                if not (has_ended or self.attempt(f"the recovery from {name}", home.recover)):
+                    break
         self._report_year()
 
-    def check(self) -> None:
-        """Check the mesh. Then destroy it, and check its backup, which lacks one last write to each store."""
-        mesh = self._home.mesh
-        backup = mesh.node.client.get("/v1/backup/schedule")["schedule"]["last_success"]
-        assert not backup["warnings"], backup
-        for store in self._stores:
-            store.write()
+    def check_writes(self) -> None:
         self._count("wrong reads", [each for store in self._stores for each in store.wrong_reads], "after a write")
         now, written = (time.time(),) * 2, sum(store.history.acknowledged() for store in self._stores)
         self._report_losses("writes", self._compare(self._read(), now), f"of {written} acknowledged")
         self.save()
 
-        self._run.note(f"{time.strftime('%X')} restoring the last backup on other machines")
+    def check_backup(self) -> None:
+        """Destroy the mesh, and check its backup, which lacks one last write to each store."""
+        mesh = self._home.mesh
+        last = mesh.node.client.get("/v1/backup/schedule")["schedule"]["last_success"]
+        self.failures += [f"the last backup has a warning: {warning}" for warning in last["warnings"]]
+        refusing = [store.name for store in self._stores if not (store.try_write() or store.try_write())]
+        self.failures += [f"after the last backup, a second write failed in {name}" for name in refusing]
+        now = (time.time(),) * 2
+        self.save()
+
         mesh.restore(mesh.backups)
         mesh.wait_until_all_answer()
         rows = self._read()
-        during = timestamp(backup["started_at"]), timestamp(backup["ended_at"]) + 1  # the times are cut to seconds
+        during = timestamp(last["started_at"]), timestamp(last["ended_at"]) + 1  # the times are cut to seconds
         self._report_losses("restored writes", self._compare(rows, during), "in the last backup, on other machines")
         noticed = {store: found.get(max(store.history.entries)) for store, found in self._compare(rows, now).items()}
         missed = [store.name for store, problem in noticed.items() if not problem or problem[0] != losses.LOST]

@@ -19,11 +19,12 @@ def needed_bundles(apps: Mapping[str, App], releases: Mapping[tuple[str, int], R
 def source_shortage(members: Mapping[NodeId, Member], holders: Collection[NodeId]) -> str:
     """Describe the holders of a source that has too few, as in "only one node". Return "" if it has enough.
 
-    Part-time nodes never count and are never missed: beside them, a mesh's only always-on node is enough.
+    A mesh's only always-on node is enough, because `status` warns once of such a mesh. Part-time nodes never count.
     """
-    if not any(member.is_part_time for member in members.values()):
-        return "" if len(holders) >= COPIES else "only one node"
     always_on = {node for node, member in members.items() if member.is_always_on}
-    if (count := len(always_on.intersection(holders))) >= min(COPIES, len(always_on)):
+    wanted = min(COPIES, len(always_on))
+    if not any(member.is_part_time for member in members.values()):
+        return "" if len(holders) >= wanted else "only one node"
+    if (count := len(always_on.intersection(holders))) >= wanted:
         return ""
     return "only one always-on node" if count else "no running always-on node"

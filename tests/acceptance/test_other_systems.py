@@ -87,4 +87,4 @@ def test_doctor_accepts_a_state_directory_with_an_apps_dependencies(node: Daemon
     report = node.run("doctor").out
     assert "ok the state directory is private" in report
     assert "ok note: only one node" in report
-    assert "ok note: site: the source" in report
+    assert "site: the source" not in report

@@ -18,7 +18,6 @@ from daemon.deploys.catalog.views import installation_document
 from daemon.deploys.components import AppComponents
 from daemon.deploys.projects.reports import ProjectReport
 from daemon.deploys.steps.secrets import RESERVED, app_secrets_of
-from daemon.deploys.views.apps import source_warnings
 from daemon.documents.apps import DeployLine
 from daemon.documents.catalog import CatalogLine
 from daemon.documents.projects import ServiceState
@@ -137,7 +136,6 @@ class InstallationReleases:
 
     async def last_line(self, report: ProjectReport, text: str, *, is_healthy: bool) -> CatalogLine:
         results = [report.result(app, app, "left alone, because another app failed") for app in self.deployments]
-        self._drop_source_warnings(report)
         line = cast("CatalogLine", report.last_line(text, results, is_healthy=is_healthy))
         try:
             if self.is_own(self.record.name):
@@ -145,15 +143,6 @@ class InstallationReleases:
         except FreecloudError as error:
             line["warnings"].append(f"cannot describe {self.record.name}: {error}")
         return line
-
-    def _drop_source_warnings(self, report: ProjectReport) -> None:
-        """Do not warn that a mesh's only node has the only copy of the source, because `node_loss` says more."""
-        state = self._services.ledger.state
-        if len(members := state.active_members()) > 1:
-            return
-        for app in self.deployments.keys() & state.apps.keys() & report.warnings.keys():
-            known = source_warnings(self._services, state.apps[app].current, [each.name for each in members.values()])
-            report.warnings[app] = [each for each in report.warnings[app] if each not in known]
 
 
 def name_taken(name: str, holder: str) -> ConflictError:

@@ -44,6 +44,7 @@ from mesh.errors import (
 from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
 from scheduler.bundles.mirror import SourceMirror
+from scheduler.bundles.retention import source_shortage
 from scheduler.bundles.transfer import BundleExchange
 from scheduler.manifest.manifest import APPS_LEVEL
 from scheduler.service import DEBT_RETRY_S, Scheduler, holders_first
@@ -176,6 +177,13 @@ async def test_a_release_names_the_two_nodes_that_have_its_source(tmp_path: Path
     assert deployed.holders == (setting.me.node_id, setting.other.node_id)
     assert deployed.debts == ()
     assert setting.ledger.state.releases["web", 1].holders == deployed.holders
+
+
+def test_one_copy_of_a_source_is_enough_only_if_no_other_node_is_trusted() -> None:
+    first, second = member(1), member(2)
+    hosted = replace(second, trusted=False, may_vote=False)
+    for others, shortage in (((), ""), ((hosted,), ""), ((second,), "only one node")):
+        assert source_shortage({each.node_id: each for each in (first, *others)}, [first.node_id]) == shortage
 
 
 async def test_a_source_on_one_node_is_a_debt_that_is_asked_for_with_patience(tmp_path: Path) -> None:

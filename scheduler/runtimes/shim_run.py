@@ -133,17 +133,17 @@ class Shim:
         sources = [move_up(fd) for fd in (*stdio, info_writer, env_fd, sockets_writer)]
         argv = [str(part) for part in self.spec["argv"]]
         environment = {"PATH": str(self.spec["path"]), "SHIM_PID": str(os.getpid()), "LANG": "C.UTF-8"}
-        # Only the leader of a session can take a controlling terminal. Either way the app leads a process group.
-        group: dict[str, Any] = {"setsid": True} if self.spec.get("terminal") else {"setpgroup": 0}
-        self.pid = os.posix_spawn(
-            argv[0],
-            argv,
-            environment,
-            file_actions=[(os.POSIX_SPAWN_DUP2, fd, place) for place, fd in enumerate(sources)],
-            setsigmask=[],
-            setsigdef=[getattr(_signal, f"SIG{name}") for name in DEFAULT_SIGNALS],
-            **group,
-        )
+        signals = [getattr(_signal, f"SIG{name}") for name in DEFAULT_SIGNALS]
+        # Either way the app leads a process group.
+        if self.spec.get("terminal"):
+            from scheduler.runtimes.shim_session import spawn_in_session
+
+            self.pid = spawn_in_session(argv, environment, sources, signals)
+        else:
+            actions = [(os.POSIX_SPAWN_DUP2, fd, place) for place, fd in enumerate(sources)]
+            self.pid = os.posix_spawn(
+                argv[0], argv, environment, file_actions=actions, setsigmask=[], setsigdef=signals, setpgroup=0
+            )
         for fd in sources:
             os.close(fd)
         self.spec = {}  # it held the app's secrets

@@ -10,7 +10,7 @@ import stat
 import subprocess
 import sys
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -25,6 +25,8 @@ from scheduler.runtimes.logs import LOG_FILE_BYTES_MAX, LOG_FILES, LOG_LINE_BYTE
 from scheduler.runtimes.process import ProcessRuntime, read_record, sweep
 from scheduler.runtimes.procfs import boottime
 from scheduler.runtimes.shim_run import READ_BYTES, Shim
+from scheduler.runtimes.shim_session import spawn_in_session
+from scheduler.runtimes.streams import CommandStreams
 from tests.unit.scheduler_runtime.launching import bare_sandbox, launch_python, open_beacon, soon
 
 STAND_IN = """
@@ -39,6 +41,17 @@ async def main():
     print("started", flush=True)
     await trio.sleep_forever()
 trio.run(main)
+"""
+
+PORTABLE_SHIM = f"""
+import os, runpy
+spawn = os.posix_spawn
+def spawn_without_setsid(*arguments, setsid=False, **options):
+    if setsid:
+        raise NotImplementedError("posix_spawn: setsid unavailable on this platform")
+    return spawn(*arguments, **options)
+os.posix_spawn = spawn_without_setsid
+runpy.run_path({shim.__file__!r}, run_name="__main__")
 """
 
 
@@ -283,6 +296,22 @@ async def test_a_shim_that_cannot_start_is_an_error_that_says_why(tmp_path: Path
     (tmp_path / "run").rmdir()
     with pytest.raises(FailedError, match="could not be started"):
         await runtime.start(launch, deadline=soon())
+
+
+async def test_a_command_gets_a_terminal_on_a_portable_python(
+    tmp_path: Path, runtime: ProcessRuntime, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (portable := tmp_path / "shim.py").write_text(PORTABLE_SHIM)
+    monkeypatch.setattr(process, "SHIM", str(portable))
+    code = "import os; raise SystemExit(7 if os.tcgetpgrp(0) == os.getpid() else 1)"
+    with closing(CommandStreams("vt220")) as streams:
+        run = await runtime.start(launch_python(tmp_path, code, stdio=streams.stdio), deadline=soon())
+        assert (await run.wait_exit()).code == 7
+
+
+def test_a_session_whose_program_is_missing_is_an_error(tmp_path: Path) -> None:
+    with pytest.raises(FileNotFoundError, match="absent"):
+        spawn_in_session([str(tmp_path / "absent")], {}, [], [])
 
 
 async def test_a_run_that_was_over_before_it_was_asked_for_is_told_by_its_record(

@@ -106,7 +106,9 @@ def describe_removal(services: AppComponents, name: str, *, along_with: Collecti
         effects["tokens"] = tokens
     if users := accounts.limited_to(services, name):
         effects["users"] = users
-    if (database := state.postgres.database_of(name)) is not None:
+    if effects["database_role"] and (engine := services.scheduler.manifest_of(name).engine) in state.postgres.databases:
+        effects["postgres_database"] = engine  # such as a restored copy, which has newer data than the app's own
+    elif (database := state.postgres.database_of(name)) is not None:
         effects["postgres_database"] = database.name
     elif effects["database_role"] and (named := databases_in_use(state, name) & state.postgres.databases.keys()):
         effects["postgres_database"] = min(named)

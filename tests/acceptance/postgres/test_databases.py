@@ -126,6 +126,16 @@ def test_an_app_gets_a_database_that_no_other_app_can_open(node, deploy):
     assert "2-shop" not in sizes and sizes["first"] > 1_000_000
 
 
+@pytest.mark.nightly
+def test_the_removal_of_an_app_names_the_database_that_it_used_last(node, deploy):
+    deploy("moved", POSTGRES)
+    printed(node, "create", "moved_copy")
+    deploy("moved", "database: {engine: moved_copy}\n")
+    assert node.client.delete("/v1/apps/moved")["effects"]["postgres_database"] == "moved_copy"
+    for name in ("moved", "moved_copy"):
+        printed(node, "drop", name, "--yes")
+
+
 def test_an_app_creates_scratch_databases_until_the_permission_is_withdrawn(node, deploy):
     deploy("tested", "database: {engine: postgres, scratch_databases: 2, extensions: [vector]}\n")
     url = url_of(node, "tested")

@@ -9,11 +9,12 @@ import psycopg
 import pytest
 from psycopg.conninfo import make_conninfo
 
+from bench.meshes import scratch
 from daemon.postgres.sessions import quote_name
 from mesh.errors import FreecloudError
 from scheduler.postgres.extensions import EXTENSIONS
 from tests.e2e.cluster import wait_until
-from tests.e2e.managed_postgres import PATH, connect, wait_for_copies
+from tests.e2e.managed_postgres import PATH, connect, postgres_cluster, wait_for_copies
 from tests.tools.schema_check import misfits_printed
 
 DATABASES = f"{PATH}/databases"
@@ -339,11 +340,13 @@ def test_a_login_keeps_its_settings_and_may_turn_read_only_off(node):
 
 
 @pytest.mark.nightly
-def test_one_login_gets_all_the_connections_that_status_shows(node):
-    url = login_to(node, "pooled")
-    printed(node, "create", "beside")
-    printed(node, "set", "max_connections=300")
-    try:
+def test_one_login_gets_all_the_connections_that_status_shows():
+    """It has its own mesh, because replicas keep the highest limit that was ever set."""
+    with scratch() as folder, postgres_cluster(folder, 3) as mesh:
+        node = wait_for_copies(mesh, 3)[1]
+        url = login_to(node, "pooled")
+        printed(node, "create", "beside")
+        printed(node, "set", "max_connections=300")
         assert "of 300, at most 240 for each database" in run(node, "db", "postgres", "status")
         with connect(node) as session:
             limit = "SELECT rolconnlimit FROM pg_roles WHERE rolname = current_user"
@@ -355,8 +358,6 @@ def test_one_login_gets_all_the_connections_that_status_shows(node):
             with pytest.raises(psycopg.OperationalError, match="too many connections"):
                 psycopg.connect(url)
             psycopg.connect(url, dbname="freecloud").close()
-    finally:
-        printed(node, "set", "--reset", "max_connections")
 
 
 @pytest.mark.nightly

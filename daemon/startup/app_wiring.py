@@ -185,7 +185,7 @@ class AppServices:
     async def move_apps(self, timeout_s: float) -> None:
         """Hand the apps that can move to other nodes, because systemd kills the daemon after this time."""
         if self._runs_apps and await system.move_apps(self._api.services, timeout_s):
-            self.shutdown.undo_drain = partial(system.undo_drain, self._api.services, system.SHORT_WAIT_S)
+            self.shutdown.undo_drain = partial(system.end_move, self._api.services)
 
     async def start_apps(self, nursery: trio.Nursery) -> None:
         """Start the local replicas, the ingress that routes requests to them, and the scheduler's loops."""

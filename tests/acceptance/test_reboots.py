@@ -122,6 +122,21 @@ def test_a_shutdown_moves_apps_first_while_a_volume_keeps_serving(mesh, tmp_path
 
 
 @pytest.mark.nightly
+def test_a_move_that_outlasts_the_wait_continues_without_the_node(mesh, tmp_path):
+    home, other, _ = mesh.nodes
+    deploy_web(mesh, home, tmp_path)
+    allow_web(other)
+    mesh.wait_applied()
+    with shutting_down(tmp_path):
+        home.signal_daemon(signal.SIGTERM)
+        wait_until("the daemon exits", lambda: home.pid is None, 120)
+    assert "not all apps have moved" in log_of(home)
+    wait_until("the drain has ended", lambda: state_of(home.name, other) == "away")
+    assert [each["id"] for each in other.client.get("/v1/apps/web")["placed"]] == ["web-2"]
+    finish_move(mesh, other)
+
+
+@pytest.mark.nightly
 def test_down_stops_and_saves_a_volume_only_after_the_other_apps_have_moved(mesh, tmp_path):
     home, other = begin_with_both_apps(mesh, tmp_path)
     with home.begin("down") as stopping:

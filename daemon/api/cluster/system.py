@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import trio
 
-from consensus.ledger.ledger_entries import ChangeMember
+from consensus.ledger.ledger_entries import ChangeMember, Unassign
 from consensus.ledger.records import UNTIL_RESTARTED, MemberStatus
 from daemon.api.body import json_of
 from daemon.api.cluster.stopping import keeps_votes, stop_warnings, wait_for_voter_handover
@@ -21,7 +23,7 @@ from daemon.documents.system import Jobs, StopLine
 from daemon.local.ready import say
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
-from mesh.errors import DeadlineError, FreecloudError
+from mesh.errors import ConflictError, DeadlineError, FreecloudError, MissingError
 from scheduler.planning.departures import is_tied, movable_replicas
 
 STOP = schema((), drain="boolean")
@@ -65,7 +67,7 @@ async def _stop(services: Services, drain: bool, emit: Emit[StopLine]) -> None:
     except BaseException:
         if not services.is_ending():  # if something else is stopping the node, its next boot undoes the drain
             services.runner.resume()
-            await undo_drain(services)
+            await _undo_drain(services)
         raise
     services.stop()
 
@@ -120,7 +122,7 @@ async def move_apps(services: Services, timeout_s: float) -> bool:
         timeout_s: The time until the daemon is killed.
 
     Returns:
-        Whether this call may have begun a drain, which the caller must undo.
+        Whether this call may have begun a drain, which the caller must end with `end_move`.
     """
     me, limit_s, has_begun = services.identity.node_id, min(DRAIN_TIMEOUT_S, timeout_s - REST_OF_STOP_S), False
     if limit_s <= 0 or not keeps_votes(services) or not movable_replicas(current_view(services), me):
@@ -145,6 +147,20 @@ async def move_apps(services: Services, timeout_s: float) -> bool:
     return has_begun
 
 
+async def end_move(services: Services) -> None:
+    """Give up the replicas that are still moving, and undo the drain. The leader would else stop their successors."""
+    deadline = deadline_in(SHORT_WAIT_S)
+    try:
+        for each in movable_replicas(current_view(services), services.identity.node_id):
+            with suppress(ConflictError, MissingError):  # the leader has just unassigned it
+                entry = Unassign(each.replica_id, each.index, "its machine is shutting down")
+                await services.ledger.propose(entry, deadline=deadline)
+    except FreecloudError as error:
+        say(f"this node stays drained until it starts again: {error}")
+    else:
+        await _undo_drain(services, SHORT_WAIT_S)
+
+
 async def _set_draining(services: Services, on: bool, deadline: float) -> None:
     """Propose the change, shielded from cancellation, so that the entry that undoes it cannot overtake it."""
     away_until_ms = UNTIL_RESTARTED if on and keeps_votes(services) else 0
@@ -155,7 +171,7 @@ async def _set_draining(services: Services, on: bool, deadline: float) -> None:
         raise DeadlineError("the node stopped before the change was confirmed")
 
 
-async def undo_drain(services: Services, limit_s: float = UNDO_DRAIN_S) -> None:
+async def _undo_drain(services: Services, limit_s: float = UNDO_DRAIN_S) -> None:
     """Return this node to service, unless the user had drained it before `down`."""
     if not services.home.drained.exists():
         return

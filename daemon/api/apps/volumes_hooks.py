@@ -104,10 +104,9 @@ def _own_records(services: Services) -> list[AppVolumes]:
 
 async def snapshot_before_stop(services: Services, show: Progress) -> list[str]:
     """Stop the apps of this node's volumes and save those, so that a recovery loses nothing. Return warnings."""
-    records, warnings = [each for each in _own_records(services) if _is_scheduled(services, each)], []
-    if not records:
+    apps, warnings = {record.app for record in _own_records(services)}, list[str]()
+    if not apps:
         return []
-    apps = {record.app for record in records}
     users = apps.union(*(borrowers_of(current_view(services), app) for app in apps))
 
     async def save(record: AppVolumes) -> None:
@@ -119,7 +118,13 @@ async def snapshot_before_stop(services: Services, show: Progress) -> list[str]:
     await show("waiting for the apps with volumes to exit")
     with trio.move_on_after(EXIT_S):
         await services.runner.suspend(users)
-    await show(f"taking a snapshot of the volumes of {', '.join(sorted(apps))}")
+    for app in sorted(apps):  # its volumes may be recovered on another node before this one returns
+        try:
+            await services.volumes.fence(app)
+        except OSError as error:
+            warnings.append(f"{app} may start here at the next boot even if its volumes were recovered: {error}")
+    if records := [each for each in _own_records(services) if _is_scheduled(services, each)]:
+        await show(f"taking a snapshot of the volumes of {', '.join(record.app for record in records)}")
     async with trio.open_nursery() as nursery:
         for record in records:
             nursery.start_soon(save, record)

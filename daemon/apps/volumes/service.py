@@ -90,6 +90,9 @@ class VolumeService:
     async def release(self, app: str) -> None:
         await self._node.context.attachments.release(app)
 
+    async def fence(self, app: str) -> None:
+        await self._node.context.attachments.fence(app)
+
     def was_paused(self, app: str, since: float) -> bool:
         return self._loaded is not None and self._loaded.context.attachments.was_paused(app, since)
 

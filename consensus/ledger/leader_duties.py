@@ -29,7 +29,7 @@ from consensus.ledger.ledger_entries import (
     RotateKey,
 )
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.records import KeyGeneration, Member, SecretRecord
+from consensus.ledger.records import UNTIL_OUT, KeyGeneration, Member, SecretRecord
 from consensus.ledger.voters import VOTER_REPLACED_AFTER_S, Candidate, VoterStep, next_step, should_hand_over
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
@@ -208,6 +208,8 @@ class Duties:
             if node in state.outs:
                 if one.status is GossipStatus.ALIVE:
                     yield MarkBack(node)
+                elif members[node].away_until_ms == UNTIL_OUT:  # it had no quorum to end its drain
+                    yield ChangeMember(node, None, None, False, None, None, 0, None, None)
             elif one.status is GossipStatus.DOWN:
                 due = one.since + self._out_after_s(node)
                 if due < self._began:

@@ -19,6 +19,9 @@ Labels = tuple[tuple[str, str], ...]
 UNTIL_RESTARTED = 2**53 - 1
 """The `away_until_ms` of a member that was drained only to be stopped, and is expected back."""
 
+UNTIL_OUT, UNTIL_OUT_LEVEL = UNTIL_RESTARTED - 1, 30
+"""The same for a shutdown of its machine. The leader ends this drain once the member is out, so that it is missed."""
+
 PART_TIME_LEVEL = 26
 """The feature level from which a trusted member may be part-time."""
 
@@ -59,7 +62,7 @@ class Member:
     joined_ms: int
     seen_alive: bool  # ever; one that never was is reaped after ten minutes, or an hour if it is hosted
     feature_level: int
-    away_until_ms: int  # 0, or `UNTIL_RESTARTED` if `freecloud down` drained it
+    away_until_ms: int  # 0, `UNTIL_RESTARTED` if `freecloud down` drained it, or `UNTIL_OUT`
     relearn: bool  # it lost its log: its votes do not count, and it must rejoin as a learner
     replaced_by: str = added(30, "")  # of a removed member: the id of the node that has taken its name
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 
-from consensus.ledger.records import UNTIL_RESTARTED, Member, MemberStatus
+from consensus.ledger.records import UNTIL_OUT, UNTIL_RESTARTED, Member, MemberStatus
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 
@@ -174,8 +174,8 @@ def is_eligible(member: Member) -> bool:
 
 
 def is_stopping(member: Member) -> bool:
-    """Check whether `freecloud down` drained this member. It may still be running."""
-    return member.status is MemberStatus.DRAINING and member.away_until_ms == UNTIL_RESTARTED
+    """Check whether `freecloud down` or a shutdown of its machine drained this member. It may still be running."""
+    return member.status is MemberStatus.DRAINING and member.away_until_ms in (UNTIL_RESTARTED, UNTIL_OUT)
 
 
 def may_keep_vote(member: Member) -> bool:

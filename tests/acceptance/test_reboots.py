@@ -146,6 +146,35 @@ def test_down_stops_and_saves_a_volume_only_after_the_other_apps_have_moved(mesh
     run_volumes(other, "recover", "notes", "--to", other.name, "--yes")
     assert ask(other, "notes", "/notes") == [7]
 
+    (third,) = [node for node in mesh.nodes if node not in (home, other)]
+    for node in (other, third):  # the old machine boots without a link to them
+        node.signal_daemon(signal.SIGSTOP)
+    try:
+        assert home.up().status == 0
+        wait_until("its replica needs a quorum", lambda: replicas(home, "notes") == {home.name: "backing-off"})
+        assert len(writers("notes", mesh.folder)) == 1
+    finally:
+        for node in (other, third):
+            node.signal_daemon(signal.SIGCONT)
+
+
+@pytest.mark.nightly
+def test_a_machine_that_stays_away_after_a_shutdown_without_a_quorum_is_missed(mesh, tmp_path):
+    home, other, third = mesh.nodes
+    deploy_web(mesh, home, tmp_path)
+    allow_web(other)
+    mesh.wait_applied()
+    with shutting_down(tmp_path):
+        home.signal_daemon(signal.SIGTERM)
+        wait_until("the move has begun", lambda: other.name in replicas(other, "web"))
+        for node in (other, third):
+            node.kill_daemon()
+        wait_until("the daemon exits", lambda: home.pid is None)
+    assert Home(home.home).drained.exists() and stop_apps(Home(home.home))
+    for node in (other, third):
+        assert node.up().status == 0
+    wait_until("an alert opens", lambda: "node-down" in other.run("alerts").out, 300, poll_s=2)
+
 
 @pytest.mark.nightly
 def test_an_interrupted_down_starts_the_app_of_a_volume_again(mesh, tmp_path):

@@ -10,7 +10,7 @@ import pytest
 from consensus.groups import SLOTS
 from consensus.groups.directory import FoundGroup, for_directory
 from consensus.ledger.ledger_entries import ChangeMember, Entry
-from consensus.ledger.records import UNTIL_RESTARTED
+from consensus.ledger.records import UNTIL_OUT, UNTIL_RESTARTED, MemberStatus
 from tests.sim.client import Answer
 from tests.sim.cluster import Cluster
 from tests.sim.cut_graphs import BOOTSTRAP_S, options
@@ -95,6 +95,21 @@ def test_a_stopped_mesh_restarts_without_any_one_node(size: int, lost: str, is_r
     for name in rest:
         assert mesh.drain(name, on=False)
         assert mesh.has_quorum(name)
+
+
+@pytest.mark.parametrize(
+    ("until", "status"), [(UNTIL_OUT, MemberStatus.ACTIVE), (UNTIL_RESTARTED, MemberStatus.DRAINING)]
+)
+def test_the_leader_ends_only_the_drain_of_a_shutdown_when_its_node_stays_away(until, status) -> None:
+    mesh = Mesh(0, 3)
+    assert mesh.drain("n3", away_until_ms=until)
+    mesh.run_for(WITHIN_S)
+    assert mesh.node("n1").state.members[node_id("n3")].status is MemberStatus.DRAINING
+    mesh.world.kill(mesh.world.hosts["n3"], "stopped")
+    mesh.run_for(3 * WITHIN_S)
+    state = mesh.node("n1").state
+    assert node_id("n3") in state.outs and state.members[node_id("n3")].status is status
+    assert mesh.voters("n1") == {frozenset(mesh.names)}
 
 
 def test_five_voters_become_three_and_no_fewer() -> None:

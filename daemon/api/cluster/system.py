@@ -7,7 +7,7 @@ from contextlib import suppress
 import trio
 
 from consensus.ledger.ledger_entries import ChangeMember, Unassign
-from consensus.ledger.records import UNTIL_RESTARTED, MemberStatus
+from consensus.ledger.records import UNTIL_OUT, UNTIL_OUT_LEVEL, UNTIL_RESTARTED, MemberStatus
 from daemon.api.body import json_of
 from daemon.api.cluster.stopping import keeps_votes, stop_warnings, wait_for_voter_handover
 from daemon.api.feature import node_hooks
@@ -133,7 +133,9 @@ async def move_apps(services: Services, timeout_s: float) -> bool:
             await services.ledger.read_barrier(deadline=deadline_in(QUORUM_S))
             if has_begun := services.ledger.state.members[me].status is MemberStatus.ACTIVE:
                 await trio.to_thread.run_sync(note_drained, services.home)
-                await _set_draining(services, True, deadline_in(QUORUM_S))
+                mesh = services.ledger.state.mesh
+                until = UNTIL_OUT if mesh is not None and mesh.feature_level >= UNTIL_OUT_LEVEL else UNTIL_RESTARTED
+                await _set_draining(services, True, deadline_in(QUORUM_S), until)
             while movable_replicas(current_view(services), me):
                 await trio.sleep(POLL_S)
                 await services.ledger.read_barrier(deadline=deadline_in(QUORUM_S))  # the others may be stopping too
@@ -156,14 +158,14 @@ async def end_move(services: Services) -> None:
                 entry = Unassign(each.replica_id, each.index, "its machine is shutting down")
                 await services.ledger.propose(entry, deadline=deadline)
     except FreecloudError as error:
-        say(f"this node stays drained until it starts again: {error}")
+        say(f"cannot end the drain: {error}")
     else:
         await _undo_drain(services, SHORT_WAIT_S)
 
 
-async def _set_draining(services: Services, on: bool, deadline: float) -> None:
+async def _set_draining(services: Services, on: bool, deadline: float, until: int = UNTIL_RESTARTED) -> None:
     """Propose the change, shielded from cancellation, so that the entry that undoes it cannot overtake it."""
-    away_until_ms = UNTIL_RESTARTED if on and keeps_votes(services) else 0
+    away_until_ms = until if on and keeps_votes(services) else 0
     entry = ChangeMember(services.identity.node_id, None, None, on, None, None, away_until_ms, None, None)
     with trio.CancelScope(deadline=deadline + PROPOSAL_MARGIN_S, shield=True) as scope:
         await services.ledger.propose(entry, deadline=deadline)

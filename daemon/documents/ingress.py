@@ -45,7 +45,7 @@ class ReplicaScore(TypedDict):
     latency_ms: float  # Recent time to the start of a response; at least 20
     distance_factor: NotRequired[float]  # 1 on this node; elsewhere 1.5 to 3, from the round trip
     zone_factor: float  # 1.5 if this node has a zone and the replica is outside it; otherwise 1
-    pressure_factor: float  # 1 to 3, from the CPU or the memory use
+    pressure_factor: float  # 1 to 3, from the CPU or the memory use; a million if its node's disk is full
     cpu_percent: int | None  # Use of `resources.cpu`, rounded down to a coarse step; null if low or not reported
     memory_percent: int | None  # Use of `resources.memory`, likewise
     failures: int  # Consecutive failures

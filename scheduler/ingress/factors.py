@@ -18,6 +18,9 @@ from scheduler.ingress.routes import Target
 OTHER_ZONE_FACTOR = 1.5
 PRESSURE_FACTOR_MAX = 3.0
 
+FULL_DISK_FACTOR = 1e6
+"""An app's SQL and S3 requests go through its own node, which then refuses writes. Less traffic does not end that."""
+
 OTHER_NODE_FACTOR = 1.5
 DISTANCE_FACTOR_MAX = 3.0
 DISTANCE_STEP_S = 0.01
@@ -34,6 +37,7 @@ class Factors(NamedTuple):
     cpu_percent: int
     memory_percent: int
     distance: float = 1.0
+    is_disk_full: bool = False
 
     @property
     def zone(self) -> float:
@@ -42,6 +46,8 @@ class Factors(NamedTuple):
     @property
     def pressure(self) -> float:
         """The factor of the scarcer resource: 1.5 at 100 % of its CPU share, or at 80 % of its memory."""
+        if self.is_disk_full:
+            return FULL_DISK_FACTOR
         return min(PRESSURE_FACTOR_MAX, max(1.0, 1 + self.cpu_percent / 200, 1 + (self.memory_percent - 75) / 10))
 
 
@@ -59,10 +65,13 @@ def factors_of(
     is_other_zone = here not in ("", there)
     distance = 1.0 if target.node == me else distance_factor(rtt_s(target.node))
     view = views.get(target.node)
-    for pressure in view.record.pressures if view is not None and view.record is not None else ():
+    if view is None or (record := view.record) is None:
+        return Factors(is_other_zone, 0, 0, distance)
+    is_full = record.disk_free_bytes == 0 and target.node in members and members[target.node].trusted
+    for pressure in record.pressures:
         if pressure.replica_id == target.replica_id:
-            return Factors(is_other_zone, pressure.cpu_percent, pressure.memory_percent, distance)
-    return Factors(is_other_zone, 0, 0, distance)
+            return Factors(is_other_zone, pressure.cpu_percent, pressure.memory_percent, distance, is_full)
+    return Factors(is_other_zone, 0, 0, distance, is_full)
 
 
 def cost_factors(

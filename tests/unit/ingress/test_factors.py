@@ -102,6 +102,17 @@ def test_the_factors_come_from_the_zones_and_from_the_record_of_the_replicas_own
     assert found == {targets[0]: 1.5, targets[1]: 1.5, targets[2]: 1.5 * 2.5}
 
 
+@pytest.mark.parametrize(("trusted", "is_avoided"), [(True, True), (False, False)])
+def test_a_replica_on_a_trusted_node_with_a_full_disk_is_avoided(trusted: bool, is_avoided: bool) -> None:
+    nodes = [member(1, trusted=trusted), member(2), member(3)]
+    targets = [Target("web", f"web-{number}", number, one.node_id) for number, one in enumerate(nodes, 1)]
+    full = nodes[0].node_id
+    views = {full: MemberView(full, MemberState.ALIVE, 1, 0.0, a_record("a", disk_free_bytes=0), 0.0, "")}
+    factors = cost_factors(targets, full, {one.node_id: one for one in nodes}, views, lambda node: 0.001)
+    assert (shares(factors, dict.fromkeys(targets, 0.9), 1.0)[targets[0]] < 0.001) == is_avoided
+    assert shares(factors, {targets[0]: 0.1}, 1.0) == {targets[0]: 1.0}
+
+
 @pytest.mark.parametrize(("rtt_s", "factor"), [(0.0001, 1.5), (0.009, 1.5), (0.021, 2.5), (0.4, 3.0), (math.inf, 1.5)])
 def test_the_distance_factor_is_coarse_and_bounded(rtt_s: float, factor: float) -> None:
     assert distance_factor(rtt_s) == factor

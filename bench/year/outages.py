@@ -11,7 +11,7 @@ PATIENCE_S = 2.0
 TAIL_S = 20.0
 """The end of an absence, which shows whether an app is down for as long as the machine."""
 LASTING_SHARE = 0.25
-"""A smaller share of failures in that time is not extrapolated. One bad replica of three causes more."""
+"""A smaller share of failures in that time is extrapolated only if the same time before it has a failure too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +81,8 @@ def outage_of(app: str, requests: Sequence[Request], period: Period) -> Outage:
     if app in period.unwritable:
         seconds, share = seconds - down_s(requests, left, returned) + returned - left, 1.0
     further_s = max(0.0, YEAR[period.event].away_s - (returned - left))
-    return Outage(seconds, seconds + (share * further_s if share >= LASTING_SHARE else 0.0))
+    recurs = down_s(requests, max(left, returned - 2 * tail_s), returned - tail_s) > 0
+    return Outage(seconds, seconds + (share * further_s if share >= LASTING_SHARE or recurs else 0.0))
 
 
 def worst(apps: Mapping[str, Sequence[Request]], period: Period) -> tuple[str, Outage]:

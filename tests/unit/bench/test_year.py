@@ -31,6 +31,10 @@ def test_lasting_failures_of_some_requests_are_extrapolated_at_their_share():
     assert outage_of("app", requests(failed=range(10, 130, 2)), CUT) == Outage(60, AWAY_S / 2)
 
 
+def test_rare_failures_are_extrapolated_if_they_recur():
+    assert outage_of("app", requests(failed=range(10, 130, 10)), CUT) == Outage(12, AWAY_S / 10)
+
+
 def test_an_app_that_serves_pages_but_takes_no_write_is_down():
     period = Period("power-cut", 10, 200, absence=(10, 130), unwritable={"app"})
     assert outage_of("app", requests(failed=(20, 140)), period) == Outage(121, AWAY_S + 1)

@@ -26,12 +26,14 @@ from daemon.cluster.system_objects import CONTENT_TYPE, SystemObjects
 from mesh.errors import DamagedError, MissingError, NoQuorumError, UnavailableError
 from scheduler.postgres import archive
 from scheduler.postgres.archive import SEGMENT, SEGMENT_BYTES, Base, Generation, Part, Replay
+from scheduler.postgres.wal import pages_of
 from storage.index.index_entries import Fields
 from storage.objects.incoming import Upload
 from storage.objects.service import Files
 
 BUCKET = "_postgres"
 PIECE_BYTES = 256 * 1024
+NO_PAGES = hashlib.sha256().hexdigest()
 BASE_FIELDS = ("finished_ms", "timeline", "first", "last", "data_bytes")
 
 
@@ -74,8 +76,10 @@ class ArchiveStore:
     async def put_file(self, generation: int, name: str, file: BinaryIO) -> bool:
         """Store a segment or a history file. Return False if the archive has other content under its name."""
         digest = await trio.to_thread.run_sync(lambda: hashlib.file_digest(file, "sha256").hexdigest())  # type: ignore[arg-type]
+        of_pages = await trio.to_thread.run_sync(_digest_pages, name, file)
         if (stored := await self._objects.find(_path(generation, name))) is not None:
-            return dict(stored.fields)["sha256"] == digest
+            known = dict(stored.fields)
+            return known["sha256"] == digest or known.get("pages_sha256") == of_pages != NO_PAGES
         file.seek(0)
         reader = zstandard.ZstdCompressor(level=1, write_checksum=True).stream_reader(file, closefd=False)
 
@@ -83,7 +87,8 @@ class ArchiveStore:
             while piece := await trio.to_thread.run_sync(reader.read, PIECE_BYTES):
                 yield piece
 
-        fields = ("sha256", digest), ("written_ms", str(os.fstat(file.fileno()).st_mtime_ns // 1_000_000))
+        written_ms = os.fstat(file.fileno()).st_mtime_ns // 1_000_000
+        fields = ("sha256", digest), ("pages_sha256", of_pages), ("written_ms", str(written_ms))
         async with aclosing(pieces()) as content:
             await self._objects.put(
                 _path(generation, name), content, Upload(CONTENT_TYPE, fields, if_none_match=("*",))
@@ -202,6 +207,15 @@ class ArchiveStore:
 def _part(name: str, fields: dict[str, str]) -> Part:
     segment, _, start = name.partition(".")
     return Part(segment, int(start, 16), int(fields["end"]), int(fields["written_ms"]), fields["sha256"])
+
+
+def _digest_pages(name: str, file: BinaryIO) -> str:
+    """Hash a segment without its padding, in place of which a replica that was cut off has the file's old content."""
+    digest = hashlib.sha256()
+    file.seek(0)
+    for page in pages_of(name, file.read) if SEGMENT.fullmatch(name) else ():
+        digest.update(page)
+    return digest.hexdigest()
 
 
 def _read_part(file: BinaryIO, start: int, end: int) -> tuple[str, str, bytes]:

@@ -8,7 +8,7 @@ Source: PostgreSQL 18, `xlog_internal.h` (XLogPageHeaderData) and `xlogrecord.h`
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from scheduler.postgres.archive import SEGMENT_BYTES, segment_number
 
@@ -26,11 +26,19 @@ RECORD_BYTES_MIN = 24
 CHECKPOINT_BYTES = 120
 
 
+def pages_of(name: str, read: Callable[[int], bytes]) -> Iterator[bytes]:
+    """Yield the pages of a segment that belong to the WAL."""
+    address = segment_number(name) * SEGMENT_BYTES
+    while len(page := read(PAGE_BYTES)) == PAGE_BYTES and PAGE.unpack_from(page)[0] == address:
+        yield page
+        address += PAGE_BYTES
+
+
 def end_of_segment(name: str, read: Callable[[int], bytes]) -> int:
     """Return the position after the last record that begins or continues in a segment, or 0 if it has none."""
     start = segment_number(name) * SEGMENT_BYTES
     address, last = start, b""
-    while len(page := read(PAGE_BYTES)) == PAGE_BYTES and PAGE.unpack_from(page)[0] == address:
+    for page in pages_of(name, read):
         address, last = address + PAGE_BYTES, page
     if not last:
         return 0

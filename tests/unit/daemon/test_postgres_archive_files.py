@@ -52,6 +52,16 @@ async def test_a_segment_is_never_overwritten(files, put):
     assert await read(store.read_file(1, ONE)) == content.ljust(SEGMENT_BYTES, b"\0")
 
 
+async def test_copies_of_a_segment_may_differ_only_in_their_padding(files, put):
+    def page(number, content=b"a"):
+        return struct.pack("=8xQ", SEGMENT_BYTES + number * 8192).ljust(8192, content)
+
+    store, wal = ArchiveStore(files, "a"), page(0) + page(1)
+    assert await put(store, 1, ONE, wal + page(0))
+    copies = (wal, wal + bytes(8192) + page(1), page(0) + page(1, b"b"), page(0), wal + page(2))
+    assert [await put(store, 1, ONE, each) for each in copies] == [True, True, False, False, False]
+
+
 async def test_a_base_backup_that_breaks_off_is_not_listed(files):
     async def broken():
         yield os.urandom(100_000)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import signal
 import ssl
 import time
 from collections import Counter
@@ -12,6 +13,7 @@ from contextlib import contextmanager
 from datetime import datetime
 
 from bench.endurance import faults
+from bench.endurance.machines import signal_machine
 from bench.year.clients import Client, Names, Program
 from bench.year.losses import AFTER_SNAPSHOT, UNSYNCED, WRITE_BACK_S, Window
 from bench.year.machines import FIRST_LIFETIME_S, LIFETIME_S, HomeMesh
@@ -55,7 +57,8 @@ class Home:
     def recover(self) -> None:
         """Start the machines that a failed event has left off, and wait until all is well."""
         if stopped := [node for node in self.mesh.cluster.nodes if node.pid is None]:
-            self.cut_power(*stopped)  # their apps may still run
+            if running := [node for node in stopped if signal_machine(node.host, signal.SIGCONT)]:
+                self.cut_power(*running)
             self.mesh.power_on(*stopped)
         self.mesh.wait_until_healthy()
         self.wait_until_calm()

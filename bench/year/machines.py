@@ -112,9 +112,14 @@ class HomeMesh(LanMesh):
         others = [keeper for name, keeper in self.keepers.items() if name != node.name]
         for keeper in others:
             keeper.stop()
-        wait_until(f"{node.name} has the address", lambda: self.keepers[node.name].holds_address)
-        for keeper in others:
-            keeper.start()
+        try:
+            wait_until(f"{node.name} has the address", lambda: self.keepers[node.name].holds_address)
+        except AssertionError as error:
+            error.add_note(self.keepers[node.name].log()[-2000:])
+            raise
+        finally:
+            for keeper in others:
+                keeper.start()
         wait_until("the others stand by", lambda: all(keeper.stands_by for keeper in others))
 
     def shut_down(self, node: Daemon) -> None:

@@ -72,7 +72,8 @@ class Home:
             for client in self.clients:
                 recent = [each for each in client.requests[-100:] if since <= each.began <= since + CALM_S]
                 assert len(recent) >= CALM_S - 1, f"{client.name} does not answer"
-                assert not (errors := [each.error for each in recent if each.error]), f"{client.name}: {errors[-1]}"
+                errors = [each.error or f"took {each.took_s:.1f} s" for each in recent if not each.is_served]
+                assert not errors, f"{client.name}: {errors[-1]}"
             return max(since, asked_at) if since + 2 * CALM_S >= asked_at else 0.0
 
         return wait_until("all clients are served", calm_since, ANSWER_S, poll_s=0.5)

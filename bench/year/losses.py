@@ -10,7 +10,7 @@ from bench.endurance.history import History
 
 LOST = "lost or wrong"
 AFTER_SNAPSHOT = "lost in a volume's announced window"
-UNSYNCED = "lost because a program had not synced them at a power cut"
+UNSYNCED = "lost from a volume within 35 s before a power cut"
 
 WRITE_BACK_S = 35.0
 """Linux writes a page that is dirty for 30 s, and looks for those every 5 s."""

@@ -81,7 +81,7 @@ def test_a_nodes_own_port_is_not_published(net, tmp_path):
     assert "it is the node's ingress port" in done.err
 
 
-def test_an_app_without_uses_cannot_reach_the_port_on_its_own_machine(net, open_on, tmp_path):
+def test_an_app_without_uses_cannot_reach_a_private_port_on_any_node(net, open_on, tmp_path):
     a, b, _ = net.cluster.nodes
     succeed(a.run("nodes", "label", "a", "side=a"))
     succeed(deploy_echo(a, tmp_path, "private", "publish: 7004"))
@@ -94,7 +94,7 @@ def test_an_app_without_uses_cannot_reach_the_port_on_its_own_machine(net, open_
         return succeed(a.run("apps", "exec", "stranger", "-n", "--", "python3", "-c", code)).strip()
 
     hosts = ("127.0.0.1", a.machine.address, b.machine.address)
-    assert list(map(reaches, hosts)) == ["False", "False", "True"]  # on another machine, an app is like any visitor
+    assert list(map(reaches, hosts)) == ["False"] * 3
 
 
 def test_a_released_node_has_no_proxy_and_holds_back_publish(tmp_path):

@@ -62,6 +62,11 @@ class NodeAllocation:
     disk_of_app: dict[str, int] = field(default_factory=dict)
 
     @property
+    def has_full_disk(self) -> bool:
+        """Whether this is a trusted node that reports no free space. It rounds down to 256 MiB."""
+        return self.member.trusted and self.facts.record is not None and self.facts.record.disk_free_bytes == 0
+
+    @property
     def record(self) -> NodeRecord:
         """What the node tells of itself; only for whom `heard` has nothing against."""
         assert self.facts.record is not None, "a node that told nothing is no place"
@@ -296,7 +301,7 @@ FILTERS: tuple[Filter, ...] = (
 )
 
 STAYING: tuple[Filter, ...] = (draining, trusted, constraints)
-"""Reasons for which a replica that runs there already has to move: what an operator said, never what was measured."""
+"""The filters that also move a running replica. They follow the owner's settings, not measurements."""
 
 
 def refusal(room: NodeAllocation, wish: PlacementRequest, filters: tuple[Filter, ...] = FILTERS) -> str | None:

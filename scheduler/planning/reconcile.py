@@ -166,6 +166,7 @@ class _AppPlan:
             self._abandoned = self._avoid_first_failure([each for each in assignments if each.release == app.current])
         else:  # no other node can be tried, so a release that cannot start fails at once
             self._wish = replace(self._wish, troubled=frozenset())
+        self._full_nodes = self._full_nodes_to_leave(assignments)
         self._replicas = [self._judged(assignment) for assignment in assignments]
         self._entries_before = len(draft.entries)
         self._placed = 0
@@ -294,6 +295,20 @@ class _AppPlan:
         can_start = any(condition_of(self._view, each) is Condition.HEALTHY for each in live)
         return first.assignment.node if is_alone or is_moving or can_start else None
 
+    def _full_nodes_to_leave(self, assignments: list[Assignment]) -> set[NodeId]:
+        """Return the app's trusted nodes whose disks are full, if their replicas can move.
+
+        Such a node fails the SQL and S3 requests of its replicas, which may still pass their health checks. It may not
+        learn that a replica has ended, so an exclusive app stays.
+        """
+        if self._volumes is not None or self._manifest.exclusive or any_writable(self._manifest.folders):
+            return set()
+        live = [each for each in assignments if not self._view.is_gone(each.node)]
+        rooms = filter(None, (self._landscape.room(each.node) for each in live))
+        full = {room.member.node_id for room in rooms if room.has_full_disk}
+        is_moving = len(live) > wanted(self._app, self._manifest)  # its replacement may have taken the last room
+        return full if full and (is_moving or self._draft.evictor.can_place(self._wish)) else set()
+
     def _judged(self, assignment: Assignment) -> Replica:
         current = assignment.release == self._app.current
         condition = condition_of(self._view, assignment)
@@ -311,6 +326,8 @@ class _AppPlan:
             return f"{room.member.name} {reason}"
         if assignment.index < self._view.runs_of(assignment.app).restart_index:
             return "the app was restarted"
+        if assignment.node in self._full_nodes:
+            return f"the disk of {room.member.name} is full"
         if assignment.node == self._abandoned and start_failure(self._view, assignment):
             return f"it cannot start on {room.member.name}"
         # By its restarts, not by how it is at this moment: one that comes up and crashes again would else be taken

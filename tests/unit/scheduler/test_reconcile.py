@@ -9,6 +9,7 @@ from consensus.ledger.records import LogReset, ReleaseState
 from gossip.members import MemberState
 from gossip.record import ReplicaHealth
 from scheduler.manifest.manifest import Manifest, Resources, Rollout, Spread
+from scheduler.planning import reservations
 from scheduler.planning.model import INSTALLING, LONG_SEEN
 from scheduler.planning.reconcile import reconcile
 from tests.unit.scheduler.cluster import GIB, Cluster, Machine, assigns, member, unassigns
@@ -348,6 +349,51 @@ def test_a_replica_moves_from_a_node_that_no_longer_matches() -> None:
     cluster.settle()
     assert not cluster.on(first)
     assert len(cluster.healthy("web")) == 1
+
+
+def fill_disk(cluster, node):
+    cluster.machines[node].disk_bytes = 0
+
+
+def test_a_replica_leaves_a_full_disk_once_its_replacement_is_healthy():
+    cluster = running(replace(WEB, replicas=1), count=3)
+    (old,) = cluster.of("web")
+    fill_disk(cluster, old.node)
+    plan = cluster.act()
+    assert (len(assigns(plan)), len(unassigns(plan))) == (1, 0)
+    assert not cluster.plan().entries
+    cluster.become_healthy()
+    assert [each.reason for each in unassigns(cluster.act())] == [
+        f"the disk of {cluster.view().name_of(old.node)} is full"
+    ]
+    cluster.settle()
+    assert not cluster.on(old.node) and len(cluster.healthy("web")) == 1
+
+
+def test_a_move_off_a_full_disk_ends_although_the_replacement_took_the_last_room():
+    cluster = running(replace(WEB, replicas=1), count=1)
+    (old,) = cluster.of("web")
+    other = cluster.join(member(2), Machine(disk_bytes=reservations.disk_bytes(WEB.resources)))
+    fill_disk(cluster, old.node)
+    cluster.settle()
+    assert [(each.replica_id, each.node) for each in cluster.of("web")] == [("web-2", other)]
+
+
+def test_a_replica_stays_on_a_full_disk_if_no_node_has_room():
+    cluster = running(replace(WEB, replicas=1), count=2)
+    for node in cluster.machines:
+        fill_disk(cluster, node)
+    assert not cluster.plan().entries and "cannot place" not in texts(cluster)
+
+
+def test_an_exclusive_app_stays_on_a_full_disk():
+    cluster = cluster_of(3)
+    cluster.deploy(replace(WEB, replicas=1, exclusive=True))
+    cluster.now += 3600
+    cluster.settle()
+    (only,) = cluster.healthy("web")
+    fill_disk(cluster, only.node)
+    assert not cluster.plan().entries
 
 
 def test_a_replica_that_keeps_failing_tries_another_node_and_makes_one_tour_only() -> None:

@@ -24,6 +24,8 @@ from tests.e2e.reference.mesh import FIRST_MARK
 
 INTERVAL_S, GIVE_UP_S, WRITE_EVERY_S = 1.0, 10.0, 120.0
 READ_ATTEMPTS, RETRY_S = 3, 2.0
+WRITE_ATTEMPTS = 7
+"""After PostgreSQL's primary has moved, each of Synapse's five pooled connections fails one request."""
 PUBLISHED_PORT = 16379
 PAGES = {
     "compose": compose_project.PATH,
@@ -106,6 +108,11 @@ class Store(Client, ABC):
         except Exception:  # `errors` has it
             return False
         return True
+
+    def takes_writes(self) -> bool:
+        """Write new keys until one is acknowledged, for a few attempts and seconds at most."""
+        until = time.monotonic() + GIVE_UP_S
+        return any(time.monotonic() < until and self.try_write() for _ in range(WRITE_ATTEMPTS))
 
     @abstractmethod
     def read_all(self) -> Rows: ...

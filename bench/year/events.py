@@ -46,8 +46,8 @@ class Home:
     def period(self, event: str, detail: str = "") -> Iterator[Period]:
         """Record an event, which starts just after a write to each program, and lasts until all is well."""
         self.wait_until_calm()
-        refusing = self.write_to_programs() and self.write_to_programs()
-        assert not refusing, f"before {event}, a second write failed in {', '.join(refusing)}"
+        refusing = self.write_to_programs()
+        assert not refusing, f"before {event}, {', '.join(refusing)} took no write"
         period = Period(event, time.time(), detail=detail)
         yield period
         self.mesh.wait_until_healthy()
@@ -79,9 +79,9 @@ class Home:
         return wait_until("all clients are served", calm_since, ANSWER_S, poll_s=0.5)
 
     def write_to_programs(self) -> set[str]:
-        """Return the programs in which the write failed."""
+        """Return the programs that take no write."""
         with ThreadPoolExecutor(len(self.programs)) as pool:
-            done = zip(self.programs, pool.map(Program.try_write, self.programs), strict=True)
+            done = zip(self.programs, pool.map(Program.takes_writes, self.programs), strict=True)
             return {program.name for program, is_written in done if not is_written}
 
     def stay_away(self, period: Period, since: float) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import signal
 import subprocess
+import threading
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -18,6 +19,7 @@ from bench.meshes import MANIFEST
 from cli.service.processes import stop_apps
 from daemon.config.home import Home
 from tests.e2e import sshd
+from tests.e2e.background_worker import AtWork
 from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.keepalived import FLOATING, Keepalived
 from tests.e2e.knot import knot
@@ -37,6 +39,8 @@ MANIFESTS = (MANIFEST, *sorted(Path(__file__).with_name("site").glob("*.yaml")))
 """The apps that have a replica on each node."""
 
 DISK_BYTES = 24 << 30
+DIRTY_EXPIRE_S = 30.0
+"""The default of Linux's vm.dirty_expire_centisecs."""
 LIFETIME_S, FIRST_LIFETIME_S = 90 * DAY_S, 360
 """Of certificates. If the run has a renewal, the first one is short, so that it becomes due."""
 
@@ -73,6 +77,7 @@ class HomeMesh(LanMesh):
         self.disks: dict[str, PowerDisk] = {}
         self.boxes: dict[str, sshd.Machine] = {}
         self.keepers: dict[str, Keepalived] = {}
+        self._mounting = threading.Lock()
 
     @property
     def folder(self) -> Path:
@@ -140,8 +145,14 @@ class HomeMesh(LanMesh):
         super().cut_power(*nodes)
         for node in nodes or self.cluster.nodes:
             self._end_processes(node)
-            drop_unsynced(self.disks[node.name], node)
+            with self._mounting:
+                drop_unsynced(self.disks[node.name], node)
             self.keepers[node.name].kill()
+
+    def write_back(self) -> None:
+        for node in self.cluster.nodes[:]:
+            with self._mounting:
+                self._sync(node)
 
     def power_on(self, *nodes: Daemon) -> None:
         for node in nodes or self.cluster.nodes:
@@ -221,6 +232,17 @@ class HomeMesh(LanMesh):
     def _save_log(self, node: Daemon) -> None:
         if (log := Home(node.home).daemon_log).exists():
             shutil.copy(log, self._logs / f"{node.name}-{node.host.address}.log")
+
+
+class WriteBack(AtWork):
+    """Writes the machines' dirty pages as often as Linux does by default. The host may be set to wait much longer."""
+
+    def __init__(self, mesh: HomeMesh) -> None:
+        super().__init__("write-back", DIRTY_EXPIRE_S)
+        self._mesh = mesh
+
+    def work(self) -> None:
+        self._mesh.write_back()
 
 
 @contextmanager

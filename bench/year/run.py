@@ -21,7 +21,7 @@ from bench.samples import NotMeasuredError
 from bench.year import losses, outages
 from bench.year.clients import Names, Store, connect
 from bench.year.events import EVENTS, Home, backup, timestamp
-from bench.year.machines import FIRST_LIFETIME_S, LIFETIME_S, home_mesh, missing
+from bench.year.machines import FIRST_LIFETIME_S, LIFETIME_S, WriteBack, home_mesh, missing
 from bench.year.outages import MINUTE_S, YEAR, YEAR_S, Period, Request
 from tests.e2e import isolation
 from tests.e2e.cluster import TASK_FAILURES
@@ -80,8 +80,8 @@ class Year:
         """Run the events and a last backup under load. Leave out the rest if the mesh does not recover from one."""
         home = self._home
         with ExitStack() as stack:
-            for client in home.clients:
-                stack.enter_context(client)
+            for worker in (WriteBack(home.mesh), *home.clients):
+                stack.enter_context(worker)
             for name, event in (*((name, EVENTS[name]) for name in events), ("backup", backup)):
                 has_ended = self.attempt(name, partial(event, home))
                 self._report_periods()
@@ -100,8 +100,8 @@ class Year:
         mesh = self._home.mesh
         last = mesh.node.client.get("/v1/backup/schedule")["schedule"]["last_success"]
         self.failures += [f"the last backup has a warning: {warning}" for warning in last["warnings"]]
-        refusing = [store.name for store in self._stores if not (store.try_write() or store.try_write())]
-        self.failures += [f"after the last backup, a second write failed in {name}" for name in refusing]
+        refusing = [store.name for store in self._stores if not store.takes_writes()]
+        self.failures += [f"after the last backup, {name} took no write" for name in refusing]
         now = (time.time(),) * 2
         self.save()
 

@@ -75,6 +75,7 @@ def test_a_sandboxed_app_uses_its_bucket_while_a_link_is_up() -> None:
 
         laptop.kill_daemon()
         wait_until("the link has closed", lambda: not box.status()["links"])
+        client = bucket_client(world, given)  # the node may still be closing the first one's pooled connection
         for call in (
             lambda: client.put_object(Bucket="mine", Key="late", Body=content),
             lambda: client.get_object(Bucket="mine", Key="large"),

@@ -105,7 +105,8 @@ def collect(nodes: list[Daemon], client: Any) -> None:
     def chunks() -> list[set[Path]]:
         return [set((node.home / "chunks").glob("??/*")) for node in nodes]
 
-    wait_until("no copy is missing", lambda: len({frozenset(path.name for path in each) for each in chunks()}) == 1)
+    # A file's suffix is the chunk's generation, which is higher on a node that was sent the chunk twice.
+    wait_until("no copy is missing", lambda: len({frozenset(path.stem for path in each) for each in chunks()}) == 1)
     before = chunks()
     retried(client.put_object, Bucket=BUCKET, Key="garbage", Body=random.Random().randbytes(MIB))
     garbage = set().union(*chunks()) - set().union(*before)

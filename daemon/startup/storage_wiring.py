@@ -38,6 +38,7 @@ from storage.index.indexes import FRESH_S_MAX, Indexes
 from storage.maintenance.audit import ReplicaAudit
 from storage.maintenance.backlog import RepairBacklog
 from storage.maintenance.expiry import Expirer
+from storage.maintenance.full_disk import retry_while_full
 from storage.maintenance.rebalance import PartitionMover
 from storage.maintenance.reclaim import Reclaim
 from storage.maintenance.rekey import Rekey
@@ -224,17 +225,20 @@ class StorageServices:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self.copies.run)
                 nursery.start_soon(self._objects.run)
-                nursery.start_soon(self.repair.run)
-                nursery.start_soon(self.untrusted_copies.run)
-                nursery.start_soon(self._moves.run)
-                nursery.start_soon(self._capacity.run)
-                nursery.start_soon(self._scrub.run)
-                nursery.start_soon(self.replica_audit.run, self._is_part_time)
-                nursery.start_soon(self.expirer.run)
-                nursery.start_soon(self.rekey.run)
-                nursery.start_soon(self._checks.run)
-                nursery.start_soon(self._compaction.run)
-                nursery.start_soon(self.reclaim.run)
+                for task in (
+                    self.repair.run,
+                    self.untrusted_copies.run,
+                    self._moves.run,
+                    self._capacity.run,
+                    self._scrub.run,
+                    partial(self.replica_audit.run, self._is_part_time),
+                    self.expirer.run,
+                    self.rekey.run,
+                    self._checks.run,
+                    self._compaction.run,
+                    self.reclaim.run,
+                ):
+                    nursery.start_soon(retry_while_full, task)
                 task_status.started()
         finally:
             self.chunks.close()

@@ -29,8 +29,6 @@ class LazyChunkStore:
         collection.
 
         Raises as `ChunkStore.put`.
-
-        Raises as `ChunkStore.put`.
         """
         store = self._opened()
         generation = store.has((name,)).get(name, -1) + 1

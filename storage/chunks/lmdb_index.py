@@ -18,7 +18,7 @@ import struct
 import threading
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import lmdb
@@ -154,7 +154,8 @@ class LmdbIndex:
         if not self._is_intact:
             self._disk.remove(MARK)
         elif self.is_current and is_clean:
-            replace_file(self._disk, MARK, self._closed_mark())
+            with suppress(NoSpace):  # the next start then rebuilds the index
+                replace_file(self._disk, MARK, self._closed_mark())
 
     # --- validation --------------------------------------------------------------------------------------------
 

@@ -55,6 +55,20 @@ def test_an_index_that_was_closed_is_believed(tmp_path: Path) -> None:
     index.close()
 
 
+def test_an_index_that_is_closed_on_a_full_disk_is_rebuilt(tmp_path, monkeypatch):
+    def fail(*_):
+        raise NoSpace("the disk is full")
+
+    store = filled(tmp_path / "store")
+    with monkeypatch.context() as patch:
+        patch.setattr("consensus.log.disk.RealDisk.pwrite", fail)
+        store.close()
+    assert (tmp_path / "store" / "index" / MARK).read_bytes() == b"open"
+    store = ChunkStore.open(tmp_path / "store", reserve_bytes=0)
+    assert_knows_all(store)
+    store.close()
+
+
 @pytest.mark.parametrize("lost", ["index", f"index/{FILE}", f"index/{MARK}"])
 def test_a_lost_index_is_made_anew(tmp_path: Path, lost: str) -> None:
     filled(tmp_path / "store").close()

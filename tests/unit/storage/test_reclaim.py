@@ -6,9 +6,11 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from consensus.log.disk import NoSpace
 from mesh.job import Jobs
 from storage.chunks.compaction import Compaction
 from storage.chunks.lazy_store import LazyChunkStore
+from storage.maintenance.full_disk import retry_while_full
 from storage.maintenance.reclaim import SHORT_BYTES, Reclaim
 from tests.unit.storage.test_garbage_collection import NAME, SEALED, Needed, upkeep_of
 
@@ -48,7 +50,7 @@ async def node(folder, room_bytes):
     repair_worker = upkeep_of(store, index)
     reclaim = Reclaim(store, index, repair_worker, Compaction(store, Jobs()), lambda: room_bytes)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(reclaim.run)
+        nursery.start_soon(retry_while_full, reclaim.run)
         yield SimpleNamespace(store=store, index=index, reclaim=reclaim, uploads=repair_worker._uploads)
         nursery.cancel_scope.cancel()
 
@@ -63,6 +65,20 @@ async def test_a_short_disk_frees_a_removed_file_and_then_stops_scanning(tmp_pat
         scans = one.index.scans
         await trio.sleep(600)
         assert one.index.scans == scans
+
+
+async def test_an_index_that_cannot_be_opened_on_a_full_disk_only_delays_the_sweep(tmp_path):
+    def fail():
+        raise NoSpace("the disk is full")
+
+    async with node(tmp_path, 0) as one:
+        indexes, one.index.indexes = one.index.indexes, SimpleNamespace(available_buckets=fail)
+        one.index.names.clear()
+        await trio.sleep(600)
+        assert one.store.has([NAME])
+        one.index.indexes = indexes
+        await trio.sleep(60)
+        assert not one.store.has([NAME])
 
 
 async def test_a_disk_with_room_keeps_the_grace_period_and_reports_the_space(tmp_path):

@@ -358,18 +358,6 @@ def _replace(path: Path, content: bytes, mode: int) -> None:
     sync_folder(path.parent)
 
 
-def sync_file_system(path: Path) -> None:
-    """Make everything durable that was written to the file system that holds `path`."""
-    import ctypes
-
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        if ctypes.CDLL(None, use_errno=True).syncfs(descriptor):
-            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    finally:
-        os.close(descriptor)
-
-
 def sync_folder(path: Path) -> None:
     """Make the names in it durable."""
     folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

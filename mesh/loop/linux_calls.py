@@ -58,6 +58,19 @@ def copy_range(source: int, target: int, count: int) -> int:
     return _call("copy_file_range", source, 0, target, 0, count, 0)
 
 
+def sync_file_system(folder: os.PathLike[str]) -> None:
+    """Make everything durable that was written to the file system that holds this folder.
+
+    Call it before a new tree is renamed into place or marked as complete. Otherwise a power cut can leave a tree that
+    looks complete and has empty files.
+    """
+    descriptor = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        _call("syncfs", descriptor)
+    finally:
+        os.close(descriptor)
+
+
 def _call(name: str, *arguments: int | bytes) -> int:
     """Call a function of the C library whose result fits an int. Numbers are passed as longs, so 0 is also NULL."""
     import ctypes

@@ -14,16 +14,13 @@ from mesh.faults import Isolation
 from mesh.names import NodeId
 from scheduler.agent.context import ReplicaContext, remove_folder
 from scheduler.agent.local_plan import runs_on, stop_reason
-from scheduler.agent.replica_files import ReplicaFolder
+from scheduler.agent.replica_files import RUNS, ReplicaFolder
 from scheduler.runtimes.logs import LOG_FILES, log_path, logged_replicas
 from scheduler.runtimes.messages import ReplicaPlan
 
 if TYPE_CHECKING:
     from scheduler.agent.assignments import Ledger
     from scheduler.agent.one_off import OneOff, Started
-
-FOLDER = ".runs"
-"""Holds a folder for each run, beside those of replicas. The dot keeps it from being taken for a replica's."""
 
 
 class OneOffRunner:
@@ -40,7 +37,7 @@ class OneOffRunner:
         self._ledger = ledger
         self._around = around
         self._plan_for = plan_for
-        self._folder = around.folders.apps / FOLDER
+        self._folder = around.folders.apps / RUNS
         self._runs: dict[str, OneOff] = {}
         self._reported: set[str] = set()  # ended here, though this node's ledger does not show that yet
         self._ended = trio.Event()

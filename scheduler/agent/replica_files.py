@@ -22,6 +22,7 @@ from pathlib import Path
 
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, FreecloudError
+from mesh.loop.linux_calls import sync_file_system
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.builds.programs import SYSTEM_PATH, NodeInstallation, find_node, has_system_program
 from scheduler.builds.toolchain import Toolchain
@@ -31,6 +32,8 @@ from scheduler.runtimes.sandbox import Sandbox
 
 MEMORY_FOLDERS = ("/dev/shm", "/run")  # noqa: S108 - checked to be memory before use
 SECRET_NAME_BYTES_MAX = 200
+RUNS = ".runs"
+"""The folder in apps/ for those of one-off runs. The dot keeps it from being taken for a replica's."""
 BUILD_RECORD = "build.json"
 SOURCE = "{source}"
 
@@ -124,6 +127,12 @@ class ReplicaFolder:
     def record(self) -> Path:
         return self.path / "record.bin"
 
+    def publish_source(self) -> None:
+        """Rename the finished copy of the source to work/. A one-off run never starts again, so it needs no sync."""
+        if self.path.parent.name != RUNS:
+            sync_file_system(self.path)
+        self.unpacking.rename(self.work)
+
 
 def volume_user(app: str) -> str:
     """Return the name of the user that owns an app's volumes."""
@@ -209,7 +218,7 @@ def finish_unpacking(folder: ReplicaFolder, sandbox: Sandbox, plan: ReplicaPlan)
     folder.unpacking.chmod(0o700)
     if owner is not None:
         give_tree(folder.unpacking, owner)
-    folder.unpacking.rename(folder.work)
+    folder.publish_source()
 
 
 def write_record(folder: ReplicaFolder, record: ReplicaRecord) -> None:

@@ -424,7 +424,7 @@ class Builder:
         remove_tree(folder.unpacking)
         owner = self._sandbox.owner_of(user_of(plan))
         copy_tree(source, folder.unpacking, owner, without=source / unused if unused else None)
-        folder.unpacking.rename(folder.work)
+        folder.publish_source()
 
 
 def _unused_modules(plan: ReplicaPlan) -> PurePosixPath | None:

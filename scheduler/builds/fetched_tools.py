@@ -8,6 +8,7 @@ from pathlib import Path
 
 import trio
 
+from mesh.loop.linux_calls import sync_file_system
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.builds.store import MARK, digest
 from scheduler.builds.trees import seal
@@ -47,4 +48,5 @@ def seal_shared_folder(folder: Path, builder: int | None) -> None:
     seal(folder, builder)
     remove_tree(folder / MARK)
     (folder / MARK).unlink(missing_ok=True)  # a link that an install script left must not be followed
+    sync_file_system(folder)
     (folder / MARK).touch()

@@ -25,6 +25,7 @@ from typing import Protocol
 import trio
 
 from mesh.errors import DamagedError, DeadlineError, FailedError, FreecloudError, MissingError
+from mesh.loop.linux_calls import sync_file_system
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.replica_files import BUILD_RECORD, Built, RunnerFolders, read_built
 from scheduler.builds import store
@@ -213,10 +214,7 @@ class PortableBuilds:
     def _publish_part(self, path: Path, tree: Path) -> None:
         if self._is_ready(path):  # another app has installed the same packages meanwhile
             return
-        if path.parent == self._folders.packages:  # as after an install, a power cut must not leave empty files
-            from scheduler.volumes.tools.worker.settling import sync_file_system
-
-            sync_file_system(str(tree))
+        sync_file_system(tree)
         _make_passable(path.parent)
         remove_tree(path)
         tree.rename(path)
@@ -229,6 +227,7 @@ class PortableBuilds:
             raise DamagedError("it was made with another interpreter")
         if self._usable(results / built.key) is None:
             tree.chmod(0o700)
+            sync_file_system(tree)
             _make_passable(results)
             remove_tree(results / built.key)
             tree.rename(results / built.key)

@@ -7,6 +7,7 @@ from pathlib import Path, PurePosixPath
 
 import trio
 
+from mesh.loop.linux_calls import sync_file_system
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.disk_watch import measure
 from scheduler.agent.replica_files import SOURCE, Built, python_variables, write_built
@@ -116,6 +117,7 @@ def _finish(workspace: Workspace, python: PythonEnvironment | None, key: str, be
     built = replace(
         built, import_path=import_path, added_bytes=max(0, size - before[0]), added_files=max(0, entries - before[1])
     )
+    sync_file_system(source)
     write_built(source.parent, built)
     return built
 

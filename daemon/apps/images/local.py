@@ -22,8 +22,9 @@ from consensus.log.disk import NoSpace
 from daemon.apps.images.layers import Inventory, read_inventory, write_holder
 from daemon.apps.images.store import ImageStore, Progress, reported
 from daemon.base.clock import deadline_in
-from daemon.config.home import sync_file_system, write_atomically
+from daemon.config.home import write_atomically
 from mesh.errors import DamagedError, DiskError, FailedError, FreecloudError
+from mesh.loop.linux_calls import sync_file_system
 from scheduler.images.config import LocalImage, parse_config
 from scheduler.images.manifest import (
     CONFIG_BYTES_MAX,

@@ -15,7 +15,7 @@ from rattler import Channel, Config, PackageRecord, RepoDataRecord
 from rattler.install import InstallerReporter
 from rattler.package import BuildString
 
-from daemon.config.home import sync_file_system
+from mesh.loop.linux_calls import sync_file_system
 
 PROGRESS_EVERY_S = 2.0
 DOWNLOADS_AT_ONCE = 4

@@ -16,6 +16,7 @@ from scheduler.builds import workspace
 from scheduler.builds.programs import SYSTEM_PATH, has_system_program
 from scheduler.runtimes.logs import log_path, read_tail
 from scheduler.runtimes.sandbox import Sandbox, SandboxLevel
+from tests.e2e.mounts import PowerDisk
 from tests.tools.package_index import npm_tarball, wheel
 from tests.unit.scheduler_runtime import rungs
 from tests.unit.scheduler_runtime.node import MANIFEST, SERVER, LocalLedger, Node, Sources, get
@@ -176,6 +177,31 @@ async def test_a_build_can_add_packages_with_pip(open_home: Path) -> None:
         start(node, "build: pip install --no-index vendor/*.whl\n")
         await node.until_healthy("web-1", restarts=0)
         await node.runner.stop_all(deadline=trio.current_time() + 30)
+
+
+@pytest.mark.skipif(not PowerDisk.works(), reason="it needs root, loop devices and mkfs.ext4")
+@pytest.mark.parametrize("keys", ["", "build: pip install --no-index vendor/*.whl\n"], ids=["unpacked", "built"])
+async def test_a_power_cut_after_a_deploy_leaves_no_empty_source_file(open_home, keys):
+    def sources():
+        return {path: path.read_bytes() for path in disk.folder.rglob("*.py")}
+
+    disk = PowerDisk(open_home / "disk")
+    disk.make(256 << 20)
+    try:
+        async with Node(disk.folder, LocalLedger(), VendoredSources()).running() as node:
+            start(node, keys)
+            await node.until_healthy("web-1")
+            os.link(disk.folder / "apps/web-1/work/app.py", disk.folder / "replica.py")  # a stop deletes its folder
+            await node.runner.stop_all(deadline=trio.current_time() + 30)
+        before = sources()
+        assert before[disk.folder / "replica.py"] == SERVER.encode()
+        with (disk.folder / "other").open("w") as file:
+            os.fsync(file.fileno())  # commits the journal, with the names of all new files
+        disk.cut()
+        disk.restore()
+        assert sources() == before
+    finally:
+        disk.remove()
 
 
 @pytest.mark.nightly

@@ -1,10 +1,12 @@
-"""Synapse: the mark is an upload, which a message in a room refers to."""
+"""Synapse: the mark is an upload, which a state event in a room refers to."""
 
 from __future__ import annotations
 
 from contextlib import contextmanager
 
 API = "/_matrix/client/v3"
+ROOM, EVENT = "marks", "com.example.mark"
+"""All marks share a room, because Synapse lets a user create only about one a minute."""
 
 
 def sign_in(http, user, password):
@@ -22,19 +24,24 @@ def session(login):
         http.post(f"{API}/logout").raise_for_status()
 
 
+def find_room(http, server):
+    return http.get(f"{API}/directory/room/%23{ROOM}:{server}")
+
+
 def write(login, mark):
-    with session(login) as (http, _):
-        room = http.post(f"{API}/createRoom", json={"room_alias_name": mark}).raise_for_status().json()["room_id"]
+    with session(login) as (http, server):
+        if (found := find_room(http, server)).status_code == 404:
+            found = http.post(f"{API}/createRoom", json={"room_alias_name": ROOM})
+        room = found.raise_for_status().json()["room_id"]
         upload = http.post("/_matrix/media/v3/upload", content=mark, headers={"Content-Type": "text/plain"})
-        message = {"msgtype": "m.file", "body": mark, "url": upload.raise_for_status().json()["content_uri"]}
-        http.put(f"{API}/rooms/{room}/send/m.room.message/{mark}", json=message).raise_for_status()
+        message = {"body": mark, "url": upload.raise_for_status().json()["content_uri"]}
+        http.put(f"{API}/rooms/{room}/state/{EVENT}/{mark}", json=message).raise_for_status()
 
 
 def read(login, mark):
     with session(login) as (http, server):
-        room = http.get(f"{API}/directory/room/%23{mark}:{server}").raise_for_status().json()["room_id"]
-        events = http.get(f"{API}/rooms/{room}/messages", params={"dir": "b", "limit": 1}).raise_for_status().json()
-        message = events["chunk"][0]["content"]
+        room = find_room(http, server).raise_for_status().json()["room_id"]
+        message = http.get(f"{API}/rooms/{room}/state/{EVENT}/{mark}").raise_for_status().json()
         assert message["body"] == mark
         upload = http.get(f"/_matrix/client/v1/media/download/{message['url'].removeprefix('mxc://')}")
         assert upload.raise_for_status().text == mark

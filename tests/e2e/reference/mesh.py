@@ -7,6 +7,7 @@ import signal
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -230,7 +231,8 @@ class ReferenceMesh:
     def _wait_for_backup(self) -> Path:
         def ended() -> dict | None:
             schedule = self.node.client.get("/v1/backup/schedule")["schedule"]
-            is_due = schedule["running"] or schedule["requested_at"]
+            is_waiting = datetime.fromisoformat(schedule["next_at"]) <= datetime.now(UTC)
+            is_due = schedule["running"] or schedule["requested_at"] or is_waiting
             return schedule if not is_due and (schedule["last_success"] or schedule["failures"]) else None
 
         schedule = wait_until("the backup ends", ended, COMMAND_S, poll_s=0.5)

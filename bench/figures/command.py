@@ -19,7 +19,7 @@ from bench.machine import ROOT, this_machine
 RESULTS = "bench/results/figures"
 
 
-def stored(path: Path, name: str, size: Size) -> Result:
+def stored(path: Path, name: str, size: Size, *, accept_aborted: bool = False) -> Result:
     """Read a report, and check that it is complete and of this size.
 
     Raises:
@@ -29,7 +29,7 @@ def stored(path: Path, name: str, size: Size) -> Result:
     if (result.name, result.size) != (name, size):
         ran, wanted = (" ".join(each.arguments()) for each in (result.size, size))
         raise FiguresError(f"its report is of bench.{result.name} {ran}, not of bench.{name} {wanted}")
-    check_complete(result)
+    check_complete(result, accept_aborted=accept_aborted)
     return result
 
 
@@ -64,7 +64,7 @@ def measure(name: str, size: Size, folder: Path, *, again: bool) -> None:
     print(f"{name}: measured in {time.monotonic() - began:.0f} s{notes}", flush=True)
 
 
-def write(sizes: Mapping[str, Size], output: Path) -> None:
+def write(sizes: Mapping[str, Size], output: Path, *, accept_aborted: bool = False) -> None:
     """Write both pages below `output`, or neither.
 
     Raises:
@@ -73,7 +73,7 @@ def write(sizes: Mapping[str, Size], output: Path) -> None:
     results, problems = {}, []
     for name, size in sizes.items():
         try:
-            results[name] = stored(output / RESULTS / f"{name}.json", name, size)
+            results[name] = stored(output / RESULTS / f"{name}.json", name, size, accept_aborted=accept_aborted)
         except FiguresError as error:
             problems.append(f"\n  {name}: {error}")
     if problems:
@@ -102,6 +102,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--again", action="store_true", help="also run the benchmarks whose report is current")
     parser.add_argument("--output", type=Path, default=ROOT, metavar="DIR", help="use DIR for the reports and pages")
     parser.add_argument("--small", action="store_true", help="use small sizes, to try the command; needs --output")
+    parser.add_argument(
+        "--accept-aborted", action="store_true", help="use a report with a failed step, and say so on the page"
+    )
     options = parser.parse_args(arguments)
     output = options.output.resolve()
     if options.small and output == ROOT:
@@ -120,7 +123,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             status = 1
     if not (status or options.only or options.skip):
         try:
-            write(sizes, output)
+            write(sizes, output, accept_aborted=options.accept_aborted)
         except FiguresError as error:
             print(f"no page was written: {error}", file=sys.stderr)
             status = 1

@@ -53,6 +53,9 @@ def conditions(results: Results) -> str:
         text += f" Some benchmarks ran at {' or '.join(later)}, where only docs and tests differ."
     if busy := [f"`bench.{result.name}`" for result in results.values() if result.is_busy]:
         text += f" The machine had other load around {', '.join(busy)}."
+    for result in results.values():
+        if result.aborted is not None:
+            text += f" A step of `bench.{result.name}` failed{''.join(f'; {each}' for each in result.not_measured)}."
     return text
 
 
@@ -66,9 +69,9 @@ def fill(template: str, results: Results) -> str:
     return "".join(PLACEHOLDER.sub(lambda found: _text(found, results), line) for line in lines)
 
 
-def check_complete(result: Result) -> None:
+def check_complete(result: Result, *, accept_aborted: bool = False) -> None:
     """Check that a result has every figure that the templates take from it. Raises like `fill`."""
-    if result.aborted is not None:
+    if result.aborted is not None and not accept_aborted:
         raise FiguresError(f"it was aborted: {result.aborted}")
     for path in TEMPLATES.values():
         for line in path.read_text().splitlines():

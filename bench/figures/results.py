@@ -27,6 +27,7 @@ class Result:
     figures: dict[str, Figure]
     is_busy: bool
     aborted: str | None = None
+    not_measured: tuple[str, ...] = ()
 
 
 def load(path: Path) -> Result:
@@ -43,7 +44,8 @@ def load(path: Path) -> Result:
             if name not in figures or each["value"] > figures[name].value:
                 figures[name] = Figure(name, each["value"], each["unit"], each["basis"], peer=peer)
         size = Size(report["count"], tuple(report["only"]))
-        return Result(report["claim"], Machine(**report["machine"]), size, figures, report["busy"], report["aborted"])
+        machine, gaps = Machine(**report["machine"]), tuple(report["not_measured"])
+        return Result(report["claim"], machine, size, figures, report["busy"], report["aborted"], gaps)
     except FileNotFoundError:
         raise FiguresError("it has not run") from None
     except (OSError, ValueError, KeyError, TypeError) as error:

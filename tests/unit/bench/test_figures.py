@@ -175,6 +175,13 @@ def test_an_unusable_report_is_refused_and_then_measured_again(
     assert (checkout / PAGE).exists()
 
 
+def test_the_page_names_an_aborted_report_that_was_accepted(checkout: Path) -> None:
+    report = report_of("sql", command.this_machine())
+    store(checkout, replace(report, aborted="no leader", not_measured=["it lacks the join"]))
+    assert command.main(["--write", "--accept-aborted"]) == 0
+    assert "A step of `bench.sql` failed; it lacks the join." in (checkout / PAGE).read_text()
+
+
 @pytest.mark.integration
 def test_a_failed_run_keeps_the_earlier_report(checkout: Path) -> None:
     fake_benchmark(checkout, replace(report_of("sql", command.this_machine()), aborted="no leader"))

@@ -175,6 +175,7 @@ def test_an_unusable_report_is_refused_and_then_measured_again(
     assert (checkout / PAGE).exists()
 
 
+@pytest.mark.integration
 def test_the_page_names_an_aborted_report_that_was_accepted(checkout: Path) -> None:
     report = report_of("sql", command.this_machine())
     store(checkout, replace(report, aborted="no leader", not_measured=["it lacks the join"]))

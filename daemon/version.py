@@ -7,3 +7,6 @@ FEATURE_LEVEL = 30
 
 Describe the level in the table in docs/compatibility.md#feature-levels.
 """
+
+MINIMUM_LEVEL = 30
+"""The previous release's level. A node links only to peers that support it, and serves only a mesh that uses it."""

@@ -3,5 +3,3 @@
 `daemon.startup.supervisor.run_node` runs a node, and `daemon.client.Client` calls its API. The folders form layers,
 which docs/design/architecture.md describes.
 """
-
-__path__.append(f"{__path__[0]}/compat")  # see `daemon.compat`

@@ -80,7 +80,7 @@ def test_the_architecture_page_lists_every_source_folder() -> None:
     folders = {name(path.parent) for path in python_files(*PACKAGES) if path.name != "__init__.py"}
     text = read("docs/design/architecture.md")
     unlisted = sorted(folder for folder in folders if f" `{folder}/`" not in text)
-    assert not [folder for folder in unlisted if "/compat/" not in folder and "/catalog/entries/" not in folder]
+    assert not [folder for folder in unlisted if "/catalog/entries/" not in folder]
 
 
 @pytest.mark.parametrize("page", GENERATED)

@@ -10,7 +10,7 @@ from tests.tools.import_contracts import mentions
 @pytest.mark.parametrize(
     ("line", "found"),
     [
-        ('PROGRAM = (sys.executable, "-m", "cli.project.git_child")', ["cli.project.git_child"]),
+        ('PROGRAM = (sys.executable, "-m", "cli.service.hooks")', ["cli.service.hooks"]),
         ('import_module(f"cli.{name}")', ["cli.{name"]),
         ('script = "python -m cli.main up"', ["cli.main"]),
         ('BUILDERS = ("@angular/cli.json", "fastapi-cli.toml", "cli", "bench.cli.run")', []),

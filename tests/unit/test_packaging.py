@@ -20,19 +20,6 @@ from tests.unit.test_house import PACKAGES, ROOT
 
 pytestmark = pytest.mark.slow
 
-STARTED_BY_RELEASES = (
-    "cli.backup.schedule_child",
-    "cli.db.importing.child",
-    "cli.db.postgres.move_child",
-    "cli.project.git_child",
-    "daemon.arrow_writer",
-    "daemon.cdn.child",
-    "daemon.discovery.mdns_process",
-    "daemon.domains.acme_client",
-    "daemon.export.child",
-    "daemon.keeper.child",
-)
-
 
 def files_in(folder: Path) -> dict[str, Path]:
     paths = (path for path in folder.rglob("*") if path.is_file() and "__pycache__" not in path.parts)
@@ -71,8 +58,7 @@ def check_module_names(installed: Path) -> None:
 import importlib.util, sys
 sys.path += {folders}
 print([name for name in {named + tables} if not importlib.util.find_spec(name)])
-print([name for name in {STARTED_BY_RELEASES} if not callable(importlib.import_module(name).main)])
 {SELF_TEST}
 """
     done = subprocess.run([sys.executable, "-I", "-S", "-c", program], capture_output=True, text=True, timeout=200)
-    assert (done.returncode, done.stdout) == (0, "[]\n[]\n"), done.stderr
+    assert (done.returncode, done.stdout) == (0, "[]\n"), done.stderr

@@ -54,20 +54,13 @@ from daemon.api.files import stop_hooks as file_stops
 from daemon.api.git import routes as git
 from daemon.api.monitoring import alerts, audit_log, events, metrics, telemetry
 from daemon.api.operations import Operation
+from daemon.api.postgres import databases as postgres_databases
+from daemon.api.postgres import dumps as postgres_dumps
+from daemon.api.postgres import restore as postgres_restore
+from daemon.api.postgres import server as postgres_server
 from daemon.api.projects import routes as projects
 from daemon.api.providers import node_services, provider_tasks, providers, sites, vault
-from daemon.api.sql import (
-    csv_import,
-    database,
-    database_moves,
-    db_instances,
-    logins,
-    postgres,
-    postgres_databases,
-    postgres_dumps,
-    postgres_restore,
-    shards,
-)
+from daemon.api.sql import csv_import, database, database_moves, db_instances, logins, shards
 from daemon.apps.dns import PREFIX as DNS_NAME
 from daemon.apps.domains.certificates import ACCOUNT_KEY
 from daemon.apps.domains.certificates import PREFIX as CERTIFICATE
@@ -307,7 +300,7 @@ FEATURES = (
         "PostgreSQL",
         (
             *database_moves.OPERATIONS,
-            *postgres.OPERATIONS,
+            *postgres_server.OPERATIONS,
             *postgres_databases.OPERATIONS,
             *postgres_dumps.OPERATIONS,
             *postgres_restore.OPERATIONS,
@@ -316,9 +309,9 @@ FEATURES = (
             "PostgreSQL": lambda s: s.postgres.run,
             "postgres-repair": lambda s: partial(s.postgres.repair, s.instances),
         },
-        warnings={"PostgreSQL": postgres.status_warnings},
-        extend_status=postgres.add_notice,
-        node_hooks=postgres.node_hooks,
+        warnings={"PostgreSQL": postgres_server.status_warnings},
+        extend_status=postgres_server.add_notice,
+        node_hooks=postgres_server.node_hooks,
         secret_kinds={POSTGRES_SECRET: Treatment.LEFT_OUT},  # a restore creates a new server
         backup="daemon.backup.rules.postgres",
     ),

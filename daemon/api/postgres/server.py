@@ -66,12 +66,12 @@ def add_notice(services: Services, status: Status) -> None:
 def node_hooks(services: Services) -> NodeHooks | None:
     if services.ledger.state.postgres.server is None:
         return None
-    from daemon.api.sql.postgres_hooks import NODE_HOOKS
+    from daemon.api.postgres.hooks import NODE_HOOKS
 
     return NODE_HOOKS
 
 
-_handler = partial(LazyHandler, "daemon.api.sql.postgres_handlers")
+_handler = partial(LazyHandler, "daemon.api.postgres.server_handlers")
 
 OPERATIONS = (
     Operation("GET", PATH, "read", "Show the managed PostgreSQL server", show, PostgresStatus),

@@ -1,10 +1,10 @@
-"""The handlers of the routes in `daemon.api.sql.postgres`."""
+"""The handlers of the routes in `daemon.api.postgres.server`."""
 
 from __future__ import annotations
 
 from daemon.api.body import json_of
 from daemon.api.operations import Call
-from daemon.api.sql.postgres import DISCARD, RECOVER, SET, SWITCHOVER
+from daemon.api.postgres.server import DISCARD, RECOVER, SET, SWITCHOVER
 from daemon.cluster.member_status import find_member
 from daemon.documents.postgres import (
     PostgresDestroyed,

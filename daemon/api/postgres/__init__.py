@@ -1,0 +1,1 @@
+"""The routes for the managed PostgreSQL server, its databases, dumps and restores."""

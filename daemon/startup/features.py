@@ -27,7 +27,6 @@ from daemon.api.apps import (
     ingress,
     registries,
     secrets,
-    volumes,
 )
 from daemon.api.apps import shares as host_shares
 from daemon.api.apps import stop_hooks as app_stops
@@ -61,6 +60,7 @@ from daemon.api.postgres import server as postgres_server
 from daemon.api.projects import routes as projects
 from daemon.api.providers import node_services, provider_tasks, providers, sites, vault
 from daemon.api.sql import csv_import, database, database_moves, db_instances, logins, shards
+from daemon.api.volumes import routes as volumes
 from daemon.apps.dns import PREFIX as DNS_NAME
 from daemon.apps.domains.certificates import ACCOUNT_KEY
 from daemon.apps.domains.certificates import PREFIX as CERTIFICATE

@@ -7,9 +7,9 @@ from contextlib import suppress
 from daemon.api.apps.app_logs import last_words
 from daemon.api.apps.scores import replica_scores, spread_lines
 from daemon.api.apps.starting import follow_start
-from daemon.api.apps.volumes_views import volumes_document
 from daemon.api.body import json_of
 from daemon.api.operations import ARCHIVE, Call, Operation
+from daemon.api.volumes.views import volumes_document
 from daemon.apps.autoscaling.explanation import explain, read_autoscaler
 from daemon.apps.git.service import FOLLOW
 from daemon.apps.projects.processes import process_apps

@@ -8,9 +8,9 @@ import trio
 
 from daemon.api.apps.app_logs import line_count, stream_logs
 from daemon.api.apps.deploy_jobs import JobProgress, caller_of
-from daemon.api.apps.volumes_views import volume_documents
 from daemon.api.operations import Call
 from daemon.api.services import Services
+from daemon.api.volumes.views import volume_documents
 from daemon.apps.projects.members import all_projects, members_of, removal_order
 from daemon.apps.volumes.warnings import current_view
 from daemon.cluster.leader_wait import change_deadline

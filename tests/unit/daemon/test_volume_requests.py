@@ -21,7 +21,7 @@ from consensus.ledger.volume_records import (
     ReportVolumes,
     SnapshotPart,
 )
-from daemon.api.apps.volumes_views import volume_documents
+from daemon.api.volumes.views import volume_documents
 from daemon.apps.volumes import requests
 from daemon.apps.volumes.warnings import release_notices, volume_warnings
 from daemon.deploys.steps import snapshots

@@ -22,7 +22,7 @@ from consensus.ledger.volume_records import (
     SnapshotPart,
     for_volumes,
 )
-from daemon.api.apps.volumes_views import volume_documents
+from daemon.api.volumes.views import volume_documents
 from daemon.apps.volumes import requests
 from daemon.apps.volumes.mounts import check_sharing, require_mounts
 from daemon.apps.volumes.warnings import release_notices

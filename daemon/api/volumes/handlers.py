@@ -1,4 +1,4 @@
-"""The handlers of the routes in `daemon.api.apps.volumes`."""
+"""The handlers of the routes in `daemon.api.volumes.routes`."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ from consensus.ledger.volume_records import (
     VolumeChange,
     for_volumes,
 )
-from daemon.api.apps.volumes import MOVE, RECOVER, RESTORE, ROOM, SNAPSHOT
-from daemon.api.apps.volumes_views import (
+from daemon.api.body import json_of
+from daemon.api.operations import Call
+from daemon.api.services import Services
+from daemon.api.volumes.routes import MOVE, RECOVER, RESTORE, ROOM, SNAPSHOT
+from daemon.api.volumes.views import (
     operation_document,
     set_aside_document,
     snapshot_document,
     volume_documents,
     volumes_document,
 )
-from daemon.api.body import json_of
-from daemon.api.operations import Call
-from daemon.api.services import Services
 from daemon.apps.volumes import requests
 from daemon.apps.volumes.warnings import current_view, is_up, loss_of
 from daemon.cluster.leader_wait import CHANGE_S, change_deadline

@@ -30,7 +30,7 @@ ROOM = schema(("sizes",), sizes="object")
 
 PATH = "/v1/volumes/{app}"
 
-_handler = partial(LazyHandler, "daemon.api.apps.volumes_handlers")
+_handler = partial(LazyHandler, "daemon.api.volumes.handlers")
 
 
 def _streamed(
@@ -54,7 +54,7 @@ def status_warnings(services: Services) -> list[str]:
 def node_hooks(services: Services) -> NodeHooks | None:
     if not _is_used(services):
         return None
-    from daemon.api.apps.volumes_hooks import NODE_HOOKS
+    from daemon.api.volumes.hooks import NODE_HOOKS
 
     return NODE_HOOKS
 

@@ -1,0 +1,1 @@
+"""The routes for volumes and their snapshots."""

@@ -21,7 +21,7 @@ SOURCE = Path(output.__file__).parent
 
 FOLDER = "sources"
 
-SETTINGS = "[limits]\nfiles_moved_after_s = 5\n"
+SETTINGS = "[limits]\nfiles_repair_after_s = 5\n"
 """Else nobody would see how the copies of a lost node are made anew: a machine may be away for ten minutes."""
 
 COMMAND_S = 60.0

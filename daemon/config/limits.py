@@ -211,26 +211,6 @@ class NodeLimits:
 
 LIMITS = tuple(field.name for field in fields(NodeLimits))
 
-
-OLD_NAMES = {
-    "connections_an_address": "connections_per_address",
-    "handshakes_an_address": "handshakes_per_address",
-    "descriptors_kept": "reserved_descriptors",
-    "streams_a_token": "streams_per_token",
-    "api_bodies_a_token": "api_bodies_per_token",
-    "api_bodies_mib_a_second": "api_bodies_mib_per_second",
-    "files_repair_mib_a_second": "files_repair_mib_per_second",
-    "http_body_bytes_a_second": "http_body_bytes_per_second",
-    "ingress_uploads_mib_a_second": "ingress_uploads_mib_per_second",
-    "sql_connections_a_role": "sql_connections_per_role",
-    "guests_asked_after_s": "untrusted_audit_interval_s",
-    "files_moved_after_s": "files_repair_after_s",
-    "ledger_mib": "cluster_state_mib",
-    "ledger_warn_mib": "cluster_state_warn_mib",
-    "ledger_waiting": "raft_pending_writes",
-}
-"""Other accepted names, each with the limit that it sets."""
-
 UNIT_BYTES = {"bytes": 1, "kib": 1 << 10, "mib": 1 << 20}
 """A limit with one of these words in its name also takes a size such as "512MB"."""
 
@@ -239,7 +219,7 @@ def limits_of(table: object) -> NodeLimits:
     """Read the `[limits]` table of freecloud.toml; limits that it does not set keep their defaults.
 
     Raises:
-        UsageError: A name is unknown, a value is invalid, or two names of one limit have different values.
+        UsageError: A name is unknown, or a value is invalid.
     """
     if table is None:
         return NodeLimits()
@@ -247,18 +227,10 @@ def limits_of(table: object) -> NodeLimits:
         hint = "write [limits] on its own line, then settings such as memory_mib = 1024"
         raise UsageError("limits in freecloud.toml must be a table", hint=hint)
     values: dict[str, int] = {}
-    for written, given in table.items():
-        name = OLD_NAMES.get(written, written)
+    for name, given in table.items():
         if name not in LIMITS:
-            raise UsageError(f"unknown limit {written!r} in freecloud.toml", hint=_suggestion(written))
-        value = _value(written, name, given)
-        if values.setdefault(name, value) != value:
-            old = next(old for old, new in OLD_NAMES.items() if new == name)
-            raise UsageError(
-                f"the limits {name} and {old} in freecloud.toml have different values",
-                why="they are two names for the same limit",
-                hint=f"remove {old}",
-            )
+            raise UsageError(f"unknown limit {name!r} in freecloud.toml", hint=_suggestion(name))
+        values[name] = _value(name, given)
     limits = NodeLimits(**values)
     if limits.http_request_line_kib > limits.http_head_kib:
         raise UsageError(
@@ -268,11 +240,11 @@ def limits_of(table: object) -> NodeLimits:
     return limits
 
 
-def _value(written: str, name: str, given: object) -> int:
+def _value(name: str, given: object) -> int:
     """Check a value against the limit's range. Convert a size to the limit's unit, rounding down."""
     lowest, highest = RANGES.get(name, (1, 100 if name.endswith(PERCENT) else NUMBER_MAX))
     unit_bytes = next((UNIT_BYTES[word] for word in name.split("_") if word in UNIT_BYTES), 0)
-    what, hint = f"the limit {written} cannot be {given!r}", f"use a whole number from {lowest} to {highest}"
+    what, hint = f"the limit {name} cannot be {given!r}", f"use a whole number from {lowest} to {highest}"
     value, why = given, ""
     if unit_bytes:
         hint += ', or a size in that range with its unit in quotes, such as "64MiB"'
@@ -281,7 +253,7 @@ def _value(written: str, name: str, given: object) -> int:
             value = parse_size(given.removesuffix("/s") if name.endswith("_per_second") else given) // unit_bytes
         except ValueError as error:
             raise UsageError(what, why=str(error), hint=hint) from error
-        why = f"that equals {written} = {value}"
+        why = f"that equals {name} = {value}"
     if type(value) is not int or not lowest <= value <= highest:
         raise UsageError(what, why=why, hint=hint)
     return value
@@ -290,5 +262,5 @@ def _value(written: str, name: str, given: object) -> int:
 def _suggestion(written: str) -> str:
     import difflib
 
-    close = difflib.get_close_matches(written, LIMITS, n=1)
+    close = difflib.get_close_matches(written, LIMITS, n=1, cutoff=0.75)
     return f"did you mean {close[0]}?" if close else f"valid limits: {', '.join(LIMITS)}"

@@ -36,7 +36,8 @@ IDLE = [attack for attack in ATTACKS if attack.kind == "idle"]
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[AttackedNode]:
-    for_all = {"streams_a_token": len(ADDRESSES), "api_bodies_mib_a_second": 1024}  # or few would come to other limits
+    # With the defaults, few would come to other limits.
+    for_all = {"streams_per_token": len(ADDRESSES), "api_bodies_mib_per_second": 1024}
     with scratch() as folder, attacked_node(folder, SOON | for_all) as made:
         made.deploy(OTHER_APP)
         yield made

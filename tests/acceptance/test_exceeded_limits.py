@@ -16,16 +16,16 @@ from tests.e2e.cluster import wait_until
 from tests.e2e.insider import refused
 
 LOW = {
-    "connections_an_address": 2,
+    "connections_per_address": 2,
     "handshakes": 1024,
-    "handshakes_an_address": 1,
+    "handshakes_per_address": 1,
     "handshake_s": 1,
     "http_keep_alive_s": 1,
     "http_answer_s": 5,  # it also limits the honest caller's app, which a busy machine may stall
     "websocket_idle_s": 1,
     "archive_entries": 10,
     "archive_mib": 2,
-    "ledger_waiting": 4,
+    "raft_pending_writes": 4,
 }
 
 COUNTED_AS = {

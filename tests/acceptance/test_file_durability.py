@@ -190,7 +190,7 @@ def lose_pieces(node: Daemon) -> None:
 def add(mesh: Cluster, zone: str) -> Daemon:
     home = mesh.folder / f"n{len(mesh.nodes) + 1}"
     home.mkdir(mode=0o700)
-    (home / "freecloud.toml").write_text("[limits]\nfiles_moved_after_s = 5\n")
+    (home / "freecloud.toml").write_text("[limits]\nfiles_repair_after_s = 5\n")
     return mesh.add("--zone", zone)
 
 

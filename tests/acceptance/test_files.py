@@ -21,7 +21,7 @@ from tests.e2e.canaries import found_in, found_on_disk
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.opened_home import OpenedHome
 
-SETTINGS = "[limits]\nfiles_moved_after_s = 2\n"
+SETTINGS = "[limits]\nfiles_repair_after_s = 2\n"
 CHUNKS = 4
 """Of the folder below: the largest file has them, all others are empty or lie in the index."""
 

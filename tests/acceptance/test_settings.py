@@ -29,7 +29,7 @@ api_body_kib = 4
 bundle_mib = 2
 archive_entries = 3
 archive_mib = 1
-handshakes_an_address = 1
+handshakes_per_address = 1
 handshake_s = 2
 app_descriptors = 321
 """

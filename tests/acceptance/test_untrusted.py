@@ -42,7 +42,7 @@ def start_eager(mesh: Cluster) -> Daemon:
     """One trusted node that sees to its guests all the time, not every ten minutes."""
     home = mesh.folder / "n1"
     home.mkdir(mode=0o700)
-    (home / "freecloud.toml").write_text("[limits]\nguests_asked_after_s = 1\n")
+    (home / "freecloud.toml").write_text("[limits]\nuntrusted_audit_interval_s = 1\n")
     (first,) = mesh.start(1)
     return first
 

@@ -123,13 +123,6 @@ def test_every_limit_is_documented_with_its_default() -> None:
     assert limits_of(table) == NodeLimits()
 
 
-def test_every_alias_of_a_limit_is_documented() -> None:
-    from daemon.config.limits import OLD_NAMES
-
-    text = read("docs/reference/configuration.md")
-    assert not [alias for alias, setting in OLD_NAMES.items() if f"| `{setting}` | `{alias}` |" not in text]
-
-
 def test_every_manifest_key_is_documented_with_its_default() -> None:
     from mesh.errors import ManifestError
     from scheduler.manifest.container import KEYS as CONTAINER_KEYS

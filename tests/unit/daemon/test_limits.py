@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from consensus.replica.group_effects import GroupConfig
-from daemon.config.limits import LIMITS, OLD_NAMES, NodeLimits, limits_of
+from daemon.config.limits import LIMITS, NodeLimits, limits_of
 from daemon.config.mesh_limits import for_handshakes, for_links
 from daemon.config.raft_limits import for_ledger
 from daemon.config.serving_limits import OBJECT_BYTES_MAX, for_archives, for_ingress, for_replicas, hit_in_ingress
@@ -71,14 +71,6 @@ def test_a_request_line_cannot_be_allowed_to_be_longer_than_its_head() -> None:
         limits_of({"http_head_kib": 4})
 
 
-@pytest.mark.parametrize(("old", "new"), OLD_NAMES.items())
-def test_a_limit_has_two_names_that_must_agree(old: str, new: str) -> None:
-    value = getattr(NodeLimits(), new) + 1
-    assert limits_of({old: value}) == limits_of({old: value, new: value}) == NodeLimits(**{new: value})
-    with pytest.raises(UsageError, match=f"{new} and {old} .* different values"):
-        limits_of({new: value, old: value + 1})
-
-
 @pytest.mark.parametrize(
     ("name", "size", "value"),
     [
@@ -104,6 +96,8 @@ def test_a_size_is_converted_to_the_unit_of_its_limit(name: str, size: str, valu
         ({"archive_mib": "2GB"}, "from 1 to 1024"),
         ({"connections": "1KB"}, "whole number"),
         ({"memory_mb": 512}, "did you mean memory_mib"),
+        ({"streams_a_token": 8}, "unknown limit 'streams_a_token'.*did you mean streams_per_token"),
+        ({"descriptors_kept": 128}, "unknown limit 'descriptors_kept'.*valid limits: .*reserved_descriptors"),
     ],
 )
 def test_an_invalid_limit_is_rejected_with_its_cause(table: dict[str, object], cause: str) -> None:

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import codecs
+import json
 import re
+from collections.abc import Iterable, Iterator
+from itertools import chain
 from pathlib import Path
 
 from mesh.errors import UsageError
@@ -14,25 +17,67 @@ STRAY_BYTE = re.compile("[\udc80-\udcff]")
 _ADVICE = "save the file as UTF-8"
 
 
+def encoding_of(start: bytes) -> str:
+    """Name the Unicode encoding of a text from its first four bytes. The codec drops a byte order mark."""
+    return json.detect_encoding(start)
+
+
+def _codec(start: bytes, errors: str) -> tuple[str, str]:
+    """Return the encoding and its error handler. Raise ValueError if the encoding would be a guess."""
+    encoding = encoding_of(start)
+    if encoding == "utf-32":
+        raise ValueError(f"UTF-32 is not supported; {_ADVICE}")
+    if encoding.endswith(("-le", "-be")):  # one in 128 files of random bytes starts like this
+        raise ValueError(f"the content is binary, or UTF-16 without a byte order mark; {_ADVICE}")
+    return encoding, "strict" if encoding == "utf-16" else errors
+
+
 def decode_text(content: bytes, errors: str = "strict") -> str:
     """Decode UTF-8, with or without a byte order mark, or UTF-16 with one. Drop the mark and keep line endings.
 
     Raises:
         ValueError: The content is in another encoding. The message never quotes the content, which may be secret.
     """
-    if content.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
-        raise ValueError(f"UTF-32 is not supported; {_ADVICE}")
-    utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    encoding = "UTF-16" if utf16 else "UTF-8"
-    if not utf16:
-        content = content.removeprefix(codecs.BOM_UTF8)
-        if b"\0" in content[:2]:  # an ASCII character in UTF-16, which would pass for valid UTF-8
-            raise ValueError(f"the content is binary, or UTF-16 without a byte order mark; {_ADVICE}")
+    encoding, errors = _codec(content, errors)
     try:
-        return content.decode(encoding, "strict" if utf16 else errors)
+        return content.decode(encoding, errors)
     except UnicodeDecodeError as error:
-        line = content[: error.start].decode(encoding, "replace").count("\n") + 1
-        raise ValueError(f"line {line} is not valid {encoding}; {_ADVICE}") from None
+        line = error.object[: error.start].decode(encoding, "replace").count("\n") + 1
+        raise ValueError(f"line {line} is not valid {encoding.removesuffix('-sig').upper()}; {_ADVICE}") from None
+
+
+def decode_blocks(blocks: Iterable[bytes], name: str) -> Iterator[str]:
+    """Decode a stream as `decode_text` decodes a file. The caller must check the text for a `STRAY_BYTE`.
+
+    Raises:
+        UsageError: The stream is not text.
+    """
+    rest = iter(blocks)
+    first = next(rest, b"")
+    try:
+        yield from codecs.iterdecode(chain([first], rest), *_codec(first, "surrogateescape"))
+    except UnicodeDecodeError as error:
+        raise UsageError(f"cannot read {name}", why=f"it is not valid UTF-16; {_ADVICE}") from error
+    except ValueError as error:
+        raise UsageError(f"cannot read {name}", why=str(error)) from error
+
+
+def decode_lines(blocks: Iterable[bytes], name: str) -> Iterator[str]:
+    """Yield the lines of `decode_blocks` as they arrive, with their line endings."""
+    begun: list[str] = []
+    for text in decode_blocks(blocks, name):
+        *ends, rest = text.split("\n")
+        for end in ends:
+            yield "".join([*begun, end, "\n"])
+            begun.clear()
+        begun.append(rest)
+    if last := "".join(begun):
+        yield last
+
+
+def as_utf8(blocks: Iterable[bytes], name: str) -> Iterator[bytes]:
+    """Convert a stream for a server, which validates it. Bytes that are not UTF-8 pass unchanged."""
+    return (text.encode(errors="surrogateescape") for text in decode_blocks(blocks, name))
 
 
 def text_of(content: bytes, name: str, errors: str = "strict") -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import codecs
 import json
 import os
 import shlex
@@ -20,7 +19,7 @@ from cli.options import add_exposure_flags, home_of, require_linux
 from daemon.base.child_env import child_env
 from daemon.config.join_secret import read_join_key
 from mesh.errors import FailedError, UsageError
-from mesh.text_files import text_of
+from mesh.text_files import decode_lines
 
 if TYPE_CHECKING:
     from daemon.documents.system import Ready
@@ -190,17 +189,15 @@ def run(options: argparse.Namespace) -> int:
 def _token(options: argparse.Namespace) -> str:
     if options.command == "up":
         return ""
-    text = _first_line() if options.token == "-" else options.token.removeprefix("\ufeff")
+    text = _first_line() if options.token == "-" else options.token
     if not text.strip():
         raise UsageError("no token was given", hint="pass the token that `freecloud invite` printed")
     return str(text.strip())[:TOKEN_CHARS_MAX]
 
 
 def _first_line() -> str:
-    line = sys.stdin.buffer.readline(TOKEN_CHARS_MAX)
-    if line.startswith(codecs.BOM_UTF16_LE):  # as PowerShell writes files; the line feed's second byte is unread
-        line = line.removesuffix(b"\n")
-    return text_of(line, "the token from stdin")
+    reads = (sys.stdin.buffer.readline(TOKEN_CHARS_MAX) for _ in range(2))  # a line feed has two bytes in UTF-16
+    return next(decode_lines(reads, "the token from stdin"), "")
 
 
 def _make_private_if_new(home: Path) -> None:

@@ -24,9 +24,9 @@ from cli.db.statements import (
     mistake_in,
     place_of,
 )
-from cli.db.text_input import stdin_lines
 from cli.options import client_of, verb, verbose, verbs
 from mesh.errors import FreecloudError, UnreachableError, UsageError
+from mesh.text_files import text_of
 
 if TYPE_CHECKING:
     from daemon.client import Client
@@ -88,7 +88,7 @@ def _configure_import(parser: argparse.ArgumentParser) -> None:
     add("file", metavar="FILE", help='CSV file, or "-" for stdin')
     add("--table", help="table to create or fill (default: the name of the file)")
     add("--delimiter", metavar="CHAR", help="character between values, or tab (default: detected)")
-    add("--encoding", metavar="NAME", help="encoding of the file (default: detected)")
+    add("--encoding", metavar="NAME", help="encoding of the file (default: UTF-8 or UTF-16)")
     add("--decimal", choices=(".", ","), metavar="CHAR", help="decimal separator: . or , (default: detected)")
     add("--dates", choices=("dmy", "mdy"), help="whether the day or the month comes first (default: detected)")
     add("--text", action="append", default=[], metavar="COLUMN", help="create this column as text (repeatable)")
@@ -103,7 +103,8 @@ def query(options: argparse.Namespace) -> int:
         raise UsageError("--csv cannot be used with --json")
     if options.escape_formulas and not options.csv:
         raise UsageError("--escape-formulas requires --csv")
-    given = "".join(stdin_lines()) if options.sql == "-" else options.sql.removeprefix("\ufeff")
+    content = sys.stdin.buffer.read() if options.sql == "-" else options.sql.encode(errors="surrogateescape")
+    given = text_of(content, "the SQL", "surrogateescape")
     check_text(given)
     text = translated(given, options.dialect)
     if options.csv:

@@ -20,7 +20,7 @@ from cli.db.dialects import takes_dialect, translated
 from cli.db.scripts import statements_in
 from cli.db.statements import add_extension_hint, carry_out, mistake_at, position_of
 from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
-from mesh.text_files import decode_text
+from mesh.text_files import text_of
 
 if TYPE_CHECKING:
     from cli.documents import MigrationStep
@@ -92,10 +92,7 @@ def steps_in(folder: Path) -> list[Step]:
 
 def _text_of(path: Path) -> str:
     """Read a migration. Its checksum covers this text, so it does not depend on the encoding or the line endings."""
-    try:
-        return decode_text(path.read_bytes()).replace("\r\n", "\n").replace("\r", "\n")
-    except ValueError as error:
-        raise UsageError(f"cannot read {path}", why=str(error)) from error
+    return text_of(path.read_bytes(), str(path)).replace("\r\n", "\n").replace("\r", "\n")
 
 
 def left_of(steps: list[Step], done: dict[str, str]) -> list[Step]:

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING
 from cli import output
 from cli.db.scripts import Statement, statements_in
 from cli.db.statements import mistake_at
-from cli.db.text_input import as_utf8
 from daemon.base.escaping import one_line
 from daemon.postgres.dump_extensions import EXTEND_SESSION_PATH, EXTEND_STORED_PATH, HIDDEN_SCHEMAS
 from daemon.sql.dump.definition_order import in_dependency_order
@@ -23,6 +22,7 @@ from daemon.sql.dump.other_engines import is_freecloud, with_sharding, without_s
 from daemon.sql.dump.row_batches import Batches, rows_in
 from daemon.sql.dump.syntax import NOT_COMPUTABLE, TABLE
 from mesh.errors import DamagedError, FreecloudError, UsageError
+from mesh.text_files import STRAY_BYTE, as_utf8, decode_lines, encoding_of
 
 if TYPE_CHECKING:
     from daemon.sql.sql_session import SqlSession
@@ -61,7 +61,7 @@ ELSEWHERE = "restore into an empty database: freecloud db query 'CREATE DATABASE
 
 def is_built_in_dump(start: bytes) -> bool:
     """Return whether a file that begins like this is a dump of the built-in engine, and not of pg_dump."""
-    text = start.replace(b"\0", b"").decode("latin-1")  # also reads the ASCII of UTF-16
+    text = start.decode(encoding_of(start), "replace")
     return SETTINGS.splitlines()[0] in text and "-- PostgreSQL database dump" not in text
 
 
@@ -208,7 +208,7 @@ class _Script:
     """Reads a dump file in which SQL statements alternate with COPY data."""
 
     def __init__(self, file: Iterable[bytes], session: SqlSession, is_managed: bool) -> None:
-        self._file = as_utf8(file, "the backup")
+        self._file = decode_lines(file, "the backup")
         self._session = session
         self._line = 0
         self._batches = Batches()
@@ -257,27 +257,20 @@ class _Script:
     def _lines(self) -> Iterator[str]:
         for line in self._file:
             self._line += 1
-            try:
-                text = line.decode()
-            except UnicodeDecodeError as error:
-                raise self._no_text() from error
-            if "\0" in text:
-                raise self._no_text()
-            yield text
-
-    def _no_text(self) -> DamagedError:
-        hint = f"{UNCHANGED}; if it is compressed, decompress it first"
-        return DamagedError("the backup is not UTF-8 text", why=f"see line {self._line}", hint=hint)
+            if "\0" in line or STRAY_BYTE.search(line):
+                hint = f"{UNCHANGED}; if it is compressed, decompress it first"
+                raise DamagedError("the backup is not UTF-8 text", why=f"see line {self._line}", hint=hint)
+            yield line
 
     def rows(self) -> Iterator[bytes]:
         """What follows a COPY, up to the line that ends it."""
-        block, end = bytearray(), NO_ROWS_MORE.encode()
+        block = bytearray()
         for line in self._file:
             self._line += 1
-            if line.rstrip(b"\r\n") == end:
+            if line.rstrip("\r\n") == NO_ROWS_MORE:
                 yield bytes(block)
                 return
-            block += line
+            block += line.encode(errors="surrogateescape")
             if len(block) >= BLOCK_BYTES:
                 yield bytes(block)
                 block.clear()

@@ -22,13 +22,13 @@ from cli.db.backup import OWNER, session_of
 from cli.db.result_table import ResultTable
 from cli.db.scripts import statements_in
 from cli.db.statements import TABLES, TABLES_IN_DETAIL, add_extension_hint, check_text, mistake_in
-from cli.db.text_input import stdin_lines
 from cli.options import home_of
 from daemon.base.escaping import one_line
 from daemon.sql.dump.other_engines import is_freecloud
 from daemon.sql.query_parts import READERS, ResultBatcher
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import FreecloudError, RefusedError, UsageError
+from mesh.text_files import decode_lines
 
 HISTORY_LINES = 2_000
 
@@ -85,7 +85,7 @@ class _Shell:
         self._session = session_of(options)
         self._is_built_in = not options.database or is_freecloud(self._session.rows)
         self._is_person = sys.stdin.isatty()
-        self._script = stdin_lines()
+        self._script = decode_lines(sys.stdin.buffer, "stdin")
         self._names: list[str] | None = None
         self._status = 0
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from cli.ssh import wheels
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
+from mesh.text_files import decode_text
 
 HOLD_MODULE = "daemon/cluster/level_hold.py"
 UNPACKED_BYTES_MAX = 1 << 30
@@ -60,7 +61,7 @@ def read_source(path: Path, scratch: Path) -> Source:
 
 def _pack(root: Path, scratch: Path) -> Path:
     """Pack the working tree directly, which needs no package index and leaves nothing in the clone."""
-    settings = tomllib.loads((root / "pyproject.toml").read_text("utf-8-sig"))
+    settings = tomllib.loads(decode_text((root / "pyproject.toml").read_bytes()))
     project = settings["project"]
     if project["name"] != wheels.PROJECT:
         raise ValueError(f"it is the project {project['name']}")

@@ -6,6 +6,7 @@ from pathlib import Path, PurePosixPath
 
 from mesh.dataclass import dataclass
 from mesh.errors import ManifestError, UsageError
+from mesh.text_files import decode_text
 from scheduler.manifest.manifest import STATIC
 from scheduler.manifest.manifest_fields import Section
 from scheduler.manifest.manifest_reader import KEYS, parse
@@ -84,11 +85,11 @@ def python_requirements(source: Path, install: str) -> dict[str, str]:
 
     folder = PurePosixPath(install).parent
     try:
-        project = read_project((source / install).read_text("utf-8-sig"), folder)
+        project = read_project(decode_text((source / install).read_bytes()), folder)
         lines = {"-r": [*project.requirements, *([f"./{folder}"] if project.is_package else [])]}
         for lock in (source / folder / "poetry.lock", source / folder / "uv.lock"):
             if lock.is_file():
-                lines["-c"] = list(locked_versions(lock.read_text("utf-8-sig")))
+                lines["-c"] = list(locked_versions(decode_text(lock.read_bytes())))
     except ValueError as error:
         raise UsageError(f"cannot read the dependencies of {install}", why=str(error)) from error
     return {option: "".join(f"{line}\n" for line in each) for option, each in lines.items()}

@@ -38,7 +38,7 @@ _TO_A_BRACKET = re.compile(r'(?:[^"\[{]++|"(?:[^"\\]++|\\.)*+"?)*+[\[{]', re.DOT
 
 
 def parse(content: bytes, schema: dict[str, Any], *, exact: bool = False) -> dict[str, Any]:
-    """The object in a whole body, which is UTF-8, or UTF-16 with a byte order mark; raises as `json_of` does."""
+    """Return the object in a whole body; raises as `json_of` does."""
     try:
         text = decode_text(content)
     except ValueError as error:

@@ -9,6 +9,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 
 from mesh.dataclass import dataclass
+from mesh.text_files import encoding_of
 from scheduler.builds.workspace import build_error, read_source_file
 from scheduler.manifest.manifest import BUN_LOCKS
 
@@ -96,7 +97,8 @@ def read_node_project(source: Path, install: str) -> NodeProject:
         manager, lock = "pnpm", ""
     elif lock:
         with (source / folder / lock).open("rb") as file:
-            locked = file.read(LOCK_BYTES_READ).decode("utf-8-sig", errors="replace")
+            start = file.read(LOCK_BYTES_READ)
+        locked = start.decode(encoding_of(start), "replace")
     elif re.search(r'": "(workspace|catalog):', json.dumps(package)):  # npm cannot install these
         manager = declared if declared in ("pnpm", "yarn") else "pnpm" if workspace else "npm"
     return NodeProject(folder, package, manager, lock, locked, f"{npmrc}\n{yarnrc}", workspace)

@@ -12,7 +12,7 @@ from pathlib import Path
 import trio
 
 from mesh.errors import FailedError
-from mesh.text_files import decode_text
+from mesh.text_files import encoding_of
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.disk_watch import DiskWatch
 from scheduler.agent.replica_files import default_environment, give_tree, link_poetry, link_python, node_for
@@ -96,10 +96,8 @@ def read_source_file(source: Path, name: str) -> str | None:
     if path.stat().st_size > SOURCE_FILE_BYTES_MAX:
         raise build_error(f"{name} is larger than {SOURCE_FILE_BYTES_MAX >> 20} MiB")
     content = path.read_bytes()
-    try:
-        return decode_text(content)
-    except ValueError:  # pip also honours a `# coding:` line, and each tool reports a file that it cannot read
-        return content.decode(errors="replace")
+    # pip also honours a `# coding:` line, and each tool reports a file that it cannot read.
+    return content.decode(encoding_of(content), "replace")
 
 
 @dataclass(slots=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import hashlib
 import json
 from collections.abc import Callable, Collection, Mapping
@@ -13,6 +12,7 @@ from typing import Any
 from urllib.parse import quote
 
 from mesh.errors import ConflictError, FailedError, MissingError, OutcomeUnknown, UsageError
+from mesh.text_files import as_utf8
 from scheduler.providers.adapter import Account, Site, StaticHost, Workspace
 from scheduler.providers.api import PATIENT, ProviderApi, segment
 from scheduler.providers.uploads import (
@@ -114,7 +114,7 @@ class Netlify(StaticHost):
         self.check_files(files)
         sources: dict[str, Path | bytes] = dict(files)
         if spa and "index.html" in files:
-            own_rules = read_content(sources.get(REDIRECTS, b"")).removeprefix(codecs.BOM_UTF8)
+            own_rules = b"".join(as_utf8([read_content(sources.get(REDIRECTS, b""))], REDIRECTS))
             sources[REDIRECTS] = own_rules + b"\n" + SPA_RULE
         uploads = [Upload.of(path, source) for path, source in sorted(sources.items())]
         digests = {f"/{upload.path}": upload.digest for upload in uploads}

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from datetime import datetime
 
 from mesh.dataclass import dataclass
+from mesh.text_files import decode_text
 from storage.s3.errors import S3Error, access_denied
 
 _NEED_NO_CONDITION = frozenset(("policy", "x-amz-signature", "signature", "awsaccesskeyid"))
@@ -64,7 +65,7 @@ class Policy:
 def parse_policy(encoded: str) -> Policy:
     """Read the `policy` field of a form. Raises S3Error if it is invalid."""
     try:
-        text = base64.b64decode("".join(encoded.split()), validate=True).decode("utf-8-sig")
+        text = decode_text(base64.b64decode("".join(encoded.split()), validate=True))
         document = json.loads(_STRING_OR_LAST_COMMA.sub(_as_json, text))
     except (ValueError, RecursionError):
         raise _invalid("it is not JSON in Base64") from None

@@ -336,12 +336,10 @@ def test_the_import_route_takes_options_reports_notes_and_has_a_limit(mesh):
     def load(query, content):
         return client.send_file("POST", f"/v1/db/import?{query}", io.BytesIO(content))
 
-    query = "name=a.csv&table=prices&header_line=0&delimiter=tab&text=column_1&text=column_2&decimal=,"
+    query = "name=a.csv&table=prices&header_line=0&delimiter=tab&text=column_1&text=column_2&decimal=,&encoding=cp1252"
     imported = load(query, "1\t2\t1,234\tcafé\n".encode("cp1252"))
     assert [column["type"] for column in imported["columns"]] == ["text", "text", "numeric", "text"]
-    assert [note.split(";")[0] for note in imported["notes"]] == [
-        "warning: a.csv is not UTF-8, so it is read as Windows-1252"
-    ]
+    assert load("name=a.csv&table=short", b"a,b\nx,y\nx\n")["notes"][0].startswith("warning: ")
     with pytest.raises(FreecloudError, match="is not a CSV file"):
         load("name=a.xlsx&table=prices", b"PK\x03\x04")
     with pytest.raises(FreecloudError, match="larger than 100 MiB"):

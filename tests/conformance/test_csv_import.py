@@ -46,7 +46,7 @@ def test_the_same_table_comes_from_every_spelling(database, load):
         "\ufeff" + PLAIN,
         PLAIN.encode("utf-16"),
         PLAIN.encode("utf-16-le"),
-        GERMAN.encode("cp1252"),
+        GERMAN,
         "sep=;\r\n" + GERMAN.replace("01234", '="01234"'),
         GERMAN.replace(";", "\t").replace("\r\n", "\r"),
         "Guests of 2024;;;;\r\nPrinted;31.12.2024;;;\r\n;;;;\r\n" + GERMAN.replace("\r\n", ";;\r\n;;;;\r\n"),
@@ -83,6 +83,8 @@ def test_what_is_ambiguous_or_broken_is_named_and_changes_nothing(database, load
         ("a,b\nx,y\nx,y\nx,y,z\n", "line 4"),
         ('a,b\nx,"y\nx,y\n', "line 2"),
         (b"PK\x03\x04", "workbook"),
+        (GERMAN.encode("cp1252"), "--encoding windows-1252"),
+        (b"a,b\n" + b"x,y\n" * 50_000 + b"x,caf\xe9\n", "--encoding windows-1252"),
         ("\n\n", "is empty"),
     ]:
         status, _, said = load(content)
@@ -91,6 +93,11 @@ def test_what_is_ambiguous_or_broken_is_named_and_changes_nothing(database, load
     assert not list(database.rows("SELECT 1 FROM pg_tables WHERE schemaname = 'public'"))
     assert load("a;b\n01/02/2024;1,234\n", "--dates", "dmy", "--decimal", ",")[0] == 0
     assert list(database.rows("SELECT * FROM my_guests")) == [("2024-02-01", "1.234")]
+
+
+def test_a_file_in_another_encoding_is_read_when_that_is_named(database, load):
+    assert load(GERMAN.encode("cp1252"), "--encoding", "windows-1252")[0] == 0
+    assert list(database.rows("SELECT * FROM my_guests")) == ROWS
 
 
 def test_an_existing_table_is_filled_by_column_name_or_not_at_all(database, load):

@@ -58,7 +58,7 @@ def parse(raw: bytes) -> None:
     warnings: list[str] = []
     with tempfile.NamedTemporaryFile(buffering=0) as file, suppress(UsageError):
         file.write(raw[1:])
-        sheet = Sheet(Path(file.name), "a.csv", warnings.append, encoding=None, delimiter=None, header_line=header_line)
+        sheet = Sheet(Path(file.name), "a.csv", encoding=None, delimiter=None, header_line=header_line)
         names = unique_names(sheet.header)
         assert len({name for name in names if 0 < len(name.encode()) <= NAME_BYTES_MAX}) == len(sheet.header)
         columns = [Column(name, known_type, None, None) for name in names]

@@ -21,7 +21,7 @@ def run(options: argparse.Namespace) -> int:
     table, progress = table_of(chosen), output.Progress()
     delimiter_of(chosen)  # a wrong flag is reported before stdin is read
     with _file_of(options.file) as path, closing(session_of(options)) as session:
-        sheet = open_sheet(path, chosen, output.warn)
+        sheet = open_sheet(path, chosen)
         try:
             imported = import_sheet(sheet, session, table, chosen, progress, output)
         finally:

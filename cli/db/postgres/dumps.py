@@ -8,13 +8,13 @@ from itertools import chain
 from typing import IO, TYPE_CHECKING
 
 from cli import output
-from cli.db.text_input import as_utf8
 from daemon.backup.archiving.archive import IteratorReader
 from daemon.backup.archiving.postgres_api import download
 from daemon.client import Client
 from daemon.postgres.dump_locale import DEFAULT, dump_locale, locale_warnings
 from daemon.postgres.dump_script import CUSTOM, Splitter, Statement
 from mesh.errors import RefusedError, UsageError
+from mesh.text_files import as_utf8
 
 if TYPE_CHECKING:
     from daemon.sql.sql_session import SqlSession

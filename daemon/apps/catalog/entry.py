@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from daemon.apps.catalog.questions import Question, read_questions
 from mesh.dataclass import dataclass
 from mesh.errors import ManifestError, UsageError
+from mesh.text_files import decode_text
 from scheduler.manifest.flat_yaml import flatten, unflatten
 from scheduler.manifest.manifest import APP_NAME, Installed, Manifest
 from scheduler.manifest.manifest_fields import Section, choice_of, items_of, text_of
@@ -136,9 +137,9 @@ def _text(read: Read, file: str) -> str:
     if len(content) > TEXT_BYTES_MAX:
         raise UsageError(f"{file} is larger than {TEXT_BYTES_MAX >> 10} KiB", code="catalog.entry")
     try:
-        return content.decode("utf-16" if content.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig")
-    except UnicodeDecodeError as error:
-        raise UsageError(f"{file} is not UTF-8 text", hint="save it as UTF-8", code="catalog.entry") from error
+        return decode_text(content)
+    except ValueError as error:
+        raise UsageError(f"cannot read {file}", why=str(error), code="catalog.entry") from error
 
 
 @contextmanager

@@ -32,6 +32,7 @@ from daemon.backup.archiving.marked import MarkedSource
 from daemon.backup.archiving.restic import DESTINATION_FULL, Restic
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, DamagedError, FailedError, FreecloudError, RefusedError
+from mesh.text_files import encoding_of
 from scheduler.volumes.tools.worker.restic import parse
 
 FOLDER, SALT = "freecloud-restic", "freecloud-restic.json"
@@ -327,7 +328,8 @@ def _restic(program: Path, place: Directory, key: ArchiveKey) -> Restic:
 
 def _read(location: Location) -> dict[str, Any]:
     with location.open() as source:
-        found = parse(source.read(FILE_BYTES_MAX).decode("utf-8-sig", errors="replace"))
+        content = source.read(FILE_BYTES_MAX)
+    found = parse(content.decode(encoding_of(content), "replace"))
     if not _KEY.fullmatch(str(found.get("key"))):
         raise encryption.damaged(f"{location.name} has been altered")
     return found

@@ -37,7 +37,7 @@ def run(job: dict[str, Any]) -> dict[str, Any]:
         child_job.send(ready=True)
         _receive(file)
         try:
-            table, sheet = table_of(options), open_sheet(Path(f"/proc/self/fd/{file.fileno()}"), options, reporter.warn)
+            table, sheet = table_of(options), open_sheet(Path(f"/proc/self/fd/{file.fileno()}"), options)
             with closing(
                 SqlSession(Path(job["socket"]), given["role"] or OWNER, given["database"] or OWNER)
             ) as session:

@@ -59,9 +59,9 @@ class NoProgress:
         pass
 
 
-def open_sheet(path: Path, options: ImportOptions, warn: Warn) -> Sheet:
+def open_sheet(path: Path, options: ImportOptions) -> Sheet:
     delimiter, encoding = delimiter_of(options), _encoding_of(options)
-    return Sheet(path, options.file, warn, encoding=encoding, delimiter=delimiter, header_line=options.header_line)
+    return Sheet(path, options.file, encoding=encoding, delimiter=delimiter, header_line=options.header_line)
 
 
 def import_sheet(

@@ -1,34 +1,26 @@
-"""Finds the encoding, the delimiter and the header of a CSV file, and reads its rows."""
+"""Finds the delimiter and the header of a CSV file, and reads its rows."""
 
 from __future__ import annotations
 
-import codecs
 import csv
 import re
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
-from daemon.base.reporting import Warn
 from daemon.sql.importing.values import is_number_or_date
 from mesh.errors import UsageError
+from mesh.text_files import encoding_of
 
 DELIMITERS = "\t;,|"
 SAMPLE_ROWS = 200
 CELL_CHARS_MAX = 16 * 1024 * 1024
-BLOCK_BYTES = 1024 * 1024
 
-MARKS = {
-    codecs.BOM_UTF32_LE: "utf-32",
-    codecs.BOM_UTF32_BE: "utf-32",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-    codecs.BOM_UTF8: "utf-8-sig",
-}
 NOT_TEXT = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")
 """The first bytes of .xlsx and .ods, of .xls, and of gzip."""
+
+OTHER_ENCODING = "save it as UTF-8, or name its encoding, as in --encoding windows-1252"
 
 DECLARED_DELIMITER = re.compile(r'"?sep=(.)"?[\r\n]+')
 AS_TEXT = re.compile(r'="([^"]*)"')
@@ -50,10 +42,10 @@ class Sheet:
     """
 
     def __init__(
-        self, path: Path, name: str, warn: Warn, *, encoding: str | None, delimiter: str | None, header_line: int | None
+        self, path: Path, name: str, *, encoding: str | None, delimiter: str | None, header_line: int | None
     ) -> None:
         self._path, self.name = path, name
-        self._encoding = encoding or self._find_encoding(warn)
+        self._encoding = encoding or self._find_encoding()
         self._skips_spaces = False
         csv.field_size_limit(CELL_CHARS_MAX)
         declared = DECLARED_DELIMITER.fullmatch(next(self._lines(), ""))
@@ -89,26 +81,13 @@ class Sheet:
                 del cells[width:]
             yield line, cells
 
-    def _find_encoding(self, warn: Warn) -> str:
+    def _find_encoding(self) -> str:
         with self._path.open("rb") as file:
-            start = file.read(1024)
-            if start.startswith(NOT_TEXT):
-                why = "it is a workbook or a compressed file"
-                raise UsageError(f"{self.name} is not a CSV file", why=why, hint="save or unpack it as CSV")
-            if marked := [encoding for mark, encoding in MARKS.items() if start.startswith(mark)]:
-                return marked[0]
-            for encoding, high_bytes in (("utf-16-le", start[1::2]), ("utf-16-be", start[::2])):
-                if high_bytes.count(0) * 2 > len(high_bytes):
-                    return encoding
-            file.seek(0)
-            decoder = codecs.getincrementaldecoder("utf-8")()
-            with suppress(UnicodeDecodeError):
-                while block := file.read(BLOCK_BYTES):
-                    decoder.decode(block)
-                decoder.decode(b"", final=True)
-                return "utf-8"
-        warn(f"{self.name} is not UTF-8, so it is read as Windows-1252; if letters look wrong, use --encoding")
-        return "cp1252"
+            start = file.read(4)
+        if start.startswith(NOT_TEXT):
+            why = "it is a workbook or a compressed file"
+            raise UsageError(f"{self.name} is not a CSV file", why=why, hint="save or unpack it as CSV")
+        return encoding_of(start)
 
     def _lines(self) -> Iterator[str]:
         with self._path.open(encoding=self._encoding, newline="") as file:
@@ -116,11 +95,11 @@ class Sheet:
                 for number, line in enumerate(iter(lambda: file.readline(2 * CELL_CHARS_MAX), ""), 1):
                     if "\0" in line or len(line) == 2 * CELL_CHARS_MAX:
                         why = f"line {number} has a NUL character or is too long"
-                        raise UsageError(f"{self.name} is not a CSV file", why=why)
+                        raise UsageError(f"{self.name} is not a CSV file", why=why, hint=OTHER_ENCODING)
                     yield (line.lstrip("\ufeff") if number == 1 else line).removesuffix("\x1a")
             except UnicodeError as error:
-                what = f"{self.name} is not valid {self._encoding}"
-                raise UsageError(what, hint="save it as UTF-8, or name its encoding with --encoding") from error
+                what = f"{self.name} is not valid {self._encoding.removesuffix('-sig').upper()}"
+                raise UsageError(what, hint=OTHER_ENCODING) from error
 
     def _rows(self, delimiter: str, *, is_strict: bool = True) -> Iterator[Row]:
         lines = islice(self._lines(), self._first_line - 1, None)

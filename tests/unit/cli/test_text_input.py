@@ -1,41 +1,21 @@
-"""SQL and CSV are read as editors save them, and CSV can be made safe for spreadsheets."""
+"""Migrations are read as editors save them, and CSV can be made safe for spreadsheets."""
 
 from __future__ import annotations
 
 import hashlib
-import io
 from pathlib import Path
 
 import pytest
 
 from cli.db.formulas import escape_formulas
 from cli.db.migrate import steps_in
-from cli.db.text_input import as_utf8
 from cli.main import run
 from mesh.errors import UsageError
 
-TEXT = "SELECT '上\u0a0a😀';\r\n\nSELECT 2"
-"""In UTF-16, two of these characters contain the byte of a line feed."""
-
-MARKED = ["utf-8", "utf-16-le", "utf-16-be"]
-
-
-@pytest.mark.parametrize("encoding", MARKED)
-def test_lines_are_the_same_in_every_encoding(encoding: str) -> None:
-    content = io.BytesIO(f"\ufeff{TEXT}".encode(encoding))
-    assert list(as_utf8(content, "a.sql")) == list(io.BytesIO(TEXT.encode()))
-
-
-@pytest.mark.parametrize("content", [TEXT.encode("utf-16")[:-1], TEXT.encode("utf-32")])
-def test_an_unreadable_encoding_is_named(content: bytes) -> None:
-    with pytest.raises(UsageError, match=r"cannot read a\.sql.*UTF-(16|32)"):
-        list(as_utf8(io.BytesIO(content), "a.sql"))
-
 
 @pytest.mark.parametrize("ending", ["\n", "\r\n", "\r"])
-@pytest.mark.parametrize("encoding", MARKED)
-def test_a_migration_keeps_its_checksum_however_it_is_saved(encoding: str, ending: str, tmp_path: Path) -> None:
-    (tmp_path / "1.sql").write_bytes(f"\ufeffSELECT 'é';{ending}".encode(encoding))
+def test_a_migration_keeps_its_checksum_however_it_is_saved(ending: str, tmp_path: Path) -> None:
+    (tmp_path / "1.sql").write_bytes(f"\ufeffSELECT 'é';{ending}".encode())
     assert steps_in(tmp_path)[0].checksum == hashlib.sha256("SELECT 'é';\n".encode()).hexdigest()
 
 

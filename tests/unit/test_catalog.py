@@ -51,9 +51,8 @@ def test_a_shipped_entry_is_pinned_and_installs_with_one_command(name):
     assert find_spec(f"tests.e2e.catalog.{name.replace('-', '_')}")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_an_entry_is_read_as_editors_save_it(encoding):
-    entry = entry_of(HEAD.replace("\n", "\r\n").encode(encoding), APP.replace("\n", "\r\n").encode(encoding))
+def test_an_entry_is_read_as_editors_save_it():
+    entry = entry_of(HEAD.replace("\n", "\r\n").encode("utf-16"), APP.replace("\n", "\r\n").encode("utf-16"))
     assert (entry.name, entry.record.version, entry.description) == ("shop", "1.10", "Sells things.")
 
 

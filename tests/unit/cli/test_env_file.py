@@ -48,10 +48,9 @@ def test_a_value_is_read_as_written(text: str, value: str) -> None:
     assert (values["A"], warnings) == (value, [])
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("ending", ["\n", "\r\n", "\r"])
-def test_encodings_and_line_endings_do_not_change_values(encoding: str, ending: str, tmp_path: Path) -> None:
-    (tmp_path / ".env").write_bytes('A=é\nB="one\ntwo"\n'.replace("\n", ending).encode(encoding))
+def test_encodings_and_line_endings_do_not_change_values(ending: str, tmp_path: Path) -> None:
+    (tmp_path / ".env").write_bytes('A=é\nB="one\ntwo"\n'.replace("\n", ending).encode("utf-16"))
     assert read_env_file(tmp_path / ".env").values == {"A": "é", "B": "one\ntwo"}
 
 

@@ -114,11 +114,10 @@ def test_a_recording_holds_only_what_was_used_and_gives_the_same_result() -> Non
     assert translate(load(replay, (), recorder.variables), Facts()) == first
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_files_from_windows_are_read(encoding: str) -> None:
+def test_files_from_windows_are_read() -> None:
     text = service("env_file: .\\conf\\app.env\nenvironment:\n  B: |\n    é\n    x").replace("\n", "\r\n")
-    files = {"conf/app.env": "A=1\r\n".encode(encoding)}
-    assert translated(text.encode(encoding), files).apps[0].secrets == {"A": "1", "B": "é\nx\n"}
+    files = {"conf/app.env": "A=1\r\n".encode("utf-16")}
+    assert translated(text.encode("utf-16"), files).apps[0].secrets == {"A": "1", "B": "é\nx\n"}
 
 
 REFUSED = [

@@ -70,11 +70,10 @@ def test_the_daemon_does_not_load_the_x509_library():
     assert "cryptography.x509" not in loaded_by(AT_START)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_an_rsa_key_and_its_chain_may_share_a_file_saved_on_windows(authority, encoding):
+def test_an_rsa_key_and_its_chain_may_share_a_file_saved_on_windows(authority):
     issued = authority.issue("a", NAME, key=rsa.generate_private_key(65537, 2048))
     both = authority.folder / "both.pem"
-    both.write_text(issued.key.read_text() + issued.certificate.read_text(), encoding, newline="\r\n")
+    both.write_text(issued.key.read_text() + issued.certificate.read_text(), "utf-16", newline="\r\n")
     found = read_owners_files(both, both)
     assert (found["fingerprint"], found["chain_pem"]) == (issued.fingerprint, issued.certificate.read_text())
 

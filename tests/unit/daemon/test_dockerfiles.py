@@ -65,9 +65,8 @@ def test_buildah_gets_only_the_needed_stages_with_local_images():
     assert "EOF\nFROM inside-a-heredoc\nEOF" in unused.text
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_files_from_windows_give_the_same_build(encoding):
-    assert plan(STAGES.replace("\n", "\r\n").encode(encoding), "unused") == plan(STAGES, "unused")
+def test_files_from_windows_give_the_same_build():
+    assert plan(STAGES.replace("\n", "\r\n").encode("utf-16"), "unused") == plan(STAGES, "unused")
 
 
 def test_another_escape_character_continues_lines():

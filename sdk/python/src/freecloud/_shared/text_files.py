@@ -3,12 +3,27 @@
 
 from __future__ import annotations
 
-import codecs
+import json
 from pathlib import Path
 
 from freecloud.errors import UsageError
 
 _ADVICE = "save the file as UTF-8"
+
+
+def encoding_of(start: bytes) -> str:
+    """Name the Unicode encoding of a text from its first four bytes. The codec drops a byte order mark."""
+    return json.detect_encoding(start)
+
+
+def _codec(start: bytes, errors: str) -> tuple[str, str]:
+    """Return the encoding and its error handler. Raise ValueError if the encoding would be a guess."""
+    encoding = encoding_of(start)
+    if encoding == "utf-32":
+        raise ValueError(f"UTF-32 is not supported; {_ADVICE}")
+    if encoding.endswith(("-le", "-be")):  # one in 128 files of random bytes starts like this
+        raise ValueError(f"the content is binary, or UTF-16 without a byte order mark; {_ADVICE}")
+    return encoding, "strict" if encoding == "utf-16" else errors
 
 
 def decode_text(content: bytes, errors: str = "strict") -> str:
@@ -17,19 +32,12 @@ def decode_text(content: bytes, errors: str = "strict") -> str:
     Raises:
         ValueError: The content is in another encoding. The message never quotes the content, which may be secret.
     """
-    if content.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
-        raise ValueError(f"UTF-32 is not supported; {_ADVICE}")
-    utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    encoding = "UTF-16" if utf16 else "UTF-8"
-    if not utf16:
-        content = content.removeprefix(codecs.BOM_UTF8)
-        if b"\0" in content[:2]:  # an ASCII character in UTF-16, which would pass for valid UTF-8
-            raise ValueError(f"the content is binary, or UTF-16 without a byte order mark; {_ADVICE}")
+    encoding, errors = _codec(content, errors)
     try:
-        return content.decode(encoding, "strict" if utf16 else errors)
+        return content.decode(encoding, errors)
     except UnicodeDecodeError as error:
-        line = content[: error.start].decode(encoding, "replace").count("\n") + 1
-        raise ValueError(f"line {line} is not valid {encoding}; {_ADVICE}") from None
+        line = error.object[: error.start].decode(encoding, "replace").count("\n") + 1
+        raise ValueError(f"line {line} is not valid {encoding.removesuffix('-sig').upper()}; {_ADVICE}") from None
 
 
 def text_of(content: bytes, name: str, errors: str = "strict") -> str:

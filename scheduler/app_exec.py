@@ -32,8 +32,6 @@ from scheduler.runtimes.runtime import RENEW_EVERY_S, Run
 
 EXEC_S_MAX = 3600.0
 EXECS_MAX = 16
-OPTIONS_LEVEL = 30
-"""The feature level from which a node can run a command as another user, and copy files."""
 
 ARGUMENTS_MAX, ARGUMENTS_BYTES_MAX = 256, 32 * 1024
 LOOK_EVERY_S = 0.1

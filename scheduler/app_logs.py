@@ -56,7 +56,7 @@ QUEUE_PIECES_MAX = 4
 """Waiting here for the reader, from all nodes; the others wait where they are."""
 
 END_OF_TAIL = LogLines("", (), False)
-"""Sent to a follower between the existing lines and the new ones. Nodes below feature level 14 do not send it."""
+"""Sent to a follower between the existing lines and the new ones."""
 
 APP_LOGS = Method(
     "app.logs", LogsRequest, LogLines, RUNTIME, Role.TRUSTED, Priority.BULK, CallType.STREAM, allow_untrusted=True

@@ -24,25 +24,20 @@ from consensus.ledger.records import App, Assignment, Release, ReleaseState
 from consensus.proposals.refusal_texts import error_of
 from gossip.members import MemberState
 from gossip.view import MemberView
-from mesh.added_fields import at_level
 from mesh.dataclass import dataclass
-from mesh.errors import ConflictError, MissingError, RefusedError, UnavailableError, UpgradeNeeded, UsageError
+from mesh.errors import ConflictError, MissingError, RefusedError, UnavailableError, UsageError
 from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
 from scheduler.bundles.retention import COPIES, needed_bundles, source_shortage
 from scheduler.bundles.transfer import BundleExchange
 from scheduler.ingress.guarded_apps import settings_after_rollback
 from scheduler.manifest.app_secrets import with_pending_secrets
-from scheduler.manifest.folder_spec import FOLDERS_LEVEL, any_writable
+from scheduler.manifest.folder_spec import any_writable
 from scheduler.manifest.manifest import (
-    APPS_LEVEL,
-    SETTINGS_LEVEL,
     Installed,
     Manifest,
     decode_manifest,
     encode_manifest,
-    fit_to_level,
-    require_settings_level,
 )
 from scheduler.manifest.published import published
 from scheduler.planning.cluster_view import look
@@ -189,12 +184,8 @@ class Scheduler:
         name = parse_manifest(manifest_text).name
         if deadline is not None:
             await self._ledger.read_barrier(deadline=deadline)
-        if self._level() >= SETTINGS_LEVEL:
-            kept = settings_after_rollback(self._ledger.state, name, is_deploy=True)
-            return self._pinned(draft_deploy(manifest_text, self._current(name), unedited, kept=kept))
-        draft = draft_deploy(manifest_text, self._current(name))
-        notice = "edited settings last only until the next deploy, because some nodes are not upgraded yet"
-        return draft if unedited in (None, manifest_text) else replace(draft, notices=(notice,))
+        kept = settings_after_rollback(self._ledger.state, name, is_deploy=True)
+        return self._pinned(draft_deploy(manifest_text, self._current(name), unedited, kept=kept))
 
     async def draft_installed(
         self, manifest_text: str, installed: Installed, values: Mapping[str, str], *, deadline: float
@@ -216,7 +207,6 @@ class Scheduler:
         await self._ledger.read_barrier(deadline=deadline)
         if (base := self._current(app)) is None:
             raise _no_app(app)
-        require_settings_level("apps set" if values else "apps unset", self._level())
         kept = settings_after_rollback(self._ledger.state, app, is_deploy=False)
         return self._pinned(draft_change(base, values, unset, remove, kept=kept))
 
@@ -231,13 +221,12 @@ class Scheduler:
     def _pinned(self, draft: Draft) -> Draft:
         """Tie a release with `folders` to the node that shares them, and one like a DNS server to its address."""
         manifest, state = draft.manifest, self._ledger.state
-        if needs_fixed_node(manifest) and self._level() >= FOLDERS_LEVEL:
+        if needs_fixed_node(manifest):
             return self._at_fixed_node(draft)
         if not manifest.folders and not manifest.node:
             return draft
         from scheduler.shares.choice import node_for
 
-        fit_to_level(manifest, self._level())
         before = None if draft.base is None else decode_manifest(draft.base.manifest)
         record = state.volumes.apps.get(manifest.volume_app)
         home, me = state.members[record.node].name if record else "", state.members[self._me].name
@@ -281,7 +270,6 @@ class Scheduler:
         """Stop an app, or start it again. Return false if it was in that state already."""
         await self._ledger.read_barrier(deadline=deadline)
         self._app(app)
-        require_settings_level("apps stop" if stop else "apps start", self._level())
         committed = await self._ledger.propose(for_runs(SwitchApp(app, stop)), deadline=deadline)
         await self._ledger.wait_index(committed.index, deadline=deadline)
         return bool(committed.detail)
@@ -373,16 +361,9 @@ class Scheduler:
         Raises:
             MissingError: No such app.
             RefusedError: No release of the app may run yet.
-            UpgradeNeeded: Some node cannot restart apps yet.
         """
         await self._ledger.read_barrier(deadline=deadline)
         known = self._app(app)
-        if self._level() < APPS_LEVEL:
-            raise UpgradeNeeded(
-                "`apps restart` needs a newer version on every trusted node",
-                why=f"the mesh is at feature level {self._level()}, and this needs {APPS_LEVEL}",
-                hint="upgrade the remaining nodes",
-            )
         if self._ledger.state.runs.is_stopped(app):
             hint = f"run `freecloud apps start {app}`"
             raise RefusedError(f"cannot restart {app}", why="it is stopped", hint=hint, code="app.stopped")
@@ -427,7 +408,6 @@ class Scheduler:
     async def plan_manifest(self, manifest: Manifest) -> Forecast:
         manifest = with_pending_secrets(manifest, self._ledger.state.secrets)
         self.check(manifest)
-        manifest = at_level(manifest, self._level())
         return forecast_deploy(await self.view_for(manifest), manifest)
 
     async def view_for(self, manifest: Manifest) -> ClusterView:
@@ -516,11 +496,11 @@ class Scheduler:
             if app is not None:
                 origin = replace(manifest.origin, replaces=app.current, replicas_before=app.replicas)
                 manifest = replace(manifest, origin=origin)
-            encoded = encode_manifest(fit_to_level(manifest, self._level()))
+            encoded = encode_manifest(manifest)
             release = Release(name, number, bundle, size, encoded, draft.written, self._now_ms(), holders)
             replicas = replicas_at_first(app, manifest, before)
             entry: Entry = PutRelease(release, replicas)
-            if base is not None and self._level() >= SETTINGS_LEVEL:
+            if base is not None:
                 entry = for_runs(ReplaceRelease(release, replicas, base.number, base.created_ms))
             try:
                 committed = await self._ledger.propose(
@@ -535,10 +515,6 @@ class Scheduler:
                 return number, scale_notice(app, manifest, before)
         raise AssertionError("every attempt returns or raises")
 
-    def _level(self) -> int:
-        mesh = self._ledger.state.mesh
-        return 0 if mesh is None else mesh.feature_level
-
     def _check_not_moving(self, manifest: Manifest) -> None:
         """Also refuse an app that would begin to share a database during its move, which the ledger cannot see."""
         moves = self._ledger.state.moves
@@ -546,8 +522,7 @@ class Scheduler:
             raise error_of(replace(held, what=f"cannot change {manifest.name}"))
 
     def check(self, manifest: Manifest) -> None:
-        """Refuse a manifest that needs a feature level, a database, a port or a secret that it cannot have."""
-        fit_to_level(manifest, self._level())
+        """Refuse a manifest that needs a database, a port or a secret that it cannot have."""
         self._check_not_moving(manifest)
         check_direct(self._ledger.state, manifest)
         check_shared_database(self._ledger.state, manifest)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from mesh.errors import FreecloudError, ProtocolError, rebuild
 from mesh.names import NodeId
 from scheduler.manifest.manifest import decode_manifest
-from scheduler.planning.trust import may_run, takes_orders
+from scheduler.planning.trust import may_run
 from scheduler.runtimes.logs import STREAMS, escape_controls
 from scheduler.runtimes.messages import LogLine, LogLines, LogsRequest
 
@@ -33,8 +33,6 @@ def may_have_logs(state: LedgerState, node_id: NodeId, app: str) -> bool:
     member = state.members[node_id]
     if member.trusted:
         return True
-    if not takes_orders(member, state.mesh.feature_level if state.mesh else 0):
-        return False
     manifests = (decode_manifest(release.manifest) for (name, _), release in state.releases.items() if name == app)
     return any(may_run(manifest, member, node_id in state.hosted) for manifest in manifests)
 

@@ -13,7 +13,6 @@ from daemon.apps.git.preparing import Prepared, prepare
 from daemon.apps.git.source import GitSource, parse_remote
 from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.level_check import require_level
 from daemon.deploys.apps import Deployment, deploy, deploy_in_order, described_commit, first_draft, with_main_app
 from daemon.deploys.caller import Caller, for_app, require_own_app
 from daemon.deploys.components import AppComponents
@@ -27,7 +26,7 @@ from daemon.web.auth import Principal
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, RefusedError, UsageError
 from mesh.job import Jobs
-from scheduler.manifest.manifest import GIT_LEVEL, Origin
+from scheduler.manifest.manifest import Origin
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +44,7 @@ class GitDeployment:
 
 async def accept_repository(services: AppComponents, caller: Caller, request: GitDeployment) -> Work[DeployLine]:
     """Check what can be checked without the repository, and return the work that fetches and deploys it."""
-    await require_git(services)
+    await services.ledger.read_barrier(deadline=change_deadline(services))
     if caller.principal.app:
         _check_own_repository(services, caller.principal, request)
     order = DeployOrder(services)
@@ -138,11 +137,6 @@ async def _follow(
         return following.with_attempt(made, Attempt(commit, state, wall_ms(), release, release))
 
     await put_follow(services, app, make)
-
-
-async def require_git(services: AppComponents) -> None:
-    await services.ledger.read_barrier(deadline=change_deadline(services))
-    require_level(services.ledger.state, GIT_LEVEL, "deploys from Git need a newer version on every trusted node")
 
 
 class BranchDeployer:

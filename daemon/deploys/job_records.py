@@ -27,8 +27,6 @@ from mesh.names import NodeId
 logger = logging.getLogger(__name__)
 
 PREFIX = "deploy:"
-LEVEL = 30
-"""The backups of an older node would warn about a kind of secret that it does not know."""
 
 WRITE_S = 5.0
 PAUSE_S = 1.0
@@ -54,9 +52,6 @@ class JobRecords:
     async def recorded(self, subject: str) -> AsyncIterator[None]:
         """Keep a record during the block. It stays if the block is cancelled, as when the node stops."""
         core, name = self._core, f"{self._own_prefix}{next(self._numbers)}"
-        if (mesh := core.ledger.state.mesh) is None or mesh.feature_level < LEVEL:
-            yield
-            return
         self._running.add(name)
         try:
             await change_secret(core.ledger, core.keys, name, lambda _: subject.encode(), deadline=deadline_in(WRITE_S))

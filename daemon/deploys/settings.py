@@ -14,13 +14,12 @@ from daemon.deploys.jobs import Work
 from daemon.deploys.steps.checks import check_draft, require_mounts, volume_notices
 from daemon.deploys.steps.releases import DEPLOY_ENTRY_TIMEOUT_S, create_release
 from daemon.deploys.steps.rollouts import pending_warnings
-from daemon.deploys.steps.secrets import app_secrets_of, check_supported, secret_conflicts, why_unusable
+from daemon.deploys.steps.secrets import app_secrets_of, check_may_have_secrets, secret_conflicts, why_unusable
 from daemon.deploys.views.settings import change_documents
 from daemon.documents.apps import DeployLine, SettingChange, SettingsPlan
 from daemon.web.answers import Emit
 from mesh.dataclass import dataclass
-from mesh.errors import ConflictError, FreecloudError, MissingError, OutcomeUnknown, UpgradeNeeded, UsageError
-from scheduler.manifest.container_spec import CONTAINERS_LEVEL
+from mesh.errors import ConflictError, FreecloudError, MissingError, OutcomeUnknown, UsageError
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.manifest.settings import VARIABLE
 
@@ -119,13 +118,9 @@ def _secret_change(name: str, action: Literal["added", "changed", "removed"]) ->
 async def _first_draft(services: AppComponents, caller: Caller, request: SettingsChange) -> Draft:
     draft = await _draft(services, caller, request)
     require_mounts(services, draft)
-    name, mesh = draft.manifest.name, services.ledger.state.mesh
+    name = draft.manifest.name
     if request.secrets:
-        check_supported(services, name, draft.manifest, pending=True)
-    if request.remove_secrets and mesh is not None and mesh.feature_level < CONTAINERS_LEVEL:
-        why = f"the mesh is at feature level {mesh.feature_level}, and this needs {CONTAINERS_LEVEL}"
-        hint = f"upgrade the remaining nodes, or run `freecloud secrets rm NAME --app {name}`"
-        raise UpgradeNeeded("cannot remove a secret with a release", why=why, hint=hint)
+        check_may_have_secrets(name, draft.manifest)
     store = app_secrets_of(services)
     known = {*store.read(name), *store.pending(name)}  # a removal that is pending can be asked for again
     if missing := [each for each in request.remove_secrets if each not in known]:

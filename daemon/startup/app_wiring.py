@@ -101,7 +101,6 @@ from scheduler.ingress.tunnel_forwarding import register_detour, way_round
 from scheduler.ingress.tunnel_handler import register_landing
 from scheduler.ingress.upstreams import MeshUpstreams
 from scheduler.leader import SchedulerLeader
-from scheduler.manifest.manifest import SERVICES_LEVEL
 from scheduler.runtimes.memory_guard import guard_memory
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
@@ -232,8 +231,8 @@ class AppServices:
         return HttpRefused("this node is not ready", status=503, why=why, code="not-ready")
 
     def ingress_notices(self) -> list[str]:
-        mesh, record = self._mesh, self._mesh.ledger.state.mesh
-        notices = gateway_notices(mesh.config, mesh.listeners.addresses, record.feature_level if record else None)
+        mesh = self._mesh
+        notices = gateway_notices(mesh.config, mesh.listeners.addresses)
         if exposure := unchosen_exposure(self._core):
             notices.append(f"warning: {exposure['warning']}")
         return [*notices, *setting_notices(mesh.config)]
@@ -387,7 +386,7 @@ class AppServices:
         )
         register_landing(mesh.server, self._local)
         register_detour(mesh.server, mesh.peers, self._local)
-        tunnels = ServiceTunnels(self._me, mesh.peers, self._runner.local_port, forwarding, self._has_services)
+        tunnels = ServiceTunnels(self._me, mesh.peers, self._runner.local_port, forwarding, self._is_trusted)
         tunnels.register(mesh.server)
         self._connector = ServiceConnector(self._ingress, tunnels, mesh.rng)
         addresses, listed = mesh.listeners.addresses, mesh.config.network.local_ports
@@ -431,10 +430,9 @@ class AppServices:
         if self._front:
             self._front.check_certificates()
 
-    def _has_services(self, node_id: NodeId) -> bool:
-        state = self._mesh.ledger.state
-        member = state.members.get(node_id)
-        return bool(member and member.trusted and state.mesh and state.mesh.feature_level >= SERVICES_LEVEL)
+    def _is_trusted(self, node_id: NodeId) -> bool:
+        member = self._mesh.ledger.state.members.get(node_id)
+        return member is not None and member.trusted
 
     def _set_routes(self, routes: RouteTable) -> None:
         members, views = self._mesh.ledger.state.members, self._mesh.views.view()

@@ -71,7 +71,7 @@ def split_domain(name: str) -> tuple[str, str]:
 
 
 def is_plain_host(name: str) -> bool:
-    """Check that a domain has neither a path nor a wildcard, as all have below feature level 30."""
+    """Check that a domain has neither a path nor a wildcard."""
     return "/" not in name and "*" not in name
 
 

@@ -32,7 +32,6 @@ def look(
         seen=seen,
         runs=dict(state.runs.apps),
         hosted=frozenset(state.hosted),
-        mesh_level=state.mesh.feature_level if state.mesh else 0,
         sleepers=state.sleep.nodes,
         stops=dict(state.runs.stops),
         volumes=dict(state.volumes.apps),

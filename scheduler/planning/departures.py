@@ -2,21 +2,12 @@
 
 from __future__ import annotations
 
-from consensus.ledger.records import Assignment, Member
-from consensus.ledger.voters import is_stopping
+from consensus.ledger.records import Assignment
 from mesh.names import NodeId
 from scheduler.planning.filters import PlacementRequest, draining, heard, out, refusal
 from scheduler.planning.model import ClusterView
 from scheduler.planning.placement import ClusterAllocation, Placed, landscape_of, place
 from scheduler.planning.rollout import wanted
-
-LOCAL_STOP_LEVEL = 30
-"""From this feature level, a node that shuts down stops the replicas that cannot leave it by itself."""
-
-
-def waits_for_leader(member: Member) -> bool:
-    """Check whether a member shuts down, and runs a version that waits until all its replicas are unassigned."""
-    return is_stopping(member) and member.feature_level < LOCAL_STOP_LEVEL
 
 
 def is_tied(view: ClusterView, replica: Assignment) -> bool:

@@ -16,20 +16,15 @@ from gossip.record import NodeRecord
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.manifest.manifest import (
-    DIRECT_LEVEL,
-    PACKAGES_LEVEL,
-    STOP_LEVEL,
-    UNTRUSTED_APPS_LEVEL,
     Manifest,
     MemoryUse,
     Resources,
-    Stop,
     show_size,
 )
 from scheduler.planning import reservations
 from scheduler.planning.interpreters import manifest_line, needed_programs
 from scheduler.planning.model import ClusterView, DatabaseHosts, NodeFacts
-from scheduler.planning.trust import distrust, takes_orders
+from scheduler.planning.trust import distrust
 from scheduler.runtimes.capacity import app_memory_bytes
 
 UNTRUSTED_REPLICAS_MAX = 100
@@ -46,7 +41,6 @@ class NodeAllocation:
     facts: NodeFacts
     out: Out | None
     is_hosted: bool = False
-    mesh_level: int = UNTRUSTED_APPS_LEVEL
     may_sleep: bool = False
     is_asleep: bool = False
     databases: DatabaseHosts = field(default_factory=DatabaseHosts)
@@ -100,7 +94,6 @@ def empty_room(view: ClusterView, member: Member) -> NodeAllocation:
         view.facts(node_id),
         view.outs.get(node_id),
         node_id in view.hosted,
-        view.mesh_level,
         may_sleep=node_id in view.sleepers,
         is_asleep=view.is_asleep(node_id),
         databases=view.databases,
@@ -148,16 +141,9 @@ _STATES = {
 
 
 def heard(room: NodeAllocation, wish: PlacementRequest) -> str | None:
-    if room.facts.state is MemberState.UNKNOWN and only_stores_files(room):
-        which = "it is" if room.member.feature_level < UNTRUSTED_APPS_LEVEL else "every trusted node is"
-        return f"is untrusted and only stores files until {which} upgraded"
     if room.facts.state is not MemberState.ALIVE and not room.is_asleep:
         return _STATES[room.facts.state]
     return "has not reported its capacity yet" if room.facts.record is None else None
-
-
-def only_stores_files(room: NodeAllocation) -> bool:
-    return not room.member.trusted and not takes_orders(room.member, room.mesh_level)
 
 
 def takes_apps(room: NodeAllocation, wish: PlacementRequest) -> str | None:
@@ -171,12 +157,6 @@ def untrusted_limits(room: NodeAllocation, wish: PlacementRequest) -> str | None
         return None
     if room.record.sandbox == "none" and (others := sorted((+room.apps).keys() - {wish.app})):
         return f"has no sandbox, so it runs only one app, and already runs {others[0]}"
-    if room.member.feature_level < STOP_LEVEL and wish.manifest.stop != Stop():
-        return "runs a version that does not support `stop`"
-    if room.member.feature_level < PACKAGES_LEVEL and (wish.manifest.packages or wish.manifest.uses_uv):
-        return "runs a version that does not support `packages`, `versions` or uv"
-    if room.member.feature_level < DIRECT_LEVEL and wish.manifest.hosted and wish.manifest.bucket:
-        return "runs a version that does not support `bucket`"
     if room.replicas >= UNTRUSTED_REPLICAS_MAX:
         return f"already runs {UNTRUSTED_REPLICAS_MAX} replicas, the limit for an untrusted node"
     return None
@@ -207,7 +187,7 @@ def constraints(room: NodeAllocation, wish: PlacementRequest) -> str | None:
 
 
 def interpreter(room: NodeAllocation, wish: PlacementRequest) -> str | None:
-    """Nodes of older versions report no programs, and are allowed."""
+    """A node is allowed if its record lists no programs, as when it had no room for them."""
     for program, key in needed_programs(wish.manifest) if room.record.programs else ():
         if program not in room.record.programs:
             return f"does not have `{program}` installed, which the app's `{key}` needs{manifest_line(program)}"

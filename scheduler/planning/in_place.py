@@ -11,7 +11,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from consensus.ledger.records import App, Assignment
-from scheduler.manifest.manifest import DEFAULTS_LEVEL
 from scheduler.planning.filters import PlacementRequest, refusal
 from scheduler.planning.model import ClusterView, Condition, Replica
 from scheduler.planning.placement import ClusterAllocation
@@ -59,11 +58,6 @@ def _is_allowed(view: ClusterView, wish: PlacementRequest, old: Assignment) -> b
     """A newer release that may have taken this one's room gives it back, whatever this one's manifest says."""
     newer = view.manifest_of(old.app, old.release) if old.release > wish.release else None
     return any(each is not None and each.rollout.in_place for each in (wish.manifest, newer))
-
-
-def can_wait(view: ClusterView, old: Assignment) -> bool:
-    """Check whether a replica's node knows `replaces`. An untrusted node may be below the mesh's level."""
-    return view.members[old.node].feature_level >= DEFAULTS_LEVEL
 
 
 def due_to_stop(view: ClusterView, replicas: Sequence[Replica]) -> list[Replica]:

@@ -21,7 +21,7 @@ from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport, ReplicaStage
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
-from scheduler.manifest.manifest import UNTRUSTED_APPS_LEVEL, Manifest, decode_manifest
+from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.planning import legacy_text
 
 if TYPE_CHECKING:  # an untrusted node imports this module, and has no use for these
@@ -163,7 +163,6 @@ class ClusterView:
     runs: Mapping[str, AppRuns] = field(default_factory=dict)
     wall_ms: int = 0  # the wall clock, used only for cron; 0: plan no cron runs
     hosted: frozenset[NodeId] = frozenset()
-    mesh_level: int = UNTRUSTED_APPS_LEVEL
     sleepers: Mapping[NodeId, SleepRecord] = field(default_factory=dict)  # the nodes that sleep while they are idle
     stops: Mapping[str, LastStop] = field(default_factory=dict)  # by app
     volumes: Mapping[str, AppVolumes] = field(default_factory=dict)  # by app
@@ -245,18 +244,13 @@ def shares_lease(assignment: Assignment) -> bool:
     return assignment.has_lease or legacy_text.has_lease(assignment.reason)
 
 
-def stage_of(report: ReplicaReport) -> ReplicaStage:
-    """Return a replica's stage. Below feature level 30, only the detail shows it."""
-    return legacy_text.stage(report.detail) if report.stage is ReplicaStage.NONE else report.stage
-
-
 def is_preparing(report: ReplicaReport) -> bool:
     """Return whether a replica's node is still fetching or building it, or waiting before its first start.
 
     That time says nothing about the release. Each step has its own limit, after which it counts as a failed start.
     """
     is_early = report.health is ReplicaHealth.STARTING and report.restarts <= PREPARING_RETRIES_MAX
-    return is_early and stage_of(report) in (ReplicaStage.PREPARING, ReplicaStage.WAITING_FOR_VOLUMES)
+    return is_early and report.stage in (ReplicaStage.PREPARING, ReplicaStage.WAITING_FOR_VOLUMES)
 
 
 def is_first_start(report: ReplicaReport) -> bool:

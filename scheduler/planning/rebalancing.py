@@ -25,7 +25,6 @@ from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Spread
 from scheduler.planning.filters import PlacementRequest, refusal
-from scheduler.planning.legacy_text import assign_at_level
 from scheduler.planning.model import ClusterView, Condition, Plan, condition_of, is_preparing
 from scheduler.planning.part_time import on_part_time, other_node, why_not_movable
 from scheduler.planning.placement import ClusterAllocation, Placed, by_zone, landscape_of, zone_of
@@ -181,7 +180,7 @@ class Rebalancer:
             landscape = landscape or landscape_of(view)
             if isinstance(answer := other_node(view, landscape, app, own, self._avoided(app, view.now)), Placed):
                 reason = departure_reason(leaving[0], view.name_of(leaving[0].node))
-                return _move(view, app, leaving[0], answer.node, reason)
+                return _move(app, leaving[0], answer.node, reason)
         return None
 
     def _start(self, view: ClusterView, placed: Mapping[str, list[Assignment]]) -> Assign | None:
@@ -200,7 +199,7 @@ class Rebalancer:
             app = view.apps[name]
             if found := best_move(view, landscape, app, placed[name], nodes - self._avoided(app, now)):
                 reason = move_reason(found.old, view.name_of(found.old.node), found.over)
-                return _move(view, app, found.old, found.node, reason)
+                return _move(app, found.old, found.node, reason)
         self._searched, self._search_at = (apps, nodes), now + SEARCH_EVERY_S
         return None
 
@@ -211,10 +210,9 @@ def is_movable(view: ClusterView, app: App, placed: list[Assignment]) -> bool:
     return manifest is not None and manifest.spread is not Spread.NONE and _is_at_rest(view, app, placed)
 
 
-def _move(view: ClusterView, app: App, old: Assignment, node: NodeId, reason: str) -> Assign:
+def _move(app: App, old: Assignment, node: NodeId, reason: str) -> Assign:
     """Return the entry that starts the replacement of `old` on another node."""
-    entry = Assign(app.name, app.current, node, reason, app.next_replica, moved_from=old.replica_id)
-    return assign_at_level(entry, view.mesh_level)
+    return Assign(app.name, app.current, node, reason, app.next_replica, moved_from=old.replica_id)
 
 
 def _is_at_rest(view: ClusterView, app: App, placed: list[Assignment]) -> bool:

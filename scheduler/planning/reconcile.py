@@ -22,11 +22,9 @@ from mesh.names import NodeId
 from scheduler.manifest.folder_spec import any_writable
 from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.planning import in_place, sharing, volumes
-from scheduler.planning.departures import waits_for_leader
 from scheduler.planning.eviction import RETRY_S, Evictor
 from scheduler.planning.filters import STAYING, PlacementRequest, refusal
 from scheduler.planning.findings import amendment
-from scheduler.planning.legacy_text import assign_at_level
 from scheduler.planning.model import (
     EXCLUSIVE_WAIT_S,
     ClusterView,
@@ -190,14 +188,12 @@ class _AppPlan:
             for replica in due:
                 self._draft.unassign(replica.assignment, f"release {self._app.current} takes over its folders")
             return
-        if self._manifest.node and self._volumes is None and self._leave_stopping_node():
-            return
         if self._volumes is not None:
             self._follow_volumes(self._volumes)
             return
         if due := in_place.due_to_stop(self._view, self._replicas):
             for replica in due:
-                self._draft.unassign(replica.assignment, self._in_place_reason())
+                self._draft.unassign(replica.assignment, f"replaced in place by release {self._app.current}")
             return
         good = [replica for replica in self._replicas if is_good(replica)]
         self._landscape.set_staying(self._app.name, [replica.assignment for replica in good])
@@ -211,18 +207,6 @@ class _AppPlan:
             self._place_missing(step, removed)
         if not waits:
             self._give_up_gone(step)
-
-    def _leave_stopping_node(self) -> bool:
-        """Stop the replicas of an app whose only node waits for that. Return whether there were any."""
-        members = [(each, self._view.members.get(each.assignment.node)) for each in self._replicas]
-        leaving = [
-            each
-            for each, member in members
-            if member and member.name == self._manifest.node and waits_for_leader(member)
-        ]
-        for replica in leaving:
-            self._draft.unassign(replica.assignment, f"{self._manifest.node} is shutting down, and the app stays there")
-        return bool(leaving)
 
     def _follow_volumes(self, record: AppVolumes) -> None:
         """Keep one replica on the node of the app's volumes, and one on the node that they are moving to."""
@@ -415,22 +399,16 @@ class _AppPlan:
         """Give the next replica the room of an outdated one. Return whether that is possible."""
         if (old := in_place.choose(self._view, self._landscape, self._wish, self._replicas)) is None:
             return False
-        if not in_place.can_wait(self._view, old):
-            self._draft.unassign(old, self._in_place_reason())
         why = f"it replaces {old.replica_id} in place, because no node has room for both"
         self._assign(Placed(old.node, why), replaces=old.replica_id)
         return True
-
-    def _in_place_reason(self) -> str:
-        return f"replaced in place by release {self._app.current}"
 
     def _assign(self, answer: Placed, replaces: str = "") -> None:
         app, where = self._app, self._view.name_of(answer.node)
         has_lease = sharing.needs_lease(self._view, self._manifest)
         why = answer.why + ("; it has a lease, because the volumes that it mounts fail over" if has_lease else "")
         number = app.next_replica + self._placed
-        entry = Assign(app.name, app.current, answer.node, why, number, replaces, has_lease)
-        self._draft.entries.append(assign_at_level(entry, self._view.mesh_level))
+        self._draft.entries.append(Assign(app.name, app.current, answer.node, why, number, replaces, has_lease))
         self._draft.note(app.name, f"start release {app.current} on {where}: {answer.why}")
         self._landscape.put(answer.node, self._wish)
         self._placed += 1

@@ -32,12 +32,11 @@ from scheduler.planning.filters import (
     draining,
     empty_room,
     heard,
-    only_stores_files,
     out,
     refusal,
     trusted,
 )
-from scheduler.planning.model import ClusterView, Condition, Progress, Replica, condition_of, stage_of
+from scheduler.planning.model import ClusterView, Condition, Progress, Replica, condition_of
 from scheduler.planning.placement import Unplaced
 
 MOVES_AT_ONCE = 1
@@ -271,7 +270,7 @@ def early_failure(view: ClusterView, wish: PlacementRequest, replicas: Sequence[
 
 
 def cannot_start(report: ReplicaReport | None) -> bool:
-    return report is not None and stage_of(report) is ReplicaStage.CANNOT_START
+    return report is not None and report.stage is ReplicaStage.CANNOT_START
 
 
 def start_failure(view: ClusterView, assignment: Assignment) -> str:
@@ -300,7 +299,7 @@ def _never_placeable(view: ClusterView, wish: PlacementRequest) -> str:
     refusals = []
     for _, member in sorted(view.members.items()):
         empty = empty_room(view, member)
-        if member.status is MemberStatus.REMOVED or only_stores_files(empty):
+        if member.status is MemberStatus.REMOVED:
             continue
         if (reason := refusal(empty, wish, (trusted, out) if member.is_part_time else (trusted,))) is not None:
             refusals.append((member.name, reason))

@@ -28,9 +28,8 @@ from mesh.names import NodeId
 from scheduler.manifest.container_spec import Container
 from scheduler.manifest.manifest import Manifest, Resources, show_duration, show_size
 from scheduler.planning import sharing
-from scheduler.planning.departures import waits_for_leader
 from scheduler.planning.filters import PlacementRequest, containers, refusal
-from scheduler.planning.model import ClusterView, Condition, Plan, Reason, Replica, shares_lease, stage_of
+from scheduler.planning.model import ClusterView, Condition, Plan, Reason, Replica, shares_lease
 from scheduler.planning.placement import ClusterAllocation, Placed, Unplaced, place
 from scheduler.planning.rollout import wanted
 
@@ -62,8 +61,6 @@ def _has_wrong_lease(view: ClusterView, assignment: Assignment) -> bool:
 def removal_reason(view: ClusterView, record: AppVolumes, replica: Replica, replicas: Sequence[Replica]) -> str:
     """Return why a replica of an app that has or mounts these volumes must be unassigned now, or ""."""
     node, home = replica.assignment.node, view.members[record.node]
-    if node == record.node and waits_for_leader(home):
-        return f"{home.name} is shutting down, and keeps the volumes"
     if node in homes_of(record) and replica is current_on(view, node, replicas):
         return ""
     successor = current_on(view, record.node, replicas)
@@ -81,7 +78,7 @@ def removal_reason(view: ClusterView, record: AppVolumes, replica: Replica, repl
     if record.operation is not None and successor.condition is not Condition.HEALTHY:
         return ""  # the successor may have to wait for the operation, as it does to add a volume
     report = view.report(successor.assignment)
-    is_built = report is not None and stage_of(report) is ReplicaStage.WAITING_FOR_VOLUMES
+    is_built = report is not None and report.stage is ReplicaStage.WAITING_FOR_VOLUMES
     is_ready = successor.condition is Condition.HEALTHY or is_built
     return reason if is_ready or replica.condition in (Condition.BAD, Condition.FAILED) else ""
 

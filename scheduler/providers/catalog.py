@@ -12,9 +12,6 @@ from mesh.errors import UsageError
 if TYPE_CHECKING:
     from scheduler.providers.adapter import Adapter
 
-PROVIDERS_LEVEL = 16
-"""The first feature level whose nodes know the vault, services, sleep and published sites."""
-
 
 @dataclass(frozen=True, slots=True)
 class Provider:

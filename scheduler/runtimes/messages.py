@@ -212,12 +212,6 @@ def _record_with_app_kinds(fields: list[Any]) -> list[Any]:
         5: lambda fields: [add_volumes_and_uses(fields[0]), *fields[1:]],
         6: lambda fields: [add_container_and_port(fields[0]), *fields[1:]],
     },
-    downgrades={
-        3: lambda fields: [fields[0][:-1], *fields[1:]],
-        4: lambda fields: [fields[0][:-2], *fields[1:]],
-        5: lambda fields: [fields[0][:-2], *fields[1:]],
-        6: lambda fields: [fields[0][:-3], *fields[1:]],
-    },
 )
 @dataclass(frozen=True, slots=True)
 class ReplicaRecord:

@@ -103,7 +103,7 @@ class ServiceConnector:
         """Connect to a replica, preferably a local one, and close the stream at the end. Wakes an app that is at zero.
 
         Args:
-            client: The address that a container is to see. Nodes below feature level 30 cannot read it.
+            client: The address that a container is to see.
 
         Raises:
             FreecloudError: As `check` does, or no replica accepted. Nothing was sent.

@@ -43,7 +43,7 @@ class ServiceTunnels:
     Args:
         local_port: Returns the port for a replica id and assignment index, if it takes connections here.
         way_round: Returns the node that forwards tunnels to a given node, or None to connect directly.
-        has_services: Returns whether a node serves service tunnels. Untrusted and older nodes get ingress tunnels.
+        is_trusted: Returns whether a node is trusted. An untrusted node serves only ingress tunnels.
     """
 
     def __init__(
@@ -52,13 +52,13 @@ class ServiceTunnels:
         peers: Peers,
         local_port: Callable[[str, int], LocalPort | None],
         way_round: Callable[[NodeId], NodeId | None],
-        has_services: Callable[[NodeId], bool],
+        is_trusted: Callable[[NodeId], bool],
     ) -> None:
         self._node_id = node_id
         self._peers = peers
         self._local_port = local_port
         self._way_round = way_round
-        self._has_services = has_services
+        self._is_trusted = is_trusted
         self._open: dict[NodeId, Counter[str]] = {}  # by link and app
 
     def register(self, server: RpcServer) -> None:
@@ -88,15 +88,15 @@ class ServiceTunnels:
         wanted = TunnelTo(target.replica_id, target.assignment_index)
         if self.is_local(target):
             return await self._connect_here(wanted, deadline, container_port, client)
-        is_known = self._has_services(target.node)
-        if container_port and is_known:
+        is_trusted = self._is_trusted(target.node)
+        if container_port and is_trusted:
             header = RUNTIME.encode(ContainerTunnel(target.node, wanted, container_port, client))
             first = self._way_round(target.node) or target.node
             return await self._tunnel(first, CONTAINER_KIND, header, target.app, deadline)
         if (helper := self._way_round(target.node)) is not None:
             header = RUNTIME.encode(TunnelRound(target.node, wanted))
-            return await self._tunnel(helper, FORWARD_KIND if is_known else ROUND_KIND, header, target.app, deadline)
-        kind = SERVICE_KIND if is_known else TUNNEL_KIND
+            return await self._tunnel(helper, FORWARD_KIND if is_trusted else ROUND_KIND, header, target.app, deadline)
+        kind = SERVICE_KIND if is_trusted else TUNNEL_KIND
         return await self._tunnel(target.node, kind, RUNTIME.encode(wanted), target.app, deadline)
 
     async def visit(self, node: NodeId, app: str, port: int, *, deadline: float) -> ByteStream:

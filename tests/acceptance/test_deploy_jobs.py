@@ -128,9 +128,9 @@ def test_a_slow_deploy_keeps_a_setting_that_was_changed_meanwhile(node, server, 
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("headers", [{}, {"User-Agent": "curl/8"}], ids=["released", "other"])
-def test_only_the_disconnect_of_a_released_client_cancels_its_deploy(node, server, headers):
-    name = "curl" if headers else "released"
+@pytest.mark.parametrize("headers", [{}, {"Freecloud-On-Disconnect": "cancel"}], ids=["plain", "asked"])
+def test_a_disconnect_cancels_a_deploy_only_if_the_client_asked_for_that(node, server, headers):
+    name = "asked" if headers else "plain"
     token = node.client.post("/v1/tokens", {"name": name, "scopes": ["deploy"], "life_ms": 3_600_000})["token"]
     headers = {**headers, "Authorization": f"Bearer {token}", "Content-Type": "application/json"}
     with server.paused(), closing(HTTPConnection(node.addresses["http"], timeout=60)) as connection:
@@ -138,12 +138,10 @@ def test_only_the_disconnect_of_a_released_client_cancels_its_deploy(node, serve
         with connection.getresponse() as response:
             assert b"fetching" in response.readline()
     wait_until("the deploy has ended", lambda: not deploys(node))
-    if name == "curl":
-        assert node.client.delete("/v1/apps/curl")["done"]
+    if name == "plain":
+        assert node.client.delete("/v1/apps/plain")["done"]
     else:
-        assert "the deploy of released was cancelled because its client disconnected" in events(
-            node, "deploy.cancelled"
-        )
+        assert "the deploy of asked was cancelled because its client disconnected" in events(node, "deploy.cancelled")
         assert name not in apps(node)
 
 

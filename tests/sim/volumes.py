@@ -39,9 +39,8 @@ from consensus.ledger.volume_records import (
     for_volumes,
 )
 from gossip.members import MemberState
-from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
+from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport, ReplicaStage
 from scheduler.manifest.manifest import VOLUMES_LEVEL, Manifest, VolumeSpec, encode_manifest
-from scheduler.planning.model import WAITING_FOR_VOLUMES
 from scheduler.planning.planner import TermPlanner
 from scheduler.runtimes.runtime import EXCLUSIVE_LIMIT_S
 from scheduler.volumes.steps import Step, fill_sources, may_save, may_write, next_step
@@ -180,12 +179,11 @@ class Node:
 
     def sight(self):
         running = self.writer[0] if self.writer else None
+        waiting = ReplicaHealth.STARTING, ReplicaStage.WAITING_FOR_VOLUMES
         reports = tuple(
-            ReplicaReport(each.replica_id, APP, each.release, each.index, health, 1, 0, detail)
+            ReplicaReport(each.replica_id, APP, each.release, each.index, health, 1, 0, "", stage=stage)
             for each in self.mine()
-            for health, detail in [
-                (ReplicaHealth.HEALTHY, "") if each == running else (ReplicaHealth.STARTING, WAITING_FOR_VOLUMES)
-            ]
+            for health, stage in [(ReplicaHealth.HEALTHY, ReplicaStage.NONE) if each == running else waiting]
         )
         record = NodeRecord(
             self.id, 1, 1, self.member.name, (), "", "", "0", 1, 4.0, 8 * GIB, 100 * GIB, 0, True, "uid", 0, "",

@@ -19,9 +19,8 @@ from daemon.monitoring.replicas import report_of
 from daemon.web.answers import CONTENT, LINES, Emit, Lines
 from daemon.web.validation import schema
 from gossip.record import ReplicaHealth
-from mesh.errors import FreecloudError, MissingError, UpgradeNeeded, UsageError
+from mesh.errors import FreecloudError, MissingError, UsageError
 from mesh.names import NodeId
-from scheduler.app_exec import OPTIONS_LEVEL
 from scheduler.runtimes.logs import escape_controls
 from scheduler.runtimes.messages import ExecRequest
 from scheduler.untrusted_output import check_line
@@ -34,7 +33,7 @@ EXEC_S_MAX = 300.0
 async def exec_app(call: Call) -> Lines[ExecLine]:
     wanted = await json_of(call, EXEC)
     assignment = choose_replica(call.services, call.path("name"), wanted)
-    request = ExecRequest(assignment.replica_id, tuple(wanted["command"]), user_of(call.services, assignment, wanted))
+    request = ExecRequest(assignment.replica_id, tuple(wanted["command"]), user_of(wanted))
     return Lines(lambda emit: _execute(call.services, assignment.node, request, emit))
 
 
@@ -68,18 +67,9 @@ def choose_replica(services: Services, name: str, wanted: dict[str, Any]) -> Ass
     return _chosen(state.assignments.values(), name, wanted.get("replica") or "", rank)
 
 
-def user_of(services: Services, assignment: Assignment, wanted: dict[str, Any]) -> str:
+def user_of(wanted: dict[str, Any]) -> str:
     """Return the user that a request names, or "" for the replica's own. The replica's node checks the name."""
-    if user := str(wanted.get("user") or ""):
-        require_exec_options(services, assignment, "choose the user")
-    return user
-
-
-def require_exec_options(services: Services, assignment: Assignment, purpose: str) -> None:
-    member = services.ledger.state.members[assignment.node]
-    if member.feature_level < OPTIONS_LEVEL:
-        what = f"cannot {purpose} in replica {assignment.replica_id}"
-        raise UpgradeNeeded(what, why=f"node {member.name} runs an older version", hint="upgrade that node")
+    return str(wanted.get("user") or "")
 
 
 def _chosen(

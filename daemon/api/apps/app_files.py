@@ -8,7 +8,7 @@ from contextlib import suppress
 import trio
 
 from consensus.ledger.records import Assignment
-from daemon.api.apps.app_exec import choose_replica, require_exec_options
+from daemon.api.apps.app_exec import choose_replica
 from daemon.api.operations import Call
 from daemon.api.services import Services
 from daemon.base.clock import deadline_in
@@ -60,7 +60,6 @@ class _Copy:
         self._services: Services = call.services
         wanted = {"command": [action], "replica": call.query("replica")}
         self.replica: Assignment = choose_replica(call.services, call.path("name"), wanted)
-        require_exec_options(call.services, self.replica, "copy files")
         self._start = messages.Start(self.replica.replica_id, (action, path), "", 0, 0, copies=True)
         self._what = f"cannot copy {'from' if action == GET else 'to'} {self.replica.app}"
         self._room, self._changed = WINDOW_BYTES, trio.lowlevel.ParkingLot()

@@ -29,12 +29,6 @@ def caller_of(call: Call) -> Caller:
     return Caller(call.principal, host, partial(call.auth.check_still, call.principal), job_id)
 
 
-def _cancels_by_disconnecting(call: Call) -> bool:
-    """Check for the header, or for a CLI or SDK of 0.2.0 or earlier. Those have no other way, and no User-Agent."""
-    headers = call.request.headers
-    return DISCONNECT_HEADER in headers or not (JOB_HEADER in headers or "User-Agent" in headers)
-
-
 class JobProgress(Lines[Line]):
     """A response that streams a job's lines. The checks came before the job, so a mistake is a plain 400."""
 
@@ -50,5 +44,5 @@ class JobProgress(Lines[Line]):
         try:
             await super().__call__(scope, receive, send)
         finally:
-            if _cancels_by_disconnecting(self._call) and not self._call.services.is_ending():
+            if DISCONNECT_HEADER in self._call.request.headers and not self._call.services.is_ending():
                 self._cancel("because its client disconnected")

@@ -14,7 +14,7 @@ from daemon.api.body import json_of
 from daemon.api.operations import Call
 from daemon.api.services import Services
 from daemon.apps.dns.jobs import INSPECT, TAKE_OVER, run_tasks
-from daemon.apps.dns.names import LAN, LEVEL, NAMES_MAX, NONE, PUBLIC, DnsName, Outcome, record_of
+from daemon.apps.dns.names import LAN, NAMES_MAX, NONE, PUBLIC, DnsName, Outcome, record_of
 from daemon.apps.dns.publisher import ask_addresses, eligible_nodes
 from daemon.apps.dns.reconciler import BATCH_MAX, RATE_LIMITED, UNAUTHORIZED, UPDATE_S
 from daemon.apps.dns.selection import Candidate, lookups_of, select
@@ -25,7 +25,7 @@ from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import find_member, live_members
 from daemon.documents import dns as documents
-from mesh.errors import FreecloudError, Kind, RefusedError, UpgradeNeeded, UsageError, rebuild
+from mesh.errors import FreecloudError, Kind, RefusedError, UsageError, rebuild
 from mesh.names import NodeId
 
 KINDS = {UNAUTHORIZED: Kind.REFUSED, RATE_LIMITED: Kind.EXHAUSTED, "dns.unreachable": Kind.UNAVAILABLE}
@@ -76,8 +76,6 @@ async def remove(call: Call) -> documents.DnsRemoved:
 
 def _check_room(services: Services, known: Mapping[str, DnsName], names: Sequence[DnsName]) -> None:
     state, after = services.ledger.state, {**known, **{name.name: name for name in names}}
-    if state.mesh is None or state.mesh.feature_level < LEVEL:
-        raise UpgradeNeeded("cannot keep DNS records", why="some nodes run an older version", hint="upgrade all nodes")
     for what, count, limit in (
         ("names", len(after), NAMES_MAX),
         ("different lookups", len(lookups_of(after.values())), LOOKUPS_MAX),

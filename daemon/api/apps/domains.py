@@ -27,9 +27,8 @@ from daemon.deploys.views.apps import preferred_url
 from daemon.documents.domains import Certificate, Domain, DomainRemoved, Domains
 from daemon.edge.gateway.exposure import access_note, unchosen_exposure
 from daemon.web.validation import schema
-from mesh.errors import MissingError, RefusedError, UpgradeNeeded, UsageError
+from mesh.errors import MissingError, RefusedError, UsageError
 from scheduler.manifest.domain_names import is_plain_host, normalize_app_domain, split_domain
-from scheduler.manifest.manifest import APPS_LEVEL
 
 ADD = schema(
     ("name",), name="string", app="string", redirect="string", hooks="boolean", dashboard="boolean", inside="boolean"
@@ -63,8 +62,6 @@ async def add_domain(call: Call) -> Domain:
     ledger, deadline = call.services.ledger, change_deadline(call.services)
     await ledger.read_barrier(deadline=deadline)
     state = ledger.state
-    if state.mesh is None or state.mesh.feature_level < APPS_LEVEL:
-        raise UpgradeNeeded("cannot add a domain", why="some nodes run an older version", hint="upgrade all nodes")
     if not app:
         if wanted.redirect and redirect_loops(state, public_names(state), name, wanted.redirect):
             raise UsageError(f"cannot redirect {name} to {wanted.redirect}", why="the redirects would form a loop")

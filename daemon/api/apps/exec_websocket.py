@@ -29,12 +29,11 @@ from daemon.api.apps.websocket_client import WebSocketClient, parse_message
 from daemon.api.services import Services
 from daemon.base.clock import deadline_in
 from daemon.web.validation import schema
-from mesh.errors import ProtocolError, UnreachableError, UpgradeNeeded, UsageError
+from mesh.errors import ProtocolError, UnreachableError, UsageError
 from mesh.link.methods import rebuilt
 from scheduler import exec_messages as messages
 from scheduler.app_exec import check_command
 from scheduler.exec_messages import DATA_BYTES_MAX, STDIN, WINDOW_BYTES, ExecChannel
-from scheduler.manifest.manifest import APPS_LEVEL
 from scheduler.runtimes.logs import escape_controls
 
 START = schema(
@@ -57,10 +56,9 @@ async def serve_exec(services: Services, app: str, client: WebSocketClient) -> N
     wanted = await client.receive_first(START)
     assignment = choose_replica(services, app, wanted)
     check_command(tuple(wanted["command"]))
-    _check_level(services, assignment)
     terminal = (wanted.get("term") or "xterm")[: TERM_LENGTH_MAX + 1] if wanted.get("tty") else ""
     size = (wanted.get("rows") or 24, wanted.get("columns") or 80)
-    user = user_of(services, assignment, wanted)
+    user = user_of(wanted)
     tunnel = await services.exec.connect(assignment.node, deadline=deadline_in(CONNECT_S_MAX))
     try:
         channel = ExecChannel(tunnel)
@@ -73,16 +71,6 @@ async def serve_exec(services: Services, app: str, client: WebSocketClient) -> N
     finally:
         with trio.CancelScope(shield=True):
             await tunnel.aclose()
-
-
-def _check_level(services: Services, assignment: Assignment) -> None:
-    member = services.ledger.state.members.get(assignment.node)
-    if member is not None and member.feature_level < APPS_LEVEL:
-        raise UpgradeNeeded(
-            f"cannot attach to replica {assignment.replica_id}",
-            why=f"node {member.name} runs an older version",
-            hint="upgrade that node",
-        )
 
 
 async def _relay_input(client: WebSocketClient, channel: ExecChannel, start: messages.Start) -> None:

@@ -12,7 +12,6 @@ from daemon.api.services import Services
 from daemon.base.clock import deadline_in
 from daemon.cluster.member_status import observed
 from daemon.cluster.remote_errors import by_name
-from daemon.edge.gateway.inspection import INSPECTION_LEVEL
 from mesh.errors import FreecloudError
 from mesh.rpc.server import Method
 
@@ -46,8 +45,6 @@ async def ask_ingresses(
                 continue
             if seen.state not in ("alive", "suspect"):
                 silent[member.name] = f"the node is {seen.state}"
-            elif (seen.record or member).feature_level < INSPECTION_LEVEL:
-                silent[member.name] = "the node runs an older version"
             else:
                 nursery.start_soon(ask, member)
     return dict(sorted(responses.items())), dict(sorted(silent.items()))

@@ -10,7 +10,7 @@ from daemon.apps.images.messages import CHECK_LOGIN, CheckLogin
 from daemon.apps.images.preparing import send_archive
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
-from daemon.deploys.steps.images import require_containers, tool_node
+from daemon.deploys.steps.images import tool_node
 from daemon.documents.registries import RegistryLoggedIn, RegistryLoggedOut, UploadedImages
 from daemon.secrets import registry_logins
 from mesh.errors import RefusedError, UsageError
@@ -27,7 +27,6 @@ async def log_in(call: Call) -> RegistryLoggedIn:
         raise UsageError("invalid user name", why=f"it has 1 to {USERNAME_CHARS_MAX} characters, and no colon")
     if not 0 < len(login.password.encode()) <= PASSWORD_BYTES_MAX:
         raise UsageError("invalid password", why=f"it has 1 to {PASSWORD_BYTES_MAX} bytes")
-    require_containers(call.services)
     is_asked = wanted.get("check") is not False
     warning = await _check(call, host, login) if is_asked else ""
     await stored_logins(call).put(host, login, deadline=change_deadline(call.services))

@@ -12,12 +12,16 @@ from daemon.api.operations import Call, Operation
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import require_own_manifest
-from daemon.deploys.steps.secrets import app_secrets_of, check_supported, mesh_level, secret_conflicts, why_unusable
+from daemon.deploys.steps.secrets import (
+    app_secrets_of,
+    check_may_have_secrets,
+    secret_conflicts,
+    why_unusable,
+)
 from daemon.documents.credentials import AppSecretsChanged, SecretChanged, Secrets, SecretsDiscarded
 from daemon.secrets.keys import DATA, seal_secret
 from daemon.web.validation import schema, strings_of
 from mesh.errors import MissingError, UsageError
-from scheduler.manifest.app_secrets import PENDING_LEVEL
 from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.service import parse_manifest
 
@@ -97,14 +101,14 @@ async def set_app_secrets(call: Call) -> AppSecretsChanged:
     elif app in state.apps:
         manifest = decode_manifest(state.releases[app, state.apps[app].current].manifest)
     if values:
-        check_supported(call.services, app, manifest, pending=bool(request.get("pending")))
+        check_may_have_secrets(app, manifest)
     unusable = {name: why for name, value in values.items() if (why := why_unusable(name, value, manifest))}
     if unusable and not is_deploy:
         name = min(unusable)
         raise UsageError(f"cannot set {name} for {app}", why=unusable[name])
     values = {name: value for name, value in values.items() if name not in unusable}
     store, deadline = app_secrets_of(call.services), change_deadline(call.services)
-    is_pending = (is_deploy or request.get("pending")) and mesh_level(call.services) >= PENDING_LEVEL
+    is_pending = is_deploy or request.get("pending")
     if request.get("dry_run"):
         if values:
             await call.services.ledger.read_barrier(deadline=deadline)
@@ -114,10 +118,6 @@ async def set_app_secrets(call: Call) -> AppSecretsChanged:
         variables = store.read(app)
     warnings = [f"{name} is skipped, because {why}" for name, why in unusable.items()]
     warnings += secret_conflicts(app, variables, manifest)
-    if values and is_deploy and not is_pending and app in state.apps:
-        warnings.append(
-            "until every trusted node is upgraded, the old release gets these values too, even if the deploy fails"
-        )
     return {"app": app, "stored": sorted(values), "names": sorted(variables), "warnings": warnings}
 
 

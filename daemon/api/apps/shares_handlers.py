@@ -13,13 +13,11 @@ from daemon.api.body import json_of
 from daemon.api.operations import Call
 from daemon.api.services import Services
 from daemon.apps.projects.members import current_manifests
-from daemon.cluster.level_check import require_level
 from daemon.documents.shares import HostShare, HostShares
 from daemon.local import share_edits
 from daemon.web.auth import OWNER
 from gossip.record import SharedFolder
 from mesh.errors import ConflictError, RefusedError, UnavailableError
-from scheduler.manifest.folder_spec import FOLDERS_LEVEL
 from scheduler.shares.choice import share_of
 from scheduler.shares.table import read_shares
 
@@ -38,7 +36,6 @@ async def listing(call: Call) -> HostShares:
 async def add(call: Call) -> HostShare:
     _require_owner(call)
     wanted, services = await json_of(call, ADD), call.services
-    require_level(services.ledger.state, FOLDERS_LEVEL, "this mesh cannot share folders yet")
     home, watch = services.home.root, services.own_record.shares
     share = await _on_disk(partial(share_edits.new_share, home, wanted["path"], writable=bool(wanted.get("writable"))))
     warnings = await _on_disk(partial(share_edits.check_programs, share))

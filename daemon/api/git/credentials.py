@@ -10,7 +10,7 @@ from daemon.api.git.routes import CREDENTIAL
 from daemon.api.operations import Call
 from daemon.apps.git.credentials import ensure_key, remove_credential, scope_of, store_token
 from daemon.apps.git.source import Remote, parse_remote
-from daemon.deploys.git import require_git
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.git import GitCredential, GitCredentialRemoved
 from mesh.errors import UsageError
 
@@ -28,7 +28,7 @@ async def put_credential(call: Call) -> GitCredential:
     for name, text in (("user name", username), ("token", token or "")):
         if len(text) > TEXT_CHARACTERS_MAX or not text.isprintable():
             raise UsageError(f"invalid {name}", why=f"it must be one line of at most {TEXT_CHARACTERS_MAX} characters")
-    await require_git(services)
+    await services.ledger.read_barrier(deadline=change_deadline(services))
     if token:
         return credential_document(services, await store_token(services, remote, username, token))
     await ensure_key(services, remote)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from daemon.apps.compose.problems import Ignored, Place
 from mesh.dataclass import dataclass
-from scheduler.manifest.manifest import DEFAULTS_LEVEL, Manifest
+from scheduler.manifest.manifest import Manifest
 
 if TYPE_CHECKING:
     from scheduler.images.config import ImageConfig
@@ -38,7 +38,6 @@ class Facts:
     volumes: Mapping[str, Collection[str]] = field(default_factory=dict)  # names by app, also of removed apps
     apps: Mapping[str, Manifest] = field(default_factory=dict)  # the current manifest of every deployed app
     folders: Mapping[str, FolderUse] = field(default_factory=dict)  # by `Question.folder`
-    level: int = DEFAULTS_LEVEL  # the mesh's feature level
     shares: Shares = field(default_factory=dict)
     node: str = ""  # the name of the node that translates
     host_paths: Mapping[str, str] = field(default_factory=dict)  # by a mount's source, if the client is on that node

@@ -10,7 +10,6 @@ from daemon.apps.compose.problems import Report
 from daemon.apps.compose.project import Project, Service
 from daemon.apps.compose.settings import Settings
 from daemon.apps.networks.members import host_names, members_of, networks_of
-from scheduler.manifest.manifest import DEFAULTS_LEVEL
 
 NAMED_MAX = 8
 
@@ -36,9 +35,6 @@ class SharedNetworks:
         for key, aliases in service.networks.items():
             name = key if key in service.named_networks else self._known.get(_plain(f"{self._project.name}_{key}"))
             if name is None:
-                continue
-            if self._facts.level < DEFAULTS_LEVEL:
-                self._report.note(None, f"the network {name} joins other projects once every trusted node is upgraded")
                 continue
             names = () if service.name in self._silent else (node.made(service.name), *aliases)
             hosts = {host: alias for alias in names if (host := alias.text().lower()) != "localhost"}

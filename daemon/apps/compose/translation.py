@@ -27,7 +27,7 @@ from daemon.apps.compose.writing import (
 from mesh.errors import ManifestError
 from mesh.port_keys import show_port
 from scheduler.images.config import ImageConfig
-from scheduler.manifest.manifest import DEFAULTS_LEVEL, AppKind, Manifest
+from scheduler.manifest.manifest import AppKind, Manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.published import published
 
@@ -120,24 +120,9 @@ class _Translator:
                     node = next((port.node for port in service.ports if port.key == outer), service.node)
                     self._report.refuse(node.place, node.key, f"{other} also publishes port {show_port(outer)}")
 
-    def _for_older_nodes(self, entries: dict[str, Node]) -> dict[str, Node]:
-        """Leave out the settings that a node of version 0.2.0 cannot read."""
-        late: dict[str, Node] = {key: entries[key] for key in ("restart", "ulimits") if key in entries}
-        kept = {key: node for key, node in entries.items() if key not in late}
-        if (resources := kept.pop("resources", None)) is not None:
-            sizes = dict(resources.entries())
-            if (reserved := sizes.pop("memory_reserved", None)) is not None and reserved.text() != "auto":
-                late["resources"] = reserved
-            kept |= {"resources": resources.made(sizes)} if sizes else {}
-        for node in late.values():
-            self._report.note(node.place, f"{node.key} has no effect until every trusted node is upgraded")
-        return kept
-
     def _app(self, service: Service) -> PlannedApp:
         node, deployed = service.node, self._facts.apps.get(service.app)
         entries = {"name": node.made(service.app), "project": node.made(self._project.name), **service.settings}
-        if self._facts.level < DEFAULTS_LEVEL:
-            entries = self._for_older_nodes(entries)
         if service.is_job:
             entries = self._as_job(service, entries, self._facts.images.get(service.name))
         elif _is_worker(service):

@@ -10,7 +10,6 @@ from typing import Any
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError
 
-LEVEL = 30
 NAMES_MAX = 100
 TTL_S = 60
 

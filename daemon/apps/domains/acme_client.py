@@ -106,7 +106,7 @@ class Session:
                 acme.update_registration(account, messages.Registration(contact=wanted.contact))
 
     def _answer_challenge(self, acme: client.ClientV2, authorization: messages.Authorization) -> None:
-        kind = challenges.DNS01 if self._request.get("by_dns") else challenges.HTTP01  # an older daemon omits it
+        kind = challenges.DNS01 if self._request["by_dns"] else challenges.HTTP01
         offered = [each for each in authorization.challenges if isinstance(each.chall, kind)]
         if not offered:
             raise errors.Error(f"the certificate authority offers no {kind.typ.upper()} challenge")

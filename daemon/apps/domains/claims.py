@@ -31,9 +31,7 @@ async def claim_domain(ledger: Ledger, wanted: AddDomain) -> None:
     Raises:
         RefusedError: The domain has another owner.
         ConflictError: Other apps kept claiming the domain.
-        UpgradeNeeded: Some node would not know such a domain.
     """
-    check_level(ledger.state, wanted)
     until = deadline_in(2 * CLAIM_S)
     async with ledger.watch() as changes:
         while not await _claim(ledger, wanted):

@@ -45,9 +45,6 @@ NO_DNS_LOGIN, DNS_UPDATE, DNS_CHALLENGE = "noDnsLogin", "dnsUpdate", "dnsChallen
 CERTIFICATES_MAX = 500
 """Each certificate is one of the mesh's 1,000 secrets."""
 
-KEEP_LEVEL = 26
-"""The first feature level whose nodes do not present a stored certificate that no name needs."""
-
 KEEP_MS = 7 * 24 * HOUR_MS
 KEPT_MAX = 50
 SPARE_SECRETS = 100
@@ -135,13 +132,13 @@ def choose_authority(nodes: Iterable[NodeRecord]) -> Authority | None:
     return Authority(chosen.directory or LETS_ENCRYPT, email, ca_bundle)
 
 
-def retention_of(feature_level: int, data_key: KeyGeneration | None, room: int) -> Retention:
+def retention_of(data_key: KeyGeneration | None, room: int) -> Retention:
     """Return the bounds on kept certificates. The data key is replaced whenever a trusted node is removed.
 
     Args:
         room: The mesh's limit of secrets, less those that are not certificates.
     """
-    if feature_level < KEEP_LEVEL or data_key is None or data_key.retire:
+    if data_key is None or data_key.retire:
         return NO_RETENTION
     backdated_ms = HOUR_MS if data_key.generation == 1 else 0  # by Let's Encrypt; a still older one was restored
     return Retention(room - SPARE_SECRETS, data_key.created_ms - backdated_ms)

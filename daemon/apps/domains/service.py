@@ -47,7 +47,6 @@ from mesh.names import NodeId
 from scheduler.ingress.host_rules import split_entries
 from scheduler.ingress.public_names import PublicNames
 from scheduler.manifest.domain_names import split_domain
-from scheduler.manifest.manifest import APPS_LEVEL
 
 logger = logging.getLogger(__name__)
 
@@ -250,8 +249,6 @@ class Domains:
     async def _make_changes(self, nursery: trio.Nursery) -> float:
         """Propose what is due. Return the seconds until more is due without a change in the ledger."""
         state = self._ledger.state
-        if state.mesh is None or state.mesh.feature_level < APPS_LEVEL:
-            return math.inf
         recorded = state.domains.nodes.get(self._me)
         if self._settings != (recorded.settings if recorded else NodeSettings()) and self._ledger.leader is not None:
             await self._propose(for_domains(SetNode(self._me, self._settings)))
@@ -271,9 +268,9 @@ class Domains:
     async def _renew(self, nursery: trio.Nursery) -> float:
         state, authority, now_ms = self._ledger.state, self.authority(), wall_ms()
         names = self._certified_names()
-        issued, level = self.certificates.issued(), state.mesh.feature_level if state.mesh else 0
+        issued = self.certificates.issued()
         room = LEDGER_LIMITS.secrets - len(state.secrets) + len(issued)
-        retention = retention_of(level, state.newest_key("data"), room)
+        retention = retention_of(state.newest_key("data"), room)
         due = plan(now_ms, names, issued, state.domains, authority, retention, self._handed_over())
         # Each of these is decided again after the one before, because a name can come back in between.
         if due.drop_orders:

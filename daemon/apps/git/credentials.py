@@ -10,18 +10,13 @@ from collections.abc import Collection
 from dataclasses import asdict, field, replace
 
 from consensus.ledger.ledger_entries import RemoveSecret
-from consensus.ledger.ledger_state import LedgerState
 from daemon.apps.git.service import CREDENTIAL
 from daemon.apps.git.source import Remote
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.level_check import require_level
 from daemon.secrets.records import change_secret, read_secret
 from mesh.dataclass import dataclass
 from mesh.errors import MissingError
-
-PATHS_LEVEL = 30
-"""The first feature level whose nodes read the tokens for paths."""
 
 DEFAULT_USERNAME = "oauth2"
 """GitHub, GitLab and Gitea all accept a token with this user name."""
@@ -68,18 +63,11 @@ def stored_scopes(core: NodeCore) -> dict[str, int]:
     return {name.removeprefix(CREDENTIAL): each.updated_ms for name, each in secrets if name.startswith(CREDENTIAL)}
 
 
-def scope_for_token(state: LedgerState, remote: Remote) -> str:
-    """Return where to store a token. Older nodes read only the server's, which another path must not replace."""
-    if remote.path and CREDENTIAL + remote.server in state.secrets:
-        require_level(state, PATHS_LEVEL, f"cannot store a second token for {remote.server}")
-    return scope_of(remote) if state.mesh is not None and state.mesh.feature_level >= PATHS_LEVEL else remote.server
-
-
 async def store_token(core: NodeCore, remote: Remote, username: str, token: str) -> str:
     """Store a token, and return its scope."""
     content, scope = (
         _encode(Credential(username or DEFAULT_USERNAME, token)),
-        scope_for_token(core.ledger.state, remote),
+        scope_of(remote),
     )
     await change_secret(core.ledger, core.keys, CREDENTIAL + scope, lambda _: content, deadline=change_deadline(core))
     return scope

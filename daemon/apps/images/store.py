@@ -13,7 +13,6 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from daemon.apps.images.blobs import Blobs, verified
-from daemon.cluster.level_check import require_level
 from mesh.errors import MissingError, UsageError
 from scheduler.images.config import ImageConfig
 from scheduler.images.manifest import (
@@ -26,7 +25,7 @@ from scheduler.images.manifest import (
     parse_manifest,
     short,
 )
-from scheduler.manifest.container_spec import CONTAINERS_LEVEL, Image
+from scheduler.manifest.container_spec import Image
 from scheduler.manifest.manifest import show_size
 from storage.chunks.chunks import CHUNK_BYTES
 from storage.objects.incoming import streamed
@@ -70,7 +69,7 @@ class ImageStore:
             config = check_config(manifest, await whole(verified(manifest.config, chunks), CONFIG_BYTES_MAX))
         *parts, _ = manifest.blobs
         for number, blob in enumerate(parts):
-            await self._claim(manifest.blobs, manifest.own.name)
+            await self.blobs.claim(manifest.blobs, manifest.own.name)
             label = f"layer {number} of {len(parts) - 1}"
             report = on_progress if number else quiet
             if await self.blobs.keep(blob.digest):
@@ -86,7 +85,7 @@ class ImageStore:
 
     async def add_blob(self, blob: Blob, chunks: AsyncIterable[bytes]) -> None:
         """Store one layer or configuration, for an `add_manifest` that follows. Raises as `add_folder`."""
-        await self._claim((blob,), blob.name)
+        await self.blobs.claim((blob,), blob.name)
         if await self.blobs.keep(blob.digest):
             async for _ in verified(blob, chunks):
                 pass
@@ -109,7 +108,7 @@ class ImageStore:
             manifest = await self.manifest(digest)
         except MissingError:
             return None
-        await self._claim(manifest.blobs, manifest.own.name)
+        await self.blobs.claim(manifest.blobs, manifest.own.name)
         for blob in manifest.blobs:
             if not await self.blobs.keep(blob.digest):
                 return None
@@ -140,13 +139,9 @@ class ImageStore:
             async for chunk in chunks:
                 yield chunk
 
-    async def _claim(self, blobs: tuple[Blob, ...], name: str) -> None:
-        require_level(self._ledger.state, CONTAINERS_LEVEL, "images need a newer version on every trusted node")
-        await self.blobs.claim(blobs, name)
-
     async def _finish(self, manifest: ImageManifest, content: bytes, config: ImageConfig) -> Image:
         """Store the manifest. The claim may have expired during a long upload, so all blobs are checked again."""
-        await self._claim(manifest.blobs, manifest.own.name)
+        await self.blobs.claim(manifest.blobs, manifest.own.name)
         for blob in manifest.blobs[:-1]:
             marker = await self.blobs.find(blob.digest)
             if marker is not None and marker.size_bytes != blob.size_bytes:

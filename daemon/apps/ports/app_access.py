@@ -90,10 +90,7 @@ class AppAccess:
             with closing(watched(await _connect_from(source_address(app), goal, port))) as ingress:
                 yield ingress
         else:
-            from daemon.apps.ports.listeners import CLIENTS_LEVEL
-
-            mesh = self._state().mesh
-            client = visitor_address(source_address(app)) if mesh and mesh.feature_level >= CLIENTS_LEVEL else ""
+            client = visitor_address(source_address(app))
             async with self._connector.connect(goal.app, goal.app_port, client) as replica:
                 yield replica
 

@@ -43,9 +43,6 @@ logger = logging.getLogger(__name__)
 CONNECTIONS_MAX = 1_000
 """The number of connections to one published port of one node."""
 
-CLIENTS_LEVEL = 30
-"""The feature level from which a tunnel to a container can name the client."""
-
 FLOWS_MAX, NODE_FLOWS_MAX = 1_000, 8_192
 """The number of clients of one UDP port, and the number that all those of a node share equally."""
 
@@ -260,10 +257,8 @@ class Listeners:
         self._core.refusals.add_error(ExhaustedError("too many clients of a published port", code=code))
 
     async def _relay(self, client: trio.SocketStream, app: str, app_port: int) -> None:
-        mesh = self._core.ledger.state.mesh
-        is_known = mesh is not None and mesh.feature_level >= CLIENTS_LEVEL
         try:
-            address = client.socket.getpeername()[0] if is_known else ""
+            address = client.socket.getpeername()[0]
         except OSError:  # the client has disconnected already
             return
         try:

@@ -15,9 +15,6 @@ from typing import Literal
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, MissingError
 
-LEVEL = 30
-"""The feature level that adds checkpoints."""
-
 KEPT = 10
 BYTES_MAX = 60 * 1024
 """With the cipher's overhead, the record stays below the ledger's limit for one secret."""

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from daemon.client import Client, segment
-from mesh.errors import MissingError, UpgradeNeeded
 
 if TYPE_CHECKING:
     from daemon.documents.credentials import AppSecretsChanged
@@ -22,13 +21,6 @@ def set_app_secrets(
     dry_run: bool = False,
 ) -> AppSecretsChanged:
     """Store the values, or only check them. With a manifest, the node skips those that the app cannot use."""
-    request = {"values": values, "manifest": manifest, "dry_run": dry_run}
-    if pending:  # an older node refuses the field
-        request["pending"] = True
-    try:
-        answer: AppSecretsChanged = client.post(f"/v1/apps/{segment(app)}/secrets", request)
-    except MissingError as error:
-        if not error.what.endswith(f"/{app}/secrets"):
-            raise
-        raise UpgradeNeeded("this node does not support secrets of a single app", hint="upgrade it") from error
+    request = {"values": values, "manifest": manifest, "pending": pending, "dry_run": dry_run}
+    answer: AppSecretsChanged = client.post(f"/v1/apps/{segment(app)}/secrets", request)
     return answer

@@ -16,7 +16,7 @@ from daemon.apps.compose.sources import FILE_BYTES_MAX, PathKind, Recorder
 from daemon.apps.source.identity import project_ids
 from daemon.client import Client
 from mesh.dataclass import dataclass
-from mesh.errors import MissingError, UsageError
+from mesh.errors import UsageError
 
 if TYPE_CHECKING:
     from daemon.apps.compose.project import Project
@@ -126,10 +126,7 @@ def deployed_project(client: Client, folder: Path, name: str) -> str:
     source = FolderSource(folder.resolve())
     if not default_files(source):
         return ""
-    try:
-        deployed = [each["name"] for each in client.get("/v1/projects")["projects"]]
-    except MissingError:  # an older node
-        return ""
+    deployed = [each["name"] for each in client.get("/v1/projects")["projects"]]
     if not deployed:
         return ""
     try:

@@ -17,7 +17,6 @@ from daemon.apps.source.options import DeployOptions
 from daemon.apps.source.uploads import upload_source
 from daemon.base.reporting import Reporter, Warn
 from daemon.client import Client
-from mesh.errors import UpgradeNeeded
 
 if TYPE_CHECKING:
     from daemon.apps.detection.env_example import Lacking
@@ -53,7 +52,7 @@ class DeployRequest:
         reporter: Reporter,
     ) -> None:
         self._client, self._options, self._given = client, options, given
-        self._checked, self._reporter = checked, reporter
+        self._reporter = reporter
         self.app, self.source = options.name or checked["name"], given.folder / checked["source"]
         if self.app != checked["name"]:
             text = renamed(text, self.app)
@@ -135,10 +134,10 @@ class DeployRequest:
         if uploaded:
             body["bundle"] = uploaded.bundle
         self.store_secrets(dry_run=False)
-        if options.refresh_packages:  # an older node refuses the field
+        if options.refresh_packages:
             body["refresh_packages"] = True
-        if self._checked.get("stores_settings") and (uploaded or self._given.path or options.build):
-            body |= commit_fields(folder, uploaded.files if uploaded else [], self._checked)
+        if uploaded or self._given.path or options.build:
+            body |= commit_fields(folder, uploaded.files if uploaded else [])
         return body
 
     def store_secrets(self, *, dry_run: bool) -> None:
@@ -156,20 +155,16 @@ class DeployRequest:
             reporter.note(f"{app}: keeping {', '.join(kept)}; remove one with `freecloud secrets rm NAME --app {app}`")
 
 
-def commit_fields(folder: Path, uploaded: list[Path], checked: CheckedManifest) -> dict[str, Any]:
+def commit_fields(folder: Path, uploaded: list[Path]) -> dict[str, Any]:
     from daemon.apps.source.git.commit import checkout_of, describe_commit
 
     if (checkout := checkout_of(folder, uploaded)) is None:
         return {}
-    described = describe_commit(folder, checkout.commit) if checked.get("stores_commits") else {}
+    described = describe_commit(folder, checkout.commit)
     return {"commit": checkout.commit, "dirty": checkout.is_dirty, **described}
 
 
 def _warn_of_conflicts(client: Client, app: str, text: str, warn: Warn) -> None:
     """Warn of variables that both the manifest and the secrets of an earlier `--env-file` set."""
-    try:
-        warnings = set_app_secrets(client, app, {}, manifest=text, dry_run=True)["warnings"]
-    except UpgradeNeeded:
-        return  # an older node stores no secrets of single apps
-    for warning in warnings:
+    for warning in set_app_secrets(client, app, {}, manifest=text, dry_run=True)["warnings"]:
         warn(warning)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from daemon.apps.detection.stored_settings import stored_settings
 from daemon.apps.source.app_secrets import set_app_secrets
 from daemon.client import Client, segment
-from mesh.errors import ConflictError, MissingError, RefusedError, UpgradeNeeded
+from mesh.errors import ConflictError, MissingError, RefusedError
 
 if TYPE_CHECKING:
     from daemon.documents.apps import App
@@ -22,7 +22,7 @@ _EXTERNAL = re.compile(r"(?!sqlite)[^/]*://(?!(?:[^/]*@)?(?:localhost|127\.0\.0\
 
 
 def find_app(client: Client, name: str) -> App | None:
-    """Return the app, if it exists. An older node leaves out `project` and `database`."""
+    """Return the app, if it exists."""
     try:
         app: App = client.get(f"/v1/apps/{segment(name)}")
     except MissingError:
@@ -32,10 +32,7 @@ def find_app(client: Client, name: str) -> App | None:
 
 def own_secrets(client: Client, name: str) -> list[str]:
     """Return the names of an app's own secrets."""
-    try:
-        return set_app_secrets(client, name, {}, dry_run=True)["names"]
-    except UpgradeNeeded:
-        return []  # an older node stores no secrets of single apps
+    return set_app_secrets(client, name, {}, dry_run=True)["names"]
 
 
 def stored_variables(app: App | None) -> list[str]:

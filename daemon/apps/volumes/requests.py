@@ -7,7 +7,7 @@ import secrets
 from collections import Counter
 from collections.abc import Collection, Mapping
 
-from consensus.ledger.ledger_volumes import LEVEL, NAME
+from consensus.ledger.ledger_volumes import NAME
 from consensus.ledger.volume_records import (
     AppVolumes,
     BeginOperation,
@@ -18,7 +18,7 @@ from consensus.ledger.volume_records import (
 )
 from daemon.apps.volumes.mounts import borrowers_of
 from daemon.apps.volumes.warnings import absence, is_up, specs_of
-from mesh.errors import ExhaustedError, MissingError, RefusedError, UnavailableError, UpgradeNeeded, UsageError
+from mesh.errors import ExhaustedError, MissingError, RefusedError, UnavailableError, UsageError
 from mesh.names import NodeId
 from scheduler.manifest.manifest import VOLUME_NAME, show_size
 from scheduler.planning.model import ClusterView
@@ -137,8 +137,6 @@ def plan_import(
     Args:
         has_owners: The archive is an export of a container's volume.
     """
-    if view.mesh_level < LEVEL:
-        raise UpgradeNeeded("this mesh cannot have volumes yet", hint="upgrade all trusted nodes")
     record = view.volumes.get(app)
     known = {*specs_of(view, app), *(volume.name for volume in (record.volumes if record else ()))}
     if name is None and not known:

@@ -6,11 +6,12 @@ from typing import cast
 
 from daemon.apps.catalog.questions import complete_answers
 from daemon.apps.projects.members import all_projects
+from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import Caller
 from daemon.deploys.catalog.cleanup import PriorState
 from daemon.deploys.catalog.releases import InstallationReleases, name_taken
 from daemon.deploys.catalog.remains import refuse_remains
-from daemon.deploys.catalog.requests import CatalogRequest, load_entry, require_catalog, source_of
+from daemon.deploys.catalog.requests import CatalogRequest, load_entry, source_of
 from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
 from daemon.deploys.projects.checkpoints import lock_of
@@ -23,7 +24,7 @@ from mesh.errors import ConflictError, FreecloudError, rebuild
 
 async def accept_install(services: AppComponents, caller: Caller, request: CatalogRequest) -> Work[CatalogLine]:
     """Check an install, and return the work that carries it out."""
-    await require_catalog(services)
+    await services.ledger.read_barrier(deadline=change_deadline(services))
     entry = await load_entry(services, request)
     name, answers = request.name or entry.name, complete_answers(entry.questions, request.answers)
     bundle = await source_of(services, request)

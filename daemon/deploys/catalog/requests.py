@@ -12,14 +12,9 @@ from daemon.apps.catalog.entry import Entry, read_entry
 from daemon.apps.catalog.shipped import archive_of, shipped_entry
 from daemon.apps.compose.sources import PathKind
 from daemon.apps.projects.archives import ArchiveSource
-from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.level_check import require_level
 from daemon.deploys.components import AppComponents
 from mesh.dataclass import dataclass
 from mesh.errors import MissingError, UsageError
-
-LEVEL = 30
-"""The feature level that adds the catalog."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,12 +27,6 @@ class CatalogRequest:
     answers: Mapping[str, str] = field(default_factory=dict, repr=False)
     reuse_data: bool = False  # an install adopts the volumes and the database of a removed app
     folders: Mapping[str, str] = field(default_factory=dict)  # `folders` for the main app of an install
-
-
-async def require_catalog(services: AppComponents) -> None:
-    """Bring this node's state up to date, and refuse a mesh with older nodes."""
-    await services.ledger.read_barrier(deadline=change_deadline(services))
-    require_level(services.ledger.state, LEVEL, "this mesh cannot install programs from the catalog yet")
 
 
 async def load_entry(services: AppComponents, request: CatalogRequest) -> Entry:

@@ -12,10 +12,11 @@ from daemon.apps.catalog.entry import is_older
 from daemon.apps.catalog.questions import check_answers, complete_answers
 from daemon.apps.catalog.shipped import shipped_entries
 from daemon.apps.projects.members import members_of
+from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import Caller
 from daemon.deploys.catalog.releases import InstallationReleases
 from daemon.deploys.catalog.remains import refuse_remains
-from daemon.deploys.catalog.requests import CatalogRequest, load_entry, require_catalog, source_of
+from daemon.deploys.catalog.requests import CatalogRequest, load_entry, source_of
 from daemon.deploys.catalog.saved_data import data_of
 from daemon.deploys.catalog.views import installed_as, question_document
 from daemon.deploys.components import AppComponents
@@ -52,7 +53,7 @@ async def check_update(
     services: AppComponents, caller: Caller, request: CatalogRequest, *, is_plan: bool = False
 ) -> CheckedUpdate:
     """Check an update, and describe it. Nothing changes. A plan needs no answers to new questions."""
-    await require_catalog(services)
+    await services.ledger.read_barrier(deadline=change_deadline(services))
     name, state = request.name, services.ledger.state
     refuse_remains(state, name)
     old = installed_as(state, name)

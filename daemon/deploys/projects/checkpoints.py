@@ -10,7 +10,6 @@ import trio
 from consensus.ledger.records import ReleaseState
 from daemon.apps.projects import CHECKPOINTS_PREFIX
 from daemon.apps.projects.checkpoints import (
-    LEVEL,
     Checkpoint,
     SavedApp,
     SavedDatabase,
@@ -24,9 +23,8 @@ from daemon.apps.projects.lock import ProjectLock
 from daemon.apps.projects.members import all_projects
 from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.level_check import require_level
 from daemon.deploys.components import AppComponents
-from daemon.deploys.steps.secrets import app_secrets_of, mesh_level
+from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.steps.serving import why_unhealthy
 from daemon.deploys.steps.snapshots import needs_snapshot, snapshot_before_release
 from daemon.secrets.records import change_secret, read_secret
@@ -145,7 +143,7 @@ async def save_data(
                 failures.append((app, f"cannot save the PostgreSQL database {name}: {cause}"))
 
     async with trio.open_nursery() as nursery:
-        if databases and mesh_level(services) >= LEVEL:
+        if databases:
             nursery.start_soon(dump_all)
         volumes, warnings = await _snapshot_volumes(services, apps, say_in_turn, is_required=is_required)
     for app, text in failures:
@@ -178,7 +176,6 @@ async def _snapshot_volumes(
 
 async def store_checkpoint(services: AppComponents, project: str, checkpoint: Checkpoint, keep: int = 0) -> Checkpoint:
     """Add a checkpoint without dropping number `keep`, and return it with its number."""
-    require_level(services.ledger.state, LEVEL, "this mesh cannot keep checkpoints yet")
     return (await _change(services, project, lambda history: appended(history, checkpoint, keep)))[-1]
 
 

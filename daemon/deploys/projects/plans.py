@@ -29,7 +29,7 @@ from daemon.web.auth import Principal
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, RefusedError, UsageError, rebuild
 from mesh.port_keys import port_number, show_port
-from scheduler.manifest.manifest import DATABASE, Manifest, fit_to_level
+from scheduler.manifest.manifest import DATABASE, Manifest
 from scheduler.manifest.published import published, without_ports
 from scheduler.planning.cluster_view import look
 from scheduler.shared_databases import check_removable
@@ -70,11 +70,8 @@ async def check_project(
     if request.project.is_named_after_folder:
         check_same_folder(request.project.name, [current_text(state, app) for app in members], request.folder_ids)
     volumes = {app: [each.name for each in record.volumes] for app, record in state.volumes.apps.items()}
-    level = 0 if state.mesh is None else state.mesh.feature_level
     shares, me = services.scheduler.shares(), state.members[services.identity.node_id].name
-    facts = Facts(
-        images or {}, volumes, current_manifests(state), request.folders, level, shares, me, request.host_paths
-    )
+    facts = Facts(images or {}, volumes, current_manifests(state), request.folders, shares, me, request.host_paths)
     translation = await trio.to_thread.run_sync(translate, request.project, facts)
     apps = {each.service: each for each in translation.apps}
     kept = {each.app for each in translation.apps} | request.project.inactive_apps
@@ -179,10 +176,7 @@ async def plan_deploy(services: AppComponents, principal: Principal, deployment:
     """Describe what the deploy of a project would do."""
     request = await load_request(services, deployment)
     checked, deployed = await check_project(services, principal, request), services.ledger.state.apps
-    mesh = services.ledger.state.mesh
-    manifests = {
-        name: fit_to_level(checked.manifests[name], mesh.feature_level if mesh else 0) for name in checked.apps
-    }
+    manifests = {name: checked.manifests[name] for name in checked.apps}
     view = look(trio.current_time(), services.ledger.state, services.views.view())
     placements = await trio.to_thread.run_sync(try_placement, view, manifests)
     planned = [_service(checked, name, each.app in deployed) for name, each in checked.apps.items()]

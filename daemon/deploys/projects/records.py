@@ -10,13 +10,10 @@ from dataclasses import asdict, field
 from daemon.apps.projects import RECORD_PREFIX
 from daemon.apps.projects.members import all_projects
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.level_check import require_level
 from daemon.deploys.components import AppComponents
 from daemon.secrets.records import change_secret, read_secret
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError
-
-LEVEL = 30
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,12 +39,10 @@ def read_record(services: AppComponents, project: str) -> ProjectRecord:
 async def store_record(services: AppComponents, project: str, record: ProjectRecord) -> None:
     """Replace the record of a project that has an app. It is deleted with the last one."""
     state = services.ledger.state
-    if record.without:
-        require_level(state, LEVEL, "this mesh cannot remember the keys that are left out yet")
     is_needed = (
         record.without or record.stopped or any(record.after.values()) or RECORD_PREFIX + project in state.secrets
     )
-    if is_needed and state.mesh is not None and state.mesh.feature_level >= LEVEL and project in all_projects(state):
+    if is_needed and project in all_projects(state):
         new = zlib.compress(json.dumps(asdict(record), sort_keys=True).encode())
         name, deadline = RECORD_PREFIX + project, change_deadline(services)
         await change_secret(

@@ -29,7 +29,7 @@ from mesh.rpc.failures import sole_error
 from scheduler.images.config import ImageConfig
 from scheduler.images.failures import UNREACHABLE
 from scheduler.images.reference import parse_reference
-from scheduler.manifest.container_spec import DOCKER_DEFAULTS_LEVEL, Image
+from scheduler.manifest.container_spec import Image
 from scheduler.manifest.manifest import Manifest, Origin, decode_manifest
 from scheduler.manifest.with_image import with_images
 
@@ -181,7 +181,7 @@ def _is_changed(services: AppComponents, planned: PlannedApp, manifest: Manifest
         return True
     current = state.releases[app.name, app.current]
     before = decode_manifest(current.manifest).container
-    if before and not before.docker_defaults and state.mesh and state.mesh.feature_level >= DOCKER_DEFAULTS_LEVEL:
+    if before and not before.docker_defaults:
         return True  # it still has the limits of an older version, and not those that the plan shows
     shared = [state.secrets[name] for name in manifest.secrets if ":" not in name and name in state.secrets]
     return (

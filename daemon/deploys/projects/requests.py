@@ -13,11 +13,9 @@ from daemon.apps.compose.plan import FolderUse
 from daemon.apps.compose.sources import PathKind, RecordedSource, Recorder
 from daemon.apps.projects.archives import ArchiveSource
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.level_check import require_level
 from daemon.deploys.components import AppComponents
 from daemon.deploys.projects.records import read_record
 from mesh.dataclass import dataclass
-from scheduler.manifest.container_spec import CONTAINERS_LEVEL
 
 if TYPE_CHECKING:
     from daemon.apps.compose.project import Project
@@ -68,7 +66,6 @@ class ProjectRequest:
 
 async def load_request(services: AppComponents, wanted: ProjectDeployment) -> ProjectRequest:
     """Load the compose files. Raises ComposeError with the file and line of each mistake."""
-    require_level(services.ledger.state, CONTAINERS_LEVEL, "this mesh cannot run compose projects yet")
     if services.ledger.leader is not None:  # the last deploy may have gone through another node
         await services.ledger.read_barrier(deadline=change_deadline(services))
     name, bundle, contents = wanted.folder, wanted.bundle, wanted.contents

@@ -14,7 +14,6 @@ from daemon.apps.images.messages import PREPARE, PrepareImage
 from daemon.apps.images.preparing import FETCH_S, PREPARE_S
 from daemon.apps.images.retention import RELEASES_KEPT, images_of, kept_images
 from daemon.base.clock import deadline_in
-from daemon.cluster.level_check import require_level
 from daemon.deploys.components import AppComponents
 from daemon.deploys.steps.output import readable
 from daemon.deploys.steps.rollouts import deploy_line
@@ -24,9 +23,9 @@ from mesh.errors import MissingError, OutcomeUnknown, RefusedError, UnavailableE
 from scheduler.images.config import ImageConfig
 from scheduler.images.index import WRONG_ARCHITECTURE, wrong_architecture
 from scheduler.images.manifest import short
-from scheduler.manifest.container_spec import CONTAINERS_LEVEL, Container, Image
+from scheduler.manifest.container_spec import Container, Image
 from scheduler.manifest.image_volumes import with_declared
-from scheduler.manifest.manifest import DEFAULTS_LEVEL, Manifest, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
 from scheduler.manifest.with_image import with_images
 from scheduler.planning.cluster_view import look
 from scheduler.planning.image_nodes import ImageNode, capable_nodes, eligible_nodes
@@ -60,7 +59,6 @@ class ReleaseImages:
         """Return the draft of a container app with its images, and with what follows from them."""
         services, manifest, container = self._services, draft.manifest, draft.manifest.container
         assert container is not None
-        require_containers(services)
         services.scheduler.check(manifest)  # such mistakes should not wait for a build
         before = None if draft.base is None else decode_manifest(draft.base.manifest).container
         bundle = self._bundle
@@ -76,20 +74,14 @@ class ReleaseImages:
         config, state = await services.images.store.config(images[0].digest), services.ledger.state
         manifest, notices = with_images(manifest, images, config)
         record = state.volumes.apps.get(manifest.name)
-        may_add = _level(services) >= DEFAULTS_LEVEL  # an older node would drop such a volume from the next release
         manifest, kept = with_declared(
             manifest,
             config.volumes,
             replicas=replicas_after(state.apps.get(manifest.name), manifest),
-            is_new=may_add and draft.base is None,
-            existing=[each.name for each in record.volumes] if record and may_add else [],
+            is_new=draft.base is None,
+            existing=[each.name for each in record.volumes] if record else [],
         )
         return replace(draft, manifest=manifest, notices=(*draft.notices, *notices, *kept))
-
-
-def _level(services: AppComponents) -> int:
-    mesh = services.ledger.state.mesh
-    return 0 if mesh is None else mesh.feature_level
 
 
 async def prepare_images(
@@ -110,7 +102,6 @@ async def prepare_images(
     """
     container = manifest.container
     assert container is not None
-    require_containers(services)
     view = look(trio.current_time(), services.ledger.state, services.views.view())
     nodes = eligible_nodes(view, services.identity.node_id, manifest)
     builds = container.dockerfile is not None and not stored
@@ -124,9 +115,7 @@ async def prepare_images(
         for architecture in wanted:
             own = [node for node in nodes if node.architecture == architecture]
             workers = own if builds else capable_nodes(view, services.identity.node_id)
-            request = PrepareImage(
-                encode_manifest(fit_to_level(manifest, _level(services))), architecture, bundle or ""
-            )
+            request = PrepareImage(encode_manifest(manifest), architecture, bundle or "")
             try:
                 images.append(await _prepare_on_any(services, workers, manifest, request, emit))
             except UsageError as error:
@@ -154,7 +143,6 @@ async def empty_bundle(services: AppComponents) -> str:
 
 async def tool_node(services: AppComponents) -> ImageNode:
     """Choose a node to load an archive or ask a registry. Raises RefusedError if there is none."""
-    require_containers(services)
     view = look(trio.current_time(), services.ledger.state, services.views.view())
     first, *others = capable_nodes(view, services.identity.node_id)
     if others and first.node_id == services.identity.node_id:
@@ -163,10 +151,6 @@ async def tool_node(services: AppComponents) -> ImageNode:
         except RefusedError:
             return others[0]
     return first
-
-
-def require_containers(services: AppComponents) -> None:
-    require_level(services.ledger.state, CONTAINERS_LEVEL, "containers need a newer version on every trusted node")
 
 
 def _origin(container: Container) -> object:

@@ -23,7 +23,7 @@ from daemon.deploys.views.settings import change_documents
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
 from mesh.errors import ConflictError, RefusedError
-from scheduler.manifest.manifest import APPS_LEVEL, INFERRED
+from scheduler.manifest.manifest import INFERRED
 from scheduler.service import OUTDATED_DRAFT
 
 if TYPE_CHECKING:
@@ -121,7 +121,7 @@ async def release_one_app(
     )
     line["changes"] = changes
     await emit(line)
-    # A claim can expire in a stalled deploy, and a leader of an older version drops it at once.
+    # A claim can expire in a stalled deploy.
     await _claim_domains(services, draft, f"release {deployed.release} was created, and runs without that domain")
     await follow_release(services, name, deployed.release, emit, host=caller.host)
     await revoke_unused_databases(services, name)
@@ -147,8 +147,6 @@ async def _with_origin(services: AppComponents, caller: Caller, draft: Draft, ur
 async def _claim_domains(services: AppComponents, draft: Draft, effect: str = "") -> None:
     """Take the draft's domains, or refuse the deploy if another app has taken one since the draft was checked."""
     ledger, manifest = services.ledger, draft.manifest
-    if ledger.state.mesh is None or ledger.state.mesh.feature_level < APPS_LEVEL:
-        return  # the scheduler refuses `domains` at this level
     try:
         await claim_domains(ledger, manifest.name, manifest.domains)
     except RefusedError as error:

@@ -15,7 +15,7 @@ from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
 from mesh.errors import FreecloudError
-from scheduler.manifest.manifest import Manifest, Packages, decode_manifest, fit_to_level
+from scheduler.manifest.manifest import Manifest, Packages, decode_manifest
 from scheduler.shared_databases import engine_warnings
 
 WIDEST_PLATFORM = "linux-64"
@@ -79,7 +79,6 @@ async def lock_packages(services: AppComponents, manifest: Manifest, emit: Emit[
         return ""
     await services.ledger.read_barrier(deadline=change_deadline(services))
     state = services.ledger.state
-    fit_to_level(manifest, state.mesh.feature_level if state.mesh else 0)
     is_kept = not refresh and manifest.name in state.apps
     shared = manifest.main_app and services.scheduler.manifest_of(manifest.main_app).packages.lock_id
     lock_id = shared or (is_kept and services.scheduler.manifest_of(manifest.name).packages.lock_id) or token_hex(8)

@@ -7,9 +7,8 @@ import re
 from daemon.deploys.components import AppComponents
 from daemon.secrets.app_secrets import AppSecrets, Variables
 from daemon.secrets.sealed_secrets import SealedSecrets
-from mesh.errors import UpgradeNeeded, UsageError
-from scheduler.manifest.app_secrets import PENDING_LEVEL
-from scheduler.manifest.manifest import APPS_LEVEL, BUCKET_VARIABLES, Manifest
+from mesh.errors import UsageError
+from scheduler.manifest.manifest import BUCKET_VARIABLES, Manifest
 
 RESERVED = re.compile(r"PORT|SECRETS_DIR|FREECLOUD_.*|PATH|HOME|TMPDIR|VIRTUAL_ENV")
 """Set by the node. A developer's own PATH or HOME would keep the replica from starting."""
@@ -27,20 +26,8 @@ def secret_conflicts(app: str, variables: Variables, manifest: Manifest | None) 
     return found
 
 
-def mesh_level(services: AppComponents) -> int:
-    mesh = services.ledger.state.mesh
-    return 0 if mesh is None else mesh.feature_level
-
-
-def check_supported(services: AppComponents, app: str, manifest: Manifest | None, *, pending: bool) -> None:
-    """Raise an error unless the mesh's version and the app's manifest allow secrets of the app's own."""
-    feature, needed = ("pending secrets", PENDING_LEVEL) if pending else ("secrets of a single app", APPS_LEVEL)
-    if mesh_level(services) < needed:
-        raise UpgradeNeeded(
-            f"{feature} need a newer version on every trusted node",
-            why=f"the mesh is at feature level {mesh_level(services)}, and this needs {needed}",
-            hint="upgrade the remaining nodes",
-        )
+def check_may_have_secrets(app: str, manifest: Manifest | None) -> None:
+    """Raise UsageError unless the app's manifest allows secrets of the app's own."""
     if manifest is not None and manifest.name != app:
         raise UsageError(f"the manifest describes app {manifest.name}, not {app}")
     if manifest is not None and manifest.untrusted:

@@ -20,10 +20,8 @@ from daemon.cluster.member_status import live_members
 from daemon.deploys.components import AppComponents
 from daemon.deploys.steps.output import readable
 from daemon.deploys.steps.rollouts import deploy_line
-from daemon.deploys.steps.secrets import mesh_level
 from daemon.deploys.views.apps import detection_rules
 from daemon.documents.apps import DeployLine
-from daemon.sql import refusals
 from daemon.sql.replica_secrets import role_of
 from daemon.web.answers import Emit
 from mesh.errors import DeadlineError, FreecloudError
@@ -184,8 +182,7 @@ class _Watch:
         services, members = self._services, self._services.ledger.state.members
         if self._managed_database():
             return ""
-        nodes = live_members(services) if mesh_level(services) >= refusals.LEVEL else ()
-        trusted = [node for node in nodes if members[node].trusted]
+        trusted = [node for node in live_members(services) if members[node].trusted]
         return readable(await services.engine_refusals.find(role_of(self._name), self._started_at, trusted))
 
     async def _check_tables(self, release: int | None) -> str:

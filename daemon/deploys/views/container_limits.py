@@ -8,7 +8,7 @@ from scheduler.agent.container_launch import limits_of
 from scheduler.agent.disk_watch import ENTRIES_MAX
 from scheduler.containers.wrapping import resource_limits
 from scheduler.manifest.container_spec import ANSWER_S, BODY_BYTES, UNLIMITED, Container
-from scheduler.manifest.manifest import MIB, AppKind, Manifest, MemoryUse, fit_to_level, show_duration, show_size
+from scheduler.manifest.manifest import MIB, AppKind, Manifest, MemoryUse, show_duration, show_size
 from scheduler.runtimes.runtime import ResourceLimits
 
 WHEN_FULL = ", enforced only while the node's disk is nearly full"
@@ -16,8 +16,7 @@ WHEN_FULL = ", enforced only while the node's disk is nearly full"
 
 def describe_limits(services: AppComponents, manifest: Manifest) -> list[str]:
     """List the limits as they would be on this node."""
-    mesh = services.ledger.state.mesh
-    return limits_on_node(fit_to_level(manifest, mesh.feature_level if mesh else 0), services.config.limits)
+    return limits_on_node(manifest, services.config.limits)
 
 
 def limits_on_node(manifest: Manifest, node: NodeLimits) -> list[str]:

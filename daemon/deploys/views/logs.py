@@ -40,7 +40,7 @@ async def replica_tails(
 def own_lines(lines: Sequence[LogLine], assignment: Assignment, *, is_full: bool) -> list[LogLine]:
     """Return the lines that belong to this assignment. Replica ids start again when an app is removed and deployed.
 
-    The replica's first note decides. It is missing if the tail is full, or the node runs an older version. Then the
+    The replica's first note decides. It is missing if the tail is full, or an older version began the log. Then the
     times decide, unless the node's clock is so far behind that no line would be left.
     """
     note = first_note(assignment.release, assignment.index)

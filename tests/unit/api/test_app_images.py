@@ -10,14 +10,12 @@ import pytest
 from daemon.apps.images.messages import ImageProgress, LoadedImage
 from daemon.apps.images.preparing import LINES_WAITING_MAX, Reports
 from daemon.deploys.steps import images as app_images
-from mesh.added_fields import level_of
-from mesh.errors import FailedError, RefusedError, UnavailableError, UnreachableError, UpgradeNeeded, UsageError
+from mesh.errors import FailedError, RefusedError, UnavailableError, UnreachableError, UsageError
 from scheduler.images.config import ImageConfig
 from scheduler.images.index import wrong_architecture
-from scheduler.manifest.container_spec import CONTAINERS_LEVEL
 from scheduler.manifest.drafts import draft_deploy
 from scheduler.manifest.image_volumes import volume_name
-from scheduler.manifest.manifest import DEFAULTS_LEVEL, VolumeSpec, decode_manifest
+from scheduler.manifest.manifest import VolumeSpec
 from scheduler.service import parse_manifest
 from tests.unit.scheduler.cluster import Cluster, member
 
@@ -28,8 +26,7 @@ DATA = volume_name("/data")
 class Nodes:
     """Four nodes. The first receives the deploy, and lacks the tools."""
 
-    def __init__(self, monkeypatch, level=CONTAINERS_LEVEL):
-        self.level, self.manifests = level, []
+    def __init__(self, monkeypatch):
         cluster = Cluster()
         for number in ARCHITECTURES:
             cluster.join(member(number))
@@ -53,18 +50,14 @@ class Nodes:
             yield ImageProgress(images=(LoadedImage(request.architecture, "sha256:" + "0" * 64, 1),))
 
         self.asked.append((self.numbers[node_id], request.architecture))
-        self.manifests.append(decode_manifest(request.manifest))
         if self.numbers[node_id] in self.down:
             raise UnreachableError("no link")
         yield messages()
 
     def services(self):
-        mesh, config = (
-            SimpleNamespace(feature_level=self.level),
-            ImageConfig("amd64", command=("x",), volumes=("/data",)),
-        )
+        config = ImageConfig("amd64", command=("x",), volumes=("/data",))
         return SimpleNamespace(
-            ledger=SimpleNamespace(state=SimpleNamespace(mesh=mesh, apps={}, volumes=SimpleNamespace(apps={}))),
+            ledger=SimpleNamespace(state=SimpleNamespace(apps={}, volumes=SimpleNamespace(apps={}))),
             views=SimpleNamespace(view=dict),
             identity=member(1),
             peers=self,
@@ -134,31 +127,12 @@ async def test_a_slow_reader_loses_the_oldest_output_and_gets_the_error_last():
         await reports.next()
 
 
-@pytest.mark.parametrize("level", [DEFAULTS_LEVEL - 1, DEFAULTS_LEVEL])
-async def test_the_request_for_an_image_has_only_fields_that_every_node_can_read(monkeypatch, level):
-    nodes = Nodes(monkeypatch, level)
-    await nodes.prepare("image: redis")
-    assert [level_of(manifest) for manifest in nodes.manifests] == [level * (level == DEFAULTS_LEVEL)] * 2
-
-
-async def test_a_key_that_an_older_node_lacks_is_refused_before_any_node_is_asked(monkeypatch):
-    nodes = Nodes(monkeypatch, DEFAULTS_LEVEL - 1)
-    with pytest.raises(UpgradeNeeded, match="ulimits"):
-        await nodes.prepare("image: redis\nulimits: {nofile: 5000}")
-    assert nodes.asked == []
-
-
 @pytest.mark.parametrize("existing", [False, True])
-async def test_an_images_volume_is_kept_only_once_every_node_would_keep_it(monkeypatch, existing):
-    async def first_release(level):
-        services = Nodes(monkeypatch, level).services()
-        if existing:  # left by a removed app of this name
-            services.ledger.state.volumes.apps["web"] = SimpleNamespace(volumes=[VolumeSpec(DATA, "/data")])
-        images = app_images.ReleaseImages(services, "bundle", (), AsyncMock())
-        return await images.complete(draft_deploy("name: web\nimage: redis", None))
-
-    early, late = await first_release(DEFAULTS_LEVEL - 1), await first_release(DEFAULTS_LEVEL)
-    assert early.manifest.volumes == ()
-    assert early.notices[-1].startswith("warning: the image stores data in /data, which is lost at every restart")
-    assert [(volume.name, volume.path) for volume in late.manifest.volumes] == [(DATA, "/data")]
-    assert late.notices[-1].endswith(f"kept in the {'existing' if existing else 'new'} volume web/{DATA}")
+async def test_a_first_release_keeps_an_images_volume(monkeypatch, existing):
+    services = Nodes(monkeypatch).services()
+    if existing:  # left by a removed app of this name
+        services.ledger.state.volumes.apps["web"] = SimpleNamespace(volumes=[VolumeSpec(DATA, "/data")])
+    images = app_images.ReleaseImages(services, "bundle", (), AsyncMock())
+    draft = await images.complete(draft_deploy("name: web\nimage: redis", None))
+    assert [(volume.name, volume.path) for volume in draft.manifest.volumes] == [(DATA, "/data")]
+    assert draft.notices[-1].endswith(f"kept in the {'existing' if existing else 'new'} volume web/{DATA}")

@@ -14,7 +14,7 @@ from daemon.api.apps.app_exec import _chosen, _execute
 from daemon.api.services import Services
 from daemon.deploys.steps.rollouts import _is_preparing
 from gossip.members import MemberState
-from gossip.record import ReplicaHealth, ReplicaReport
+from gossip.record import ReplicaHealth, ReplicaReport, ReplicaStage
 from mesh.errors import MissingError, UnreachableError
 from mesh.names import NodeId
 from scheduler.planning.model import INSTALLING
@@ -28,7 +28,7 @@ HERE, THERE = NodeId("a" * 52), NodeId("b" * 52)
     ("state", "prepares"), [(MemberState.ALIVE, True), (MemberState.SUSPECT, True), (MemberState.DOWN, False)]
 )
 async def test_a_node_that_died_while_it_installed_has_nobody_wait(state: MemberState, prepares: bool) -> None:
-    report = ReplicaReport("web-1", "web", 1, 7, ReplicaHealth.STARTING, 0, 0, INSTALLING)
+    report = ReplicaReport("web-1", "web", 1, 7, ReplicaHealth.STARTING, 0, 0, INSTALLING, stage=ReplicaStage.PREPARING)
     record = SimpleNamespace(replicas=(report,))
     view = SimpleNamespace(state=state, record=record, record_heard_at=0.0, heard_at=0.0, is_indirect=False)
     services = SimpleNamespace(

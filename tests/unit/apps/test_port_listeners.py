@@ -30,7 +30,7 @@ class NodeDouble:
         core = SimpleNamespace(
             addresses={"ingress": ingress, "sql": "127.0.0.9:6782"},
             config=replace(load_config({"home": "/nonexistent", **(settings or {})}, {}), limits=NodeLimits(**limits)),
-            ledger=SimpleNamespace(state=SimpleNamespace(mesh=SimpleNamespace(feature_level=30))),
+            ledger=SimpleNamespace(state=None),
             events=SimpleNamespace(add=lambda *event: self.events.append(event)),
             headroom=SimpleNamespace(refusal=lambda: None),
             identity=SimpleNamespace(node_id="n1"),

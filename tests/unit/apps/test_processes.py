@@ -13,11 +13,11 @@ from daemon.apps.detection.detect import name_from
 from daemon.apps.detection.processes import JOINS, process_entry
 from daemon.apps.projects.process_manifests import is_related, is_up_to_date, matches, process_texts
 from daemon.deploys.steps.older_rules import check_rules_keep_parts
-from mesh.errors import ConflictError, ManifestError, UpgradeNeeded
+from mesh.errors import ConflictError, ManifestError
 from scheduler.manifest.access import access_of
 from scheduler.manifest.app_secrets import with_app_secrets, with_pending_secrets
 from scheduler.manifest.drafts import Draft, draft_change, draft_deploy, draft_process
-from scheduler.manifest.manifest import INFERRED, MIB, AppKind, Manifest, encode_manifest, fit_to_level, process_app
+from scheduler.manifest.manifest import INFERRED, MIB, AppKind, Manifest, encode_manifest, process_app
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.settings import settings_of
 from tests.unit.daemon.test_detection import detected, manifest, package
@@ -136,9 +136,7 @@ def test_a_mistake_is_named_with_its_line(text: str, line: int, cause: str) -> N
 
 
 @pytest.mark.parametrize("text", [SHOP, WEB + "redis: true\n"])
-def test_an_older_mesh_refuses_the_keys_and_a_token_cannot_add_them(text: str) -> None:
-    with pytest.raises(UpgradeNeeded):
-        fit_to_level(parse(text), 29)
+def test_a_token_cannot_add_the_keys(text: str) -> None:
     assert access_of(parse(text)) > access_of(parse(WEB + "uses: [shop-redis]\n" * ("redis" in text)))
 
 

@@ -5,9 +5,8 @@ import pytest
 from daemon.apps.compose.plan import Facts
 from daemon.apps.networks.members import host_names
 from daemon.config.network_settings import load_network_settings
-from mesh.errors import ManifestError, UpgradeNeeded, UsageError
+from mesh.errors import ManifestError, UsageError
 from scheduler.manifest.access import access_of, loosened
-from scheduler.manifest.manifest import fit_to_level
 from scheduler.manifest.manifest_reader import parse
 from tests.unit.compose.samples import apps_of, service, translated
 
@@ -56,13 +55,6 @@ def test_only_a_service_whose_networks_are_all_internal_is_confined_and_unpublis
     assert (web.container.is_internal, web.network.publish) == (False, ((80, 80),))
     assert (db.container.is_internal, db.network.publish) == (True, ())
     assert any("its ports are not published" in notice for notice in translation.notices)
-
-
-def test_older_nodes_leave_a_network_unshared_and_never_lift_internal():
-    translation = translated(EXTERNAL, facts=Facts(level=29))
-    assert container_of(translation).networks == () and "once every trusted node is upgraded" in translation.notices[0]
-    with pytest.raises(UpgradeNeeded, match="`internal`"):
-        fit_to_level(member("db", "internal: true"), 29)
 
 
 def test_host_gateway_is_the_nodes_address():

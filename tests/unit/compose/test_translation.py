@@ -11,7 +11,7 @@ from daemon.apps.compose.problems import ComposeError
 from mesh.port_keys import UDP
 from scheduler.images.config import ImageConfig
 from scheduler.manifest.flat_yaml import flatten, unflatten
-from scheduler.manifest.manifest import AppKind, fit_to_level
+from scheduler.manifest.manifest import AppKind
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.words import words_of
 from tests.unit.compose.samples import EVERY_KEY, apps_of, problems, service, translated
@@ -112,11 +112,10 @@ def test_every_supported_key_reaches_a_readable_manifest() -> None:
         assert parse(unflatten(app.app, flatten(app.text))) == app.manifest  # as `apps set` rewrites it
 
 
-def test_a_mesh_with_an_older_node_gets_only_the_keys_that_it_knows() -> None:
+def test_memory_restart_and_ulimits_reach_the_manifest() -> None:
     keys = "mem_limit: 1g\nrestart: 'no'\nulimits: {nofile: 5000}"
     assert all(key in web(keys).text for key in ("memory_reserved", "restart", "ulimits"))
-    older = web(keys, Facts(level=29))
-    assert fit_to_level(older.manifest, 29).resources.memory_bytes == 1 << 30
+    assert web(keys).manifest.resources.memory_bytes == 1 << 30
 
 
 def test_names_resolve_only_within_a_network_and_to_the_service_itself() -> None:

@@ -12,8 +12,8 @@ import pytest
 from cli.project.entry_choice import chosen_source, with_entry
 from daemon.apps.detection.container_app import ComposeFound, Source
 from daemon.apps.detection.entry_points import SeveralEntries
-from mesh.errors import ManifestError, UpgradeNeeded, UsageError
-from scheduler.manifest.manifest import decode_manifest, encode_manifest, fit_to_level
+from mesh.errors import ManifestError, UsageError
+from scheduler.manifest.manifest import decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from tests.unit.daemon.test_detection import DJANGO, FASTAPI, FLASK, detected, manifest, package
 
@@ -390,11 +390,9 @@ def test_a_runtime_that_a_command_names_is_fetched(files: dict[str, str], packag
 @pytest.mark.parametrize(
     "line", ["also_install: [a/package.json]", "raise_versions: true", "root: dist", "install: bun.lock"]
 )
-def test_the_keys_for_parts_are_stored_and_need_level_30(line: str) -> None:
+def test_the_keys_for_parts_are_stored(line: str) -> None:
     parsed = parse(f"name: a\ncommand: b\n{line}\n")
-    assert decode_manifest(encode_manifest(fit_to_level(parsed, 30))) == parsed != parse("name: a\ncommand: b")
-    with pytest.raises(UpgradeNeeded, match=line.partition(":")[0]):
-        fit_to_level(parsed, 29)
+    assert decode_manifest(encode_manifest(parsed)) == parsed != parse("name: a\ncommand: b")
 
 
 @pytest.mark.parametrize(

@@ -5,14 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.records import MeshRecord, SecretRecord
 from daemon.apps.git import following
-from daemon.apps.git.credentials import choose_scope, scope_for_token, scope_of
+from daemon.apps.git.credentials import choose_scope, scope_of
 from daemon.apps.git.following import Attempt, Follow
 from daemon.apps.git.source import GitSource, Target, check_source, find_target, parse_remote
 from daemon.apps.source.checkout_paths import remove_escaping_links, stays_inside
-from mesh.errors import UpgradeNeeded, UsageError
+from mesh.errors import UsageError
 
 URL = "https://git.example/team/shop.git"
 A, B = "a" * 40, "b" * 40
@@ -52,19 +50,6 @@ def test_a_url_selects_its_credential(url, scope, name):
 def test_the_token_with_the_longest_path_is_chosen(url, scope):
     stored = [f"https://git.example{path}" for path in ("/team", "/team/shop", "")] + ["ssh://git.example/team/shop"]
     assert choose_scope(parse_remote(url), stored) == scope
-
-
-def test_a_mesh_with_older_nodes_keeps_one_token_for_a_server_and_does_not_replace_it_unasked():
-    state, name = LedgerState(), "git:credential:https://git.example"
-    server, repository = parse_remote("https://git.example", may_be_server=True), parse_remote(URL)
-    state._facts.mesh = MeshRecord("m", 1, 29, 0)
-    assert scope_for_token(state, repository) == "https://git.example"
-    state._facts.secrets[name] = SecretRecord(name, 1, b"", 0)
-    assert scope_for_token(state, server) == "https://git.example"
-    with pytest.raises(UpgradeNeeded, match="second token"):
-        scope_for_token(state, repository)
-    state._facts.mesh = MeshRecord("m", 1, 30, 0)
-    assert scope_for_token(state, repository) == "https://git.example/team/shop"
 
 
 @pytest.mark.parametrize(

@@ -10,11 +10,11 @@ from consensus.ledger.ledger_runs import RestartApp, SwitchApp, for_runs
 from consensus.ledger.records import ReleaseState
 from daemon.apps.domains.ownership import custom_domains
 from daemon.deploys.url_restarts import CERTIFICATE_S, SETTLE_S, TURN_S, restart_delay, restartable
-from mesh.errors import ManifestError, UpgradeNeeded
+from mesh.errors import ManifestError
 from mesh.names import NodeId
 from scheduler.agent import container_launch
 from scheduler.agent.assignments import LedgerAssignments
-from scheduler.manifest.manifest import decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from tests.unit.apps.domains.test_ownership import Mesh
 from tests.unit.consensus.test_ledger_state import code
@@ -51,11 +51,9 @@ def test_the_key_is_refused_where_it_cannot_work(lines, error):
         parse(f"name: wiki\n{lines}")
 
 
-def test_the_key_is_stored_at_level_30_and_refused_below():
+def test_the_key_is_stored():
     manifest = parse(f"name: wiki\ncommand: run\n{KEY}")
-    assert decode_manifest(encode_manifest(fit_to_level(manifest, 30))).url_variable == "PUBLIC_URL"
-    with pytest.raises(UpgradeNeeded, match="url_variable"):
-        fit_to_level(manifest, 29)
+    assert decode_manifest(encode_manifest(manifest)).url_variable == "PUBLIC_URL"
 
 
 def test_a_run_gets_the_url_unless_env_has_a_value_and_a_build_never_does():

@@ -63,7 +63,7 @@ class Mesh(Cluster):
 
     def view(self):
         volumes = self.volumes
-        return replace(super().view(), volumes=dict(volumes.apps), volume_outcomes=volumes.outcomes, mesh_level=LEVEL)
+        return replace(super().view(), volumes=dict(volumes.apps), volume_outcomes=volumes.outcomes)
 
     def change(self, change, node=ONE):
         before = dict(self.volumes.apps)

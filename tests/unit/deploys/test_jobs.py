@@ -38,7 +38,6 @@ class Mesh:
     def __init__(self):
         self.members = {name: SimpleNamespace(name=name) for name in ("n1", "n2")}
         self.active, self.down, self.secrets, self.has_quorum = dict(self.members), set(), {}, True
-        self.mesh = SimpleNamespace(feature_level=job_records.LEVEL)
         self.state, self.leader = self, "n1"
 
     def active_members(self):
@@ -276,10 +275,8 @@ async def test_a_record_that_outlasts_its_job_is_deleted_without_an_event(mesh):
         assert (mesh.secrets, node.events) == ({}, [])
 
 
-@pytest.mark.parametrize("obstacle", ["level", "refusal"])
-async def test_a_deploy_runs_without_its_record(mesh, obstacle):
-    mesh.mesh.feature_level -= obstacle == "level"
-    mesh.has_quorum = obstacle != "refusal"
+async def test_a_deploy_runs_without_its_record(mesh):
+    mesh.has_quorum = False
     async with running_node(mesh) as node:
         job = node.jobs.start(Caller(OWNER), work(1, HEALTHY))
         await wait_all_tasks_blocked()

@@ -25,16 +25,39 @@ from consensus.ledger.ledger_facts import Context, Facts
 from consensus.ledger.ledger_runs import Runs
 from consensus.ledger.records import Assignment, BootMark, Member, MemberStatus, Release, ReleaseState
 from gossip.members import MemberState
-from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
+from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport, ReplicaStage
+from mesh.added_fields import at_level
 from mesh.names import NodeId, node_id_of
 from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
-from scheduler.planning.model import ClusterView, LeaderObservations, NodeFacts, Plan
+from scheduler.planning.model import (
+    PREPARING_STEPS,
+    WAITING_FOR_VOLUMES,
+    ClusterView,
+    LeaderObservations,
+    NodeFacts,
+    Plan,
+)
 from scheduler.planning.one_offs import observe_runs
 from scheduler.planning.reconcile import reconcile
+from scheduler.planning.rollout import CANNOT_START
 from scheduler.planning.timers import observe
 
 GIB = 1024**3
 WALL_MS = 1_700_000_000_000
+
+
+def stored_at_level_29(manifest: Manifest) -> Manifest:
+    """Return the manifest as 0.2.0 stored it. Such releases outlive an upgrade."""
+    return at_level(manifest, 29)
+
+
+def _stage(detail: str) -> ReplicaStage:
+    """Return the stage that an agent reports with this detail."""
+    if detail.startswith(CANNOT_START):
+        return ReplicaStage.CANNOT_START
+    if detail == WAITING_FOR_VOLUMES:
+        return ReplicaStage.WAITING_FOR_VOLUMES
+    return ReplicaStage.PREPARING if detail in PREPARING_STEPS else ReplicaStage.NONE
 
 
 def member(number: int, *, zone: str = "", trusted: bool = True, labels: dict[str, str] | None = None) -> Member:
@@ -174,6 +197,7 @@ class Cluster:
                 self.details.get(assignment.replica_id, ""),
                 self.memory_mib.get(assignment.app, 0),
                 self._awaits_room(assignment) and (assignment.app, assignment.release) not in self.building,
+                stage=_stage(self.details.get(assignment.replica_id, "")),
             )
             for assignment in self.on(node)
         )

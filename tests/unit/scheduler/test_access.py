@@ -7,7 +7,7 @@ import pytest
 from scheduler.manifest.access import access_of, loosened
 from scheduler.manifest.app_secrets import with_pending_secrets
 from scheduler.manifest.container_spec import Container
-from scheduler.manifest.manifest import Commit, Manifest, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import Commit, Manifest, decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 
 PROCESS, IMAGE = "name: shop\ncommand: run\n", "name: shop\nimage: shop:1\n"
@@ -97,8 +97,6 @@ def test_every_field_of_a_manifest_has_been_classified():
     assert names == {*compared.split(), *by_the_api.split(), *harmless.split()}, "add the new field to `access_of`?"
 
 
-def test_a_commit_is_stored_only_when_every_node_can_read_it():
-    plain = parse(PROCESS)
-    described = replace(plain, commit=Commit("A", "B"))
-    assert decode_manifest(encode_manifest(fit_to_level(described, 29))).commit == Commit("A", "B")
-    assert encode_manifest(fit_to_level(described, 28)) == encode_manifest(fit_to_level(plain, 28))
+def test_a_commit_is_stored():
+    described = replace(parse(PROCESS), commit=Commit("A", "B"))
+    assert decode_manifest(encode_manifest(described)).commit == Commit("A", "B")

@@ -6,14 +6,14 @@ from dataclasses import replace
 from math import inf
 from pathlib import Path
 
-import msgpack
 import pytest
 
 from consensus.ledger.ledger_entries import ChangeMember, Done, RaiseFeatureLevel
 from consensus.ledger.ledger_runs import ReplaceRelease, for_runs
-from mesh.errors import ConflictError, MissingError, UpgradeNeeded, UsageError
+from daemon.version import FEATURE_LEVEL
+from mesh.errors import ConflictError, MissingError, UsageError
 from scheduler.manifest.flat_yaml import FIXED, flatten, unflatten
-from scheduler.manifest.manifest import SETTINGS_LEVEL, Manifest, Origin
+from scheduler.manifest.manifest import Manifest
 from scheduler.manifest.manifest_reader import KEYS, parse
 from scheduler.manifest.settings import changes_between, settings_of
 from scheduler.service import OUTDATED_DRAFT
@@ -129,11 +129,11 @@ def test_changes_name_added_changed_and_removed_settings() -> None:
     assert changes_between(after, parse(WEB + "env: {NEW: ''}"), 2) == []  # the app keeps its number
 
 
-async def deployed(folder: Path, text: str = WEB, level: int = SETTINGS_LEVEL) -> Setting:
+async def deployed(folder: Path, text: str = WEB) -> Setting:
     setting = await setting_in(folder)
     for node_id in setting.ledger.state.members:
-        setting.ledger.script.say(ChangeMember(node_id, None, None, None, None, None, None, None, level))
-    assert isinstance(setting.ledger.script.say(RaiseFeatureLevel(level)), Done)
+        setting.ledger.script.say(ChangeMember(node_id, None, None, None, None, None, None, None, FEATURE_LEVEL))
+    assert isinstance(setting.ledger.script.say(RaiseFeatureLevel(FEATURE_LEVEL)), Done)
     await setting.deploy(text)
     setting.become_stable()
     return setting
@@ -280,16 +280,3 @@ async def test_the_cluster_state_refuses_the_successor_of_a_release_that_was_rol
     await setting.scheduler.rollback("web", None, deadline=inf)
     late = ReplaceRelease(replace(broken, number=3), 1, broken.number, broken.created_ms)
     assert code(setting.ledger.script.say(for_runs(late))) == "conflict"
-
-
-async def test_a_mesh_with_older_nodes_deploys_in_a_format_that_they_read(tmp_path: Path) -> None:
-    setting = await deployed(tmp_path, level=SETTINGS_LEVEL - 1)
-    draft = await setting.scheduler.draft(WEB + "env: {MODE: live}", WEB, deadline=inf)
-    draft = replace(draft, manifest=replace(draft.manifest, origin=Origin("a" * 40, False)))
-    await setting.scheduler.deploy(draft, source(), deadline=inf)
-    assert "only until the next deploy" in draft.notices[0] and running(setting, "env.MODE") == "live"
-    assert msgpack.unpackb(setting.ledger.state.releases["web", 2].manifest)[1] == 1
-    with pytest.raises(UpgradeNeeded, match="`apps set` needs"):
-        await change(setting, {"env.MODE": "test"})
-    with pytest.raises(UpgradeNeeded, match="`apps stop` needs"):
-        await setting.scheduler.switch("web", stop=True, deadline=inf)

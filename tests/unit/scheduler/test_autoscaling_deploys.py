@@ -9,7 +9,6 @@ import msgpack
 import pytest
 
 from consensus.ledger.ledger_autoscale import (
-    AUTOSCALE_LEVEL,
     CHANGES_KEPT,
     PART,
     REASON_CHARACTERS_MAX,
@@ -18,7 +17,8 @@ from consensus.ledger.ledger_autoscale import (
 )
 from consensus.ledger.ledger_entries import ChangeMember, Done, ForPart, RaiseFeatureLevel, RemoveApp
 from consensus.ledger.ledger_state import LedgerState
-from mesh.errors import ManifestError, RefusedError, UpgradeNeeded
+from daemon.version import FEATURE_LEVEL
+from mesh.errors import ManifestError, RefusedError
 from scheduler.manifest.manifest import Autoscaling, decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from tests.unit.consensus.test_ledger_state import code
@@ -82,8 +82,8 @@ def test_a_mistake_has_its_line_and_cause(text: str, cause: str) -> None:
 async def deployed(folder: Path, text: str = IDLE) -> Setting:
     setting = await setting_in(folder)
     for node_id in setting.ledger.state.members:
-        setting.ledger.script.say(ChangeMember(node_id, None, None, None, None, None, None, None, AUTOSCALE_LEVEL))
-    assert isinstance(setting.ledger.script.say(RaiseFeatureLevel(AUTOSCALE_LEVEL)), Done)
+        setting.ledger.script.say(ChangeMember(node_id, None, None, None, None, None, None, None, FEATURE_LEVEL))
+    assert isinstance(setting.ledger.script.say(RaiseFeatureLevel(FEATURE_LEVEL)), Done)
     await setting.deploy(text)
     setting.become_stable()
     return setting
@@ -93,10 +93,8 @@ def say(setting: Setting, release: int, before: int, after: int, reason: str = "
     return code(setting.ledger.script.say(for_autoscale(Autoscale("web", release, before, after, reason))))
 
 
-async def test_a_mesh_with_an_older_node_refuses_the_block_and_the_entry(tmp_path: Path) -> None:
+async def test_the_ledger_refuses_the_entry_below_its_level(tmp_path: Path) -> None:
     setting = await setting_in(tmp_path)
-    with pytest.raises(UpgradeNeeded, match="`autoscale` needs a newer version"):
-        await setting.deploy(IDLE)
     assert say(setting, 1, 1, 2) == "upgrade-needed"
 
 

@@ -9,7 +9,7 @@ from consensus.ledger.records import Release
 from daemon.config.limits import NodeLimits
 from daemon.deploys.views.container_limits import limits_on_node
 from mesh.added_fields import level_of
-from mesh.errors import FailedError, ManifestError, UpgradeNeeded, UsageError
+from mesh.errors import FailedError, ManifestError, UsageError
 from scheduler.agent.container_launch import environment_of, limits_of
 from scheduler.agent.diagnosis import explain_error
 from scheduler.agent.health_programs import alternatives_of, blocking_program, unexecuted_program
@@ -18,41 +18,33 @@ from scheduler.containers.wrapping import resource_limits
 from scheduler.manifest.container_spec import Ulimit
 from scheduler.manifest.drafts import draft_change, draft_deploy
 from scheduler.manifest.image_volumes import volume_name, with_declared
-from scheduler.manifest.manifest import encode_manifest, fit_to_level
+from scheduler.manifest.manifest import encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.planning.rollout import CANNOT_START
 from scheduler.runtimes.runtime import ResourceLimits
+from tests.unit.scheduler.cluster import stored_at_level_29
 from tests.unit.scheduler.test_container_launch import BASE, plan
 
 OF_NODE = ResourceLimits(1.0, 1 << 30, 1 << 30)
 
 
-def limits(lines="", level=30, **node):
-    return dict(
-        each.split(": ", 1) for each in limits_on_node(fit_to_level(parse(BASE + lines), level), NodeLimits(**node))
-    )
-
-
-@pytest.mark.parametrize(
-    "line", ["ulimits: {nofile: 5000}", "restart: {policy: on-failure}", "resources: {memory_reserved: auto}"]
-)
-def test_a_new_key_is_refused_until_every_node_can_read_it(line):
-    with pytest.raises(UpgradeNeeded):
-        fit_to_level(parse(BASE + line), 29)
+def limits(lines="", *, is_older=False, **node):
+    manifest = stored_at_level_29(parse(BASE + lines)) if is_older else parse(BASE + lines)
+    return dict(each.split(": ", 1) for each in limits_on_node(manifest, NodeLimits(**node)))
 
 
 def test_a_release_of_an_older_version_keeps_its_limits():
-    older = fit_to_level(parse(BASE), 29)
+    older = stored_at_level_29(parse(BASE))
     assert (level_of(older), level_of(older.ingress_http), older.container.has_soft_disk_limit) == (0, 0, False)
     assert limits_of(older.container, OF_NODE) == OF_NODE
-    base = release_of(fit_to_level(parse(BASE), 29))
+    base = release_of(stored_at_level_29(parse(BASE)))
     drafts = [
         draft_change(base, {"env.A": "b"}, ()),
         draft_change(base, {"ulimits.nofile": "5000"}, ()),
         draft_deploy(BASE, base),
     ]
     assert [each.manifest.container.docker_defaults for each in drafts] == [False, True, True]
-    shown = limits(level=29)
+    shown = limits(is_older=True)
     assert [shown[name] for name in ("open files", "threads", "request body at its URL")] == ["1024", "512", "256Mi"]
 
 

@@ -6,12 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from daemon.version import FEATURE_LEVEL
-from mesh.errors import ManifestError, UpgradeNeeded, UsageError
+from mesh.errors import ManifestError, UsageError
 from scheduler.images.config import ImageConfig, ImageHealth, parse_config
-from scheduler.manifest.container_spec import CONTAINERS_LEVEL, Dockerfile, Image, SharedMount
+from scheduler.manifest.container_spec import Dockerfile, Image, SharedMount
 from scheduler.manifest.flat_yaml import unflatten
-from scheduler.manifest.manifest import MIB, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import MIB, decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.with_image import arguments_of, with_images
 from scheduler.manifest.words import words_of
@@ -32,14 +31,12 @@ def test_a_container_reserves_less_memory_than_its_limit_unless_it_states_one():
     assert parse("name: a\ncommand: a").memory_limit_bytes == 128 * MIB
 
 
-def test_a_container_needs_its_feature_level_and_survives_encoding():
+def test_a_container_survives_encoding():
     manifest, _ = released("mounts: {/a: other/data:ro}\npublish: {'127.0.0.1:15432': 5432, 80: 81}")
-    stored = decode_manifest(encode_manifest(fit_to_level(manifest, FEATURE_LEVEL)))
+    stored = decode_manifest(encode_manifest(manifest))
     assert (stored, stored.container.images) == (manifest, tuple(IMAGES))
     assert stored.container.mounts == (SharedMount("/a", "other", "data", read_only=True),)
     assert (stored.network.publish, stored.container.loopback_ports) == (((80, 81), (15432, 5432)), (15432,))
-    with pytest.raises(UpgradeNeeded, match="`image`"):
-        fit_to_level(manifest, CONTAINERS_LEVEL - 1)
 
 
 @pytest.mark.parametrize(

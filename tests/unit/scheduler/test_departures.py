@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
 from consensus.ledger.ledger_entries import ChangeMember
 from consensus.ledger.records import UNTIL_RESTARTED
 from gossip.members import MemberState
 from scheduler.manifest.manifest import Manifest, Resources
-from scheduler.planning.departures import LOCAL_STOP_LEVEL, movable_replicas
+from scheduler.planning.departures import movable_replicas
 from tests.unit.scheduler.cluster import Cluster, member
 from tests.unit.scheduler.test_volume_rollouts import Pinned
 
 
-def shut_down(mesh, node, level=LOCAL_STOP_LEVEL):
-    mesh.facts.members[node] = replace(mesh.facts.members[node], feature_level=level)
+def shut_down(mesh, node):
     assert mesh.say(ChangeMember(node, None, None, True, None, None, UNTIL_RESTARTED, None, None))
 
 
@@ -43,13 +40,6 @@ def test_apps_that_cannot_leave_keep_their_replicas_through_the_stop():
     mesh.out(mesh.home)
     mesh.settle()
     assert mesh.on(mesh.home) == staying
-
-
-def test_a_node_of_an_older_version_loses_all_its_replicas_because_it_waits_for_that():
-    mesh = with_tied_apps()
-    shut_down(mesh, mesh.home, LOCAL_STOP_LEVEL - 1)
-    mesh.settle()
-    assert not mesh.on(mesh.home)
 
 
 def two_nodes(manifest):

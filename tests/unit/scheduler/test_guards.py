@@ -7,11 +7,11 @@ import pytest
 from consensus.ledger.records import Release
 from daemon.edge.untrusted.order_contents import orders_for
 from daemon.providers.sites_source import read_static_app
-from mesh.errors import ManifestError, UpgradeNeeded, UsageError
+from mesh.errors import ManifestError, UsageError
 from scheduler.images.config import ImageConfig
 from scheduler.ingress.guarded_apps import guards_in_force, settings_after_rollback
 from scheduler.manifest.drafts import draft_change
-from scheduler.manifest.manifest import Guard, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import Guard, decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.settings import settings_of
 from scheduler.manifest.with_image import with_images
@@ -24,7 +24,7 @@ BOTH = APP + "http: {allow: [inside, 10.1.2.3/8, '2001:DB8::1'], password: KEY}"
 def test_the_rules_are_read_stored_and_set():
     manifest = parse(BOTH)
     assert manifest.guard == Guard(("inside", "10.0.0.0/8", "2001:db8::1"), "KEY")
-    assert (decode_manifest(encode_manifest(fit_to_level(manifest, 30))), manifest.secrets) == (manifest, ())
+    assert (decode_manifest(encode_manifest(manifest)), manifest.secrets) == (manifest, ())
     base = Release("shop", 1, "", 0, encode_manifest(manifest), BOTH, 0, ())
     assert draft_change(base, {"env.A": "b"}, ()).manifest.guard == manifest.guard
     assert draft_change(base, {"http.allow": settings_of(manifest)["http.allow"]}, ()).manifest.guard == manifest.guard
@@ -57,9 +57,7 @@ def test_a_published_port_is_checked_again_when_the_image_has_named_its_own():
 
 
 @pytest.mark.parametrize("rule", ["allow: inside", "password: KEY"])
-def test_neither_an_older_mesh_nor_a_provider_drops_a_rule(rule):
-    with pytest.raises(UpgradeNeeded):
-        fit_to_level(parse(f"{APP}http: {{{rule}}}"), 29)
+def test_a_provider_does_not_drop_a_rule(rule):
     with pytest.raises(UsageError, match="cannot be published"):
         read_static_app(f"name: shop\nruntime: static\nhttp: {{{rule}}}")
 
@@ -104,10 +102,8 @@ def test_after_a_rollback_a_change_inherits_every_rule_and_a_deploy_the_stored_o
     assert settings_after_rollback(state, "shop", is_deploy=True) == dict(stored)
 
 
-@pytest.mark.parametrize("level", [15, 29, 30])
-def test_an_untrusted_gateway_serves_no_replica_of_a_guarded_app_and_gets_no_password(level):
+def test_an_untrusted_gateway_serves_no_replica_of_a_guarded_app_and_gets_no_password():
     state, public = three_members(), "\npublic: true\nuntrusted: true\nautoscale: {min: 0, max: 2, requests: 5}"
-    state._facts.members[PLAIN] = replace(state.members[PLAIN], feature_level=level)
     replicas = [assign(state, parse(text + public), PLAIN).replica_id for text in (APP, BOTH)]
     orders = orders_for(state, PLAIN, decrypt)
     assert (list(orders.private_replicas), orders.secrets, orders.autoscaled) == (replicas, (), ())

@@ -2,24 +2,21 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
 from consensus.ledger.records import ReleaseState
-from scheduler.manifest.manifest import fit_to_level
 from scheduler.manifest.manifest_reader import parse
 from scheduler.planning.dry_run import forecast_deploy
-from tests.unit.scheduler.cluster import GIB, Cluster, Machine, member
+from tests.unit.scheduler.cluster import GIB, Cluster, Machine, member, stored_at_level_29
 
 WEB = "name: web\ncommand: serve\nresources: {memory: 700Mi}\n"
 
 
-def full_mesh(nodes=1, level=30, manifest=None):
+def full_mesh(nodes=1, manifest=None):
     """Return a mesh in which each node has room for one replica, and runs one."""
     cluster = Cluster()
     for number in range(nodes):
-        cluster.join(replace(member(number + 1), feature_level=level), Machine(memory_bytes=GIB))
+        cluster.join(member(number + 1), Machine(memory_bytes=GIB))
     cluster.deploy(manifest or parse(WEB + f"replicas: {nodes}"))
     cluster.settle()
     return cluster
@@ -62,9 +59,13 @@ def test_one_replica_is_replaced_at_a_time():
     assert serving(cluster) == [2, 2, 2]
 
 
-@pytest.mark.parametrize("level", [29, 30], ids=["stored by an older version", "stored by this version"])
-def test_the_old_release_starts_again_if_the_new_one_fails(level):
-    cluster = full_mesh(manifest=fit_to_level(parse(WEB), level))
+@pytest.mark.parametrize(
+    "manifest",
+    [stored_at_level_29(parse(WEB)), parse(WEB)],
+    ids=["stored by an older version", "stored by this version"],
+)
+def test_the_old_release_starts_again_if_the_new_one_fails(manifest):
+    cluster = full_mesh(manifest=manifest)
     cluster.broken.add(("web", cluster.deploy(parse(WEB))))
     cluster.settle()
     assert serving(cluster) == []
@@ -77,7 +78,7 @@ def test_the_old_release_starts_again_if_the_new_one_fails(level):
     [
         parse(WEB + "rollout: {max_unavailable: 0}"),
         parse(WEB + "rollout: {max_surge: 1}"),
-        fit_to_level(parse(WEB), 29),
+        stored_at_level_29(parse(WEB)),
         parse(WEB.replace("700Mi", "2Gi")),
     ],
     ids=["max_unavailable", "max_surge", "older release", "too large"],
@@ -110,13 +111,6 @@ def test_the_old_release_gets_its_room_back_although_a_neighbour_has_grown():
     assert serving(cluster) == []
     pass_deadline(cluster)
     assert serving(cluster) == [1]
-
-
-def test_a_node_that_cannot_wait_loses_the_old_replica_at_once():
-    cluster = full_mesh(level=29)
-    cluster.deploy(parse(WEB))
-    cluster.act()
-    assert [each.release for each in cluster.of("web")] == [2]
 
 
 def test_a_release_command_shares_the_room_of_the_replica():

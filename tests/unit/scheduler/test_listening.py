@@ -8,10 +8,10 @@ import pytest
 
 from consensus.ledger.records import Release
 from gossip.record import ReplicaHealth, ReplicaRemark, ReplicaReport
-from mesh.errors import ManifestError, UpgradeNeeded
+from mesh.errors import ManifestError
 from scheduler.manifest.drafts import draft_change, draft_deploy
 from scheduler.manifest.listening_spec import Listening
-from scheduler.manifest.manifest import AppKind, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import AppKind, decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.planning.findings import amendment
 
@@ -44,7 +44,7 @@ def after(text: str, *rounds: list[ReplicaReport]) -> Release:
     ],
 )
 def test_the_keys_are_read_and_stored(text: str, expected: Listening) -> None:
-    assert decode_manifest(encode_manifest(fit_to_level(parse(text), 30))).listening == expected
+    assert decode_manifest(encode_manifest(parse(text))).listening == expected
 
 
 @pytest.mark.parametrize(
@@ -62,12 +62,6 @@ def test_the_keys_are_read_and_stored(text: str, expected: Listening) -> None:
 def test_a_mistake_is_named(text: str, error: str) -> None:
     with pytest.raises(ManifestError, match=error):
         parse(text)
-
-
-@pytest.mark.parametrize("key", ["listen: auto", "kind: auto"])
-def test_an_older_mesh_refuses_the_keys(key: str) -> None:
-    with pytest.raises(UpgradeNeeded, match=key.partition(":")[0]):
-        fit_to_level(parse(APP + key), 29)
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from mesh.errors import ManifestError, UpgradeNeeded
-from scheduler.manifest.manifest import DIRECT_LEVEL, S3_LEVEL, decode_manifest, encode_manifest, fit_to_level
+from mesh.errors import ManifestError
+from scheduler.manifest.manifest import decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 
 APP = "name: shop\ncommand: run\n"
@@ -36,12 +36,3 @@ def test_a_mistake_names_its_line_and_cause(text: str, message: str) -> None:
         parse(text)
     assert message in str(refused.value)
     assert refused.value.line == 3
-
-
-def test_a_mesh_with_an_older_node_refuses_it() -> None:
-    manifest = parse(APP + "bucket: abc")
-    assert fit_to_level(manifest, S3_LEVEL) == manifest
-    with pytest.raises(UpgradeNeeded, match="`bucket` needs a newer version"):
-        fit_to_level(manifest, S3_LEVEL - 1)
-    with pytest.raises(UpgradeNeeded, match="`bucket` needs a newer version"):
-        fit_to_level(parse(APP + "bucket: abc\nuntrusted: hosted"), DIRECT_LEVEL - 1)

@@ -1,11 +1,10 @@
 """The manifest keys `public` and `untrusted`."""
 
-import msgpack
 import pytest
 
-from mesh.errors import ManifestError, UpgradeNeeded
+from mesh.errors import ManifestError
 from scheduler.manifest.app_secrets import with_app_secrets
-from scheduler.manifest.manifest import UNTRUSTED_APPS_LEVEL, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 
 WEB = "name: web\ncommand: python app.py\n"
@@ -20,19 +19,8 @@ def test_only_a_hosted_app_has_secrets_and_a_database():
 
 
 @pytest.mark.parametrize("line", ["public: true", "untrusted: hosted"])
-def test_new_keys_survive_encoding_and_wait_for_the_feature_level(line):
+def test_the_keys_survive_encoding(line):
     manifest = parse(WEB + line)
-    assert decode_manifest(encode_manifest(fit_to_level(manifest, UNTRUSTED_APPS_LEVEL))) == manifest
-    for level in (12, UNTRUSTED_APPS_LEVEL - 1):
-        with pytest.raises(UpgradeNeeded, match=f"`{line}` needs a newer version"):
-            fit_to_level(manifest, level)
-
-
-@pytest.mark.parametrize("lines", ["public: false", "untrusted: true", "untrusted: true\nexclusive: true"])
-def test_other_manifests_keep_the_format_that_older_nodes_read(lines):
-    manifest = fit_to_level(parse(WEB + "build: make\n" + lines), UNTRUSTED_APPS_LEVEL - 1)
-    _, version, fields = msgpack.unpackb(encode_manifest(manifest))
-    assert (version, len(fields)) == (2, 25)
     assert decode_manifest(encode_manifest(manifest)) == manifest
 
 

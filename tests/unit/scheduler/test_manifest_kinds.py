@@ -1,10 +1,9 @@
 """The manifest keys for builds, static sites, workers, one-off commands and domains."""
 
-import msgpack
 import pytest
 
-from mesh.errors import ManifestError, UpgradeNeeded
-from scheduler.manifest.manifest import APPS_LEVEL, AppKind, CronJob, decode_manifest, encode_manifest, fit_to_level
+from mesh.errors import ManifestError
+from scheduler.manifest.manifest import AppKind, CronJob, decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.schedule import next_slot
 
@@ -50,19 +49,9 @@ def test_only_a_manifest_without_a_deadline_fails_fast():
 
 
 @pytest.mark.parametrize("text", NEW_KEYS)
-def test_new_keys_survive_encoding_and_wait_for_the_feature_level(text):
+def test_the_keys_survive_encoding(text):
     manifest = parse(text)
-    assert decode_manifest(encode_manifest(fit_to_level(manifest, APPS_LEVEL))) == manifest
-    with pytest.raises(UpgradeNeeded, match="newer version on every trusted node"):
-        fit_to_level(manifest, APPS_LEVEL - 1)
-
-
-def test_a_mesh_with_released_nodes_gets_the_released_format():
-    manifest = parse(WEB + "replicas: 3\ndatabase: true\nrollout: {deadline: 5m}")
-    encoded = encode_manifest(fit_to_level(manifest, APPS_LEVEL - 1))
-    _, version, fields = msgpack.unpackb(encoded)
-    assert (version, len(fields)) == (1, 16)
-    assert decode_manifest(encoded) == manifest
+    assert decode_manifest(encode_manifest(manifest)) == manifest
 
 
 @pytest.mark.parametrize(

@@ -2,14 +2,13 @@
 
 from dataclasses import replace
 
-import msgpack
 import pytest
 
 from consensus.ledger.postgres_records import Database
 from consensus.ledger.records import Release
-from mesh.errors import ManifestError, MissingError, RefusedError, UpgradeNeeded
+from mesh.errors import ManifestError, MissingError, RefusedError
 from scheduler.manifest.drafts import draft_change
-from scheduler.manifest.manifest import POSTGRES_LEVEL, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.shared_databases import apps_on_database, check_binding, check_shared_database, database_name
 from tests.unit.daemon.untrusted_mesh import TRUSTED, assign, three_members
@@ -50,15 +49,6 @@ def test_a_mistake_names_its_line_and_cause(text, message):
     assert refused.value.line == 3
 
 
-@pytest.mark.parametrize("text", [POSTGRES, "database: true\nextensions: [vector]"])
-def test_only_these_keys_need_the_new_format(text):
-    manifest = parse(APP + text)
-    assert fit_to_level(manifest, POSTGRES_LEVEL) == manifest
-    with pytest.raises(UpgradeNeeded):
-        fit_to_level(manifest, POSTGRES_LEVEL - 1)
-    assert msgpack.unpackb(encode_manifest(parse(APP + "database: true\nextensions: []")))[1] < 8
-
-
 @pytest.mark.parametrize(
     ("text", "locale"),
     [
@@ -73,26 +63,15 @@ def test_only_these_keys_need_the_new_format(text):
         ("de-u-co-phonebk-kn", "de-u-co-phonebk-kn"),
     ],
 )
-def test_a_locale_gets_its_usual_spelling_and_needs_level_30(text, locale):
+def test_a_locale_gets_its_usual_spelling(text, locale):
     manifest = parse(APP + f"database: {{engine: postgres, locale: {text}}}")
-    assert decode_manifest(encode_manifest(fit_to_level(manifest, 30))).locale == locale
-    with pytest.raises(UpgradeNeeded, match=r"database\.locale"):
-        fit_to_level(manifest, 29)
+    assert decode_manifest(encode_manifest(manifest)).locale == locale
 
 
-def test_scratch_databases_need_level_30():
+def test_scratch_databases_are_stored():
     manifest = parse(APP + "database: {engine: reports, scratch_databases: 3}")
-    assert decode_manifest(encode_manifest(fit_to_level(manifest, 30))).scratch_databases == 3
+    assert decode_manifest(encode_manifest(manifest)).scratch_databases == 3
     assert manifest.uses_postgres
-    with pytest.raises(UpgradeNeeded, match=r"database\.scratch_databases"):
-        fit_to_level(manifest, 29)
-
-
-def test_postgis_needs_level_30():
-    manifest = parse(APP + "database: {engine: postgres, extensions: [postgis]}")
-    assert fit_to_level(manifest, 30) == manifest
-    with pytest.raises(UpgradeNeeded, match="postgis"):
-        fit_to_level(manifest, 29)
 
 
 def test_the_setting_replaces_the_list_inside_database():

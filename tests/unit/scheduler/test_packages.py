@@ -7,17 +7,16 @@ import subprocess
 import time
 from types import SimpleNamespace
 
-import msgpack
 import pytest
 
 from daemon.apps.packages.choice import candidates
 from daemon.apps.packages.locks import FetchLock, Locks, key_prefix
-from mesh.errors import ManifestError, RefusedError, UpgradeNeeded
+from mesh.errors import ManifestError, RefusedError
 from scheduler.agent.replica_files import Built, write_built
 from scheduler.agent.runner import folders_under
 from scheduler.builds import store
 from scheduler.builds.toolchain import load_toolchain
-from scheduler.manifest.manifest import PACKAGES_LEVEL, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.version_ranges import conda_range, in_range, parse_version
 from scheduler.planning.interpreters import needed_programs
@@ -56,13 +55,6 @@ def test_a_mistake_is_named_with_its_line(text, message):
         parse(text if text.startswith("{") else APP + text)
     assert refused.value.line == 3
     assert message in str(refused.value)
-
-
-@pytest.mark.parametrize("text", ["packages: [jq]", "versions: {go: 1}", "install: uv.lock", "generated_secrets: [A]"])
-def test_only_a_manifest_that_uses_a_new_key_needs_the_new_level(text):
-    assert msgpack.unpackb(encode_manifest(fit_to_level(parse(APP), PACKAGES_LEVEL - 1)))[1] == 1
-    with pytest.raises(UpgradeNeeded, match=text.partition(":")[0]):
-        fit_to_level(parse(APP + text), PACKAGES_LEVEL - 1)
 
 
 def test_a_node_need_not_have_what_it_can_download():

@@ -64,7 +64,7 @@ def test_constraints_can_ask_for_a_part_time_node() -> None:
 @pytest.mark.parametrize(("is_allowed", "expected"), [(True, "n3"), (False, "n2")])
 def test_an_untrusted_node_that_the_app_allows_comes_first(is_allowed: bool, expected: str) -> None:
     cluster, _, _ = mesh(1)
-    cluster.join(replace(member(3, trusted=False), feature_level=99))
+    cluster.join(member(3, trusted=False))
     deployed(cluster, replace(WEB, untrusted=is_allowed))
     assert cluster.nodes_of() == ["n1", expected]
 

@@ -3,11 +3,11 @@
 import pytest
 
 from daemon.apps.source.publish_flag import publish_settings
-from mesh.errors import ManifestError, UpgradeNeeded, UsageError
+from mesh.errors import ManifestError, UsageError
 from mesh.port_keys import UDP
 from scheduler.manifest.access import access_of
 from scheduler.manifest.flat_yaml import unflatten
-from scheduler.manifest.manifest import decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.published import host_of, published
 from scheduler.manifest.settings import settings_of
@@ -27,12 +27,10 @@ def container(publish):
     ],
 )
 def test_ports_survive_storage_and_settings(publish, expected):
-    manifest = decode_manifest(encode_manifest(fit_to_level(container(publish), 30)))
+    manifest = decode_manifest(encode_manifest(container(publish)))
     assert {key: (host_of(manifest, key), inner) for key, inner in published(manifest).items()} == expected
     kept = {key: value for key, value in settings_of(manifest).items() if key in ("image", "port", "publish")}
     assert parse(unflatten("dns", kept)) == manifest
-    with pytest.raises(UpgradeNeeded, match="publish"):
-        fit_to_level(manifest, 29)
 
 
 @pytest.mark.parametrize(

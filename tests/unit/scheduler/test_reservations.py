@@ -11,10 +11,10 @@ from consensus.ledger.records import Assignment, Release, ReleaseState
 from mesh.errors import ManifestError
 from scheduler.agent.replica_plan import plan_of
 from scheduler.manifest.drafts import draft_change, draft_deploy
-from scheduler.manifest.manifest import MIB, MemoryUse, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import MIB, MemoryUse, decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.settings import settings_of
-from tests.unit.scheduler.cluster import GIB, Cluster, Machine, member
+from tests.unit.scheduler.cluster import GIB, Cluster, Machine, member, stored_at_level_29
 
 APP, BOX = "name: web\ncommand: serve\n", "name: web\nimage: nginx\n"
 DETECTED = APP + "resources: {cpu: 0.25, memory: 512Mi, disk: 2Gi}\n# detected in project abc\n"
@@ -34,7 +34,9 @@ def deploy(cluster, text, name="web", used_mib=0):
 
 
 def stored(text, level=30):
-    manifest = fit_to_level(draft_deploy(text, None).manifest, level)
+    manifest = draft_deploy(text, None).manifest
+    if level == 29:
+        manifest = stored_at_level_29(manifest)
     return Release("web", 1, "", 0, encode_manifest(manifest), text, 0, ())
 
 
@@ -93,12 +95,6 @@ def test_a_stated_size_is_reserved_however_little_is_used(resources):
 )
 def test_the_meaning_of_memory_is_stored(text, use):
     assert decode_manifest(stored(text).manifest).resources.memory_use is use
-
-
-@pytest.mark.parametrize("text", [APP, DETECTED, BOX])
-def test_a_mesh_with_an_older_node_stores_the_older_meaning(text):
-    older = decode_manifest(stored(text, level=29).manifest)
-    assert (older.resources.memory_use, older.rollout.in_place) == (MemoryUse.STATED, False)
 
 
 @pytest.mark.parametrize(

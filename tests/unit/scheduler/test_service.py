@@ -28,6 +28,7 @@ from consensus.ledger.ledger_entries import (
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Invite, KeyGeneration, KeyShare, ReleaseState, SecretRecord
 from consensus.proposals.outcomes import Committed
+from daemon.version import FEATURE_LEVEL
 from gossip.members import MemberState
 from gossip.record import NodeRecord
 from gossip.view import MemberView
@@ -37,7 +38,6 @@ from mesh.errors import (
     MissingError,
     RefusedError,
     UnavailableError,
-    UpgradeNeeded,
     UsageError,
     rebuild,
 )
@@ -46,7 +46,6 @@ from scheduler.bundles.bundles import SHORT_HEX, BundleStore
 from scheduler.bundles.mirror import SourceMirror
 from scheduler.bundles.retention import source_shortage
 from scheduler.bundles.transfer import BundleExchange
-from scheduler.manifest.manifest import APPS_LEVEL
 from scheduler.service import DEBT_RETRY_S, Scheduler, holders_first
 from tests.unit.consensus.test_ledger_state import HOUR, NOW, Script, member
 from tests.unit.gossip.network import a_record
@@ -337,8 +336,8 @@ async def test_a_plan_tells_its_steps_and_proposes_nothing(tmp_path: Path) -> No
 async def setting_with_app_kinds(folder: Path) -> Setting:
     setting = await setting_in(folder)
     for node_id in setting.ledger.state.members:
-        setting.ledger.script.say(ChangeMember(node_id, None, None, None, None, None, None, None, APPS_LEVEL))
-    assert not isinstance(setting.ledger.script.say(RaiseFeatureLevel(APPS_LEVEL)), Refused)
+        setting.ledger.script.say(ChangeMember(node_id, None, None, None, None, None, None, None, FEATURE_LEVEL))
+    assert not isinstance(setting.ledger.script.say(RaiseFeatureLevel(FEATURE_LEVEL)), Refused)
     return setting
 
 
@@ -381,14 +380,6 @@ async def test_only_an_app_with_its_own_database_can_share_it(tmp_path: Path, ow
     with pytest.raises(MissingError) as refused:
         await setting.deploy(TEXT + "database: shop\n")
     assert (refused.value.why, "web" in setting.ledger.state.apps) == (why, False)
-
-
-async def test_a_restart_is_refused_until_every_node_is_upgraded(tmp_path: Path) -> None:
-    setting = await setting_in(tmp_path)
-    await setting.deploy()
-    with pytest.raises(UpgradeNeeded):
-        await setting.scheduler.restart("web", deadline=inf)
-    assert setting.ledger.state.runs.snapshot() == b""
 
 
 async def test_an_app_whose_first_release_command_has_not_succeeded_cannot_be_restarted(tmp_path: Path) -> None:

@@ -72,7 +72,7 @@ class Mesh(Cluster):
 
     def view(self):
         volumes = dict(self.volumes.apps)
-        return replace(super().view(), volumes=volumes, volume_outcomes=self.volumes.outcomes, mesh_level=SHARING_LEVEL)
+        return replace(super().view(), volumes=volumes, volume_outcomes=self.volumes.outcomes)
 
     def say(self, entry, proposer=ONE):
         if isinstance(entry, ForPart) and entry.part == PART:

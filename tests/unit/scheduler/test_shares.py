@@ -14,11 +14,11 @@ import pytest
 from daemon.local import share_edits
 from daemon.local.share_edits import add_share, check_programs, new_share
 from gossip.record import SharedFolder
-from mesh.errors import DamagedError, FreecloudError, ManifestError, RefusedError, UnavailableError, UpgradeNeeded
+from mesh.errors import DamagedError, FreecloudError, ManifestError, RefusedError, UnavailableError
 from scheduler.containers.launcher_calls import LaunchError
 from scheduler.manifest.access import access_of
 from scheduler.manifest.folder_spec import HostFolder
-from scheduler.manifest.manifest import decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.runtimes import confine
 from scheduler.shares import mounting, owners
@@ -38,13 +38,11 @@ def home(tmp_path: Path) -> Path:
     return tmp_path / "user/state"
 
 
-def test_a_folder_replaces_the_volume_at_its_path_and_needs_an_upgraded_mesh() -> None:
+def test_a_folder_replaces_the_volume_at_its_path() -> None:
     manifest = parse(APP + "volumes: {a: files, b: state}\nfolders: {files: //srv/a/./b/, m: /run/media/x:ro}\n")
     assert manifest.folders == (HostFolder("files", "/srv/a/b"), HostFolder("m", "/run/media/x", read_only=True))
     assert [each.name for each in manifest.volumes] == ["b"]
     assert decode_manifest(encode_manifest(manifest)) == manifest
-    with pytest.raises(UpgradeNeeded, match="folders"):
-        fit_to_level(manifest, 29)
 
 
 @pytest.mark.parametrize(

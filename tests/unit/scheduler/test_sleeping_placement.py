@@ -9,12 +9,12 @@ import pytest
 from consensus.ledger.ledger_sleep import LastReport, Phase, SleepRecord
 from consensus.ledger.records import ReleaseState
 from gossip.members import MemberState
-from scheduler.manifest.manifest import UNTRUSTED_APPS_LEVEL, AppKind, Manifest
+from scheduler.manifest.manifest import AppKind, Manifest
 from scheduler.planning.model import ClusterView
 from tests.unit.scheduler.cluster import Cluster, Machine, member
 from tests.unit.scheduler.test_untrusted_placement import PINNED, places
 
-BOX = replace(member(2, trusted=False, labels={"hosted": "true"}), feature_level=UNTRUSTED_APPS_LEVEL)
+BOX = member(2, trusted=False, labels={"hosted": "true"})
 ANYWHERE = Manifest("web", "serve", hosted=True)
 
 

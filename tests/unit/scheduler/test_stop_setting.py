@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import msgpack
 import pytest
 
-from mesh.errors import ManifestError, UpgradeNeeded
-from scheduler.manifest.manifest import STOP_LEVEL, Stop, decode_manifest, encode_manifest, fit_to_level
+from mesh.errors import ManifestError
+from scheduler.manifest.manifest import Stop, decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 
 APP = "name: web\ncommand: serve\n"
@@ -44,11 +43,3 @@ def test_a_mistake_is_named_with_its_line(text: str, message: str) -> None:
         parse(text)
     assert refused.value.line == 3
     assert message in f"{refused.value.what} {refused.value.hint}"
-
-
-def test_only_a_manifest_that_uses_it_needs_the_new_format() -> None:
-    plain, changed = parse(APP), parse(APP + "stop: {grace: 30s}")
-    assert msgpack.unpackb(encode_manifest(fit_to_level(plain, STOP_LEVEL - 1)))[1] == 1
-    assert fit_to_level(changed, STOP_LEVEL) == changed
-    with pytest.raises(UpgradeNeeded, match="`stop` needs a newer version"):
-        fit_to_level(changed, STOP_LEVEL - 1)

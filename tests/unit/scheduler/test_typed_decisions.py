@@ -1,4 +1,4 @@
-"""Scheduling decisions are typed fields from feature level 30, and frozen sentences below it."""
+"""Scheduling decisions are typed fields. Assignments from before feature level 30 have them as sentences."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import pytest
 
 from consensus.ledger.ledger_entries import Assign
 from gossip.record import ReplicaHealth, ReplicaReport, ReplicaStage
-from mesh.added_fields import level_of
 from scheduler.agent.diagnosis import Cause
 from scheduler.agent.start_record import StartRecord
 from scheduler.planning import legacy_text
@@ -20,10 +19,7 @@ from tests.unit.scheduler.test_shared_volumes import Mesh, borrower, owner
 
 
 class Reworded(Cluster):
-    """A mesh at level 30 whose assignments have reasons that no version knows."""
-
-    def view(self):
-        return replace(super().view(), mesh_level=30)
+    """A mesh whose assignments have reasons that no version knows."""
 
     def say(self, entry, *proposer):
         return super().say(replace(entry, reason="reworded") if isinstance(entry, Assign) else entry, *proposer)
@@ -52,14 +48,10 @@ def test_a_move_does_not_depend_on_the_reason():
     assert cluster.stops() == ["moved to web-4 on n2 to spread the replicas"]
 
 
-def test_an_older_mesh_gets_the_sentences_that_it_matches():
-    entry = Assign("web", 1, member(1).node_id, "reworded", 4, has_lease=True, moved_from="web-3")
-    old = legacy_text.assign_at_level(entry, 29)
-    assert level_of(old) == 0
-    assert old.reason.startswith("replaces web-3 on ")
-    assert old.reason.endswith("; it has a lease, because the volumes that it mounts fail over")
-    assert legacy_text.assign_at_level(replace(entry, reason=old.reason), 29) == old
-    assert legacy_text.assign_at_level(entry, 30) == entry
+def test_the_decisions_of_an_older_assignment_are_read_from_its_reason():
+    reason = "replaces web-3 on n1: it has room; it has a lease, because the volumes that it mounts fail over"
+    assert (legacy_text.moved_from(reason), legacy_text.has_lease(reason)) == ("web-3", True)
+    assert (legacy_text.moved_from("it has room"), legacy_text.has_lease("it has room")) == ("", False)
 
 
 def reports_of_a_failing_start():
@@ -75,10 +67,9 @@ def reports_of_a_failing_start():
     yield starts, ReplicaHealth.FAILED, starts.given_up()
 
 
-def test_an_older_leader_reads_the_same_stages_from_the_details():
-    stages = [(starts.stage(health, text), text) for starts, health, text in reports_of_a_failing_start()]
-    assert [stage for stage, _ in stages] == [legacy_text.stage(text) for _, text in stages]
-    assert {stage for stage, _ in stages} == set(ReplicaStage)
+def test_a_failing_start_reports_its_stages():
+    stages = [starts.stage(health, text).name for starts, health, text in reports_of_a_failing_start()]
+    assert stages == [*["PREPARING"] * 3, "WAITING_FOR_VOLUMES", *["NONE"] * 3, *["CANNOT_START"] * 3]
 
 
 @pytest.mark.parametrize("stage", ReplicaStage)

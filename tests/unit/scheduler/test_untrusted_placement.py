@@ -9,7 +9,7 @@ import pytest
 from consensus.ledger.records import ReleaseState
 from gossip.members import MemberState
 from mesh.names import NodeId
-from scheduler.manifest.manifest import UNTRUSTED_APPS_LEVEL, Manifest, Resources
+from scheduler.manifest.manifest import Manifest, Resources
 from scheduler.planning.filters import UNTRUSTED_REPLICAS_MAX
 from tests.unit.scheduler.cluster import Cluster, Machine, member
 
@@ -22,9 +22,9 @@ def cluster() -> Cluster:
     """Return a mesh of n1 (trusted), n2 (untrusted) and n3 (hosted)."""
     made = Cluster()
     made.join(member(1))
-    made.join(replace(member(2, trusted=False), feature_level=UNTRUSTED_APPS_LEVEL))
+    made.join(member(2, trusted=False))
     hosted = member(3, trusted=False, labels={"hosted": "true"})
-    made.hosted.add(made.join(replace(hosted, feature_level=UNTRUSTED_APPS_LEVEL)))
+    made.hosted.add(made.join(hosted))
     return made
 
 
@@ -98,12 +98,6 @@ def test_an_untrusted_node_takes_a_bounded_number_of_replicas(cluster):
     assert len(cluster.of("web")) == UNTRUSTED_REPLICAS_MAX
 
 
-def test_an_older_untrusted_node_takes_no_apps(cluster):
-    cluster.join(member(4, trusted=False, labels={"old": "yes"}), Machine(MemberState.UNKNOWN, told=False))
-    cluster.deploy(replace(WEB, untrusted=True, constraints=(("old", "yes"),)))
-    assert "n4 is untrusted and only stores files until it is upgraded" in reasons(cluster)
-
-
 def test_the_release_command_of_an_app_pinned_to_a_hosted_node_runs_on_a_trusted_one(cluster):
     cluster.deploy(replace(PINNED, release_command="migrate"))
     cluster.act()
@@ -122,8 +116,3 @@ def test_a_deploy_pinned_to_a_node_that_it_does_not_allow_fails_at_once_and_says
     cluster.deploy(replace(PINNED, hosted=False))
     cluster.act()
     assert "n3 is a hosted node, and the manifest sets neither" in cluster.facts.apps["web"].reason
-
-
-def test_an_app_with_a_bucket_avoids_a_hosted_node_without_the_s3_port(cluster):
-    cluster.deploy(replace(PINNED, secrets=("s3:app:web:files",)))
-    assert "runs a version that does not support `bucket`" in reasons(cluster)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from mesh.errors import FailedError, ManifestError, UpgradeNeeded
+from mesh.errors import FailedError, ManifestError
 from scheduler.manifest.flat_yaml import flatten, unflatten
-from scheduler.manifest.manifest import VOLUMES_LEVEL, VolumeSpec, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import VolumeSpec, decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.settings import settings_of
 from scheduler.volumes.links import create_volume, link_volume
@@ -21,8 +21,6 @@ def test_volumes_survive_the_stored_form_and_the_form_of_settings():
     assert manifest.volumes == (VolumeSpec("db", "a b.db", True, 2 * 10**9, 0, False), VolumeSpec("red", ".node-red"))
     assert decode_manifest(encode_manifest(manifest)) == manifest == parse(unflatten("notes", flatten(text)))
     assert parse(unflatten("notes", {"command": "serve", "volumes": settings_of(manifest)["volumes"]})) == manifest
-    with pytest.raises(UpgradeNeeded, match="volumes"):
-        fit_to_level(manifest, VOLUMES_LEVEL - 1)
 
 
 @pytest.mark.parametrize(

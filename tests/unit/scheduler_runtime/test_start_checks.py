@@ -18,7 +18,7 @@ from scheduler.agent.health import Failure, HealthProbe
 from scheduler.agent.health_page import check_front_page
 from scheduler.agent.replica_plan import plan_of
 from scheduler.agent.start_record import STUCK_S, StartRecord
-from scheduler.manifest.manifest import Origin, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import Origin, decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.planning.rollout import CANNOT_START, is_on_trial
 
@@ -126,10 +126,9 @@ def test_a_release_is_on_trial_until_it_is_accepted(current, previous, state, ch
     assert is_on_trial(App("web", current, previous, 1, state, "", changed_ms, 1), RELEASE) is expected
 
 
-def test_a_mesh_with_older_nodes_gets_no_front_page():
+def test_a_release_stores_its_front_page():
     checked = replace(MANIFEST, origin=Origin(front_page=URL))
-    assert encode_manifest(fit_to_level(checked, 29)) == encode_manifest(fit_to_level(MANIFEST, 29))
-    assert decode_manifest(encode_manifest(fit_to_level(checked, 30))).origin.front_page == URL
+    assert decode_manifest(encode_manifest(checked)).origin.front_page == URL
 
 
 def head(status, location=""):

@@ -4,16 +4,14 @@ import pytest
 
 from consensus.ledger.ledger_domains import AddDomain, for_domains
 from consensus.ledger.ledger_state import LedgerState
-from daemon.apps.domains.claims import check_level
 from daemon.apps.domains.destinations import destinations, redirect_loops
 from daemon.apps.domains.ownership import domain_conflict, public_names, reconcile_records
 from daemon.edge.gateway.urls import gateway_urls
 from daemon.edge.untrusted.order_contents import orders_for
-from mesh.errors import UpgradeNeeded
 from scheduler.agent.assignments import plan_in
 from scheduler.ingress.routes import AppMatch, Dashboard, Hooks, HostRedirect
 from scheduler.manifest.domain_names import normalize_app_domain
-from scheduler.manifest.manifest import Manifest, fit_to_level
+from scheduler.manifest.manifest import Manifest
 from tests.unit.apps.domains.test_ownership import Mesh
 from tests.unit.consensus.test_ledger_state import code
 from tests.unit.daemon.untrusted_mesh import PLAIN, assign, decrypt, three_members
@@ -111,15 +109,6 @@ def test_a_loop_of_redirects_is_found():
     assert redirect_loops(state, names, "*.c.example", "www.c.example")
     assert not redirect_loops(state, names, "c.example", "www.a.example")
     assert not redirect_loops(state, names, "*.example", "b.example/shop")
-
-
-def test_older_trusted_nodes_get_none_of_these():
-    for wanted in (WWW, HOOKS, AddDomain("a.example/api", "api", True), AddDomain("*.a.example", "api", True)):
-        with pytest.raises(UpgradeNeeded):
-            check_level(three_members(), wanted)
-    for name in ("a.example/api", "*.a.example"):
-        with pytest.raises(UpgradeNeeded):
-            fit_to_level(Manifest("api", "run", domains=(name,)), 29)
 
 
 def test_an_untrusted_gateway_gets_only_whole_hosts_and_health_checks_only_hosts():

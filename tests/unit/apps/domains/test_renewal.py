@@ -28,7 +28,6 @@ from daemon.apps.domains.renewal import (
     CERTIFICATES_MAX,
     DNS_ATTEMPT_MS,
     HOUR_MS,
-    KEEP_LEVEL,
     KEEP_MS,
     KEPT_MAX,
     LETS_ENCRYPT,
@@ -52,7 +51,7 @@ START_MS = 1_700_000_000_000
 CA = Authority("https://ca.test/directory")
 SHOP = "shop.example.com"
 DATA_KEY = KeyGeneration("data", 1, START_MS, (), retire=False)
-RETENTION = retention_of(KEEP_LEVEL, DATA_KEY, 1000)
+RETENTION = retention_of(DATA_KEY, 1000)
 
 
 class Mesh:
@@ -201,15 +200,14 @@ def test_a_name_that_returns_within_a_week_has_its_certificate() -> None:
 @pytest.mark.parametrize(
     "change",
     [
-        {"retention": retention_of(KEEP_LEVEL - 1, DATA_KEY, 1000)},
-        {"retention": retention_of(KEEP_LEVEL, replace(DATA_KEY, retire=True), 1000)},
-        {"retention": retention_of(KEEP_LEVEL, replace(DATA_KEY, generation=2, created_ms=START_MS + 1), 1000)},
-        {"retention": retention_of(KEEP_LEVEL, replace(DATA_KEY, created_ms=START_MS + DAY_MS), 1000)},
-        {"retention": retention_of(KEEP_LEVEL, DATA_KEY, SPARE_SECRETS)},
+        {"retention": retention_of(replace(DATA_KEY, retire=True), 1000)},
+        {"retention": retention_of(replace(DATA_KEY, generation=2, created_ms=START_MS + 1), 1000)},
+        {"retention": retention_of(replace(DATA_KEY, created_ms=START_MS + DAY_MS), 1000)},
+        {"retention": retention_of(DATA_KEY, SPARE_SECRETS)},
         {"authority": Authority("https://other.test/directory")},
         {"authority": None},
     ],
-    ids=["older nodes", "node removed", "key replaced", "restored", "few secrets left", "other authority", "no https"],
+    ids=["node removed", "key replaced", "restored", "few secrets left", "other authority", "no https"],
 )
 def test_a_certificate_that_is_unsafe_or_useless_to_keep_is_deleted(change: dict[str, object]) -> None:
     mesh = Mesh()

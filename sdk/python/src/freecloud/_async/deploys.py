@@ -112,9 +112,9 @@ class AsyncDeploy:
             with local_errors():
                 packing = packed_source(folder / checked["source"], folder, (), container, _output.warn)
                 packed = await async_run_blocking(lambda: stack.enter_context(packing))
-                if checked.get("stores_settings") and (packed or written):
+                if packed or written:
                     files = packed.files if packed else []
-                    body |= await async_run_blocking(lambda: commit_fields(folder, files, checked))
+                    body |= await async_run_blocking(lambda: commit_fields(folder, files))
             return await self._release(name, body, packed and FileBody(packed.content))
 
     async def _release(self, name: str, body: dict[str, Any], content: FileBody | None) -> DeployLine:

@@ -7,13 +7,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from freecloud.documents.apps import CheckedManifest
+    pass
 
 
-def commit_fields(folder: Path, uploaded: list[Path], checked: CheckedManifest) -> dict[str, Any]:
+def commit_fields(folder: Path, uploaded: list[Path]) -> dict[str, Any]:
     from freecloud._shared.git_commit import checkout_of, describe_commit
 
     if (checkout := checkout_of(folder, uploaded)) is None:
         return {}
-    described = describe_commit(folder, checkout.commit) if checked.get("stores_commits") else {}
+    described = describe_commit(folder, checkout.commit)
     return {"commit": checkout.commit, "dirty": checkout.is_dirty, **described}

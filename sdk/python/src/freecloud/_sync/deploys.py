@@ -113,9 +113,9 @@ class Deploy:
             with local_errors():
                 packing = packed_source(folder / checked["source"], folder, (), container, _output.warn)
                 packed = run_blocking(lambda: stack.enter_context(packing))
-                if checked.get("stores_settings") and (packed or written):
+                if packed or written:
                     files = packed.files if packed else []
-                    body |= run_blocking(lambda: commit_fields(folder, files, checked))
+                    body |= run_blocking(lambda: commit_fields(folder, files))
             return self._release(name, body, packed and FileBody(packed.content))
 
     def _release(self, name: str, body: dict[str, Any], content: FileBody | None) -> DeployLine:

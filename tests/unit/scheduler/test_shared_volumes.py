@@ -184,7 +184,7 @@ def test_volumes_fail_over_only_if_the_borrower_has_stopped_too(has_lease):
     mesh.snapshot()
     if not has_lease:  # as if the node had gone down just after the owner's deploy
         (old,) = mesh.of("web")
-        mesh.facts.assignments[old.replica_id] = replace(old, reason="it has the app's volumes")
+        mesh.facts.assignments[old.replica_id] = replace(old, has_lease=False, reason="it has the app's volumes")
     mesh.out(ONE)
     mesh.act()
     assert mesh.stored.operation is None

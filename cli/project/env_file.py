@@ -1,4 +1,4 @@
-"""Parsing of `.env` files, in the syntax that Docker Compose and the dotenv libraries share.
+"""Reads the values of `--env-file`, with the meaning that Docker Compose and the dotenv libraries share.
 
 No shell runs, and the user's own environment is not read. Messages give line numbers and never quote a value.
 """
@@ -10,23 +10,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cli import output
+from daemon.base.dotenv import NO_ASSIGNMENT, Entry, read_entries
 from mesh.errors import UsageError
 from mesh.text_files import STRAY_BYTE, read_text
 
 FILE_BYTES_MAX = 256 * 1024
 NAME_LENGTH_MAX = 128
 
-_SKIPPED = re.compile(r"(?:\s++|#[^\n]*+)*+")
-_ASSIGNMENT = re.compile(r"(?:export[^\S\n]+)?([^\s=]*)[^\S\n]*=([^\S\n]*)")
-_EXPORT = re.compile(r"export((?:[^\S\n]+\w+)+)[^\S\n]*(?:#[^\n]*)?(?=\n)")
 _NAME = re.compile(r"[A-Za-z0-9_]+")
-_QUOTED = {
-    '"': re.compile(r'"((?:[^"\\]++|\\.)*+)"', re.DOTALL),
-    # A backslash escapes a quote unless that quote ends the line, as in 'C:\data\'.
-    "'": re.compile(r"'((?:[^'\\]++|\\'(?![^\S\n]*\n|[^\S\n]+#)|\\)*+)'"),
-    "`": re.compile(r"`([^`]*+)`"),
-}
-_LINE_END = re.compile(r"[^\S\n]*(?:#[^\n]*)?\n")
 _REFERENCE = r"\$\{(?P<name>\w+)(?:(?P<operator>:?-)(?P<default>[^${}]*))?\}|\$(?P<bare>\w+)"
 _IN_PLAIN = re.compile(_REFERENCE)
 _IN_DOUBLE_QUOTES = re.compile(rf"\\(?P<escaped>.)|{_REFERENCE}", re.DOTALL)
@@ -51,47 +42,36 @@ def read_env_file(path: Path) -> EnvFile:
 
 def parse_env(text: str, file_name: str) -> EnvFile:
     """Parse the text of a file; see `read_env_file`."""
-    return _Parser(text, file_name).parse()
+    return _Reader(file_name).read(text)
 
 
-class _Parser:
-    def __init__(self, text: str, file_name: str) -> None:
-        # Concatenating files leaves a byte order mark at the start of a line.
-        self._text = re.sub(r"\r\n?", "\n", text).replace("\n\ufeff", "\n") + "\n"
+class _Reader:
+    def __init__(self, file_name: str) -> None:
         self._file_name = file_name
-        self._position = 0
         self._line = 1
         self._size = 0
         self._values: dict[str, str] = {}
         self._warnings: list[str] = []
 
-    def parse(self) -> EnvFile:
-        if "\0" in self._text:
-            self._advance(self._text.index("\0"))
-            raise self._error("the line contains a NUL character", "save the file as UTF-8 text")
-        while True:
-            skipped = _SKIPPED.match(self._text, self._position)
-            assert skipped is not None
-            self._advance(skipped.end())
-            if self._position == len(self._text):
-                return EnvFile(self._values, self._warnings)
-            exported = _EXPORT.match(self._text, self._position)
-            if exported and all(name in self._values for name in exported[1].split()):
-                self._advance(exported.end())
-            else:
-                self._assignment()
+    def read(self, text: str) -> EnvFile:
+        for entry in read_entries(text, quotes="'\"`"):
+            self._line = entry.line
+            if entry.mistake:
+                raise self._error(*entry.mistake)
+            if entry.sign == "=":
+                self._assign(entry)
+            elif entry.sign or entry.name not in self._values:  # `export NAME` may follow its assignment
+                raise self._error(*NO_ASSIGNMENT)
+        return EnvFile(self._values, self._warnings)
 
-    def _assignment(self) -> None:
-        found = _ASSIGNMENT.match(self._text, self._position)
-        if found is None:
-            hint = "put a value that spans several lines in quotes, and start a comment with #"
-            raise self._error("expected NAME=VALUE", hint)
-        name = found[1]
+    def _assign(self, entry: Entry) -> None:
+        name = entry.name
         if not _NAME.fullmatch(name) or len(name) > NAME_LENGTH_MAX:
             hint = f"use up to {NAME_LENGTH_MAX} letters, digits and underscores"
             raise self._error("invalid variable name before the =", hint)
-        read = self._quoted if self._text[found.end()] in _QUOTED else self._plain
-        value, end = read(name, found)
+        if "\0" in entry.value:
+            raise self._error("the line contains a NUL character", "save the file as UTF-8 text")
+        value = self._value(entry)
         if STRAY_BYTE.search(value):
             raise self._error(f"the value of {name} is not valid UTF-8", "save the file as UTF-8")
         if name[0].isdigit():
@@ -99,31 +79,21 @@ class _Parser:
         if self._values.get(name, value) != value:
             self._warn(f"{name} is set again; the last value is used")
         self._values[name] = value
-        self._advance(end)
 
-    def _plain(self, name: str, assignment: re.Match[str]) -> tuple[str, int]:
-        end = self._text.index("\n", assignment.end())
-        value = re.split(r"\s#", self._text[assignment.start(2) : end], maxsplit=1)[0].strip()
+    def _value(self, entry: Entry) -> str:
+        name = entry.name
+        if entry.quote == '"':
+            return self._expand(name, entry.value, _IN_DOUBLE_QUOTES)
+        if entry.quote == "`":
+            self._warn(f"the value of {name} is in backticks; it is stored as text and not run as a command")
+        if entry.quote:
+            return entry.value
+        value = re.split(r"\s#", entry.value, maxsplit=1)[0].strip()
         if value[:1] in ("“", "‘", "„") and value[-1] in "”’“":
             raise self._error(f"the value of {name} is in typographic quotes", "use \" or ' instead")
         if value.startswith("-----BEGIN ") and "-----END " not in value:
             raise self._error(f"the value of {name} spans several lines without quotes", "put it in double quotes")
-        return self._expand(name, value, _IN_PLAIN), end
-
-    def _quoted(self, name: str, assignment: re.Match[str]) -> tuple[str, int]:
-        quote = self._text[assignment.end()]
-        found = _QUOTED[quote].match(self._text, assignment.end())
-        rest = found and _LINE_END.match(self._text, found.end())
-        if found is None or (rest is None and "\n" in found[1]):
-            raise self._error(f"the value of {name} has no closing quote", f"end the value with {quote}")
-        if rest is None:
-            hint = f"write a quote inside the value as \\{quote}, or enclose the value in another kind of quote"
-            raise self._error(f"the value of {name} continues after its closing quote", hint)
-        if quote == '"':
-            return self._expand(name, found[1], _IN_DOUBLE_QUOTES), rest.end()
-        if quote == "`":
-            self._warn(f"the value of {name} is in backticks; it is stored as text and not run as a command")
-        return found[1].replace("\\'", "'") if quote == "'" else found[1], rest.end()
+        return self._expand(name, value, _IN_PLAIN)
 
     def _expand(self, name: str, value: str, pattern: re.Pattern[str]) -> str:
         """Replace escapes, and `${NAME}` with the value from an earlier line."""
@@ -151,10 +121,6 @@ class _Parser:
             return known
 
         return pattern.sub(replacement, value)
-
-    def _advance(self, position: int) -> None:
-        self._line += self._text.count("\n", self._position, position)
-        self._position = position
 
     def _warn(self, text: str) -> None:
         warning = f"{self._file_name}:{self._line}: {text}"

@@ -8,10 +8,10 @@ from cli.project.env_file import parse_env
 from mesh.errors import UsageError
 
 EXAMPLES = (
-    b'# note\nexport A = x y # note\r\nB="1\\n\\"${A}\\" $A $Z"\nC=\'C:\\data\\\'\nexport A B\nA=`a`',
+    b'# note\nexport A = x y # note\r\nB="1\\n\\"${A}\\" $A $Z"\nC=\'C:\\data\\\'\nexport A\nA=`a`',
     b"A=\nB=${A:-a}${A-b}${Z}${Z}$(date)",
     b"A=12345678\n" + b"A=${A}${A}\n" * 16,
-    *(b"A", b"1=a", b"A=\0", b'A="a', b'A="a"b', b"A=-----BEGIN KEY", "A=“a”".encode()),
+    *(b"A", b"1=a", b"a.b=c", b"A=\0", b'A="a', b'A="a"b', b"A=-----BEGIN KEY", "A=“a”".encode()),
 )
 WORDS = (b"export ", b"=", b"${", b":-", b"}", b"$(", b"'", b'"', b"`", b"\\", b" #", b"\r", b"\n", b"\xef\xbb\xbf")
 ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "$": "\\$", "\n": "\\n", "\r": "\\r"})

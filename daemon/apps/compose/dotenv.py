@@ -1,7 +1,7 @@
-"""Parses `.env` and the files of `env_file` as Docker Compose does. Messages never quote a value.
+"""Reads the values of `.env` and of the files of `env_file` as Docker Compose does. Messages never quote a value.
 
-`deploy --env-file` has another parser, because other tools read such files differently: Compose also expands `$NAME`,
-reads the user's environment, and accepts `NAME: value`, a name without a value, and dots in names.
+`deploy --env-file` follows the dotenv libraries instead. Compose also expands `$NAME`, reads the user's environment,
+and accepts `NAME: value`, a name without a value, and dots in names.
 
 Source: the package `dotenv` of compose-go.
 """
@@ -13,11 +13,9 @@ import re
 from daemon.apps.compose.interpolation import Interpolator
 from daemon.apps.compose.nodes import Lookup, Node, joined
 from daemon.apps.compose.problems import Place, refusal
+from daemon.base.dotenv import Entry, read_entries
 from mesh.text_files import STRAY_BYTE
 
-_SKIPPED = re.compile(r"(?:[\s\ufeff]++|#[^\n]*+)*+")
-_NAME = re.compile(r"(?:export[^\S\n]++)?([\w.\[\]-]++)[^\S\n]*+(?:([=:])[^\S\n]*+|(?=\n))")
-_QUOTED = {quote: re.compile(rf"{quote}((?:[^{quote}\\]++|\\.)*+){quote}", re.DOTALL) for quote in "'\""}
 _ESCAPE = re.compile(r'\\([abfnrtv$"\\]|0[0-3][0-7]{2})')
 _ESCAPES = dict(zip('abfnrtv"\\', '\a\b\f\n\r\t\v"\\', strict=True)) | {"$": "$$"}
 
@@ -30,21 +28,16 @@ def parse_dotenv(text: str, file: str, lookup: Lookup, interpolator: Interpolato
         value = lookup(name)
         return values[name].text() if value is None and name in values else value
 
-    text, position, counted, line = text + "\n", 0, 0, 1
-    while (skipped := _SKIPPED.match(text, position)) and skipped.end() < len(text):
-        line, counted = line + text.count("\n", counted, skipped.end()), skipped.end()
-        place, found = Place(file, line), _NAME.match(text, counted)
-        if found is None:
-            hint = "put a value that spans several lines in quotes, and start a comment with #"
-            raise refusal(place, "", "expected NAME=VALUE", hint)
-        name, position = found[1], found.end()
-        node = Node(None, place, joined("", name))
-        if found[2]:
-            value, expands, position = _value(text, position, node)
-            if "\0" in value:
+    for entry in read_entries(text):
+        name = entry.name
+        node = Node(None, Place(file, entry.line), joined("", name))
+        if entry.mistake:
+            raise node.refusal(*entry.mistake)
+        if entry.sign:
+            if "\0" in (value := _value(entry)):
                 raise node.refusal("the value contains a NUL character")
             value = _repaired(value, node, interpolator)
-            values[name] = interpolator.scalar(node.made(value), known if expands else None, is_secret=True)
+            values[name] = interpolator.scalar(node.made(value), None if entry.quote == "'" else known, is_secret=True)
         elif (inherited := lookup(name)) is not None:
             values[name] = interpolator.scalar(node.made(inherited), None)
     return values
@@ -72,15 +65,8 @@ def _repaired(value: str, node: Node, interpolator: Interpolator) -> str:
     return STRAY_BYTE.sub("\ufffd", value)
 
 
-def _value(text: str, start: int, node: Node) -> tuple[str, bool, int]:
-    """Return a value, whether its variables are to be replaced, and its end."""
-    quote = text[start]
-    if quote not in _QUOTED:
-        end = text.index("\n", start)
-        return text[start:end].partition(" #")[0].rstrip(), True, end
-    found = _QUOTED[quote].match(text, start)
-    if found is None:
-        raise node.refusal("the value has no closing quote")
-    if quote == "'":
-        return found[1].replace("\\'", "'"), False, found.end()
-    return _ESCAPE.sub(lambda each: _ESCAPES.get(each[1]) or chr(int(each[1], 8)), found[1]), True, found.end()
+def _value(entry: Entry) -> str:
+    """Return a value before its variables are replaced."""
+    if entry.quote == '"':
+        return _ESCAPE.sub(lambda each: _ESCAPES.get(each[1]) or chr(int(each[1], 8)), entry.value)
+    return entry.value if entry.quote else entry.value.lstrip().partition(" #")[0].rstrip()

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from daemon.apps.detection.config_files import items, string, table
 from daemon.apps.detection.project import Draft, Project
+from daemon.base.dotenv import read_entries
 from scheduler.manifest.manifest import BUCKET_VARIABLES
 from scheduler.manifest.servers import SERVERS
 
@@ -24,12 +25,7 @@ FILES_MAX = 8
 VARIABLES_MAX = 200
 NAMED_MAX = 20
 
-_LINE = re.compile(
-    r"""^[^\S\n]*+(?:export[^\S\n]++)?([A-Za-z_][A-Za-z0-9_]{0,127})[^\S\n]*+"""
-    r"""(?:(=|:(?!\S))[^\S\n]*+("(?:[^"\\]|\\.){0,8192}+"(?=[^\S\n]*+(?:#|$))|'[^']{0,8192}+'(?=[^\S\n]*+(?:#|$))|[^\n]*+)"""
-    r"""|(?=#|$))""",
-    re.MULTILINE | re.DOTALL,
-)
+_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
 _PLACEHOLDER = re.compile(
     r"^[<\[{].*[>\]}]$|<[\w -]+>|\byour|change.?(me|this|it)|replace|placeholder|^todo$|xxx|\.\.\.|…|\*\*\*|[_ -]here$|"
     r"example\.(com|org)|localhost|127\.0\.0\.1",
@@ -59,11 +55,10 @@ class Lacking(NamedTuple):
 def read_example(text: str) -> dict[str, str]:
     """Return the variables of a file, without quotes and comments. A name alone counts if it is in upper case."""
     values: dict[str, str] = {}
-    lines = re.sub(r"\r\n?", "\n", re.sub("[\ufeff\u200b]", "", text))
-    for name, sign, value in (found.groups("") for found in _LINE.finditer(lines)):
-        if (sign == "=" or (name.isupper() and "_" in name)) and len(values) < VARIABLES_MAX:
-            is_quoted = len(value) > 1 and value[0] == value[-1] and value[0] in "\"'"
-            values[name] = value[1:-1] if is_quoted else re.split(r"(?:^|\s)#", value)[0].strip().strip("“”‘’")
+    for _, name, sign, quote, value, _ in read_entries(text.replace("\u200b", "")):
+        is_variable = _NAME.fullmatch(name) and (sign == "=" or (name.isupper() and "_" in name))
+        if is_variable and len(values) < VARIABLES_MAX:
+            values[name] = value if quote else re.split(r"(?:^|\s)#", value)[0].strip().strip("“”‘’")
     return values
 
 

@@ -76,8 +76,9 @@ def test_what_a_shell_would_read_differently_gets_a_warning(text: str, value: st
     [
         ("A=1\n\n# comment\nhunter2", ".env:4: expected NAME=VALUE"),
         ('A="one\ntwo"\nB: hunter2', ".env:3: expected NAME=VALUE"),
-        ("hunter2+/==", ".env:1: invalid variable name"),
-        ("=hunter2", ".env:1: invalid variable name"),
+        ("hunter2+/==", ".env:1: expected NAME=VALUE"),
+        ("hunter2.x==", ".env:1: invalid variable name"),
+        ("=hunter2", ".env:1: expected NAME=VALUE"),
         ('A=1\nB="hunter2\nC=3', ".env:2: the value of B has no closing quote"),
         ('A="hunter2\nB="two"', ".env:1: the value of A has no closing quote"),
         ('A="say "hunter2""', ".env:1: the value of A continues after its closing quote"),

@@ -68,6 +68,11 @@ def test_comments_may_be_in_latin_1(tmp_path: Path) -> None:
         read_env_file(tmp_path / ".env")
 
 
+def test_text_after_a_closing_quote_is_refused_because_docker_would_cut_the_value_short() -> None:
+    (problem,) = problems(service("env_file: a.env"), {"a.env": 'A="hunter"2'})
+    assert problem.startswith("a.env:1: A: the value of A continues after its closing quote")
+
+
 @pytest.mark.parametrize(("written", "user"), [("${U}:${G}", ""), ("www:${G}", "www"), ("${U}:50", "0:50")])
 def test_either_half_of_a_user_may_be_empty(written: str, user: str) -> None:
     container = translated(service(f'user: "{written}"\ncap_add: [MKNOD]')).apps[0].manifest.container

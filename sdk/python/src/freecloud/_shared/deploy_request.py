@@ -4,10 +4,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    pass
+from typing import Any
 
 
 def commit_fields(folder: Path, uploaded: list[Path]) -> dict[str, Any]:

@@ -19,8 +19,8 @@ CHECK_EVERY_S = 0.25
 DOUBT_S, CONFIRM_S = 1.0, 1.5
 """The time without the leader before the primary asks, and the time for an answer. A promotion takes longer."""
 
-CHAIN_FACTOR = 2.5
-"""Lengthens both for a chain or a single replica, because the leader then waits longer."""
+ONE_REPLICA_FACTOR = 2.5
+"""Lengthens both for a single replica, because the leader then waits longer."""
 
 FULL_CONFIRM_S = 1.0
 
@@ -34,7 +34,7 @@ async def wait_for_isolation(context: PostgresContext, running: RunningMember) -
         # With fewer than three voters, nothing is promoted without this node.
         if not (running.is_serving and server and server.standby) or len(ledger.configuration.all_voters()) < 3:
             continue
-        factor = context.patience * (1 if server.is_star and server.spare else CHAIN_FACTOR)
+        factor = context.patience * (1 if server.spare else ONE_REPLICA_FACTOR)
         if ledger.is_full or running.probe.latest.has_failed:
             # A replica proves nothing here, because the leader replaces such a primary while both are connected.
             if not await _any_returns(FULL_CONFIRM_S * context.patience, context.read_barrier):

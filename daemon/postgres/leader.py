@@ -29,7 +29,6 @@ OTHERS_MAX = 16
 
 EVENTS = {
     Step.PROMOTE: "promoted the PostgreSQL replica on {}",
-    Step.SWAP: "made the PostgreSQL spare on {} the standby",
     Step.REMOVE: "removed the PostgreSQL member on {}",
     Step.COPY: "copying the PostgreSQL server to {}",
     Step.ADMIT: "added the PostgreSQL member on {}",
@@ -73,14 +72,14 @@ class _Leader:
                 if (server := context.server) is None:
                     await wait(inf)
                     continue
-                now, state = trio.current_time(), context.core.ledger.state
+                now = trio.current_time()
                 every_s = self._poll_every_s(server, now)
                 for node in self._nodes_to_poll(server) - self._asking:
                     if now - self._asked_at.get(node, -inf) >= 0.9 * every_s:
                         self._asking.add(node)
                         self._asked_at[node] = now
                         nursery.start_soon(self._poll, node)
-                change = self._planner.plan(server, hosts_of(state), now, state.mesh.feature_level if state.mesh else 0)
+                change = self._planner.plan(server, hosts_of(context.core.ledger.state), now)
                 if change is not None:
                     await self._take(server, change)
                 until = deadline_in(min(every_s, BUSY_POLL_EVERY_S))

@@ -278,7 +278,7 @@ class MemberDriver:
             index = context.core.ledger.state.applied
             try:
                 await context.programs.install(wanted[0])
-                if self._current()[0].is_star and running.probe.answered.is_set():
+                if running.probe.answered.is_set():
                     await wait_to_restart(self._watch, self.member.id, index, self._ask_for_successor)
                 if self._wanted() != self._started_with:
                     return

@@ -56,7 +56,7 @@ class MemberData:
                 return
             if member == server.joiner and server.is_rejoining:
                 await self._rewind(prefix, member)
-            elif server.is_star and await trio.to_thread.run_sync(directory.is_shut_down):
+            elif await trio.to_thread.run_sync(directory.is_shut_down):
                 await trio.to_thread.run_sync(directory.demote)
             else:
                 why = "its data directory is that of a primary"
@@ -77,9 +77,9 @@ class MemberData:
     async def _copy(self, prefix: Path, server: Server, member: Member) -> None:
         """Copy the primary, or after a failure the next member that is not known to be damaged."""
         sources = [each for each in server.chain if each.id not in self.damaged] or server.chain
-        source = sources[self._copies % len(sources)] if server.is_star else server.chain[-1]
+        source = sources[self._copies % len(sources)]
         self._set_state(State.COPYING)
-        self._replication.source = source if server.is_star else None
+        self._replication.source = source
         self._copies += 1
         try:
             await self._directory.copy(prefix, self._context.password(), self._replication.port, member)

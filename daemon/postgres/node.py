@@ -88,7 +88,7 @@ class PostgresNode:
     async def hand_over(self) -> None:
         """Wait for a bounded time until the server works without this node, which is about to stop."""
         context, server = self.context, self.context.server
-        if server is None or not server.is_star or server.member_on(context.me) is None:
+        if server is None or server.member_on(context.me) is None:
             return
         self._departure = f"{context.name_of(context.me)} is stopping"
         self._last_primary = server.primary.id if server.primary.node == context.me else ""

@@ -142,8 +142,7 @@ class RunningMember:
 
     async def shut_down(self) -> None:
         """Stop the process cleanly. A primary first reserves the WAL that its last checkpoint would remove."""
-        server = self._context.server
-        if server is not None and server.is_star and self._duty.is_primary and not self.postmaster.has_exited():
+        if self._duty.is_primary and not self.postmaster.has_exited():
             # Stopping is more urgent: without the slot, the worst result is a full copy in place of a rewind.
             with trio.move_on_after(REWIND_SLOT_S), suppress(FreecloudError):
                 async with self.session() as session:
@@ -280,7 +279,7 @@ class RunningMember:
                 await wait(inf)
                 continue
             async with self._changing_slots, self.session() as session:
-                for name in names if server.is_star and duty.is_primary else ():
+                for name in names if duty.is_primary else ():
                     await session.rows(CREATE_SLOT, name)
                 old = await session.rows(DROP_SLOTS, ",".join(names)) if server.in_sync else ()
             if all(active == "f" for active, _ in old):

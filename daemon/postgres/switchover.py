@@ -7,36 +7,22 @@ from daemon.postgres.context import STATUS_HINT
 from daemon.postgres.leader import take_step
 from daemon.postgres.node import PostgresNode
 from daemon.postgres.progress import Say, Work, until_confirmed, wait_for
-from mesh.errors import ConflictError, FailedError, RefusedError
+from mesh.errors import FailedError, RefusedError
 from mesh.names import NodeId
 from scheduler.postgres.health import Health
 from scheduler.postgres.model import Standing
 
 WHAT = "cannot switch over"
 REASON = "a user asked for a switchover"
-SWAP_S = 120.0
 
 
-async def prepare_switchover(node: PostgresNode, to: NodeId | None, *, may_pause: bool) -> Work:
+async def prepare_switchover(node: PostgresNode, to: NodeId | None) -> Work:
     """Check that the standby, or the member on this node, can become the primary."""
     context = node.context
     await context.read_barrier()
     before = await node.watch.read()
     server, target = before.server, _choose(before, to)
     name = before.name(target)
-    if target != server.primary and not (server.is_star or before.streams(server.spare) or may_pause):
-        raise RefusedError(
-            f"a switchover to {name} makes the server unavailable until the data has been copied again",
-            why="there is no spare to become the standby, and the old primary's node needs room for a second copy",
-            hint="pass --yes to go ahead",
-            code="postgres.would-pause",
-        )
-
-    def until_standby(health: Health) -> str:
-        if health.server.chain[:2] != (server.primary, target):
-            raise ConflictError(WHAT, why=f"the members changed, because {health.server.reason}", hint=STATUS_HINT)
-        is_ready = not until_confirmed(health) and (health.streams(health.server.spare) or may_pause)
-        return "" if is_ready else f"making the spare on {name} the standby"
 
     def until_replaced(health: Health) -> str:
         if health.server.is_held:
@@ -48,19 +34,9 @@ async def prepare_switchover(node: PostgresNode, to: NodeId | None, *, may_pause
     async def work(say: Say) -> list[str]:
         if target == server.primary:
             return [f"the primary is already on {name}"]
-        if server.is_star:
-            await take_step(context, ChangeChain(server.id, server.revision, Step.HAND_OVER, target, REASON))
-            after = await wait_for(node, say, until_replaced)
-            return [f"the primary is now on {after.name(after.server.primary)}"]
-        revision = server.revision
-        if target == server.spare:
-            await take_step(context, ChangeChain(server.id, revision, Step.SWAP, target, REASON))
-            revision = (await wait_for(node, say, until_standby, SWAP_S)).server.revision
-        await say(f"promoting the standby on {name}")
-        await take_step(context, ChangeChain(server.id, revision, Step.PROMOTE, target, REASON))
-        after = await wait_for(node, say, until_confirmed)
-        notices = [] if after.can_fail_over else ["there is no failover until a new spare has been copied"]
-        return [f"the primary is now on {after.name(after.server.primary)}", *(notices if server.spare else ())]
+        await take_step(context, ChangeChain(server.id, server.revision, Step.HAND_OVER, target, REASON))
+        after = await wait_for(node, say, until_replaced)
+        return [f"the primary is now on {after.name(after.server.primary)}"]
 
     return work
 
@@ -81,8 +57,6 @@ def _choose(health: Health, to: NodeId | None) -> Member:
         why = f"the copy to {health.name(target)} is not complete"
     elif not health.streams(target):
         why = health.trouble(target)
-    elif not health.commits:
-        why = health.trouble(server.standby)
     elif not server.in_sync:
         why = "the primary has not confirmed its standby yet"
     elif health.hosts[target.node].standing is not Standing.STAYING:

@@ -132,8 +132,6 @@ def stop_warning(health: Health, node: NodeId) -> str:
         lacks = "standby" if server.standby is None else "working spare"
         return f"PostgreSQL is unavailable {until}, because its primary is here and it has no {lacks}"
     if _is_essential(health, node):
-        if health.streams(server.spare) and server.spare is not None and not server.is_star:
-            return f"writes to PostgreSQL wait for some seconds, until {health.name(server.spare)} becomes the standby"
         return f"writes to PostgreSQL wait {until}, because its only working replica is here"
     is_expected = health.hosts[node].is_durable and health.hosts[node].standing is not Standing.LEAVING
     left = len(health.others(node, Standing.STAYING))

@@ -160,9 +160,9 @@ class Health:
     def is_failing_over(self) -> bool:
         """Whether the leader is about to promote a replica. That needs a node for another replica, or a drain."""
         server, node = self.server, self.server.primary.node
-        has_joiner = server.joiner is not None and (server.joiner.node in self.reports or not server.is_star)
+        has_joiner = server.joiner is not None and server.joiner.node in self.reports
         has_successor = server.spare is not None or has_joiner or len(self.takers(node)) > 1
-        has_successor |= node in self.reports and (server.is_held or not server.is_star)
+        has_successor |= node in self.reports and server.is_held
         is_lost = self.report(server.primary).state is State.BROKEN
         is_expected_back = self.hosts[node].standing in (Standing.STAYING, Standing.STOPPING) and not is_lost
         return self.has_quorum and self.can_promote and (has_successor or not is_expected_back)
@@ -262,9 +262,9 @@ class Health:
         elif server.successor and primary.node in self.reports and all(map(self.is_up, server.replicas)):
             hint = "new connections wait for its successor"
         elif self.is_failing_over and server.standby is not None:
-            time = "a minute" if server.is_star and server.spare is None else "seconds"
+            time = "a minute" if server.spare is None else "seconds"
             hint = f"{self.successors()} takes over unless it returns within {time}"
-        elif server.in_sync and server.is_star and 0 < len(absent) < len(server.replicas):
+        elif server.in_sync and 0 < len(absent) < len(server.replicas):
             why = f"a failover needs both replicas, but {self.trouble(absent[0])}"
             hint = f"{why}; start {self.name(primary)} or {self.name(absent[0])}, or if both are lost, see {RECOVER}"
             if primary.node not in self.reports and absent[0].node not in self.reports:
@@ -295,9 +295,7 @@ class Health:
     def _cure(self) -> str:
         """Say how waiting writes will resume."""
         server = self.server
-        if self.has_quorum and not server.is_star and server.spare is not None and self.is_up(server.spare):
-            return f"the spare on {self.name(server.spare)} takes its place within seconds"
-        if self.has_quorum and server.joiner is not None and (server.joiner.node in self.reports or not server.is_star):
+        if self.has_quorum and server.joiner is not None and server.joiner.node in self.reports:
             return f"they resume when the copy to {self.name(server.joiner)} is complete"
         if self.has_quorum and (coming := list(filter(self._is_coming_up, server.synchronous))):
             names = " or ".join(map(self.name, coming))
@@ -365,10 +363,9 @@ class Health:
     def _member_problems(self) -> Iterator[Problem]:
         members = self.server.members
         damaged = {id_ for member in members for id_ in self.report(member).damaged}
-        for before, member in zip((None, *members), members, strict=False):
+        for member in members:
             name, report = self.name(member), self.report(member)
-            upstream = members[0] if before is not None and self.server.is_star else before
-            if upstream is not None and self.is_up(member) and not self.is_up(upstream):
+            if self.is_up(member) and not self.is_up(self.server.primary):
                 continue  # it only says that it cannot replicate
             who, hint = f"PostgreSQL's {self.role(member)} on {name}", f"see `freecloud db postgres logs --on {name}`"
             if member.id in damaged:

@@ -178,7 +178,7 @@ def duty_of(server: Server, member_id: str) -> Duty | None:
         upstream, followers = None, members[:0]
     elif server.is_star:
         upstream, followers = members[0], members[max(place + 1, len(server.chain)) if place else 1 :]
-    else:
+    else:  # a stored chain, until the leader has converted it
         upstream, followers = members[place - 1], members[place + 1 : place + 2]
     if place:
         return Duty(server.epoch, False, upstream, followers, (NOBODY,))

@@ -1,4 +1,4 @@
-"""The leader's decisions about the managed PostgreSQL server. `star` and `chain` have those that depend on its shape.
+"""The leader's decisions about the managed PostgreSQL server. `star` has failovers, hand-overs and replacements.
 
 The timeouts affect only availability. `consensus.ledger.ledger_replication` rejects every step that could lose an
 acknowledged commit, and every step that was planned from an outdated state.
@@ -9,14 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from consensus.ledger.ledger_replication import CHAIN_MAX
-from consensus.ledger.postgres_records import STAR_LEVEL, ChangeChain, Member, Origin, Server, Step
+from consensus.ledger.postgres_records import ChangeChain, Member, Origin, Server, Step
 from mesh.names import NodeId
-from scheduler.postgres import chain, star
+from scheduler.postgres import star
 from scheduler.postgres.model import Host, Report, Standing
 from scheduler.postgres.observations import PRIMARY_DOWN_S, REPLACE_SPARE_S, Observations, Symptom
-
-STAR = star.fail_over, star.replace_replica, star.move
-CHAIN = chain.fail_over, chain.replace_replica, chain.move
 
 
 class Planner:
@@ -35,19 +32,20 @@ class Planner:
         """Take the report that a node gave at this time."""
         self._seen.observe(node, report, at)
 
-    def plan(self, server: Server, hosts: Mapping[NodeId, Host], now: float, level: int) -> ChangeChain | None:
+    def plan(self, server: Server, hosts: Mapping[NodeId, Host], now: float) -> ChangeChain | None:
         """Return the next step, if one is due. Call it at least once a second, because it keeps the timers."""
         seen = self._seen
         seen.update(server, hosts, now)
+        if not server.is_star:
+            # This begins a new epoch, so nothing is promoted until the primary has passed a barrier as a star's.
+            return seen.step(Step.CONVERT, server.primary, "the server was stored as a chain")
         if server.origin is not Origin.EXISTING:
             return self._relocate()
         if server.is_held:
             return star.change_primary(seen)
-        fail_over, replace_replica, move = STAR if server.is_star else CHAIN
-        if (change := fail_over(seen)) or not seen.leads():
+        if (change := star.fail_over(seen)) or not seen.leads():
             return change
-        change = replace_replica(seen) or self._tend_joiner() or self._run_alone() or move(seen)
-        return change or self._convert(level) or self._grow()
+        return star.replace_replica(seen) or self._tend_joiner() or self._run_alone() or star.move(seen) or self._grow()
 
     def _relocate(self) -> ChangeChain | None:
         """Choose another node for a primary that has not served anyone."""
@@ -62,7 +60,7 @@ class Planner:
         seen, server = self._seen, self._seen.server
         if (joiner := server.joiner) is None:
             return None
-        name, source = seen.name(joiner), server.primary if server.is_star else server.chain[-1]
+        name, source = seen.name(joiner), server.primary
         is_unwanted = seen.is_lost(joiner) or not seen.is_fit(joiner.node)
         is_unwanted |= seen.lasts(Symptom.FAILING, joiner, REPLACE_SPARE_S) and seen.candidate() is not None
         if server.is_rejoining:
@@ -86,17 +84,9 @@ class Planner:
             return None
         return seen.step(Step.RUN_ALONE, server.primary, "no other node can hold a standby")
 
-    def _convert(self, level: int) -> ChangeChain | None:
-        """Turn a chain into a star when no member needs WAL that only a replica has kept for it."""
-        seen, server = self._seen, self._seen.server
-        if server.is_star or level < STAR_LEVEL or not server.in_sync or server.joiner is not None:
-            return None
-        is_ready = all(seen.has_caught_up(each, server.primary) for each in server.replicas)
-        return seen.step(Step.CONVERT, server.primary, "all nodes were upgraded") if is_ready else None
-
     def _grow(self) -> ChangeChain | None:
         seen, server = self._seen, self._seen.server
         has_room = server.joiner is None and len(server.chain) < CHAIN_MAX
-        if has_room and (server.is_star or seen.is_up(server.chain[-1])) and (node := seen.candidate()):
+        if has_room and (node := seen.candidate()):
             return seen.step(Step.COPY, Member(self._new_id(), node), f"{seen.hosts[node].name} has no copy")
         return None

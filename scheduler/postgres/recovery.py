@@ -39,8 +39,6 @@ def why_not_needed(health: Health, *, has_choice: bool) -> str:
     if health.is_up(server.primary):
         if server.is_alone or health.acknowledging:
             return "the primary is about to admit clients"
-        if not server.is_star and server.spare is not None and health.is_up(server.spare):
-            return f"the spare on {health.name(server.spare)} is about to become the standby"
         return ""
     is_starting = server.primary.node in health.reports and report.state is not State.BROKEN and not report.problem
     return health.trouble(server.primary) if is_starting and not has_choice else ""
@@ -56,7 +54,7 @@ def sources(
 
     Args:
         on_disk: The ids of the copies whose data directories their nodes have found.
-        wal_ends: The timeline and position of each copy's WAL. A node of an older version gives none.
+        wal_ends: The timeline and position of each copy's WAL.
     """
     members = [each for each in health.server.copies if each.id in on_disk]
     running = [each for each in members if health.is_up(each)]

@@ -69,7 +69,6 @@ class World:
         return self.state.postgres.server
 
     def raise_level(self, level):
-        self.level = level
         self.script.say(RaiseFeatureLevel(level))
 
     def end_of(self, wal):
@@ -171,12 +170,15 @@ class World:
             if leader.reaches(node):
                 self.planner.observe(node.id, node.report(), self.now)
         server = leader.server if self.rules.planner_needs_in_sync else replace(leader.server, in_sync=True)
-        change = self.planner.plan(server, self.hosts, self.now, self.level)
+        change = self.plan(server)
         if server.is_cut_off and not self.rules.planner_asks_every_replica:
             change = self.promote_first_answer(server) or change
         if change is not None and self.now >= self.plan_at:
             self.send(change, leader.id)
             self.plan_at = self.now + 1
+
+    def plan(self, server):
+        return self.planner.plan(server, self.hosts, self.now)
 
     def promote_first_answer(self, server):
         for each in server.replicas:
@@ -195,7 +197,7 @@ class World:
         node = self.node_of(rng.choice(server.chain[:2])) if rng.random() < 0.6 else rng.choice(self.nodes)
         until = self.now + rng.choice([1, 3, 8, 14, 14, 30, 80])
         faults = ["dead", "dead", "paused", "frozen", "lagging", "slow", "cut", "link", "crash", "full", "other"]
-        match rng.choice(faults + ["restart"] * server.is_star + ["role"] * self.changes_roles):
+        match rng.choice([*faults, "restart"] + ["role"] * self.changes_roles):
             case "restart":
                 node.terminate(until - self.now)
             case "dead":

@@ -10,7 +10,7 @@ import pytest
 
 from consensus.ledger.ledger_replication import CHAIN_MAX
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.postgres_records import LEVEL, STAR_LEVEL, Keep, Step
+from consensus.ledger.postgres_records import Keep, Step
 from scheduler.postgres.departures import drain_pending, stop_obstacle
 from scheduler.postgres.health import Health
 from tests.sim.postgres import TICK_S, World
@@ -41,35 +41,24 @@ def check_healed(world):
     assert (restored.postgres.server, restored.postgres.retired) == (server, retired)
 
 
-STAR_STEPS = {Step.CONVERT, Step.HAND_OVER, Step.CUT_OFF, Step.RESUME, "rewind"}
-
-
-@pytest.mark.nightly_except("chain", "star")
-@pytest.mark.parametrize(
-    ("first", "last", "unused"),
-    [(LEVEL, LEVEL, STAR_STEPS), (LEVEL, STAR_LEVEL, set()), (STAR_LEVEL, STAR_LEVEL, {Step.SWAP, Step.CONVERT})],
-    ids=["chain", "upgrade", "star"],
-)
-def test_no_commit_is_lost_and_the_server_heals(first, last, unused):
+def test_no_commit_is_lost_and_the_server_heals():
     steps = Counter()
     for seed in range(len(SIZES) * simulator_seeds()):
-        world = World(seed, SIZES[seed % len(SIZES)], level=first)
+        world = World(seed, SIZES[seed % len(SIZES)])
         try:
-            world.run(FAULTY_S / 4)
-            world.raise_level(last)
-            world.run(FAULTY_S * 3 / 4)
+            world.run(FAULTY_S)
             world.heal()
             world.run(75)
             check_healed(world)
             if len(world.server.chain) == CHAIN_MAX:
                 world.kill(world.node_of(world.rng.choice(world.server.chain)), inf)
-                world.run(9 if world.server.is_star else 16)
+                world.run(9)
                 assert commits_within(world, 2), "commits did not resume"
         except AssertionError as error:
             error.add_note(f"seed {seed}: {world.server}")
             raise
         steps += world.steps
-    assert set(steps) >= {*Step, "rewind"} - unused - {Step.RELOCATE}
+    assert set(steps) >= {*Step, "rewind"} - {Step.SWAP, Step.CONVERT, Step.RELOCATE}
 
 
 def settled(size, **options):
@@ -77,15 +66,6 @@ def settled(size, **options):
     world.is_faulty = False
     world.run(40)
     return world
-
-
-def test_a_chain_becomes_a_star_with_the_same_copies():
-    world = settled(3, level=LEVEL)
-    chain = world.server.chain
-    world.raise_level(STAR_LEVEL)
-    world.run(5)
-    check_healed(world)
-    assert world.server.chain == chain and world.server.synchronous == chain[1:]
 
 
 @pytest.mark.parametrize("place", [1, 2])
@@ -203,37 +183,34 @@ def test_a_primary_leaves_a_full_disk_only_if_two_other_members_have_room(size, 
     check_healed(world)
 
 
-def run_seeds(rules, seeds, level):
+def run_seeds(rules, seeds):
     for seed in range(seeds):
-        World(seed, 3 + seed % 2, rules, level=level).run(FAULTY_S)
+        World(seed, 3 + seed % 2, rules).run(FAULTY_S)
 
 
 EARLY = Rules(planner_needs_in_sync=False, ledger_needs_in_sync=False)
 ONE_REPLICA = Rules(planner_asks_every_replica=False, ledger_asks_every_replica=False)
 
 
-@pytest.mark.nightly_except("early promotion", "confirmation", "one replica", "early rewind")
+@pytest.mark.nightly_except("unconfirmed", "one replica", "early rewind")
 @pytest.mark.parametrize(
-    ("rules", "level", "failure"),
+    ("rules", "failure"),
     [
-        pytest.param(EARLY, LEVEL, "lost", id="early promotion in a chain"),
-        pytest.param(Rules(barrier_before_confirming=False), LEVEL, "lost", id="confirmation without a barrier"),
-        pytest.param(Rules(close_old_tunnels=False), LEVEL, "diverged", id="old tunnel left open in a chain"),
-        pytest.param(EARLY, STAR_LEVEL, "lost|diverged", id="unconfirmed star"),
-        pytest.param(ONE_REPLICA, STAR_LEVEL, "lost", id="promotion that asks one replica"),
-        pytest.param(Rules(barrier_before_rewinding=False), STAR_LEVEL, "one disk", id="early rewind"),
-        pytest.param(Rules(barrier_before_serving=False), STAR_LEVEL, "lost", id="clients before a barrier"),
-        pytest.param(Rules(see_commit_wait=False), STAR_LEVEL, "lost", id="commits that do not wait yet"),
-        pytest.param(Rules(close_old_tunnels=False), STAR_LEVEL, "lost|diverged", id="old tunnel left open"),
-        pytest.param(Rules(cut_off_survives_restart=False), STAR_LEVEL, "lost|diverged", id="forgotten cut-off"),
-        pytest.param(Rules(held_primary_stays_stopped=False), STAR_LEVEL, "lost|diverged", id="held primary restarts"),
+        pytest.param(Rules(barrier_before_confirming=False), "lost", id="confirmation without a barrier"),
+        pytest.param(EARLY, "lost|diverged", id="unconfirmed star"),
+        pytest.param(ONE_REPLICA, "lost", id="promotion that asks one replica"),
+        pytest.param(Rules(barrier_before_rewinding=False), "one disk", id="early rewind"),
+        pytest.param(Rules(barrier_before_serving=False), "lost", id="clients before a barrier"),
+        pytest.param(Rules(see_commit_wait=False), "lost", id="commits that do not wait yet"),
+        pytest.param(Rules(close_old_tunnels=False), "lost|diverged", id="old tunnel left open"),
+        pytest.param(Rules(cut_off_survives_restart=False), "lost|diverged", id="forgotten cut-off"),
+        pytest.param(Rules(held_primary_stays_stopped=False), "lost|diverged", id="held primary restarts"),
     ],
 )
-def test_the_simulation_notices_a_missing_safeguard(rules, level, failure):
+def test_the_simulation_notices_a_missing_safeguard(rules, failure):
     with pytest.raises(AssertionError, match=failure):
-        run_seeds(rules, 2000, level)
+        run_seeds(rules, 2000)
 
 
-@pytest.mark.parametrize("level", [LEVEL, STAR_LEVEL])
-def test_the_cluster_state_refuses_the_promotions_of_a_faulty_planner(level):
-    run_seeds(Rules(planner_needs_in_sync=False, planner_asks_every_replica=False), simulator_seeds(), level)
+def test_the_cluster_state_refuses_the_promotions_of_a_faulty_planner():
+    run_seeds(Rules(planner_needs_in_sync=False, planner_asks_every_replica=False), simulator_seeds())

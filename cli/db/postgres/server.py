@@ -32,7 +32,7 @@ def configure(place: Any) -> None:
     verb(place, "status", "show the members, and what is guaranteed now", status, f"{COMMAND} status")
     parser = verb(place, "switchover", "move the primary to another node", switchover, f"{COMMAND} switchover --to n2")
     about(parser, "--to", "node", metavar="NODE", help="the new primary's node (default: the standby's)")
-    parser.add_argument("-y", "--yes", action="store_true", help="do not ask, even if the server will be unavailable")
+    parser.add_argument("-y", "--yes", action="store_true", help="has no effect, because a switchover asks no question")
     verb(place, "settings", "list the settings", show_settings, f"{COMMAND} settings")
     parser = verb(place, "set", "change settings", change_settings, f"{COMMAND} set work_mem=16MB")
     parser.add_argument("values", nargs="*", metavar="NAME=VALUE", help="a setting and its new value")
@@ -99,14 +99,7 @@ def _row(member: PostgresMember) -> list[str]:
 
 
 def switchover(options: argparse.Namespace) -> int:
-    try:
-        return follow(options, "/switchover", {"to": options.to, "may_pause": options.yes})
-    except FreecloudError as error:
-        if error.stable_code != "postgres.would-pause" or not _can_ask():
-            raise
-        output.warn(f"{error.what}: {error.why}")
-    _confirm("Switch over anyway?")
-    return follow(options, "/switchover", {"to": options.to, "may_pause": True})
+    return follow(options, "/switchover", {"to": options.to})
 
 
 def change_settings(options: argparse.Namespace) -> int:

@@ -23,7 +23,7 @@ from daemon.web.validation import schema
 
 PATH = "/v1/db/postgres"
 
-SWITCHOVER = schema((), to="string", may_pause="boolean")
+SWITCHOVER = schema((), to="string", may_pause="boolean")  # `may_pause` has no effect
 SET = schema((), settings="object", reset="string[]")
 RECOVER = schema((), accept_loss="boolean", on="string")
 DISCARD = schema(("ids",), ids="string[]")

@@ -29,7 +29,7 @@ LINES_DEFAULT, LINES_MAX = 100, 10_000
 async def switchover(call: Call) -> Lines[PostgresProgress]:
     wanted, node = await json_of(call, SWITCHOVER), await call.services.postgres.current()
     to = _node_id(call, wanted.get("to"))
-    return _streamed(await prepare_switchover(node, to, may_pause=bool(wanted.get("may_pause"))))
+    return _streamed(await prepare_switchover(node, to))
 
 
 async def show_settings(call: Call) -> PostgresSettings:

@@ -27,7 +27,7 @@ async def stop_reason(
     """Return why the member stops before the leader would replace it, or None if it keeps running."""
     configuration = SimpleNamespace(all_voters=lambda: range(voters))
     ledger = SimpleNamespace(configuration=configuration, is_full=is_full, age=lambda: age_s)
-    server = SimpleNamespace(standby=standby and "n2", spare=spare, is_star=True)
+    server = SimpleNamespace(standby=standby and "n2", spare=spare)
     context = SimpleNamespace(core=SimpleNamespace(ledger=ledger), server=server, patience=1, read_barrier=leader)
     running = SimpleNamespace(is_serving=is_primary, barriers=SimpleNamespace(wait=standby))
     running.probe = SimpleNamespace(latest=SimpleNamespace(has_failed=hangs))

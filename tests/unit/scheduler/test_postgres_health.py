@@ -31,6 +31,7 @@ def health(copies=3, nodes=None, *, silent="", in_sync=True, standings=(), **cha
     names = "abcd"[: nodes or copies]
     chain = tuple(Member(name, name) for name in names[:copies])
     server = Server("s", "linux-64", FILES, chain, in_sync=in_sync, is_alone=copies == 1, origin=Origin.EXISTING)
+    server = replace(server, is_star=True)
     reports = dict.fromkeys(names, Report())
     reports |= {each.id: Report(each.id, State.RUNNING, is_streaming=True) for each in chain}
     reports["a"] = Report("a", State.RUNNING, is_primary=True, is_serving="state" not in changes.get("a", {}))
@@ -47,8 +48,12 @@ def health(copies=3, nodes=None, *, silent="", in_sync=True, standings=(), **cha
         (health(1, 2), "a single copy", ["postgres-standby standby"]),
         (health(silent="c"), "no failover: the spare on c does not answer", ["postgres-standby spare"]),
         (health(2, silent="b"), "waiting, because the standby on b does not answer; start", ["postgres-down writes"]),
-        (health(silent="b"), "the spare on c takes its place", ["postgres-down writes"]),
-        (health(silent="a", b={"problem": "cannot replicate"}), "b takes over", ["postgres-down primary"]),
+        (health(silent="b"), "no failover: the standby on b does not answer", ["postgres-standby spare"]),
+        (
+            health(silent="a", b={"problem": "cannot replicate"}),
+            "b or the spare on c takes over",
+            ["postgres-down primary"],
+        ),
         (health(silent="a", in_sync=False), "run `freecloud nodes replace a`", ["postgres-down primary"]),
         (health(2, silent="a"), "without loss by `freecloud nodes drain a`", ["postgres-down primary"]),
         (health(2, b={"is_streaming": False}), "they resume when b streams", ["postgres-down writes"]),
@@ -68,23 +73,22 @@ def test_the_guarantee_and_the_problems_follow_the_members(state, says, problems
     assert [f"{each.code} {each.subject}" for each in state.problems()] == problems
 
 
-def star(*counts, **changes):
-    state = health(*counts, **changes)
-    return replace(state, server=replace(state.server, is_star=True))
-
-
 @pytest.mark.parametrize(
     ("state", "says", "needed"),
     [
-        (star(), "every commit is on a and on b or c, and failover is automatic", ""),
-        (star(silent="b"), "is on a and c, but writes wait while either is down, and there is no failover", "ac"),
-        (star(silent="bc"), "the standby on b does not answer and the spare on c does not answer; start", "a"),
-        (star(silent="a"), "the standby on b or the spare on c takes over unless it returns within seconds", "a"),
-        (star(3, 5, silent="ac"), "a failover needs both replicas, but the spare on c does not answer; start a", "ab"),
-        (star(2, 3, silent="a"), "the standby on b takes over unless it returns within a minute", "ab"),
-        (star(2, a={"state": State.STARTING}), "is starting; wait for it, or promote", "ab"),
-        (star(2, b={"state": State.STARTING, "problem": "no room"}), "cannot start; start or repair b", "a"),
-        (star(1), "a single copy", "a"),
+        (health(), "every commit is on a and on b or c, and failover is automatic", ""),
+        (health(silent="b"), "is on a and c, but writes wait while either is down, and there is no failover", "ac"),
+        (health(silent="bc"), "the standby on b does not answer and the spare on c does not answer; start", "a"),
+        (health(silent="a"), "the standby on b or the spare on c takes over unless it returns within seconds", "a"),
+        (
+            health(3, 5, silent="ac"),
+            "a failover needs both replicas, but the spare on c does not answer; start a",
+            "ab",
+        ),
+        (health(2, 3, silent="a"), "the standby on b takes over unless it returns within a minute", "ab"),
+        (health(2, a={"state": State.STARTING}), "is starting; wait for it, or promote", "ab"),
+        (health(2, b={"state": State.STARTING, "problem": "no room"}), "cannot start; start or repair b", "a"),
+        (health(1), "a single copy", "a"),
     ],
 )
 def test_the_guarantee_of_a_star_and_the_nodes_that_it_needs(state, says, needed):
@@ -92,9 +96,9 @@ def test_the_guarantee_of_a_star_and_the_nodes_that_it_needs(state, says, needed
 
 
 def test_the_members_of_a_star_stop_and_restart_one_at_a_time():
-    assert [bool(stop_pending(star(), node)) for node in "abc"] == [True, False, False]
-    assert stop_pending(star(c={"is_streaming": False}), "b") == "handing over PostgreSQL's standby"
-    assert not stop_pending(star(c={"departure": "c is stopping"}), "a")
+    assert [bool(stop_pending(health(), node)) for node in "abc"] == [True, False, False]
+    assert stop_pending(health(c={"is_streaming": False}), "b") == "handing over PostgreSQL's standby"
+    assert not stop_pending(health(c={"departure": "c is stopping"}), "a")
     current = {"is_current": True, "applied": 7}
     for changes, waiting in (
         ({}, "ab"),
@@ -102,12 +106,12 @@ def test_the_members_of_a_star_stop_and_restart_one_at_a_time():
         ({"b": current, "c": current}, ""),
         ({"silent": "c"}, "a"),
     ):
-        assert "".join(each for each in "abc" if restart_pending(star(**changes), each, 7)) == waiting
+        assert "".join(each for each in "abc" if restart_pending(health(**changes), each, 7)) == waiting
 
 
 def test_an_alert_stays_open_while_its_member_is_silent():
     seen = Observation()
-    check_postgres(seen, health(silent="b"), ())
+    check_postgres(seen, health(silent="bc"), ())
     assert [each.severity for each in seen.found.values()] == ["critical"]
     assert {("postgres-disk-full", "b"), ("postgres-standby", "spare")} <= seen.unsure
 
@@ -132,14 +136,14 @@ def test_outdated_indexes_are_a_problem_until_a_primary_has_checked_them_again(s
 
 def test_a_stopping_node_waits_only_if_two_others_can_take_over():
     assert stop_pending(health(), "a") == "handing over PostgreSQL's primary"
-    assert stop_pending(health(), "b") == "handing over PostgreSQL's standby"
+    assert not stop_pending(health(), "b")
     assert not stop_pending(health(), "c")
     assert not stop_pending(health(silent="c"), "a")
     assert not stop_pending(health(2), "a")
     assert stop_pending(health(2, standings={"a": Standing.LEAVING}), "a")
     assert "unavailable until this node returns" in stop_warning(health(2), "a")
     assert "wait until this node returns" in stop_warning(health(2), "b")
-    assert "until b takes over" in stop_warning(health(), "a")
+    assert "until b or c takes over" in stop_warning(health(), "a")
     assert "cannot fail over" in stop_warning(health(), "c")
     assert not stop_warning(health(3, 4), "c")
 
@@ -238,7 +242,7 @@ def test_an_absent_part_time_node_is_no_problem_and_the_guarantee_names_its_arch
 
 
 def test_a_hand_over_is_not_described_as_a_failure():
-    state = star(a={"state": State.STARTING})
+    state = health(a={"state": State.STARTING})
     state = replace(state, server=replace(state.server, successor="b"))
     assert "the primary on a is handing over; new connections wait for its successor" in state.guarantee()
 
@@ -246,20 +250,20 @@ def test_a_hand_over_is_not_described_as_a_failure():
 @pytest.mark.parametrize(
     ("state", "verdicts"),
     [
-        (star(), ("cost", "free", "free")),
-        (star(2), ("cost", "cost")),
-        (star(1), ("cost",)),
-        (star(1, a=BROKEN), ("cost",)),
-        (star(silent="c"), ("needs c", "needs c")),
-        (star(2, 3, silent="c"), ("needs c", "needs c")),
-        (star(2, 3), ("wait", "wait", "free")),
-        (star(2, 3, c={"is_disk_full": True}), ("danger", "danger", "free")),
-        (star(2, 3, c={"unfit": "it has no sandbox"}), ("cost", "cost", "free")),
-        (star(c={"is_streaming": False}), ("wait", "wait", "wait")),
-        (star(c=BROKEN), ("danger", "danger", "free")),
-        (star(in_sync=False), ("wait", "wait", "wait")),
-        (star(a={"position": 1 << 30}, b={"replayed": 1 << 30}), ("wait", "wait", "wait")),
-        (star(3, 4, silent="d"), ("cost", "free", "free")),
+        (health(), ("cost", "free", "free")),
+        (health(2), ("cost", "cost")),
+        (health(1), ("cost",)),
+        (health(1, a=BROKEN), ("cost",)),
+        (health(silent="c"), ("needs c", "needs c")),
+        (health(2, 3, silent="c"), ("needs c", "needs c")),
+        (health(2, 3), ("wait", "wait", "free")),
+        (health(2, 3, c={"is_disk_full": True}), ("danger", "danger", "free")),
+        (health(2, 3, c={"unfit": "it has no sandbox"}), ("cost", "cost", "free")),
+        (health(c={"is_streaming": False}), ("wait", "wait", "wait")),
+        (health(c=BROKEN), ("danger", "danger", "free")),
+        (health(in_sync=False), ("wait", "wait", "wait")),
+        (health(a={"position": 1 << 30}, b={"replayed": 1 << 30}), ("wait", "wait", "wait")),
+        (health(3, 4, silent="d"), ("cost", "free", "free")),
     ],
 )
 def test_a_stop_waits_for_what_passes_and_is_refused_for_what_lasts(state, verdicts):
@@ -274,10 +278,10 @@ def test_a_stop_waits_for_what_passes_and_is_refused_for_what_lasts(state, verdi
 @pytest.mark.parametrize(
     ("state", "causes"),
     [
-        (star(silent="c"), ["c"]),
-        (star(1, 2, silent="b"), ["b"]),
-        (star(3, 5, silent="ac"), ["a", "c"]),
-        (star(silent="c", a=BROKEN), []),  # the primary's own advice must not be hidden
+        (health(silent="c"), ["c"]),
+        (health(1, 2, silent="b"), ["b"]),
+        (health(3, 5, silent="ac"), ["a", "c"]),
+        (health(silent="c", a=BROKEN), []),  # the primary's own advice must not be hidden
     ],
 )
 def test_a_problem_is_blamed_on_silent_nodes_only_if_the_others_work(state, causes):

@@ -8,7 +8,7 @@ from itertools import pairwise
 import pytest
 
 from consensus.ledger.ledger_replication import after_step
-from consensus.ledger.postgres_records import LEVEL, STAR_LEVEL, Member, Origin, Server, Step
+from consensus.ledger.postgres_records import Member, Origin, Server, Step
 from mesh.errors import UsageError
 from scheduler.postgres.archive import SEGMENT_BYTES
 from scheduler.postgres.model import NOBODY, Host, Report, Standing, State, duty_of
@@ -33,7 +33,7 @@ def server_of(members, **changes):
     chain, _, joiner = members.partition("+")
     server = Server("s", "linux-64", (), tuple(Member(each, each, 5) for each in chain), origin=Origin.EXISTING)
     server = replace(server, joiner=Member(joiner, joiner, 5) if joiner else None, is_alone=len(chain) == 1)
-    return replace(server, **{"in_sync": True, **changes})
+    return replace(server, **{"in_sync": True, "is_star": True, **changes})
 
 
 def first_step(members, nodes, reports=None, hosts=None, server=None, patience=1.0):
@@ -46,7 +46,7 @@ def first_step(members, nodes, reports=None, hosts=None, server=None, patience=1
             well = Report(node, State.RUNNING, 1, is_primary, is_primary, not is_primary, 1 << 30)
             if changes is not SILENT or now == 0:
                 planner.observe(node, replace(well if node in members else Report(), **changes or {}), now)
-        if (change := planner.plan(made, places, now, STAR_LEVEL if made.is_star else LEVEL)) is not None:
+        if (change := planner.plan(made, places, now)) is not None:
             return change.step, change.member.node, now
     return None
 
@@ -55,21 +55,14 @@ def first_step(members, nodes, reports=None, hosts=None, server=None, patience=1
     ("members", "nodes", "reports", "server", "expected"),
     [
         ("abc", "abcd", {}, {}, None),
-        ("abc", "abc", {"a": SILENT, "b": STALLED}, {}, (Step.PROMOTE, "b", 10)),
-        ("abc", "abc", {"a": HUNG}, {}, (Step.PROMOTE, "b", 10)),
-        ("abc", "abc", {"a": BROKEN}, {}, (Step.PROMOTE, "b", 0)),
+        ("abc", "abc", {"a": BROKEN}, {}, (Step.CUT_OFF, "a", 0)),
         ("abc", "abc", {"a": BROKEN}, UNSYNCED, None),
         ("abc", "abc", {"a": SILENT, "b": SILENT}, {}, None),
-        # A promotion helps only if the new primary can get a standby.
-        ("ab", "ab", {"a": SILENT}, {}, None),
         ("ab", "ab", {"a": HUNG}, {}, None),
-        ("ab+c", "abc", {"a": SILENT, "c": STALLED}, {}, (Step.PROMOTE, "b", 10)),
-        ("abc", "abc", {"b": STALLED}, {}, (Step.SWAP, "c", 5)),
         ("abc", "abc", {"b": BROKEN}, {}, (Step.REMOVE, "b", 0)),
         ("abc", "abc", {"b": HUNG, "c": HUNG}, {}, None),
-        ("abc", "abcd", {"b": HUNG, "c": HUNG}, {}, (Step.REMOVE, "c", 20)),
         ("abc", "abc", {"c": SILENT}, {}, None),
-        ("abc", "abcd", {"c": SILENT}, {}, (Step.REMOVE, "c", 60)),
+        ("abc", "abcd", {"c": SILENT}, {}, (Step.REMOVE, "c", 64)),
         ("ab", "ab", {"b": SILENT}, {}, None),
         ("a", "ab", {}, {}, (Step.COPY, "b", 0)),
         ("a", "abc", {"b": {"unfit": "no sandbox"}, "c": {"is_disk_full": True}}, {}, None),
@@ -87,16 +80,16 @@ def test_steps_after_failures(members, nodes, reports, server, expected):
 @pytest.mark.parametrize(
     ("members", "hosts", "expected"),
     [
-        ("abc", {"a": STOPPING}, (Step.PROMOTE, "b", 0)),
-        ("abc", {"b": STOPPING}, (Step.SWAP, "c", 0)),
+        ("abc", {"a": STOPPING}, (Step.HAND_OVER, "b", 0)),
+        ("abc", {"b": STOPPING}, None),
         ("abc", {"c": STOPPING}, None),
         ("abc", {"c": LEAVING}, (Step.REMOVE, "c", 0)),
         ("ab", {"a": LEAVING}, (Step.COPY, "c", 0)),
-        ("ab", {"a": LEAVING, "c": GONE}, (Step.PROMOTE, "b", 0)),
+        ("ab", {"a": LEAVING, "c": GONE}, (Step.HAND_OVER, "b", 0)),
         ("ab", {"a": STOPPING, "c": GONE}, None),
         ("ab", {"b": LEAVING, "c": GONE}, (Step.REMOVE, "b", 0)),
-        ("ab", {"a": GONE, "c": GONE}, (Step.PROMOTE, "b", 0)),
-        ("abc", {"a": {"memory_index": 6}}, (Step.PROMOTE, "b", 0)),
+        ("ab", {"a": GONE, "c": GONE}, (Step.CUT_OFF, "a", 0)),
+        ("abc", {"a": {"memory_index": 6}}, (Step.CUT_OFF, "a", 0)),
         ("abc", {"b": {"memory_index": 6}}, (Step.REMOVE, "b", 0)),
         ("a+b", {"a": {"memory_index": 6}}, (Step.REMOVE, "b", 0)),
         ("a", {"a": {"zone": "x"}, "b": {"zone": "x"}}, (Step.COPY, "c", 0)),
@@ -107,9 +100,8 @@ def test_steps_after_changes_of_the_nodes(members, hosts, expected):
     assert first_step(members, "abc", hosts=hosts) == expected
 
 
-STAR = {"is_star": True}
-REJOINING, CUT_OFF = STAR | {"is_rejoining": True}, STAR | {"is_cut_off": True}
-HANDING_OVER, HANDED_OVER = STAR | {"successor": "c"}, CUT_OFF | {"successor": "c"}
+REJOINING, CUT_OFF = {"is_rejoining": True}, {"is_cut_off": True}
+HANDING_OVER, HANDED_OVER = {"successor": "c"}, CUT_OFF | {"successor": "c"}
 DEPARTING, STOPPED = {"departure": "it is stopping"}, {"state": State.STOPPED}
 
 
@@ -120,31 +112,31 @@ def ending(position, timeline=1, **changes):
 @pytest.mark.parametrize(
     ("members", "nodes", "reports", "server", "expected"),
     [
-        ("abc", "abc", {"a": SILENT}, STAR, (Step.CUT_OFF, "a", 4)),
-        ("abc", "abc", {"a": HUNG}, STAR, (Step.CUT_OFF, "a", 10)),
-        ("abc", "abc", {"a": HUNG | {"has_failed": True}}, STAR, (Step.CUT_OFF, "a", 0)),
-        ("abc", "abc", {"a": {"has_failed": True}}, STAR, (Step.CUT_OFF, "a", 0)),
-        ("abc", "abc", {"a": SILENT}, STAR | UNSYNCED, None),
-        ("abc", "abcd", {"a": SILENT, "c": SILENT}, STAR, None),
-        ("abc", "abc", {"a": BROKEN, "c": BROKEN}, STAR, None),
-        ("abc", "abc", {"b": SILENT}, STAR, None),
-        ("abc", "abcd", {"b": SILENT}, STAR, (Step.REMOVE, "b", 64)),
-        ("abc", "abcd", {"b": HUNG, "c": HUNG}, STAR, (Step.REMOVE, "c", 20)),
+        ("abc", "abc", {"a": SILENT}, {}, (Step.CUT_OFF, "a", 4)),
+        ("abc", "abc", {"a": HUNG}, {}, (Step.CUT_OFF, "a", 10)),
+        ("abc", "abc", {"a": HUNG | {"has_failed": True}}, {}, (Step.CUT_OFF, "a", 0)),
+        ("abc", "abc", {"a": {"has_failed": True}}, {}, (Step.CUT_OFF, "a", 0)),
+        ("abc", "abc", {"a": SILENT}, UNSYNCED, None),
+        ("abc", "abcd", {"a": SILENT, "c": SILENT}, {}, None),
+        ("abc", "abc", {"a": BROKEN, "c": BROKEN}, {}, None),
+        ("abc", "abc", {"b": SILENT}, {}, None),
+        ("abc", "abcd", {"b": SILENT}, {}, (Step.REMOVE, "b", 64)),
+        ("abc", "abcd", {"b": HUNG, "c": HUNG}, {}, (Step.REMOVE, "c", 20)),
         # A single replica needs a full copy before it can serve.
-        ("ab", "ab", {"a": SILENT}, STAR, None),
-        ("ab+c", "abc", {"a": SILENT, "c": STALLED}, STAR, (Step.CUT_OFF, "a", 60)),
+        ("ab", "ab", {"a": SILENT}, {}, None),
+        ("ab+c", "abc", {"a": SILENT, "c": STALLED}, {}, (Step.CUT_OFF, "a", 60)),
         ("ab+c", "abc", {"c": {"state": State.DIVERGED}}, REJOINING, None),
         ("ab+c", "abc", {"b": HUNG, "c": {"state": State.DIVERGED}}, REJOINING, (Step.REMOVE, "c", 10)),
         ("ab+c", "abc", {"a": {"is_primary": False}, "b": STALLED, "c": {"state": State.DIVERGED}}, REJOINING, None),
-        ("abc", "abc", {"a": DEPARTING}, STAR, (Step.HAND_OVER, "b", 0)),
-        ("abc", "abc", {"a": DEPARTING, "b": {"position": 0}}, STAR, None),
-        ("abc", "abc", {"a": DEPARTING, "c": DEPARTING}, STAR, None),
-        ("abc", "abc", {"c": {"damaged": ("a",)}}, STAR, (Step.HAND_OVER, "b", 0)),
-        ("abc", "abc", {"c": {"damaged": ("b",)}}, STAR, (Step.REMOVE, "b", 0)),
-        ("abc", "abc", {"c": {"damaged": ("b",)} | STALLED}, STAR, None),
+        ("abc", "abc", {"a": DEPARTING}, {}, (Step.HAND_OVER, "b", 0)),
+        ("abc", "abc", {"a": DEPARTING, "b": {"position": 0}}, {}, None),
+        ("abc", "abc", {"a": DEPARTING, "c": DEPARTING}, {}, None),
+        ("abc", "abc", {"c": {"damaged": ("a",)}}, {}, (Step.HAND_OVER, "b", 0)),
+        ("abc", "abc", {"c": {"damaged": ("b",)}}, {}, (Step.REMOVE, "b", 0)),
+        ("abc", "abc", {"c": {"damaged": ("b",)} | STALLED}, {}, None),
         ("abc", "abc", {}, HANDING_OVER, (Step.RESUME, "a", 20)),
         ("abc", "abc", {"a": HUNG}, HANDING_OVER, (Step.CUT_OFF, "a", 10)),
-        ("abc", "abcd", {"b": {"is_disk_full": True}}, STAR, (Step.REMOVE, "b", 60)),
+        ("abc", "abcd", {"b": {"is_disk_full": True}}, {}, (Step.REMOVE, "b", 60)),
         ("abc", "abc", {"a": STOPPED | {"is_disk_full": True}}, HANDING_OVER, (Step.CUT_OFF, "a", 0)),
         ("abc", "abc", {"a": STOPPED}, HANDING_OVER, (Step.RESUME, "a", 0)),
         ("abc", "abc", {"a": ending(9, **STOPPED)}, HANDING_OVER, (Step.CUT_OFF, "a", 0)),
@@ -189,18 +181,18 @@ def test_only_a_hand_over_that_was_given_up_delays_the_next(given_up, second):
         for node in "abc":
             report = Report(node, State.RUNNING, 1, node == "a", node == "a", node != "a")
             planner.observe(node, replace(report, **(STOPPED if now < 4 else DEPARTING) if node == "a" else {}), now)
-        change = planner.plan(server_of("abc", **(given_up if now < 4 else STAR)), hosts, now, STAR_LEVEL)
+        change = planner.plan(server_of("abc", **(given_up if now < 4 else {})), hosts, now)
         assert now < 4 or (change and change.step) == (Step.HAND_OVER if now == second else None)
 
 
 def test_failovers_that_a_replica_blocks_leave_the_primary_more_and_more_time_to_recover():
     planner, hosts = Planner(lambda: "new"), {node: Host(node) for node in "abc"}
-    server, steps = server_of("abc", **STAR), []
+    server, steps = server_of("abc"), []
     for now in range(300):
         planner.observe("a", Report("a", State.STOPPED if server.is_held else State.STARTING, server.epoch), now)
         planner.observe("b", Report("b", State.RUNNING, server.epoch, **ending(9)), now)
         planner.observe("c", Report("c", State.RUNNING, server.epoch), now)  # it never says where its WAL ends
-        if change := planner.plan(server, hosts, now, STAR_LEVEL):
+        if change := planner.plan(server, hosts, now):
             server = after_step(server, change, 9)
             steps.append((change.step, now))
     pauses = [(second[0], second[1] - first[1]) for first, second in pairwise(steps) if first[0] is Step.RESUME]
@@ -208,23 +200,30 @@ def test_failovers_that_a_replica_blocks_leave_the_primary_more_and_more_time_to
 
 
 def test_in_a_star_either_replica_acknowledges_and_none_streams_while_they_are_cut_off():
-    server = server_of("abc", **STAR)
+    server = server_of("abc")
     assert duty_of(server, "a").standby_name == "ANY 1 (member_b, member_c)"
     assert [duty_of(server, each).upstream for each in "bc"] == [server.primary] * 2
     duties = [duty_of(server_of("abc", **CUT_OFF), each) for each in "abc"]
     assert [(each.upstream, each.followers) for each in duties] == [(None, ())] * 3
-    assert duty_of(server_of("ab+c", **STAR), "a").standby_name == "member_b"
+    assert duty_of(server_of("ab+c"), "a").standby_name == "member_b"
+
+
+def test_the_members_of_a_stored_chain_stream_in_a_row_until_it_is_converted():
+    server = server_of("abc", is_star=False)
+    assert duty_of(server, "a").standby_name == "member_b"
+    assert [duty_of(server, each).upstream.id for each in "bc"] == ["a", "b"]
+    assert first_step("abc", "abc", {"a": BROKEN}, server={"is_star": False}) == (Step.CONVERT, "a", 0)
 
 
 def test_a_patient_leader_waits_longer():
-    assert first_step("abc", "abc", {"a": SILENT}, patience=3.0) == (Step.PROMOTE, "b", 30)
+    assert first_step("abc", "abc", {"a": SILENT}, patience=3.0) == (Step.CUT_OFF, "a", 11)
 
 
 def test_only_a_primary_that_runs_alone_waits_for_no_standby():
     def names(server):
         return [duty_of(server, each.id).standby_name for each in server.members]
 
-    assert names(server_of("abc")) == ["member_b", NOBODY, NOBODY]
+    assert names(server_of("abc")) == ["ANY 1 (member_b, member_c)", NOBODY, NOBODY]
     assert names(server_of("a+b")) == ["", NOBODY]
     assert names(server_of("a+b", is_alone=False)) == [NOBODY, NOBODY]
     duty = duty_of(server_of("ab+c"), "b")

@@ -11,7 +11,7 @@ from cli import output
 from cli.backup import location_flags, passphrase
 from cli.options import about, client_of, duration_ms, node_of, verb, verbs
 from daemon.base.sizes import format_size
-from mesh.errors import ConflictError, FailedError, FreecloudError, Kind, RefusedError, UpgradeNeeded, UsageError
+from mesh.errors import ConflictError, FailedError, RefusedError, UsageError
 
 if TYPE_CHECKING:
     from daemon.client import Client
@@ -24,7 +24,6 @@ KEEP = 7
 PERIODS: tuple[tuple[Period, str], ...] = (("keep_daily", "day"), ("keep_weekly", "week"), ("keep_monthly", "month"))
 SET_S, LIST_S, POLL_S = 90.0, 45.0, 0.5
 CA_CHARS_MAX = 16 * 1024
-INCREMENTAL_LEVEL = 30
 
 SET_EXAMPLE = r"""freecloud backup schedule set /mnt/backups --every 24h
   freecloud backup schedule set /mnt/backups --every 24h \
@@ -66,7 +65,6 @@ def configure(place: Any) -> None:
 def set_schedule(options: argparse.Namespace) -> int:
     from cli.backup import incremental
     from daemon.backup.archiving import operations
-    from daemon.backup.archiving.records import mesh_level
 
     if node_of(options):
         hint = "run it on a trusted node's machine, for example over SSH"
@@ -77,14 +75,10 @@ def set_schedule(options: argparse.Namespace) -> int:
     if options.location == "-":
         raise UsageError("scheduled backups cannot go to stdout", hint="name a folder, or s3://BUCKET/PREFIX/")
     operations.mesh_id(client)
-    if newer := {name: value for name in ("incremental", *dict(PERIODS)) if (value := getattr(options, name))}:
-        if mesh_level(client) < INCREMENTAL_LEVEL:  # the node may not know these fields
-            flag = next(iter(newer)).replace("_", "-")
-            raise UpgradeNeeded(f"this mesh does not support --{flag}", hint="upgrade every node")
-        request |= newer
+    request |= {name: getattr(options, name) for name in ("incremental", *dict(PERIODS))}
     request |= _bucket(options) if is_bucket else {"location": os.path.abspath(options.location)}  # noqa: PTH100
     tested = client.call("PUT", PATH, body=request | {"dry_run": True}, timeout=SET_S)  # before any prompt
-    key = incremental.key_for(options, tested["schedule"].get("repository_salt") or "", request["location"])
+    key = incremental.key_for(options, tested["schedule"]["repository_salt"] or "", request["location"])
     request["key"] = f"{key.memory_kib}:{key.passes}:{key.salt.hex()}:{key.key.hex()}"
     _print(options, client.call("PUT", PATH, body=request, timeout=SET_S))
     output.note("keep the passphrase somewhere outside this mesh: a restore needs it, and the mesh cannot show it")
@@ -95,26 +89,20 @@ def show(options: argparse.Namespace) -> int:
     state: BackupScheduleState = client_of(options).get(PATH)
     _print(options, state)
     if (schedule := state["schedule"]) and schedule["problem"] and not options.json:
-        output.warn("; ".join(filter(None, (schedule["problem"], schedule.get("hint")))))  # an older node has no hint
+        output.warn("; ".join(filter(None, (schedule["problem"], schedule["hint"]))))
     return 0
 
 
 def run(options: argparse.Namespace) -> int:
     client = client_of(options)
-    try:
-        if not options.yes:
-            _confirm_deletions(client.call("GET", f"{PATH}/archives", timeout=LIST_S))
-        state: BackupScheduleState = client.post(f"{PATH}/run")
-    except FreecloudError as error:
-        if error.kind is Kind.MISSING and PATH in error.what:
-            hint = "upgrade freecloud on that node and restart its daemon"
-            raise UpgradeNeeded("the node's version cannot start a backup", hint=hint) from error
-        raise
+    if not options.yes:
+        _confirm_deletions(client.call("GET", f"{PATH}/archives", timeout=LIST_S))
+    state: BackupScheduleState = client.post(f"{PATH}/run")
     if not options.no_wait:
         state = _follow(client, state)
     _print(options, state)
     schedule = None if options.no_wait else state["schedule"]
-    if schedule and (checked := schedule.get("last_verification")) and checked["error"]:
+    if schedule and (checked := schedule["last_verification"]) and checked["error"]:
         hint = "see `freecloud backup schedule show`"
         raise FailedError("the backup was written, but failed its verification", why=checked["error"], hint=hint)
     return 0
@@ -206,23 +194,23 @@ def _fields(schedule: BackupSchedule) -> dict[str, str]:
         "keep": _retention(schedule),
         "node": schedule["node"] or "any trusted node",
     }
-    if is_incremental := schedule.get("incremental"):  # an older node lacks the field
+    if is_incremental := schedule["incremental"]:
         fields["form"] = "incremental"
     if running := schedule["running"]:
         fields["running"] = f"on {running['node']} since {running['started_at']}"
-    elif schedule.get("node_removed"):  # an older node lacks the field
+    elif schedule["node_removed"]:
         fields["next"] = "never, because the node was removed"
     else:
         fields["next"] = schedule["next_at"]
-    if requested_at := schedule.get("requested_at"):  # an older node lacks the field
+    if requested_at := schedule["requested_at"]:
         fields["requested"] = requested_at
     fields["last success"] = "none yet"
     if success := schedule["last_success"]:
         fields["last success"] = f"{success['started_at']} on {success['node']}, {format_size(success['size_bytes'])}"
-        if (added_bytes := success.get("added_bytes")) is not None:
+        if (added_bytes := success["added_bytes"]) is not None:
             fields["last success"] += f", added {format_size(added_bytes)}"
         fields["last backup" if is_incremental else "last archive"] = success["location"]
-    if verification := schedule.get("last_verification"):
+    if verification := schedule["last_verification"]:
         result = f"failed: {verification['error']}" if verification["error"] else "passed"
         fields["last verification"] = f"{verification['at']} on {verification['node']}, {result}"
     if error := schedule["last_error"]:
@@ -231,9 +219,9 @@ def _fields(schedule: BackupSchedule) -> dict[str, str]:
 
 
 def _retention(policy: BackupSchedule | StoredArchives) -> str:
-    """Describe what is kept. An older node knows no periods."""
-    newest = output.count(policy["keep"], "backup" if policy.get("incremental") else "archive")
-    periods = [output.count(policy[name], unit) for name, unit in PERIODS if policy.get(name)]
+    """Describe what is kept."""
+    newest = output.count(policy["keep"], "backup" if policy["incremental"] else "archive")
+    periods = [output.count(policy[name], unit) for name, unit in PERIODS if policy[name]]
     return f"{newest}, and one each for {', '.join(periods)}" if periods else newest
 
 

@@ -16,9 +16,6 @@ PART = "postgres"
 LEVEL = 25
 """The first feature level with a managed server."""
 
-OPTIONS_LEVEL = 30
-"""The first feature level with locales and read-only logins."""
-
 STAR_LEVEL = 30
 """The first feature level at which both replicas stream from the primary, and former primaries rejoin."""
 

@@ -31,4 +31,3 @@ class BackupContext:
     postgres: PostgresService
     rules: tuple[BackupRules, ...]
     secret_kinds: Mapping[str, Treatment]
-    command_level: int  # the feature level of the command that makes a backup; 0 if it is too old to say, or restores

@@ -12,9 +12,6 @@ from daemon.web.sign_ins import is_browser
 from gossip.record import NodeRecord
 from mesh.names import NodeId
 
-LEVEL = 30
-"""The feature level of the first commands that can restore an archive with this record."""
-
 
 def left_behind(
     state: LedgerState, now_ms: int, records: Iterable[NodeRecord | None], *, has_objects: bool

@@ -35,8 +35,8 @@ async def read_server(node: PostgresNode) -> list[Record]:
         async with node.router.session() as session:
             for name, database in databases:
                 fields = {"name": name, "app": database.app, "extensions": database.extensions}
-                fields |= {"locale": database.locale} if database.locale else {}  # older versions refuse the field
-                records.append(("postgres_database", fields | {"settings": await read_settings(session, name)}))
+                fields |= {"locale": database.locale, "settings": await read_settings(session, name)}
+                records.append(("postgres_database", fields))
         return records
     raise DeadlineError("the PostgreSQL server does not answer", hint=STATUS_HINT)
 

@@ -53,14 +53,12 @@ class BackupRules:
     """A feature's part in backups and restores.
 
     Args:
-        check_command: Raises UpgradeNeeded if the command is too old to save the feature's data, in any section.
         read: Returns records from the cluster state without waiting, so that those of a section are of one instant.
         fetch: Returns the records for which it must wait. They follow the ones that were read for the same stage.
         steps: By the kind of record that each restores.
         contents: Names the things that a restore could overwrite, by kind. A mesh that has any refuses a restore.
     """
 
-    check_command: Callable[[BackupContext], None] | None = None
     read: Mapping[Stage, Callable[[BackupContext], Iterable[Record]]] = field(default_factory=dict)
     fetch: Mapping[Stage, Callable[[BackupContext], Awaitable[list[Record]]]] = field(default_factory=dict)
     steps: Mapping[str, Step] = field(default_factory=dict)

@@ -17,11 +17,9 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import observed
 from daemon.files.s3.management import ensure_bucket
 from daemon.web.validation import check, schema
-from mesh.errors import UpgradeNeeded
 from mesh.names import NodeId
 from scheduler.bundles.retention import COPIES
-from scheduler.manifest.app_secrets import PENDING_LEVEL, is_batch
-from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest, fit_to_level, require_settings_level
+from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.manifest.published import published
 from scheduler.service import PUSH_S
 
@@ -52,7 +50,6 @@ async def restore_release(context: BackupContext, fields: dict[str, Any]) -> lis
     name, number, encoded = saved["name"], kept["number"], base64.b64decode(kept["manifest"], validate=True)
     manifest, state = decode_manifest(encoded), ReleaseState(saved["state"])
     is_stopped = bool(saved.get("is_stopped"))
-    encoded = _fitted(context.core.ledger.state, manifest, is_stopped) or encoded
     app = App(name, saved["current"], saved["previous_stable"], saved["replicas"], state, saved["reason"], 0, 1)
     warnings = _missing_labels(context.core.ledger.state, manifest) if number == app.current else []
     if not context.bundles.has(kept["bundle"]):
@@ -71,25 +68,6 @@ async def restore_release(context: BackupContext, fields: dict[str, Any]) -> lis
     entry = for_runs(RestoreRelease(app, release, kept["is_released"], slots, is_stopped))
     await commit(context.core, with_ports(entry, published(manifest).items()))
     return warnings
-
-
-def _fitted(state: LedgerState, manifest: Manifest, is_stopped: bool) -> bytes | None:
-    """Refuse a release that an older node of this mesh could not run. Encode it anew if fields must be dropped."""
-    level = state.mesh.feature_level if state.mesh else 0
-    fitted = fit_to_level(manifest, level)
-    if is_stopped or manifest.stored:
-        require_settings_level("apps stop" if is_stopped else "apps set", level)
-    for name in manifest.secrets:
-        check_secret_level(state, name)
-    encoded = encode_manifest(fitted)
-    return None if encoded == encode_manifest(manifest) else encoded
-
-
-def check_secret_level(state: LedgerState, name: str) -> None:
-    if is_batch(name) and state.mesh is not None and state.mesh.feature_level < PENDING_LEVEL:
-        why = f"the mesh is at feature level {state.mesh.feature_level}, and they need {PENDING_LEVEL}"
-        hint = "upgrade all trusted nodes, and repeat the restore"
-        raise UpgradeNeeded("cannot restore the secrets of an app", why=why, hint=hint)
 
 
 async def _open_resources(context: BackupContext, manifest: Manifest) -> list[str]:

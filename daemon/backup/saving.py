@@ -28,9 +28,6 @@ async def read_section(context: BackupContext, section: str) -> list[Record]:
     if section not in SECTIONS:
         raise UsageError(f"parameter 'section' must be one of {', '.join(SECTIONS)}")
     await context.core.ledger.read_barrier(deadline=change_deadline(context.core))
-    for rules in context.rules:
-        if rules.check_command is not None:
-            rules.check_command(context)
     stages = {
         stage: [record for rules in context.rules if stage in rules.read for record in rules.read[stage](context)]
         for stage in SECTIONS[section]

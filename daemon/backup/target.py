@@ -8,14 +8,13 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from consensus.ledger.ledger_entries import NO_SECRET, Entry, PutSecret, RemoveSecret
-from consensus.ledger.ledger_facts import RESTORE_LEVEL
 from daemon.backup import MARKER
 from daemon.backup.context import BackupContext
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.backup import RestoreTarget
 from daemon.secrets.sealed_secrets import SealedSecrets
-from mesh.errors import ConflictError, MissingError, UpgradeNeeded, UsageError
+from mesh.errors import ConflictError, MissingError, UsageError
 
 NAMES_SHOWN = 5
 
@@ -25,16 +24,9 @@ async def describe(context: BackupContext) -> RestoreTarget:
 
     Raises:
         NoQuorumError: The mesh has no leader.
-        UpgradeNeeded: Some trusted nodes are too old.
     """
     core = context.core
     await core.ledger.read_barrier(deadline=change_deadline(core))
-    state = core.ledger.state
-    if state.mesh is None or state.mesh.feature_level < RESTORE_LEVEL:
-        members = state.active_members().values()
-        old = listed(one.name for one in members if one.trusted and one.feature_level < RESTORE_LEVEL)
-        why = f"an older version runs on {old}" if old else "the mesh is still finishing an upgrade"
-        raise UpgradeNeeded("cannot restore a backup", why=why, hint="upgrade these nodes" if old else "try again")
     holds = await _holds(context)
     if MARKER not in core.ledger.state.secrets:
         return {"archive_id": None, "finished": [], "holds": holds}

@@ -26,7 +26,7 @@ from daemon.postgres.sessions import local_session
 from mesh.backoff import Backoff
 from mesh.errors import DamagedError, FreecloudError, UnavailableError
 from scheduler.postgres import archive
-from scheduler.postgres.archive import PARTS_LEVEL, PARTS_MAX, SEGMENT, SEGMENT_BYTES, Base, Generation, History
+from scheduler.postgres.archive import PARTS_MAX, SEGMENT, SEGMENT_BYTES, Base, Generation, History
 from scheduler.postgres.model import TEXT_CHARACTERS_MAX, Report
 from scheduler.postgres.settings import SUPERUSER, archive_interval_s
 from storage.objects.uploads import UPLOAD_S_MAX
@@ -60,11 +60,6 @@ BASE_BACKUP = (
 
 def has_part_time(state: LedgerState) -> bool:
     return any(member.is_part_time for member in state.active_members().values())
-
-
-def archives_parts(state: LedgerState) -> bool:
-    """Check whether the daemon archives the current segment in parts. Until then, `archive_timeout` ends it."""
-    return state.mesh is not None and state.mesh.feature_level >= PARTS_LEVEL
 
 
 class Archiver:
@@ -221,7 +216,7 @@ class Archiver:
         """Archive what has been added to the current segment, if that is due."""
         state, began, at_ms = self._context.core.ledger.state, trio.current_time(), wall_ms()
         interval_s = archive_interval_s(self._context.require_server(), has_part_time(state))
-        if not archives_parts(state) or began < self._part_at + interval_s - 2 * SCAN_EVERY_S:
+        if began < self._part_at + interval_s - 2 * SCAN_EVERY_S:
             return
         position = int(await self._ask(FLUSHED))
         number, end = divmod(position, SEGMENT_BYTES)

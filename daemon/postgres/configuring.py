@@ -10,16 +10,15 @@ import trio
 
 from consensus.ledger.ledger_packages import LockedFile
 from consensus.ledger.postgres_records import Configure, Member
-from daemon.cluster.level_check import require_level
 from daemon.documents.postgres import PostgresSetting, PostgresSettings
 from daemon.postgres.context import STATUS_HINT
 from daemon.postgres.extension_scripts import update_extension
 from daemon.postgres.node import PostgresNode
 from daemon.postgres.progress import WAIT_S, Say, Work, wait_for
 from mesh.errors import ConflictError, FreecloudError, RefusedError, UsageError
-from scheduler.postgres.extensions import POSTGIS, POSTGIS_LEVEL
+from scheduler.postgres.extensions import POSTGIS
 from scheduler.postgres.health import Health
-from scheduler.postgres.model import INDEXES_LEVEL, IndexPhase, State
+from scheduler.postgres.model import IndexPhase, State
 from scheduler.postgres.settings import SETTINGS, find_setting, format_setting, parse_setting, within_memory
 
 RESTART_S = 180.0
@@ -112,8 +111,6 @@ def prepare_upgrade(node: PostgresNode) -> Work:
             await _check_working(node)
             changes = [f"{name} from {old[name]} to {new[name]}" for name in old if old[name] != new[name]]
             if (old_icu := _icu(server.files)) != (new_icu := _icu(files)):
-                what = f"cannot upgrade PostgreSQL, because ICU {new_icu} needs indexes to be rebuilt"
-                require_level(context.core.ledger.state, INDEXES_LEVEL, what)
                 changes.append(f"ICU from {old_icu} to {new_icu}")
             if server.member_on(context.me) is not None:  # a failed download then changes nothing
                 await say(f"installing PostgreSQL {new['postgresql']}")
@@ -139,7 +136,6 @@ async def provide_postgis(node: PostgresNode) -> None:
     context, what = node.context, "cannot install PostGIS"
     await context.read_barrier()
     if not (server := context.require_server()).has_postgis:
-        require_level(context.core.ledger.state, POSTGIS_LEVEL, what)
         kept = (file.parts for file in server.files if file.parts[0] in ("postgresql", "pgvector", "icu"))
         ranges = {name: f"=={version}" for name, version, _ in kept} | {POSTGIS: "*"}
         try:

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from consensus.ledger.records import PART_TIME_LEVEL
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
-from daemon.cluster.level_check import require_level
 from daemon.cluster.member_status import live_members
 from daemon.postgres.messages import CREATE, Create
 from mesh.errors import RefusedError, UnavailableError
@@ -18,7 +16,6 @@ CREATE_S = 900.0
 
 async def create_elsewhere(core: NodeCore, major: str) -> None:
     """Ask the always-on nodes in turn, the leader first, until one is fit to create the server."""
-    require_level(core.ledger.state, PART_TIME_LEVEL, WHAT)
     members, unfit = core.ledger.state.members, []
     nodes = (node for node in live_members(core) if members[node].is_always_on)
     for node in sorted(nodes, key=lambda node: (node != core.ledger.leader, members[node].name)):

@@ -15,7 +15,6 @@ import trio
 
 from consensus.ledger.ledger_postgres import NAME
 from consensus.ledger.postgres_records import (
-    OPTIONS_LEVEL,
     BeginDatabase,
     ChangeDatabase,
     Database,
@@ -23,7 +22,6 @@ from consensus.ledger.postgres_records import (
     PutDatabase,
 )
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.level_check import require_level
 from daemon.postgres import locales
 from daemon.postgres.barrier import COMMIT
 from daemon.postgres.configuring import provide_postgis
@@ -31,7 +29,7 @@ from daemon.postgres.context import STATUS_HINT, PostgresContext
 from daemon.postgres.extension_scripts import create_missing
 from daemon.postgres.node import PostgresNode
 from daemon.postgres.readers import UNPREPARED, prepare_reader, reader_role_of
-from daemon.postgres.roles import dump_role_of, has_readers, password_of, reader_verifier, verifier_of
+from daemon.postgres.roles import dump_role_of, password_of, reader_verifier, verifier_of
 from daemon.postgres.scratch_databases import LOCK, ScratchDatabase, drop_scratch, list_scratch, scratch_role_of
 from daemon.postgres.sessions import Session, quote_name
 from daemon.sql.app_databases import AppDatabases
@@ -103,8 +101,7 @@ async def create_database(
     state = context.core.ledger.state.postgres
     await context.read_barrier()
     await check_name(context, instances, name)
-    if (locale := locale and check_locale(locale)) not in ("", DEFAULT):
-        require_level(context.core.ledger.state, OPTIONS_LEVEL, f"cannot create a database with the locale {locale}")
+    locale = locale and check_locale(locale)
     server = await node.ensure_server()
     if POSTGIS in wanted and not server.has_postgis:  # first, so that a failed download creates nothing
         await provide_postgis(node)
@@ -119,7 +116,7 @@ async def create_database(
         if name not in state.databases:
             await context.propose(BeginDatabase(server.id, name, is_drop=False))
         await _create_on_server(session, name, password_of(context, name), locale)
-        if has_readers(context) and (name,) in await session.rows(UNPREPARED):
+        if (name,) in await session.rows(UNPREPARED):
             await prepare_reader(node.router.session, name, reader_verifier(context, name))
         await _store_login(context, instances, name)
         if name not in state.databases:

@@ -91,7 +91,7 @@ async def load_database(
         settings: To set for the database, from `read_settings`.
         replace: First drop everything that the role owns, in a transaction of its own.
         rewind: The dump is an earlier one of this database. Drop the present objects and settings in the load's own
-            transaction. This needs feature level 30.
+            transaction.
     """
     failure: FreecloudError | None = None
     is_sent = False

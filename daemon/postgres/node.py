@@ -11,7 +11,7 @@ import trio
 
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
 from consensus.ledger.ledger_packages import LockedFile
-from consensus.ledger.postgres_records import LEVEL, CreateServer, Deleted, Keep, Member, Server
+from consensus.ledger.postgres_records import CreateServer, Deleted, Keep, Member, Server
 from daemon.apps.packages.channel import Channel, own_platform
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
@@ -38,7 +38,6 @@ from mesh.errors import (
     MissingError,
     RefusedError,
     UnavailableError,
-    UpgradeNeeded,
 )
 from mesh.names import NodeId
 from mesh.rpc.tunnel import Tunnel
@@ -156,14 +155,11 @@ class PostgresNode:
                 await trio.sleep(0.1)
 
     def _check_can_create(self) -> None:
-        mesh, what = self.context.core.ledger.state.mesh, "cannot create the PostgreSQL server"
-        if mesh is None or mesh.feature_level < LEVEL:
-            why = f"it needs feature level {LEVEL}, and the mesh is at {mesh.feature_level if mesh else 0}"
-            hint = "upgrade the older nodes; `freecloud nodes list` shows each node's version"
-            raise UpgradeNeeded(what, why=why, hint=hint)
         if why := self.context.programs.unfit():
             hint = "repeat the command through another node"
-            raise RefusedError(f"{what} on this node", why=why, hint=hint, code="postgres.unfit")
+            raise RefusedError(
+                "cannot create the PostgreSQL server on this node", why=why, hint=hint, code="postgres.unfit"
+            )
 
     async def _create(self, files: tuple[LockedFile, ...]) -> None:
         context, ledger = self.context, self.context.core.ledger

@@ -14,7 +14,6 @@ from math import inf
 
 import trio
 
-from consensus.ledger.postgres_records import OPTIONS_LEVEL
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.readers import UNPREPARED, correct_settings, prepare_reader, read_all_settings, reader_role_of
 from daemon.postgres.running_member import RunningMember
@@ -114,16 +113,8 @@ async def _correct(context: PostgresContext, session: Session) -> None:
         await trio.lowlevel.checkpoint()
 
 
-def has_readers(context: PostgresContext) -> bool:
-    """Check that no node can return to a version that would leave a dropped database's read-only role behind."""
-    mesh = context.core.ledger.state.mesh
-    return mesh is not None and mesh.feature_level >= OPTIONS_LEVEL
-
-
 async def _add_readers(context: PostgresContext, session: Session, port: int) -> None:
     """Prepare the databases that older versions have created. The lock is that of `create` and `drop`."""
-    if not has_readers(context):
-        return
     connect = partial(local_session, port, context.password())
     for (name,) in await session.rows(UNPREPARED):
         if name is None or name not in context.core.ledger.state.postgres.databases:

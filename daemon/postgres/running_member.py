@@ -17,7 +17,7 @@ import trio
 from consensus.ledger.postgres_records import ConfirmEpoch, Member, Origin, Server, Settings
 from daemon.base.clock import deadline_in
 from daemon.postgres.archive_spool import Spool
-from daemon.postgres.archiver import Archiver, archives_parts, has_part_time
+from daemon.postgres.archiver import Archiver
 from daemon.postgres.barrier import Barriers, see_commit_wait
 from daemon.postgres.collations import CollationChecks
 from daemon.postgres.context import PostgresContext
@@ -65,9 +65,7 @@ STALE = re.compile(
 
 def machine_of(context: PostgresContext, replication: Replication) -> Machine:
     is_disk_full = context.core.headroom.is_disk_full()
-    state = context.core.ledger.state
-    archive = has_part_time(state), archives_parts(state)
-    return Machine(context.programs.memory_bytes, replication.port, is_disk_full, context.patience, *archive)
+    return Machine(context.programs.memory_bytes, replication.port, is_disk_full, context.patience)
 
 
 class RunningMember:

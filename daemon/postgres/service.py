@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from math import inf
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from daemon.apps.packages.channel import Channel
 from daemon.cluster.core import NodeCore
@@ -23,7 +23,6 @@ from daemon.postgres.messages import (
     no_server,
 )
 from daemon.sql.instances import Instances
-from mesh.added_fields import at_level
 from mesh.names import Role
 from mesh.rpc.server import Caller, RpcServer
 from mesh.rpc.tunnel import Tunnel
@@ -34,8 +33,6 @@ from storage.objects.service import Files
 if TYPE_CHECKING:
     from daemon.postgres.node import PostgresNode
     from scheduler.postgres.health import Health
-
-T = TypeVar("T")
 
 
 class PostgresService:
@@ -110,22 +107,17 @@ class PostgresService:
         if self._loaded is not None:
             await self._loaded.stop()
 
-    def _readable_by(self, caller: Caller, answer: T) -> T:
-        """Leave out the fields that the caller's version lacks."""
-        member = self._core.ledger.state.members.get(caller.node_id)
-        return at_level(answer, 0 if member is None else member.feature_level)
-
     async def _serve_report(self, caller: Caller, request: GetReport) -> Report:
-        return self._readable_by(caller, self.node.report())
+        return self.node.report()
 
     async def _serve_create(self, caller: Caller, request: Create) -> Report:
         await self.node.ensure_server(request.major, may_forward=False)
-        return self._readable_by(caller, self.node.report())
+        return self.node.report()
 
     async def _serve_inspection(self, caller: Caller, request: Inspect) -> Inspection:
         from daemon.postgres.inspection import inspect_here
 
-        return self._readable_by(caller, await inspect_here(self.node.context, request))
+        return await inspect_here(self.node.context, request)
 
     async def _serve_session(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         await self.node.router.serve_tunnel(header, tunnel)

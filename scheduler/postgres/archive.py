@@ -30,7 +30,6 @@ WINDOW_MS = 7 * 24 * HOUR_MS
 REPLAY_MS_MAX = 12 * HOUR_MS
 """The time for which a restore may read the archive. Files are kept this much longer than the window needs them."""
 
-PARTS_LEVEL = 30
 PARTS_MAX = 120
 """A segment with this many parts is ended, so that a replay has few objects to read."""
 

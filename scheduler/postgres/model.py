@@ -41,10 +41,6 @@ class IndexPhase(Enum):
     FAILED = "failed"
 
 
-INDEXES_LEVEL = 30
-"""The first feature level whose primaries rebuild indexes after a collation has changed."""
-
-
 @dataclass(frozen=True, slots=True)
 class IndexState:
     """A database whose indexes may have been built with another version of their collations."""
@@ -87,7 +83,7 @@ class Report:
     archive_backlog: int = 0  # the complete WAL segments that it keeps because they are not known to be archived
     archive_lag_s: int = 0  # the age of the oldest of them
     base_backup_ms: int = 0  # on the primary, when the latest base backup ended; 0 if there is none or it is unknown
-    indexes: tuple[IndexState, ...] = added(INDEXES_LEVEL, ())  # on a primary that admits clients
+    indexes: tuple[IndexState, ...] = added(30, ())  # on a primary that admits clients
     wal_end: WalEnd = added(STAR_LEVEL, UNKNOWN_END)  # of a replica that is cut off, or a cleanly stopped primary
     has_failed: bool = added(STAR_LEVEL, False)  # its process has crashed and is not back yet, or its disk hangs
     departure: str = added(STAR_LEVEL, "")  # why it is about to stop, as in "n2 is stopping"

@@ -104,8 +104,6 @@ class Machine:
     upstream_port: int  # the loopback port that leads to the member that it streams from
     is_disk_full: bool = False
     patience: float = 1.0
-    has_part_time: bool = False  # a part-time node copies the archive
-    archives_parts: bool = False  # every node can replay the parts of a segment, so none has to end early
 
 
 def parse_setting(name: str, text: str) -> int:
@@ -192,6 +190,4 @@ def configuration(server: Server, member: Member, duty: Duty, startup: dict[str,
         "wal_receiver_timeout": timeout,
         "default_transaction_read_only": "on" if machine.is_disk_full else "off",
     }
-    if not machine.archives_parts:
-        lines["archive_timeout"] = f"{archive_interval_s(server, machine.has_part_time)}s"
     return "".join(f"{name} = '{value}'\n" for name, value in lines.items())

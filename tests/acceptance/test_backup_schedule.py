@@ -20,16 +20,13 @@ from daemon.backup.archiving.s3_locations import Access, Prefix
 from daemon.backup.schedule.child import check, scheduled_name
 from daemon.files.object_paths import path_of
 from daemon.files.remotes.login import RemoteLogin
-from daemon.version import FEATURE_LEVEL
 from storage.backends import s3
-from tests.acceptance.test_released_mesh import upgrade, use_released_version
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, freecloud, wait_until
 from tests.e2e.garage import garage, needs_garage
 from tests.e2e.partitions import WHEREAMI
 from tests.e2e.s3 import create_key, endpoint_of
 from tests.e2e.s3_multipart_double import S3MultipartDouble
 from tests.e2e.storage_double import BUCKET, Request, Response
-from tests.old_versions import SECOND_RELEASE
 from tests.providers.double import NO_PROVIDERS
 from tests.tools import archives, homes
 
@@ -312,27 +309,6 @@ def test_a_backup_is_started_and_followed_through_another_node(tmp_path: Path) -
         writer.kill_daemon()
         wait_until("the node is down", lambda: asked.status()["nodes"]["down"] and asked.status()["quorum"]["leader"])
         assert "and it is not running" in backup(asked, "schedule", "run", "--yes", status=5).err
-
-
-@pytest.mark.nightly
-def test_a_released_node_runs_the_schedule_but_gets_no_request(tmp_path: Path) -> None:
-    (folder := tmp_path / "backups").mkdir()
-    with new_mesh(0) as mesh:
-        use_released_version(mesh, tmp_path, SECOND_RELEASE)
-        mesh.environment |= NO_PROVIDERS
-        new, old = mesh.start(2)
-        upgrade(new)
-        wait_until("the nodes have a leader", lambda: new.status()["quorum"]["has_quorum"])
-        backup(new, "schedule", "set", folder, "--every", "24h", "--on", old.name)
-        assert wait_until("the backup is made", lambda: schedule_of(new)["last_success"], 120)["node"] == old.name
-        assert "last archive" in backup(old, "schedule", "show").out
-        assert "version cannot start a backup" in backup(old, "schedule", "run", status=4).err
-        for flags in ((), ("--yes",)):
-            assert "run an older version" in backup(new, "schedule", "run", *flags, status=4).err
-        upgrade(old)
-        wait_until("the level is raised", lambda: new.status()["mesh"]["feature_level"] == FEATURE_LEVEL)
-        backup(new, "schedule", "run")
-        assert len(list(folder.glob("*.fcbackup"))) == 2
 
 
 def round_trip(node: Daemon, service: Any) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import psycopg
 
+from daemon.version import FEATURE_LEVEL
 from tests.e2e.managed_postgres import connect
 from tests.tools.backup_homes import run
 
@@ -46,7 +47,7 @@ def check_state(state):
 
 
 def check_records(node):
-    records = node.client.lines("GET", "/v1/backup/state", query={"section": "postgres", "level": POSTGRES_LEVEL})
+    records = node.client.lines("GET", "/v1/backup/state", query={"section": "postgres", "level": FEATURE_LEVEL})
     assert any(f'"app": "{APP}", "extensions": ["vector"]' in each["fields"] for each in records)
 
 

@@ -46,9 +46,7 @@ def create(options: argparse.Namespace) -> int:
         output.note("the first database downloads and starts PostgreSQL, which can take a few minutes")
     if not options.json and "postgis" in options.extension:
         output.note("the first database with PostGIS downloads it, and restarts the PostgreSQL server")
-    body = {"name": options.name, "extensions": options.extension}
-    if options.locale is not None:  # an older node refuses the field
-        body["locale"] = options.locale
+    body = {"name": options.name, "extensions": options.extension, "locale": options.locale}
     answer: PostgresDatabaseCreated = client.post(PATH, body, timeout=CREATE_S)
     if options.json:
         output.result(answer)
@@ -81,9 +79,9 @@ def list_databases(options: argparse.Namespace) -> int:
     for each in answer["databases"]:
         apps = each["used_by"] or [f"none (kept for {each['app']})" if each["app"] else "-"]
         used = "-" if each["size_bytes"] is None else format_size(each["size_bytes"])
-        extensions, locale = ", ".join(each["extensions"]) or "-", each.get("locale") or "-"
+        extensions, locale = ", ".join(each["extensions"]) or "-", each["locale"] or "-"
         rows.append([each["name"], each["state"], used, ", ".join(apps), extensions, locale])
-        for scratch in each.get("scratch_databases", ()):  # older nodes leave it out
+        for scratch in each["scratch_databases"]:
             used = "-" if scratch["size_bytes"] is None else format_size(scratch["size_bytes"])
             rows.append([scratch["name"], "scratch", used, ", ".join(apps), "-", "-"])
     output.table(["name", "state", "size", "apps", "extensions", "locale"], rows, empty="no PostgreSQL databases")

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import about, client_of, verb
 from daemon.base.sizes import format_size
-from mesh.errors import FreecloudError, Kind, RefusedError, UnreachableError, UpgradeNeeded, UsageError
+from mesh.errors import RefusedError, UnreachableError, UsageError
 
 if TYPE_CHECKING:
     from daemon.documents.postgres import (
@@ -54,12 +53,11 @@ def configure(place: Any) -> None:
 
 
 def status(options: argparse.Namespace) -> int:
-    with _newer_route():
-        answer: PostgresStatus = client_of(options).get(PATH)
+    answer: PostgresStatus = client_of(options).get(PATH)
     if options.json:
         output.result(answer)
         return 0
-    share = answer.get("max_connections_per_database", answer["max_connections"])  # an older node lacks it
+    share = answer["max_connections_per_database"]
     cap = f", at most {share} for each database" * (share < answer["max_connections"])
     output.fields(
         {
@@ -94,7 +92,7 @@ def _archive_fields(archive: PostgresArchive) -> dict[str, str]:
 
 def _row(member: PostgresMember) -> list[str]:
     lag = "-" if member["lag_bytes"] is None else format_size(member["lag_bytes"])
-    position = member.get("position") or "-"  # an older node lacks it
+    position = member["position"] or "-"
     return [member["node"], member["role"], member["state"], position, lag, member["problem"] or "-"]
 
 
@@ -115,8 +113,7 @@ def change_settings(options: argparse.Namespace) -> int:
 
 
 def show_settings(options: argparse.Namespace) -> int:
-    with _newer_route():
-        answer: PostgresSettings = client_of(options).get(f"{PATH}/settings")
+    answer: PostgresSettings = client_of(options).get(f"{PATH}/settings")
     if options.json:
         output.result(answer)
         return 0
@@ -138,8 +135,7 @@ def upgrade(options: argparse.Namespace) -> int:
 
 
 def show_log(options: argparse.Namespace) -> int:
-    with _newer_route():
-        answer: PostgresLog = client_of(options).get(f"{PATH}/logs", on=options.on, lines=options.lines)
+    answer: PostgresLog = client_of(options).get(f"{PATH}/logs", on=options.on, lines=options.lines)
     if options.json:
         output.result(answer)
         return 0
@@ -156,11 +152,10 @@ def recover(options: argparse.Namespace) -> int:
 
 def discard(options: argparse.Namespace) -> int:
     client = client_of(options)
-    with _newer_route():
-        if not options.yes:
-            client.get(PATH)  # fails before the question if there is no server
-            _confirm("Delete these copies, with the commits that only they have?")
-        answer: PostgresDiscarded = client.post(f"{PATH}/discard", {"ids": options.ids})
+    if not options.yes:
+        client.get(PATH)  # fails before the question if there is no server
+        _confirm("Delete these copies, with the commits that only they have?")
+    answer: PostgresDiscarded = client.post(f"{PATH}/discard", {"ids": options.ids})
     if options.json:
         output.result(answer)
         return 0
@@ -171,11 +166,10 @@ def discard(options: argparse.Namespace) -> int:
 
 def destroy(options: argparse.Namespace) -> int:
     client = client_of(options)
-    with _newer_route():
-        # While there are databases, the node refuses and names them.
-        if not options.yes and not client.get(PATH)["databases"]:
-            _confirm("Delete the PostgreSQL server and its archive, from which dropped databases can be restored?")
-        answer: PostgresDestroyed = client.delete(PATH)
+    # While there are databases, the node refuses and names them.
+    if not options.yes and not client.get(PATH)["databases"]:
+        _confirm("Delete the PostgreSQL server and its archive, from which dropped databases can be restored?")
+    answer: PostgresDestroyed = client.delete(PATH)
     if options.json:
         output.result(answer)
     else:
@@ -187,7 +181,7 @@ def follow(options: argparse.Namespace, path: str, body: dict[str, Any] | None =
     """Start an operation, and show its progress and its result."""
     progress = output.Progress()
     line: PostgresProgress = {"text": "", "done": False, "notices": []}
-    with _newer_route(), closing(client_of(options).lines("POST", PATH + path, body=body)) as lines:
+    with closing(client_of(options).lines("POST", PATH + path, body=body)) as lines:
         try:
             for line in lines:
                 if not line["done"]:
@@ -205,12 +199,6 @@ def follow(options: argparse.Namespace, path: str, body: dict[str, Any] | None =
     return 0
 
 
-def _can_ask() -> bool:
-    from cli.providers import prompts
-
-    return prompts.can_ask()
-
-
 def _confirm(question: str) -> None:
     from cli.providers import prompts
 
@@ -218,14 +206,3 @@ def _confirm(question: str) -> None:
         raise RefusedError("nothing was changed", why="stdin is not a terminal", hint="pass --yes to go ahead")
     if not prompts.confirm(question, default=False):
         raise RefusedError("nothing was changed", why="the answer was no")
-
-
-@contextmanager
-def _newer_route() -> Iterator[None]:
-    try:
-        yield
-    except FreecloudError as error:
-        if error.kind is Kind.MISSING and PATH in error.what:
-            hint = "upgrade freecloud on that node and restart its daemon"
-            raise UpgradeNeeded("the node's version cannot run PostgreSQL", hint=hint) from error
-        raise

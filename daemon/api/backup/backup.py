@@ -13,6 +13,7 @@ from consensus.ledger.ledger_state import LedgerState
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
+from daemon.apps.images.retention import kept_images
 from daemon.backup import MARKER, target
 from daemon.backup.context import BackupContext
 from daemon.backup.restoring import restore
@@ -20,10 +21,11 @@ from daemon.backup.saving import read_section
 from daemon.base.clock import deadline_in
 from daemon.documents.apps import Bundle
 from daemon.documents.backup import BackupRecord, RecordRestored, RestoreTarget
+from daemon.version import MINIMUM_LEVEL
 from daemon.web.answers import CONTENT, LINES, Content, Emit, Give, Lines
 from daemon.web.auth import OWNER
 from daemon.web.validation import schema
-from mesh.errors import RefusedError
+from mesh.errors import RefusedError, UpgradeNeeded
 
 FETCH_S = 600.0
 
@@ -37,7 +39,7 @@ def restore_warnings(state: LedgerState) -> list[str]:
     return ["a restore has not finished; if it was interrupted, run `freecloud backup restore` with the same backup"]
 
 
-def backup_context(services: Services, command_level: int = 0) -> BackupContext:
+def backup_context(services: Services) -> BackupContext:
     """Import the backup rules of all features, and put them together with the components that they use."""
     return BackupContext(
         services,
@@ -51,20 +53,26 @@ def backup_context(services: Services, command_level: int = 0) -> BackupContext:
         services.postgres,
         tuple(import_module(feature.backup).RULES for feature in services.features if feature.backup),
         {prefix: treatment for feature in services.features for prefix, treatment in feature.secret_kinds.items()},
-        command_level,
     )
 
 
 async def read_state(call: Call) -> Lines[BackupRecord]:
     require_local(call)
-    context = backup_context(call.services, int(call.query("level", "0")))
-    records = await read_section(context, call.query("section"))
+    records = await read_section(backup_context(call.services), call.query("section"))
+    _check_command(call.services.ledger.state, int(call.query("level", "0")))
 
     async def produce(emit: Emit[BackupRecord]) -> None:
         for kind, fields in records:
             await emit({"kind": kind, "fields": json.dumps(fields)})
 
     return Lines(produce)
+
+
+def _check_command(state: LedgerState, command_level: int) -> None:
+    """Refuse an outdated command if it could write an archive that silently lacks data."""
+    if command_level < MINIMUM_LEVEL and (state.postgres.databases or kept_images(state)):
+        why = "this version of the command would leave out PostgreSQL databases or container images"
+        raise UpgradeNeeded("cannot back up this mesh", why=why, hint="upgrade the `freecloud` command")
 
 
 async def read_bundle(call: Call) -> Content:

@@ -29,7 +29,6 @@ from daemon.backup.archiving.databases_dump import DatabaseDump
 from daemon.backup.archiving.databases_load import DatabaseLoad
 from daemon.backup.archiving.databases_roles import Role, create_roles, finish_roles, read_roles
 from daemon.backup.archiving.databases_session import OWNER, Session, explained, sqlstate
-from daemon.backup.archiving.postgres_api import LEVEL as POSTGRES_LEVEL
 from daemon.backup.archiving.postgres_api import managed_databases
 from daemon.backup.archiving.sections import Context, Counts, unknown_entry
 from daemon.sql.dump.dumped_objects import OWN_SCHEMAS
@@ -67,7 +66,7 @@ SHARDS_S = 60.0
 def save(archive: SectionWriter, context: Context) -> Counts:
     with explained("cannot list the databases"), closing(Session(context.home)) as session:
         databases = list(session.rows(DATABASES))
-    managed = managed_databases(context.client) if context.mesh_level >= POSTGRES_LEVEL else {}
+    managed = managed_databases(context.client)
     counts: Counter[str] = Counter(databases=0, tables=0, rows=0)
     roles: dict[str, Role] = {}
     for name, use in databases:

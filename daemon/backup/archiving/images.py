@@ -19,15 +19,13 @@ from typing import Any, BinaryIO, NamedTuple
 
 from daemon.backup.archiving.archive import Entry, SectionWriter
 from daemon.backup.archiving.files_api import PAUSES_S, is_transient, naming, with_retries
-from daemon.backup.archiving.records import mesh_level
 from daemon.backup.archiving.sections import Context, Counts
 from daemon.backup.archiving.volumes_format import BrokenOff, verified, with_digest
 from daemon.base.sizes import format_size
-from mesh.errors import FreecloudError, UpgradeNeeded
+from mesh.errors import FreecloudError
 
 IMAGE, BLOB = "image", "image-blob"
 
-LEVEL = 27
 TIMEOUT_S = 180.0
 
 
@@ -120,13 +118,6 @@ def _save_blob(archive: SectionWriter, context: Context, blob: Blob, label: str)
 def _omit(context: Context, image: dict[str, Any], error: FreecloudError) -> None:
     why = f"{error.what}: {error.why}" if error.why else error.what
     context.warn_of_omission(f"the image of {_label(image)} is not in the backup: {why}")
-
-
-def check_level(context: Context, counts: Counts) -> None:
-    """Refuse a mesh that is too old for the images of an archive with these totals."""
-    if counts.get("images") and (level := mesh_level(context.client)) < LEVEL:
-        why = f"its images need feature level {LEVEL}, and the mesh is at {level}"
-        raise UpgradeNeeded("cannot restore this backup", why=why, hint="upgrade all trusted nodes")
 
 
 def restore(entries: Iterator[Entry], context: Context) -> Iterator[Entry]:

@@ -9,11 +9,11 @@ from dataclasses import replace
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, BinaryIO
 
-from daemon.backup.archiving import drill, images, postgres, sections, target, volumes
+from daemon.backup.archiving import drill, postgres, sections, target
 from daemon.backup.archiving.archive import Reader, SectionWriter, Writer
 from daemon.backup.archiving.encryption import ArchiveKey
 from daemon.backup.archiving.locations import Location
-from daemon.backup.archiving.records import archive_level, mesh_level
+from daemon.backup.archiving.records import archive_level
 from daemon.backup.archiving.repository import Snapshot
 from daemon.backup.archiving.sections import Context, Counts
 from daemon.client import Client
@@ -26,8 +26,6 @@ if TYPE_CHECKING:
 SUFFIX = ".fcbackup"
 WARNINGS_MAX = 1000
 ELECTION_S = 15.0
-LEVEL = 21
-"""The feature level of the first daemons that have the backup routes."""
 
 
 def mesh_id(client: Client) -> str:
@@ -37,10 +35,6 @@ def mesh_id(client: Client) -> str:
         if time.monotonic() > deadline:
             raise NoQuorumError("the mesh has no quorum", hint="see `freecloud status`")
         time.sleep(0.2)
-    if (level := status["mesh"]["feature_level"]) < LEVEL:
-        why = f"they need feature level {LEVEL}, and the mesh is at {level}"
-        hint = "upgrade every node; until then, use `freecloud db backup` and `freecloud storage sync --down`"
-        raise UpgradeNeeded("this mesh does not support whole-mesh backups", why=why, hint=hint)
     return str(status["mesh"]["id"])
 
 
@@ -60,7 +54,6 @@ def create(location: Location, key: ArchiveKey | None, context: Context) -> Mesh
     }
     warnings: list[str] = []
     context = replace(context, archive_id=str(manifest["id"]), warn=recording(context.warn, warnings))
-    context = replace(context, mesh_level=mesh_level(context.client))
     counts: Counts = {}
     with location.create() as write:
         writer = Writer(write, key, manifest)
@@ -101,9 +94,6 @@ def restore(location: Location, passphrase: Callable[[], str], context: Context)
     report = verify(location, passphrase, context.progress)
     for warning in report["warnings"]:
         context.warn(f"when this backup was made: {warning}")
-    volumes.check_level(context, report["counts"])
-    images.check_level(context, report["counts"])
-    postgres.check_level(context, report["counts"])
     archive_id = report["id"] + (target.NO_APPS if context.no_apps else "")
     resuming = target.is_resuming(context.client, archive_id)
     warn = recording(context.warn, report["warnings"])

@@ -23,12 +23,12 @@ from typing import Any, BinaryIO
 
 from daemon.backup.archiving.archive import Entry, SectionWriter
 from daemon.backup.archiving.files_api import naming
-from daemon.backup.archiving.postgres_api import LEVEL, download, managed_databases, upload
-from daemon.backup.archiving.records import mesh_level, read_records, restore_record
+from daemon.backup.archiving.postgres_api import download, managed_databases, upload
+from daemon.backup.archiving.records import read_records, restore_record
 from daemon.backup.archiving.sections import Context, Counts, unknown_entry
 from daemon.backup.archiving.volumes_format import BLOCK_BYTES, BrokenOff, verified, with_digest
 from daemon.base.sizes import format_size
-from mesh.errors import ConflictError, DamagedError, FreecloudError, Kind, UpgradeNeeded
+from mesh.errors import ConflictError, DamagedError, FreecloudError, Kind
 
 SERVER, DATABASE, DUMP, LOADED = "postgres_server", "postgres_database", "postgres_dump", "postgres_loaded"
 
@@ -52,8 +52,6 @@ def save(archive: SectionWriter, context: Context) -> Counts:
 
 
 def _read(context: Context) -> list[tuple[str, dict[str, Any]]]:
-    if context.mesh_level < LEVEL:  # the node may not know the section
-        return []
     try:
         return read_records(context, "postgres")
     except FreecloudError as error:
@@ -94,21 +92,12 @@ def check_unchanged(context: Context) -> None:
     Raises:
         ConflictError: An app has moved to the server meanwhile, and a restore would start it on its former tables.
     """
-    if context.mesh_level < LEVEL:  # the node would have refused the apps if it had a database by then
-        return
     for name, app in sorted(managed_databases(context.client).items()):
         if app and context.postgres_apps.get(name) != app:
             why = f"{app} got its PostgreSQL database during the backup"
             raise ConflictError("cannot finish the backup", why=why, hint="make it again")
         if app is not None and name not in context.postgres_apps:
             context.warn(f"the PostgreSQL database {name} was created during the backup, and is not included")
-
-
-def check_level(context: Context, counts: Counts) -> None:
-    """Refuse a mesh that is too old for an archive with these totals."""
-    if counts.get("postgres_servers") and (level := mesh_level(context.client)) < LEVEL:
-        why = f"its PostgreSQL server needs feature level {LEVEL}, and the mesh is at {level}"
-        raise UpgradeNeeded("cannot restore this backup", why=why, hint="upgrade all trusted nodes")
 
 
 def check_target(context: Context, *, resuming: bool) -> None:

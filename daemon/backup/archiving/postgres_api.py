@@ -8,15 +8,13 @@ from contextlib import closing
 from typing import IO, TYPE_CHECKING
 from urllib.parse import urlencode
 
-from daemon.backup.archiving.records import PATH, TIMEOUT_S, mesh_level
+from daemon.backup.archiving.records import PATH, TIMEOUT_S
 from daemon.client import Client, segment
 from daemon.version import FEATURE_LEVEL
 from mesh.errors import UnavailableError, UnreachableError
 
 if TYPE_CHECKING:
     from daemon.documents.postgres_dumps import PostgresDumpLoaded
-
-LEVEL = 25
 
 DUMP_S = 1800.0
 """pg_dump may wait for locks before its first byte."""
@@ -27,8 +25,6 @@ LOAD_S = 24 * 3600.0
 
 def managed_databases(client: Client) -> dict[str, str | None]:
     """Return each managed database's app: "" if it has none, and None while the database is created or dropped."""
-    if mesh_level(client) < LEVEL:  # the node may not know the section
-        return {}
     lines = client.lines("GET", PATH, query={"section": "postgres-apps", "level": FEATURE_LEVEL}, timeout=TIMEOUT_S)
     return {fields["name"]: fields["app"] for fields in (json.loads(line["fields"]) for line in lines)}
 

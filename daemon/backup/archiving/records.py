@@ -14,13 +14,6 @@ PATH = "/v1/backup/state"
 TIMEOUT_S = 180.0
 """One record may need a login to an attached server, or the start of the SQL process."""
 
-TELLS_LEVEL = 25
-"""From this feature level on, a node refuses a command that would leave out a section because it is too old."""
-
-
-def mesh_level(client: Client) -> int:
-    return int(client.get("/v1/status")["mesh"]["feature_level"])
-
 
 def archive_level(client: Client) -> int:
     """Return the level at which to write an archive. A node that an upgrade holds may yet return to its old version."""
@@ -31,9 +24,7 @@ def archive_level(client: Client) -> int:
 def read_records(context: Context, section: str) -> list[tuple[str, dict[str, Any]]]:
     """Return the kind and the fields of each record, and show the daemon's warnings. The ledger's limits bound them."""
     records = []
-    query: dict[str, object] = {"section": section}
-    if context.mesh_level >= TELLS_LEVEL:
-        query["level"] = archive_level(context.client)
+    query = {"section": section, "level": FEATURE_LEVEL}
     for line in context.client.lines("GET", PATH, query=query, timeout=TIMEOUT_S):
         kind, fields = line["kind"], json.loads(line["fields"])
         if kind == "warning":

@@ -52,7 +52,6 @@ class Context:
     no_expiry: bool = False  # leave out the buckets' expiry rules when restoring
     no_apps: bool = False  # restore as `daemon.backup.archiving.drill` describes
     skipped_databases: frozenset[str] = frozenset()  # managed ones whose dumps are not loaded
-    mesh_level: int = 0  # the mesh's feature level when the backup began
     omissions: list[str] = field(default_factory=list)
     apps_lacking_volumes: set[str] = field(default_factory=set)  # they are saved as stopped
     postgres_apps: dict[str, str] = field(default_factory=dict)  # the saved managed databases, each with its app

@@ -22,7 +22,7 @@ def is_resuming(client: Client, archive_id: str) -> bool:
 
     Raises:
         ConflictError: The restore of another archive was interrupted.
-        NoQuorumError, UpgradeNeeded: The mesh cannot take a backup now.
+        NoQuorumError: The mesh cannot take a backup now.
     """
     target: RestoreTarget = client.get(PATH)
     if (begun := target["archive_id"]) is not None and begun != archive_id:

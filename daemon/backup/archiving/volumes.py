@@ -15,17 +15,15 @@ from urllib.parse import urlencode
 
 from daemon.backup.archiving.archive import Entry, SectionWriter
 from daemon.backup.archiving.files_api import PAUSES_S, naming, with_retries
-from daemon.backup.archiving.records import mesh_level
 from daemon.backup.archiving.sections import Context, Counts, unknown_entry
 from daemon.backup.archiving.volumes_format import MISSING, VOLUME, BrokenOff, label_of, tar_of, with_digest
 from daemon.base.sizes import format_size
 from daemon.client import Client, segment
-from mesh.errors import DeadlineError, FreecloudError, MissingError, UpgradeNeeded
+from mesh.errors import DeadlineError, FreecloudError, MissingError
 
 if TYPE_CHECKING:
     from daemon.documents.volumes import Volume, VolumeProgress, Volumes
 
-LEVEL = 24
 PATH = "/v1/volumes"
 
 PROGRESS_S = 120.0
@@ -50,8 +48,6 @@ def save(archive: SectionWriter, context: Context) -> Counts:
 
 
 def _list(client: Client) -> Volumes:
-    if mesh_level(client) < LEVEL:  # the node may not know the route
-        return {"volumes": [], "set_aside": [], "operations": []}
     listed: Volumes = with_retries(lambda: client.get(PATH))
     return listed
 
@@ -123,7 +119,7 @@ def _omit(archive: SectionWriter, context: Context, volume: Volume, why: str) ->
     app, name = volume["app"], volume["name"]
     archive.add(MISSING, {"app": app, "name": name, "why": why})
     text = f"volume {app}/{name} is not in the backup: {why}"
-    for user in [app] * (volume["path"] is not None) + volume.get("mounted_by", []):
+    for user in [app] * (volume["path"] is not None) + volume["mounted_by"]:
         context.apps_lacking_volumes.add(user)
         text += f"; a restore leaves {user} stopped, and `freecloud apps start {user}` would give it an empty volume"
     context.warn_of_omission(text)
@@ -138,13 +134,6 @@ def _age(volume: Volume) -> str:
 
 def _cause(error: FreecloudError) -> str:
     return f"{error.what}: {error.why}" if error.why else error.what
-
-
-def check_level(context: Context, counts: Counts) -> None:
-    """Refuse a mesh that is too old for the volumes of an archive with these totals."""
-    if counts.get("volumes") and (level := mesh_level(context.client)) < LEVEL:
-        why = f"its volumes need feature level {LEVEL}, and the mesh is at {level}"
-        raise UpgradeNeeded("cannot restore this backup", why=why, hint="upgrade all trusted nodes")
 
 
 def check_target(context: Context, *, resuming: bool) -> None:

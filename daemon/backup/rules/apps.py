@@ -28,7 +28,7 @@ def _app(state: LedgerState, app: App) -> dict[str, Any]:
         "current": app.current,
         "previous_stable": app.previous_stable,
         "replicas": app.replicas,
-        **({"is_stopped": True} if state.moves.is_stopped_by_user(app.name) else {}),  # older versions refuse it
+        "is_stopped": state.moves.is_stopped_by_user(app.name),
         "state": app.state.value,
         "reason": app.reason,
         "cron_slots": [{"job": job, "used_ms": used} for job, used in state.runs.of(app.name).slots],

@@ -7,7 +7,6 @@ import zlib
 
 import trio
 
-from daemon.audit.copies import LEVEL
 from daemon.audit.segments import SEGMENT_BYTES_MAX, Segments
 from daemon.backup.context import BackupContext
 from daemon.backup.records import WARNING, BackupRules, Fields, Record, Stage, Step, as_text, required
@@ -16,8 +15,6 @@ KIND = "audit_segment"
 
 
 async def _fetch(context: BackupContext) -> list[Record]:
-    if context.command_level < LEVEL:
-        return []  # the version that this archive is for could not restore it
     await context.audit.flush()
     try:
         return await trio.to_thread.run_sync(_read, context.audit.segments)

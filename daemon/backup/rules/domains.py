@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from consensus.ledger.ledger_domains import AddDomain, for_domains
-from daemon.apps.domains.claims import check_level
 from daemon.apps.domains.ownership import appless_domains, custom_domains
 from daemon.backup.context import BackupContext
 from daemon.backup.records import BackupRules, Fields, Record, Stage, Step
@@ -39,7 +38,6 @@ async def _restore(context: BackupContext, fields: Fields) -> list[str]:
     name, app = fields["name"], fields["app"]
     flags = (bool(fields.get(flag)) for flag in FLAGS)
     wanted = AddDomain(name, app, fields["by_command"], fields.get("redirect") or "", *flags)
-    check_level(context.core.ledger.state, wanted)
     try:
         await commit(context.core, for_domains(wanted))
     except FreecloudError as error:

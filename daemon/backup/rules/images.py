@@ -7,16 +7,11 @@ from collections.abc import Iterator
 from daemon.apps.images.retention import images_of, kept_images
 from daemon.backup.context import BackupContext
 from daemon.backup.records import BackupRules, Record, Stage
-from mesh.errors import UpgradeNeeded
-from scheduler.manifest.container_spec import CONTAINERS_LEVEL
 
 
 def _read(context: BackupContext) -> Iterator[Record]:
     state = context.core.ledger.state
     for digest, releases in kept_images(state).items():
-        if context.command_level < CONTAINERS_LEVEL:
-            why = "this version of the command would leave out the container images"
-            raise UpgradeNeeded("cannot back up this mesh", why=why, hint="upgrade the `freecloud` command")
         architecture = next(each.architecture for each in images_of(releases[0]) if each.digest == digest)
         named = [
             {"app": each.app, "number": each.number, "is_current": state.apps[each.app].current == each.number}

@@ -24,9 +24,8 @@ _NODES = dict.fromkeys(("hosted", "untrusted", "gateways", "domain_suffixes"), "
 def _read(context: BackupContext) -> Iterator[Record]:
     core, state = context.core, context.core.ledger.state
     yield "old_nodes", _old_nodes(state)
-    if context.command_level >= left_behind.LEVEL:
-        gossiped = [observed(core, node).record for node in state.active_members()]
-        yield "left_behind", left_behind.left_behind(state, wall_ms(), gossiped, has_objects=has_objects(context.files))
+    gossiped = [observed(core, node).record for node in state.active_members()]
+    yield "left_behind", left_behind.left_behind(state, wall_ms(), gossiped, has_objects=has_objects(context.files))
 
 
 def _old_nodes(state: LedgerState) -> dict[str, Any]:

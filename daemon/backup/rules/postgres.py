@@ -5,19 +5,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable
 from importlib import import_module
 
-from consensus.ledger.postgres_records import LEVEL as POSTGRES_LEVEL
 from daemon.backup.context import BackupContext
 from daemon.backup.records import BackupRules, Fields, Record, Stage, Step, required
-from mesh.errors import UpgradeNeeded
 
 _DATABASE = required(name="string", app="string", extensions="string[]", settings="object")
 _DATABASE["properties"]["locale"] = {"type": "string"}
-
-
-def _check_command(context: BackupContext) -> None:
-    if context.core.ledger.state.postgres.databases and context.command_level < POSTGRES_LEVEL:
-        why = "this version of the command would leave out the databases of the managed PostgreSQL server"
-        raise UpgradeNeeded("cannot back up this mesh", why=why, hint="upgrade the `freecloud` command")
 
 
 def _read_bindings(context: BackupContext) -> list[Record]:
@@ -43,7 +35,6 @@ async def _contents(context: BackupContext) -> dict[str, Iterable[str]]:
 
 
 RULES = BackupRules(
-    check_command=_check_command,
     read={Stage.POSTGRES_APPS: _read_bindings},
     fetch={Stage.POSTGRES: _fetch_server},
     steps={

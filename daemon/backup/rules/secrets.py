@@ -8,7 +8,6 @@ from dataclasses import replace
 from functools import partial
 
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret
-from daemon.backup import releases
 from daemon.backup.context import BackupContext
 from daemon.backup.records import BackupRules, Fields, Record, Stage, Step, as_text, omitted, required
 from daemon.backup.secret_kinds import Treatment, treatment_of
@@ -40,7 +39,6 @@ async def _restore(context: BackupContext, fields: Fields) -> list[str]:
     name, value = fields["name"], base64.b64decode(fields["value"], validate=True)
     if treatment_of(name, context.secret_kinds) not in (Treatment.BEFORE_APPS, Treatment.AFTER_APPS):
         raise UsageError(f"cannot restore the secret {name[:80]!r}", why="backups do not copy secrets of this kind")
-    releases.check_secret_level(context.core.ledger.state, name)
     known = context.core.ledger.state.secrets.get(name)
     sealed = SealedSecrets(context.core.ledger, context.core.keys)
     # Removing the last destination leaves an empty record.

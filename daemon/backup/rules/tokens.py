@@ -7,11 +7,9 @@ from collections.abc import Iterator
 
 from consensus.ledger.ledger_entries import PutApiToken
 from consensus.ledger.records import ApiToken
-from daemon.accounts import LEVEL
 from daemon.backup.context import BackupContext
 from daemon.backup.records import BackupRules, Fields, Record, Stage, Step, as_text
 from daemon.backup.target import commit
-from daemon.cluster.level_check import require_level
 from daemon.web.sign_ins import is_browser
 from daemon.web.validation import schema
 
@@ -33,8 +31,6 @@ async def _restore(context: BackupContext, fields: Fields) -> list[str]:
     token = ApiToken(
         fields["id"], fields["name"], secret_hash, tuple(fields["scopes"]), *times, fields.get("user") or ""
     )
-    if token.user:
-        require_level(context.core.ledger.state, LEVEL, "accounts need a newer version on every trusted node")
     known = context.core.ledger.state.tokens.get(token.token_id)
     if known is None:
         await commit(context.core, PutApiToken(token))

@@ -58,13 +58,6 @@ class Previous:
     last_complete: str = ""
 
 
-def previous_of(job: dict[str, Any]) -> Previous:
-    """Read a job's earlier archives. A daemon from before an upgrade names only the last complete one."""
-    if "previous" not in job:
-        return Previous(name="~", last_complete=job["last_complete"])  # "~" sorts after every archive's name
-    return Previous(**job["previous"] or {})
-
-
 @dataclass(frozen=True, slots=True)
 class Incremental:
     """What a run needs to write to a restic repository."""
@@ -74,10 +67,9 @@ class Incremental:
 
 
 def run(job: dict[str, Any]) -> dict[str, Any]:
-    """Do a job. One from a daemon that began before an upgrade lacks the newer fields."""
     schedule = job["schedule"]
-    periods = catalog.Periods(*(schedule.get(f"keep_{name}", 0) for name in ("daily", "weekly", "monthly")))
-    keep, marker, is_incremental = schedule["keep"], schedule.get("marker", ""), schedule.get("incremental", False)
+    periods = catalog.Periods(*(schedule[f"keep_{name}"] for name in ("daily", "weekly", "monthly")))
+    keep, marker, is_incremental = schedule["keep"], schedule["marker"], schedule["incremental"]
     try:
         place = _directory(schedule)
         if job["job"] == "check":
@@ -90,7 +82,7 @@ def run(job: dict[str, Any]) -> dict[str, Any]:
             return {"result": found}
         key, client, home = _key_of(schedule), Client(Path(job["socket"])), Path(job["home"])
         form = Incremental(partial(_restic, job), job["verify"]) if is_incremental else None
-        options = {"keep": keep, "periods": periods, "previous": previous_of(job), "marker": marker}
+        options = {"keep": keep, "periods": periods, "previous": Previous(**job["previous"] or {}), "marker": marker}
         return {"result": back_up(place, key, client, home, incremental=form, **options)}
     except OSError as error:
         action = "list" if job["job"] == "list" else "write to"

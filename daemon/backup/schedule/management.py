@@ -24,16 +24,11 @@ from daemon.cluster.member_status import find_member
 from daemon.documents.backup_schedule import BackupProgress, BackupSchedule, BackupScheduleState, StoredArchives
 from daemon.monitoring.alerts.findings import Finding
 from daemon.web.validation import strings_of
-from mesh.errors import ConflictError, FreecloudError, MissingError, UnavailableError, UpgradeNeeded, UsageError
+from mesh.errors import ConflictError, FreecloudError, MissingError, UnavailableError, UsageError
 from mesh.names import NodeId
 from scheduler.manifest.schedule import normalize_schedule
 from storage.backends.settings import check_credential, check_settings
 
-SCHEDULE_LEVEL = 21
-REQUEST_LEVEL = 29
-"""Older nodes ignore a requested run, and report neither their archives nor their progress."""
-INCREMENTAL_LEVEL = 30
-"""Older nodes would write single archives, and delete those that the periods keep."""
 PERIODS = ("keep_daily", "keep_weekly", "keep_monthly")
 PROGRESS_S = 2.0
 EVERY_S_MIN, EVERY_S_MAX = 60, 366 * 86_400
@@ -56,7 +51,6 @@ async def request_run(core: NodeCore, backups: BackupScheduler) -> BackupSchedul
     """Record a request for one run. The node whose turn it is claims it, as it does a run that is due."""
     await core.ledger.read_barrier(deadline=change_deadline(core))
     schedule = require_record(core).schedule
-    _require_level(core, "cannot start a backup")
     _require_running(core, schedule, "cannot start a backup")
     now_ms = await core.leaders_clock.now_ms()
 
@@ -81,7 +75,6 @@ async def list_archives(core: NodeCore, backups: BackupScheduler) -> StoredArchi
     if schedule.node in ("", core.identity.node_id):
         reply = await backups.archives()
     else:
-        _require_level(core, "cannot list the archives")
         _require_running(core, schedule, "cannot list the archives")
         deadline = deadline_in(LIST_S + 5)
         reply = await core.peers.call(NodeId(schedule.node), LIST_ARCHIVES, Archives(), deadline=deadline)
@@ -92,12 +85,7 @@ async def list_archives(core: NodeCore, backups: BackupScheduler) -> StoredArchi
 async def set_schedule(core: NodeCore, request: dict[str, Any]) -> BackupScheduleState:
     """Test the destination from the node that will use it, and replace the schedule unless this is a dry run."""
     await core.ledger.read_barrier(deadline=change_deadline(core))
-    if (mesh := core.ledger.state.mesh) is None or mesh.feature_level < SCHEDULE_LEVEL:
-        raise UpgradeNeeded("this mesh does not support scheduled backups", hint="upgrade every node")
     schedule, is_dry = _schedule_of(core, request), bool(request.get("dry_run"))
-    if mesh.feature_level < INCREMENTAL_LEVEL and any(map(request.get, ("incremental", *PERIODS))):
-        what = "this mesh does not support incremental backups, or keeping days, weeks and months"
-        raise UpgradeNeeded(what, hint="upgrade every node")
     if not is_dry and not KEY.fullmatch(schedule.key):
         raise UsageError("field 'key' is not an archive key", hint="use `freecloud backup schedule set`")
     marker, _, salt = (await _check(core, schedule, is_dry=is_dry)).partition(" ")
@@ -132,15 +120,6 @@ def removal_notices(core: NodeCore, member: Member) -> list[str]:
     return [f"only {member.name} made the scheduled backups to {record.schedule.location}, so they stop; {SET_AGAIN}"]
 
 
-def _has_request_level(core: NodeCore) -> bool:
-    return (mesh := core.ledger.state.mesh) is not None and mesh.feature_level >= REQUEST_LEVEL
-
-
-def _require_level(core: NodeCore, what: str) -> None:
-    if not _has_request_level(core):
-        raise UpgradeNeeded(what, why="some nodes run an older version", hint="upgrade every node")
-
-
 def _require_running(core: NodeCore, schedule: Schedule, what: str) -> None:
     if (writer := writer_of(core, schedule)) is not Writer.RUNNING:
         name, state = node_name(core, schedule.node), "was removed" if writer is Writer.REMOVED else "is not running"
@@ -152,8 +131,6 @@ async def _progress(core: NodeCore, backups: BackupScheduler, run: Run) -> Backu
     """Ask the run's node. Return None if it cannot answer, because the schedule must be shown all the same."""
     if run.node == core.identity.node_id:
         found = await backups.progress()
-    elif not _has_request_level(core):
-        return None
     else:
         try:
             found = await core.peers.call(NodeId(run.node), GET_PROGRESS, Progress(), deadline=deadline_in(PROGRESS_S))

@@ -24,7 +24,7 @@ class Schedule:
     credential: dict[str, str] = field(default_factory=dict, repr=False)
     ca_pem: str = ""
     marker: str = ""  # the file that identifies a folder; "" until the next success if an older node wrote the record
-    incremental: bool = False  # this and the periods need feature level 30
+    incremental: bool = False
     keep_daily: int = 0
     keep_weekly: int = 0
     keep_monthly: int = 0

@@ -13,7 +13,7 @@ from cli.backup.extract_images import write_archive
 from daemon.backup.archiving import images
 from daemon.backup.archiving.archive import Entry
 from daemon.backup.archiving.sections import Context
-from mesh.errors import MissingError, UnavailableError, UpgradeNeeded, UsageError
+from mesh.errors import MissingError, UnavailableError, UsageError
 from scheduler.images.manifest import blob_of
 from tests.e2e.images import layer_paths, make_image
 
@@ -32,9 +32,6 @@ class Mesh:
         release = {"app": app, "number": number, "is_current": number == 2}
         self.listed.append({"digest": digest, "architecture": architecture, "releases": [release]})
         return [f"sha256:{path.name}" for path in layer_paths(folder)]
-
-    def get(self, path):
-        return {"mesh": {"feature_level": 26}}
 
     def content(self, method, path, **_):
         digest = path.rpartition("/")[2]
@@ -112,8 +109,5 @@ def test_an_extract_names_the_choices(mesh, tmp_path):
     assert write_archive(mesh.saved(), mesh.listed[1]["digest"][7:19], io.BytesIO())["files"] == 1
 
 
-def test_an_older_mesh_cannot_take_images(mesh):
+def test_a_mesh_without_images_saves_none(mesh):
     assert mesh.save() == {}
-    images.check_level(mesh.context, {})
-    with pytest.raises(UpgradeNeeded):
-        images.check_level(mesh.context, {"images": 1})

@@ -9,7 +9,7 @@ import pytest
 from daemon.backup.archiving import postgres
 from daemon.backup.archiving.archive import Entry
 from daemon.backup.archiving.sections import Context
-from mesh.errors import ConflictError, UnavailableError, UnreachableError, UpgradeNeeded
+from mesh.errors import ConflictError, UnavailableError, UnreachableError
 
 SHOP = {"name": "shop", "app": "shop", "extensions": [], "settings": {}}
 
@@ -17,13 +17,10 @@ SHOP = {"name": "shop", "app": "shop", "extensions": [], "settings": {}}
 class Double:
     """A node with one database whose first dumps break off, and the archive that receives them."""
 
-    def __init__(self, failures=0, level=25):
-        self.failures, self.level, self.databases = failures, level, [SHOP]
+    def __init__(self, failures=0):
+        self.failures, self.databases = failures, [SHOP]
         self.saved, self.loaded = [], []
-        self.context = Context(self, Path(), str, print, mesh_level=level)
-
-    def get(self, path):
-        return {"mesh": {"feature_level": self.level}}
+        self.context = Context(self, Path(), str, print)
 
     def lines(self, method, path, **_):
         return [{"kind": postgres.DATABASE, "fields": json.dumps(each)} for each in self.databases]
@@ -79,13 +76,6 @@ def test_an_app_that_moves_during_the_backup_fails_it():
     node.databases = [SHOP]
     with pytest.raises(ConflictError, match="shop got its PostgreSQL database during the backup"):
         postgres.check_unchanged(node.context)
-
-
-def test_an_older_mesh_is_not_asked_for_databases_and_cannot_take_them():
-    node = Double(level=24)
-    assert (postgres.save(node, node.context), node.saved) == ({}, [])
-    with pytest.raises(UpgradeNeeded, match="feature level 25"):
-        postgres.check_level(node.context, {"postgres_servers": 1})
 
 
 @pytest.mark.parametrize(("name", "is_skipped"), [("shop", True), ("typo", False)])

@@ -65,7 +65,6 @@ def runs(tmp_path, monkeypatch):
     monkeypatch.setattr(sections, "SECTIONS", ("apps",))
     monkeypatch.setattr(sections, "load", lambda name: made)
     monkeypatch.setattr(operations, "mesh_id", lambda client: "aaaaaaaa1111")
-    monkeypatch.setattr(operations, "mesh_level", lambda client: operations.LEVEL)
     monkeypatch.setattr(operations, "archive_level", lambda client: FEATURE_LEVEL)
     monkeypatch.setattr(child, "time", SimpleNamespace(time=lambda: next(clock), monotonic=lambda: 0.0))
     return made
@@ -120,15 +119,6 @@ def test_incomplete_archives_open_the_alert_and_push_out_no_complete_one(runs):
     mended = runs.run()
     assert (runs.kept(), runs.alerts()) == ([complete[2], partial[2], mended], [])
     assert {mended, runs.run(), runs.record.schedule.marker} == set(runs.folder.files())
-
-
-def test_a_job_from_an_older_daemon_keeps_the_last_complete_archive(runs):
-    mesh = "aaaaaaaa1111"
-    complete, *later = names = [child.scheduled_name(mesh, time) for time in range(4)]
-    for name in names:
-        (runs.path / name).touch()
-    child.prune(runs.folder, mesh, later[-1], 2, child.previous_of({"last_complete": complete}))
-    assert complete in runs.kept()
 
 
 def listed(runs: Runs):

@@ -26,7 +26,6 @@ from mesh.errors import (
     MissingError,
     UnavailableError,
     UnreachableError,
-    UpgradeNeeded,
 )
 from tests.unit.backup import test_apps
 
@@ -40,15 +39,12 @@ class Mesh:
     """A double of the client, which also collects the entries as the archive. A new snapshot has the number 2."""
 
     def __init__(self, *listed):
-        self.volumes, self.level, self.operations = list(listed), 24, []
+        self.volumes, self.operations = list(listed), []
         self.snapshot_failure = self.import_failure = None
         self.export_failures, self.entries, self.warnings, self.imported = [], [], [], {}
         self.context = Context(self, Path(), str, self.warnings.append)
 
     def get(self, path):
-        if path == "/v1/status":
-            return {"mesh": {"feature_level": self.level}}
-        assert self.level >= 24
         return {"volumes": self.volumes, "operations": [self.operations.pop()()] if self.operations else []}
 
     def lines(self, method, path, **_):
@@ -99,15 +95,6 @@ def test_each_volume_with_content_is_saved_from_a_new_snapshot():
         "web/b on n1": b"web/b of snapshot 2",
     }
     assert len(list(drill.isolated(mesh.saved(), mesh.context))) == 3
-
-
-def test_an_older_mesh_has_no_volumes_and_cannot_take_any():
-    mesh = Mesh()
-    mesh.level = 23
-    assert mesh.save() == 0
-    volumes.check_level(mesh.context, {"volumes": 0})
-    with pytest.raises(UpgradeNeeded):
-        volumes.check_level(mesh.context, {"volumes": 1})
 
 
 def test_without_a_new_snapshot_the_last_one_is_saved_with_its_age():

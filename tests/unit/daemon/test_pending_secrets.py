@@ -14,13 +14,12 @@ import trio
 
 from consensus.ledger.ledger_entries import Entry, PutRelease, PutSecret, RemoveApp, SetApp
 from consensus.ledger.records import Assignment, Release, ReleaseState
-from daemon.backup.releases import check_secret_level
 from daemon.deploys.removal import secret_names
 from daemon.edge.untrusted.order_contents import orders_for
 from daemon.secrets.app_secrets import AppSecrets, expand_app_secrets, remove_app_secrets
 from daemon.secrets.keys import DATA, KeyHolder, new_generation
 from daemon.secrets.sealed_secrets import SealedSecrets
-from mesh.errors import ConflictError, DamagedError, DeadlineError, ExhaustedError, MissingError, UpgradeNeeded
+from mesh.errors import ConflictError, DamagedError, DeadlineError, ExhaustedError, MissingError
 from mesh.security.identity import create_identity
 from scheduler.agent.assignments import plan_in
 from scheduler.manifest.app_secrets import with_pending_secrets
@@ -180,12 +179,6 @@ async def test_a_hosted_node_of_an_older_version_gets_the_values_of_each_release
     orders = orders_for(state, HOSTED, shop.sealed.plain)
     sent = {name: value.decode() for name, value in orders.secrets}
     assert [expand_app_secrets({name: sent[name] for name in plan.secrets}) for plan in orders.replicas] == [OLD, NEW]
-
-
-def test_a_mesh_with_older_nodes_does_not_restore_batches() -> None:
-    check_secret_level(three_members(), "env:shop")
-    with pytest.raises(UpgradeNeeded, match="need 22"):
-        check_secret_level(three_members(), "env:shop:1")
 
 
 async def test_damaged_secrets_do_not_prevent_a_removal(shop: Shop) -> None:

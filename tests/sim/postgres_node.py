@@ -207,7 +207,7 @@ class Node:
             yield
         self.world.check_two_others(folder)
         self.state = State.REWINDING
-        del self.folders[self.member.id]
+        self.folders.pop(self.member.id, None)  # it may have been lost during the barrier
         yield from self.copy()
 
     def follow_epochs(self, process):

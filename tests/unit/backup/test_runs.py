@@ -66,6 +66,7 @@ def runs(tmp_path, monkeypatch):
     monkeypatch.setattr(sections, "load", lambda name: made)
     monkeypatch.setattr(operations, "mesh_id", lambda client: "aaaaaaaa1111")
     monkeypatch.setattr(operations, "archive_level", lambda client: FEATURE_LEVEL)
+    monkeypatch.setattr(operations.postgres, "managed_databases", lambda client: {})
     monkeypatch.setattr(child, "time", SimpleNamespace(time=lambda: next(clock), monotonic=lambda: 0.0))
     return made
 

@@ -32,7 +32,7 @@ from tests.unit.backup import test_apps
 
 def volume(app, name="data", **fields):
     saved = {"snapshot": 1, "saved_at": "2026-01-01T00:00:00Z", "saved_age_s": 3 * 3600.0}
-    return {"app": app, "name": name, "node": "n1", "state": "in-use", "path": name} | saved | fields
+    return {"app": app, "name": name, "node": "n1", "state": "in-use", "path": name, "mounted_by": []} | saved | fields
 
 
 class Mesh:

@@ -29,7 +29,7 @@ from consensus.ledger.records import ApiToken, App, Release, SecretRecord
 from consensus.ledger.volume_records import AppVolumes, VolumesSnapshot
 from daemon.api.backup.backup import backup_context
 from daemon.backup import saving
-from daemon.backup.rules import public_buckets, remotes
+from daemon.backup.rules import old_nodes, public_buckets, remotes
 from daemon.backup.secret_kinds import treatment_of
 from daemon.files.remotes.login import RemoteLogin
 from daemon.files.remotes.records import RemoteRecord
@@ -161,6 +161,7 @@ def test_the_settings_of_a_removed_bucket_do_not_pass_to_its_namesake(monkeypatc
     monkeypatch.setattr(public_buckets, "_public_buckets", lambda core: [old, new])
     monkeypatch.setattr(remotes, "read_records", lambda core: {})
     monkeypatch.setattr(saving, "change_deadline", lambda core: 0.0)
+    monkeypatch.setattr(old_nodes, "has_objects", lambda files: False)
     services = Mock(
         features=FEATURES,
         ledger=SimpleNamespace(state=LedgerState(), read_barrier=AsyncMock()),
